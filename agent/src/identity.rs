@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 use crate::config::AgentError;
 use crate::layout::Layout;
-use crate::lease::lease_end;
+use crate::lease::read_lease;
 use crate::record::{RECORD_VERSION, SPEC, SpecRecord, read_record, write_record};
 use crate::strangers::write_strangers;
 
@@ -202,7 +202,7 @@ pub fn take_over(root: &Path) -> Result<(), AgentError> {
         })
     };
     if tasks.iter().any(is_fenced) {
-        while lease_end(root).is_some_and(|end| end.after(CLOSING) > clock::now()) {
+        while read_lease(root).is_some_and(|lease| lease.end.after(CLOSING) > clock::now()) {
             std::thread::sleep(PATIENCE);
         }
     }

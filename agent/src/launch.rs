@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_agent_core::{Ending, Input, LaunchPlan, TaskOrder, interpolate};
+use kelson_agent_core::{Ending, Input, LaunchPlan, Moment, TaskOrder, interpolate};
 use kelson_model::id::TaskId;
 use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
@@ -137,14 +137,15 @@ impl Launcher {
         Ok(contents)
     }
 
-    /// Makes the directory, lays the files and the volumes, makes the cgroups, and writes the
-    /// specification durably, last.
+    /// Makes the directory of a task that was ordered then, lays the files and the volumes, makes
+    /// the cgroups, and writes the specification durably, last.
     ///
     /// # Errors
     /// A sentence for people; nothing of the task is left then but its directory.
     pub(crate) async fn prepare(
         self: &Arc<Self>,
         order: TaskOrder,
+        ordered_at: Moment,
         plan: Arc<LaunchPlan>,
         contents: Vec<(String, Content)>,
     ) -> Result<Groups, String> {
@@ -154,7 +155,7 @@ impl Launcher {
             .await
             .map_err(|error| error.to_string())?;
         let launcher = Arc::clone(self);
-        let write = move || launcher.write(order, &plan, contents);
+        let write = move || launcher.write(order, ordered_at, &plan, contents);
         tokio::task::spawn_blocking(write)
             .await
             .map_err(|error| error.to_string())?
@@ -163,6 +164,7 @@ impl Launcher {
     fn write(
         &self,
         order: TaskOrder,
+        ordered_at: Moment,
         plan: &LaunchPlan,
         contents: Vec<(String, Content)>,
     ) -> Result<Groups, String> {
@@ -210,6 +212,7 @@ impl Launcher {
                 groups: groups.clone(),
                 logs: self.logs,
                 ports: Some(self.ports.clone()),
+                ordered_at: Some(ordered_at),
             },
             order,
         };

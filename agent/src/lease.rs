@@ -6,7 +6,9 @@
 //! leader takes the agent for unreachable; so whatever must not run beside a replacement may run
 //! until then, and has to end after it, whether the agent lives or not. The file is whole at any
 //! time, is renewed on a full disk too, and never tells of a lease that was not given: where it is
-//! late it ends too early. Without a file there has been no lease. Shims read it (`shim/fence.rs`).
+//! late it ends too early. Without a file there has been no lease. After a while without one, the
+//! next says since when it lasts: what was ordered before may run elsewhere by then. Shims read it
+//! (`shim/fence.rs`).
 //! *Assumes*: clocks of machines run at the same rate within a tenth. *Caveats*: the moment is one
 //! of the boot clock (`CLOCK_BOOTTIME`), which goes on while the machine sleeps, and means nothing
 //! after another start of the machine (`bootId`). A virtual machine that is frozen from outside
@@ -20,6 +22,7 @@ use kelson_model::quantity::Millis;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::clock;
 use crate::proc::boot_id;
 use crate::record::{RECORD_VERSION, RecordError, read_record, replace_record};
 
@@ -30,15 +33,37 @@ const BEATS: u64 = 4;
 /// Heartbeats that may be without an answer; of older ones none is waited for.
 const OPEN: usize = 16;
 
-/// `lease.json`.
+/// `lease.json`. The shims of an earlier agent read it too, and pass over what they do not know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct LeaseRecord {
     pub(crate) version: u32,
-    /// The start of the machine that the moment belongs to.
+    /// The start of the machine that the moments belong to.
     pub(crate) boot_id: String,
+    /// On the boot clock; absent: an earlier agent, which did not say.
+    #[serde(default)]
+    pub(crate) since_ms: u64,
     /// On the boot clock.
     pub(crate) ends_at_ms: u64,
+}
+
+/// A lease, on the boot clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Lease {
+    /// It has been renewed without a gap since then.
+    pub(crate) since: Moment,
+    /// When it ends.
+    pub(crate) end: Moment,
+}
+
+impl Lease {
+    /// It is renewed at `now`, up to `end`, by a session that began at `session`.
+    fn renew(&mut self, session: Moment, end: Moment, now: Moment) {
+        if self.end < now {
+            self.since = session;
+        }
+        self.end = end;
+    }
 }
 
 /// The heartbeats of one session.
@@ -91,52 +116,59 @@ impl Heartbeats {
     }
 }
 
-/// Keeps the end of the lease in its file.
+/// Keeps the lease in its file.
 #[derive(Debug)]
 pub(crate) struct LeaseKeeper {
-    end: watch::Sender<Moment>,
+    lease: watch::Sender<Lease>,
 }
 
 impl LeaseKeeper {
     /// Keeps it for as long as this lives; a disk that hangs holds up nobody.
     pub(crate) fn spawn(root: PathBuf) -> Self {
-        let (end, ends) = watch::channel(Moment::default());
-        tokio::spawn(run_keeping(root, ends));
-        Self { end }
+        // That of the agent before may last.
+        let (lease, leases) = watch::channel(read_lease(&root).unwrap_or_default());
+        tokio::spawn(run_keeping(root, leases));
+        Self { lease }
     }
 
-    /// The lease lasts until then.
-    pub(crate) fn keep(&self, end: Moment) {
-        self.end.send_replace(end);
+    /// The lease lasts until `end`, as a session has heard that began at `session`.
+    pub(crate) fn keep(&self, session: Moment, end: Moment) {
+        let now = clock::now();
+        self.lease
+            .send_modify(|lease| lease.renew(session, end, now));
     }
 }
 
-async fn run_keeping(root: PathBuf, mut ends: watch::Receiver<Moment>) {
-    while ends.changed().await.is_ok() {
-        let (end, root) = (*ends.borrow_and_update(), root.clone());
-        match tokio::task::spawn_blocking(move || write_lease(&root, end)).await {
+async fn run_keeping(root: PathBuf, mut leases: watch::Receiver<Lease>) {
+    while leases.changed().await.is_ok() {
+        let (lease, root) = (*leases.borrow_and_update(), root.clone());
+        match tokio::task::spawn_blocking(move || write_lease(&root, lease)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the end of the lease was not kept"),
+            Ok(Err(error)) => tracing::warn!(%error, "the lease was not kept"),
             // The runtime ends.
             Err(_) => return,
         }
     }
 }
 
-fn write_lease(root: &Path, end: Moment) -> Result<(), RecordError> {
+fn write_lease(root: &Path, lease: Lease) -> Result<(), RecordError> {
     let record = LeaseRecord {
         version: RECORD_VERSION,
         boot_id: boot_id(),
-        ends_at_ms: end.0,
+        since_ms: lease.since.0,
+        ends_at_ms: lease.end.0,
     };
     replace_record(root, LEASE, &record)
 }
 
-/// When the lease ends that is kept in a data directory; `None` where there is none that was given
-/// since the start of the machine, or it cannot be read.
-pub(crate) fn lease_end(root: &Path) -> Option<Moment> {
+/// The lease that is kept in a data directory, whether it has ended or not; `None` where there is
+/// none that was given since the start of the machine, or it cannot be read.
+pub(crate) fn read_lease(root: &Path) -> Option<Lease> {
     let record = read_record::<LeaseRecord>(root, LEASE).ok()??;
-    (record.boot_id == boot_id()).then_some(Moment(record.ends_at_ms))
+    (record.boot_id == boot_id()).then_some(Lease {
+        since: Moment(record.since_ms),
+        end: Moment(record.ends_at_ms),
+    })
 }
 
 #[cfg(test)]
@@ -170,21 +202,41 @@ mod tests {
         assert!(beats.answer(last.unwrap()).is_some());
     }
 
-    #[tokio::test]
-    async fn the_end_of_the_lease_is_in_its_file() {
+    #[test]
+    fn a_lease_lasts_since_the_session_that_has_renewed_it_after_a_gap() {
+        let mut lease = Lease::default();
+        let mut renew = |session, end, now| {
+            lease.renew(Moment(session), Moment(end), Moment(now));
+            lease.since
+        };
+        assert_eq!(renew(100, 1100, 110), Moment(100));
+        assert_eq!(renew(100, 1600, 610), Moment(100));
+        // Another member goes on with it in time.
+        assert_eq!(renew(1500, 2500, 1510), Moment(100));
+        assert_eq!(renew(2400, 3600, 2610), Moment(2400));
+    }
+
+    #[test]
+    fn the_lease_is_in_its_file() {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path();
-        assert_eq!(lease_end(root), None);
+        assert_eq!(read_lease(root), None);
         for end in [5_000, 17, 123_456_789].map(Moment) {
-            write_lease(root, end).unwrap();
-            assert_eq!(lease_end(root), Some(end));
+            let since = Moment(7);
+            write_lease(root, Lease { since, end }).unwrap();
+            assert_eq!(read_lease(root), Some(Lease { since, end }));
         }
+        let earlier = serde_json::json!({"version": 1, "bootId": boot_id(), "endsAtMs": 9});
+        replace_record(root, LEASE, &earlier).unwrap();
+        let (since, end) = (Moment(0), Moment(9));
+        assert_eq!(read_lease(root), Some(Lease { since, end }));
         let before = LeaseRecord {
             version: RECORD_VERSION,
             boot_id: "another start of the machine".to_owned(),
+            since_ms: 0,
             ends_at_ms: u64::MAX,
         };
         replace_record(root, LEASE, &before).unwrap();
-        assert_eq!(lease_end(root), None);
+        assert_eq!(read_lease(root), None);
     }
 }

@@ -11,7 +11,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use kelson_agent_core::{Environment, StopNote, TaskNote, TaskOrder};
+use kelson_agent_core::{Environment, Moment, StopNote, TaskNote, TaskOrder};
 use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, renameat_with};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -92,6 +92,9 @@ pub(crate) struct ShimLaunch {
     /// What the ports of the order are looked at with; absent: an agent that had no such thing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ports: Option<PortGuard>,
+    /// When the kernel's order came, for the fence; absent: an agent that did not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ordered_at: Option<Moment>,
 }
 
 /// How much of a task's output is kept, per stream.
@@ -416,6 +419,7 @@ mod tests {
         reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1-ports.json"), SPEC);
         reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1-launch.json"), SPEC);
         reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1-volumes.json"), SPEC);
+        reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1-ordered.json"), SPEC);
         let label = include_str!("../golden/volume-1.json");
         reads_as_it_was_written::<LabelRecord>(label, LABEL);
         let ended = include_str!("../golden/exited-1-ports.json");

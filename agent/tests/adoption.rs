@@ -166,12 +166,39 @@ async fn what_is_fenced_is_not_started_without_a_lease() {
     kernel.renew(false);
     kernel.run(1, &fenced("touch started"));
     let agent = start(directory.path(), &kernel).await;
+    assert_fenced_off(&kernel, directory.path()).await;
+    agent.stop(ShutdownMode::StopTasks).await;
+}
+
+/// Waits for the end of task 1, which was to make a file, and was not to start.
+async fn assert_fenced_off(kernel: &FakeKernel, directory: &Path) {
     let over = kernel.wait_over(1).await;
-    let reason = over.exit.unwrap().reason;
-    assert_eq!(over.state, TaskState::Failed);
-    assert!(reason.contains("no lease"), "{reason}");
-    let work = directory.path().join("tasks/tsk_1/work");
-    assert!(!work.join("started").exists());
+    let cause = over.exit.unwrap().cause;
+    assert_eq!(
+        (over.state, cause),
+        (TaskState::Killed, Some(ExitCause::Fenced))
+    );
+    assert!(!directory.join("tasks/tsk_1/work/started").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_fenced_and_had_not_started_when_the_lease_ended_does_not_start_under_the_next() {
+    let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
+    let agent = start(directory.path(), &kernel).await;
+    // The first waits for its file; that the second ends shows that the lease has.
+    let digest = kernel.put_blob(b"hello");
+    kernel.break_blobs(u32::MAX);
+    let mut late = fenced("touch started");
+    late["run"]["files"] =
+        serde_json::json!([{"path": "page", "source": "page", "digest": digest.to_string()}]);
+    kernel.run(1, &late);
+    kernel.run(2, &fenced("exec sleep 1000"));
+    kernel.wait_state(2, TaskState::Running).await;
+    kernel.renew(false);
+    kernel.wait_over(2).await;
+    kernel.renew(true);
+    kernel.break_blobs(0);
+    assert_fenced_off(&kernel, directory.path()).await;
     agent.stop(ShutdownMode::StopTasks).await;
 }
 

@@ -68,6 +68,22 @@ impl Client {
         Ok(begun.elapsed())
     }
 
+    /// Waits until so many kinds of objects are known: the frameworks that bring them are in force.
+    ///
+    /// # Errors
+    /// They are late.
+    pub fn wait_for_kinds(&self, address: &str, count: usize) -> Result<()> {
+        wait_for("the kinds of objects are known", PATIENCE, || {
+            let kinds = self.way.ask(address, "GET", "/v1/kinds", "")?;
+            let items = kinds.get("items").and_then(Value::as_array);
+            Ok(if items.is_some_and(|items| items.len() >= count) {
+                Look::Found(())
+            } else {
+                Look::NotYet(kinds.to_string())
+            })
+        })
+    }
+
     /// Has a further revision accepted, which asks for these objects beside those that there are,
     /// once the frameworks in the box are in force. Gives when it was asked for, with everything
     /// staged.
@@ -75,16 +91,7 @@ impl Client {
     /// # Errors
     /// It is refused, or the frameworks are late.
     pub fn accept(&mut self, address: &str, objects: &[DesiredObject]) -> Result<Instant> {
-        wait_for("the kinds of objects are known", PATIENCE, || {
-            let kinds = self.way.ask(address, "GET", "/v1/kinds", "")?;
-            let items = kinds.get("items").and_then(Value::as_array);
-            let is_known = items.is_some_and(|items| !items.is_empty());
-            Ok(if is_known {
-                Look::Found(())
-            } else {
-                Look::NotYet(kinds.to_string())
-            })
-        })?;
+        self.wait_for_kinds(address, 1)?;
         let name = |number: u64| format!("{number:040x}").parse::<Revision>();
         let previous = (self.revisions > 0).then(|| name(self.revisions));
         let previous = previous.transpose()?;

@@ -17,6 +17,8 @@ use crate::placed::Placed;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(5);
+/// What a member says of the planning of its rounds.
+const PLANNED: [&str; 2] = ["kelson_round_seconds_sum", "kelson_round_seconds_count"];
 
 /// A member as a process, over TLS, with its log on the disk of the build, and agents that pretend.
 #[derive(Debug)]
@@ -70,6 +72,27 @@ impl Cluster {
     /// It does not run.
     pub fn pid(&self) -> Result<u32> {
         self.members.pid(0).context("the member does not run")
+    }
+
+    /// For how long the member has planned rounds, in ms, and how many, as it measures that itself.
+    ///
+    /// # Errors
+    /// It does not say.
+    pub fn planned(&self) -> Result<[f64; 2]> {
+        let address = self.address()?;
+        let [sum, count] = PLANNED.map(|name| self.client.way().measured(&address, name));
+        Ok([sum? * 1e3, count?])
+    }
+
+    /// Waits until nothing is under way any more; in a quick run it is not waited for.
+    ///
+    /// # Errors
+    /// When the member does not answer.
+    pub fn rest(&self, options: Options) -> Result<()> {
+        if options.is_quick {
+            return Ok(());
+        }
+        self.client.way().rest(&self.address()?)
     }
 
     /// Has a revision accepted that asks for these objects, and waits until so many tasks more run.

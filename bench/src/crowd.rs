@@ -157,6 +157,7 @@ impl Crowd {
                     slot: u32::try_from(number / self.workloads).unwrap_or(u32::MAX),
                     agent: AgentId(number * 7919 % self.agents + 1),
                     environment: BTreeMap::new(),
+                    resources: BTreeMap::new(),
                 },
             });
             let turn_no = self.state.seats.get(&seat()).map_or(0, |seat| seat.turn_no);

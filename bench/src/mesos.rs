@@ -20,7 +20,8 @@
 //!
 //! *In its favour*: only the time that the allocator computes counts, and the waiting for its next
 //! second. Frameworks answer at once, and nothing is validated, stored, sent or started. *Left
-//! out*, since no workload here has any: reservations, limits, ports, attributes, nested roles.
+//! out*: reservations, limits, ports, attributes, nested roles. Where a workload has any, the model
+//! has less to do.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -111,6 +112,8 @@ pub struct Launched {
     pub tasks: u64,
     /// How long each cycle computed.
     pub cycles: Series,
+    /// What each role holds in the end: its dominant share by its weight, in millionths of all.
+    pub shares: Vec<u64>,
 }
 
 impl Mesos {
@@ -140,20 +143,24 @@ impl Mesos {
 
     /// Offers until no framework wants anything more, or nothing comes of it any more.
     pub fn run(&mut self) -> Launched {
-        let (mut tasks, mut vain) = (0, 0);
+        let (mut took, mut tasks, mut vain) = (Duration::ZERO, 0, 0);
         let mut cycles = Series::default();
         loop {
             let (offers, computed, _) = timed(|| self.cycle());
             cycles.push(computed);
             let launched: u64 = offers.into_iter().map(|offer| self.answer(offer)).sum();
             tasks += launched;
-            vain = if launched > 0 { 0 } else { vain + 1 };
+            vain += 1;
+            if launched > 0 {
+                (took, vain) = (self.now + computed, 0);
+            }
             let wants_more = self.frameworks.iter().any(|one| one.tasks > 0);
             if !wants_more || vain >= VAIN {
                 return Launched {
-                    took: self.now + computed,
+                    took,
                     tasks,
                     cycles,
+                    shares: self.roles.shares(),
                 };
             }
             self.now += computed.max(INTERVAL);
@@ -401,6 +408,11 @@ impl Sorter {
         client.map_or([0; 2], |client| client.allocated)
     }
 
+    fn shares(&self) -> Vec<u64> {
+        let ranks = self.clients.iter().map(|client| client.rank);
+        ranks.map(|(share, ..)| share).collect()
+    }
+
     fn change(&mut self, place: usize, total: Amounts, change: impl FnOnce(&mut Client)) {
         let Some(client) = self.clients.get_mut(place) else {
             return;
@@ -493,6 +505,17 @@ mod tests {
         let mut mesos = mesos(1, [[0; 2]]);
         mesos.add_framework(framework(0, 101, 1000));
         assert_eq!(mesos.run().tasks, 100);
+    }
+
+    #[test]
+    fn what_roles_hold_in_the_end_is_told_by_their_weight() {
+        let mut mesos = mesos(2, [[0; 2]]);
+        let heavy = mesos.add_role(2, [0; 2]);
+        mesos.add_framework(framework(0, 1000, 1000));
+        mesos.add_framework(framework(heavy, 1000, 1000));
+        let launched = mesos.run();
+        assert_eq!(launched.shares, [500_000, 250_000]);
+        assert!(launched.took < INTERVAL, "the last cycles launched nothing");
     }
 
     #[test]

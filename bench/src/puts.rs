@@ -66,7 +66,8 @@ pub struct Rivals {
 }
 
 impl Rivals {
-    /// Raises both, with their data in this folder, and waits until both have a leader.
+    /// Raises both, with their data in this folder, and waits until both have a leader and are at
+    /// rest.
     ///
     /// # Errors
     /// When that does not come.
@@ -84,6 +85,19 @@ impl Rivals {
                 Ok(match leader {
                     Ok(_) => Look::Found(()),
                     Err(error) => Look::NotYet(format!("{error:#}")),
+                })
+            })?;
+        }
+        // They compile the scheduler in the box first, which is no part of a put.
+        for member in 0..count {
+            let compiled = members.data_dir(member)?.join("components");
+            wait_for("a member has compiled its scheduler", PATIENCE, || {
+                let files = std::fs::read_dir(&compiled).into_iter().flatten().flatten();
+                let mut ended =
+                    files.filter(|file| file.path().extension().is_some_and(|it| it == "cwasm"));
+                Ok(match ended.next() {
+                    Some(_) => Look::Found(()),
+                    None => Look::NotYet(format!("nothing lies in {}", compiled.display())),
                 })
             })?;
         }

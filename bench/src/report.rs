@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::machine::Machine;
 use crate::measure::{Measure, rounded};
 use crate::options::Options;
-use crate::plot::Plot;
+use crate::plot::{Bar, Plot};
 
 /// What a run has found. `bench/results/NAME.json` is its JSON.
 #[derive(Debug, Clone, Serialize)]
@@ -112,6 +112,25 @@ impl Report {
             eprintln!("wrote {}", path.display());
         }
         Ok(())
+    }
+
+    /// The same, with a plot of all times.
+    ///
+    /// # Errors
+    /// As above.
+    pub fn publish_times(&self) -> Result<()> {
+        let of_time = |measure: &&Measure| measure.unit == "ms";
+        let own = self.measures.iter().chain(&self.breakdown);
+        let own = own.filter(of_time).map(Bar::from);
+        let reference = self.reference.iter().filter(of_time);
+        let reference = reference.map(|measure| Bar {
+            is_reference: true,
+            ..Bar::from(measure)
+        });
+        let bars: Vec<Bar> = own.chain(reference).collect();
+        let title = format!("{}: {}", self.workload, self.what);
+        let subtitle = "bar: median; line: 99th percentile; red: goal; grey: reference";
+        self.publish(&Plot::new(&title, subtitle).bars("times", "ms", &bars))
     }
 }
 

@@ -59,6 +59,18 @@ impl Series {
     pub fn max(&self) -> f64 {
         self.percentile(100)
     }
+
+    /// Jain's index: 1 where all samples are the same, and a half where half of them have all.
+    #[must_use]
+    pub fn evenness(&self) -> f64 {
+        let sum: f64 = self.0.iter().sum();
+        let squares: f64 = self.0.iter().map(|value| value * value).sum();
+        if squares > 0.0 {
+            sum * sum / (self.0.len() as f64 * squares)
+        } else {
+            1.0
+        }
+    }
 }
 
 impl FromIterator<f64> for Series {
@@ -70,6 +82,14 @@ impl FromIterator<f64> for Series {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn samples_are_even_where_all_are_the_same() {
+        let evenness = |values: [f64; 4]| Series::from_iter(values).evenness();
+        assert_eq!(evenness([3.0; 4]), 1.0);
+        assert_eq!(evenness([2.0, 0.0, 2.0, 0.0]), 0.5);
+        assert_eq!(evenness([0.0; 4]), 1.0);
+    }
 
     #[test]
     fn percentiles_are_samples_by_nearest_rank() {

@@ -1,4 +1,4 @@
-//! A Service, as a revision asks for it.
+//! Objects, as a revision asks for them.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,14 @@ pub fn service(namespace: Namespace, name: &str, instances: u64) -> DesiredObjec
     service_with(namespace, name, instances, &json!({}))
 }
 
-/// The same, with other values of these fields of its specification.
+/// The same, where a task that has ended by itself is replaced at once.
+#[must_use]
+pub fn lasting_service(namespace: Namespace, name: &str, instances: u64) -> DesiredObject {
+    let restart = json!({"backoff": {"initial": "1ms", "factor": 1, "max": "1ms"}});
+    service_with(namespace, name, instances, &json!({"restart": restart}))
+}
+
+/// A Service of small tasks, with other values of these fields of its specification.
 #[must_use]
 pub fn service_with(
     namespace: Namespace,
@@ -31,8 +38,14 @@ pub fn service_with(
     if let (Some(spec), Some(fields)) = (spec.as_object_mut(), fields.as_object()) {
         spec.extend(fields.clone());
     }
+    object("Service", namespace, name, spec)
+}
+
+/// An object of any kind, with all that its specification has to say.
+#[must_use]
+pub fn object(kind: &str, namespace: Namespace, name: &str, spec: Value) -> DesiredObject {
     DesiredObject {
-        key: ObjectKey::new("Service", namespace, name),
+        key: ObjectKey::new(kind, namespace, name),
         labels: BTreeMap::new(),
         lifecycle: Lifecycle::default(),
         spec: spec.into(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use kelson_model::object::{DesiredObject, Namespace};
 use kelson_model::quantity::{Bytes, MilliCpus};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::mesos::{Amounts, Framework, Launched, Mesos};
 use crate::service::service_with;
@@ -15,6 +15,8 @@ use crate::service::service_with;
 pub struct Tenant {
     /// Where its Services are. Those below one namespace of the first level share a role of Mesos.
     pub namespace: Namespace,
+    /// How much its role of Mesos weighs; its namespace does where a revision says so, too.
+    pub weight: u64,
     /// How many Services it has.
     pub services: usize,
     /// How many tasks each of them has.
@@ -23,6 +25,8 @@ pub struct Tenant {
     pub cpus: MilliCpus,
     /// Likewise.
     pub memory: Bytes,
+    /// What must hold where tasks go, of each Service by its number; Mesos knows nothing of it.
+    pub constraints: fn(usize) -> Value,
     /// How many tasks its framework of Mesos launches from one offer, at most.
     pub of_offer: u64,
 }
@@ -35,10 +39,12 @@ impl Tenant {
     pub fn new(namespace: &str, services: usize, tasks: u64) -> Result<Tenant> {
         Ok(Tenant {
             namespace: namespace.parse()?,
+            weight: 1,
             services,
             tasks,
             cpus: MilliCpus(20),
             memory: Bytes(15 << 20),
+            constraints: |_| json!([]),
             of_offer: 100,
         })
     }
@@ -56,9 +62,13 @@ impl Tenant {
             "memory": self.memory.to_string(),
             "disk": "0",
         });
-        let fields = json!({"resources": resources});
         (0..self.services).map(move |number| {
             let name = format!("service-{number}");
+            let constraints = (self.constraints)(number);
+            let fields = json!({
+                "resources": resources,
+                "placement": {"constraints": constraints},
+            });
             service_with(self.namespace.clone(), &name, self.tasks, &fields)
         })
     }
@@ -74,7 +84,7 @@ impl Tenant {
             let name = name.split('/').next().unwrap_or(name);
             let role = *roles
                 .entry(name)
-                .or_insert_with(|| mesos.add_role(1, [0; 2]));
+                .or_insert_with(|| mesos.add_role(tenant.weight, [0; 2]));
             mesos.add_framework(Framework {
                 role,
                 tasks: tenant.all_tasks(),
@@ -105,5 +115,17 @@ mod tests {
         assert_eq!(instances.sum::<u64>(), wanted);
         let launched = Tenant::in_mesos(&tenants, 10, [8000, 30 << 10]);
         assert_eq!((launched.tasks, wanted), (300, 300));
+    }
+
+    #[test]
+    fn each_service_has_the_constraints_of_its_number() {
+        let tenant = Tenant {
+            constraints: |number| json!([{"attribute": "machine", "is": number.to_string()}]),
+            ..Tenant::new("a", 2, 1).unwrap()
+        };
+        let asked = tenant.objects();
+        let asked = asked.map(|object| object.spec.pointer("/placement/constraints/0/is"));
+        let asked: Vec<Option<Value>> = asked.collect();
+        assert_eq!(asked, [Some(json!("0")), Some(json!("1"))]);
     }
 }

@@ -1,6 +1,7 @@
 //! The report of workloads that place tasks: what came of them here, and in the yardstick.
 
 use anyhow::Result;
+use kelson_model::object::DesiredObject;
 use serde_json::{Value, json};
 
 use crate::clock::peak_memory;
@@ -10,7 +11,6 @@ use crate::measure::Measure;
 use crate::mesos::{Amounts, Launched};
 use crate::options::Options;
 use crate::placed::Placed;
-use crate::plot::{Bar, Plot};
 use crate::report::Report;
 use crate::series::Series;
 use crate::tenant::Tenant;
@@ -31,6 +31,23 @@ pub struct Trial {
 }
 
 impl Trial {
+    /// Has all tasks of these tenants placed, asked for at once, on so many agents that have this
+    /// each; Mesos offers as many to the same tenants.
+    ///
+    /// # Errors
+    /// The revision is refused, or nothing more comes of it.
+    pub fn place(
+        name: &str,
+        cluster: &mut Cluster,
+        tenants: &[Tenant],
+        agents: (usize, Amounts),
+    ) -> Result<Trial> {
+        let objects: Vec<DesiredObject> = tenants.iter().flat_map(Tenant::objects).collect();
+        let tasks = tenants.iter().map(Tenant::all_tasks).sum();
+        let placed = cluster.place(&objects, tasks)?;
+        Trial::new(name, cluster, placed, tenants, agents)
+    }
+
     /// Notes what came of it, and lets Mesos offer so many agents that have this each to the same
     /// tenants.
     ///
@@ -108,16 +125,6 @@ impl Trial {
         report.details = trials.iter().map(Trial::details).collect();
         report.note("a task runs when the kernel has acknowledged to its agent that it does");
         report.note("the model of Mesos computes its allocator alone, and waits for its next second: nothing is stored, sent or started there");
-        let of_time = |measure: &&Measure| measure.unit == "ms";
-        let own = report.measures.iter().chain(&report.breakdown);
-        let own = own.filter(of_time).map(Bar::from);
-        let reference = report.reference.iter().map(|measure| Bar {
-            is_reference: true,
-            ..Bar::from(measure)
-        });
-        let bars: Vec<Bar> = own.chain(reference).collect();
-        let title = format!("{workload}: {}", report.what);
-        let subtitle = "bar: median; line: 99th percentile; red: goal; grey: reference";
-        report.publish(&Plot::new(&title, subtitle).bars("times", "ms", &bars))
+        report.publish_times()
     }
 }

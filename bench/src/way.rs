@@ -3,6 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kelson_model::id::Digest;
+use kelson_model::principal::Principal;
+use kelson_reconciler::client::{GrpcKernel, KernelPort as _};
 use kelson_testkit::Members;
 use kelson_trust::{ClientTls, Credentials, Dialer, Proof, Protocol};
 use serde_json::Value;
@@ -56,6 +59,19 @@ impl Way {
     pub fn measured(&self, address: &str, name: &str) -> Result<f64> {
         let page = self.exchange(address, "GET", "/metrics", "")?;
         value_of(&page, name).with_context(|| format!("{address} does not measure {name}"))
+    }
+
+    /// Stores a file, such as a component; gives the digest by which an object may name it then.
+    ///
+    /// # Errors
+    /// The members do not take it.
+    pub fn store(&self, members: &Members, content: Vec<u8>) -> Result<Digest> {
+        let tls = administrator(members, Protocol::Http2)?;
+        let dialer = Dialer::secure(members.addresses().parse()?, tls);
+        self.runtime.block_on(async {
+            let kernel = GrpcKernel::new(dialer, Principal::new("bench", "bench"));
+            anyhow::Ok(kernel.put_blob(content.into()).await?)
+        })
     }
 
     fn exchange(&self, address: &str, method: &str, path: &str, body: &str) -> Result<String> {

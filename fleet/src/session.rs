@@ -155,6 +155,7 @@ impl Pretender {
 
     fn attach(&self) -> v1::Attach {
         v1::Attach {
+            reads_kin: true,
             agent: self.agent.0,
             incarnation: self.incarnation,
             description: Some(self.description.clone()),

@@ -2,10 +2,10 @@
 //! no scheduler that is not there.
 //!
 //! *Flow:* what is in the box, in force or asked for and was not loaded yet is loaded, several side
-//! by side: it is compiled here while the leader does the same, and before it is in force.
-//! *Guarantees:* nobody waits for a component but the turns of its own framework, which begin once
-//! it is there; what cannot be loaded is told in the log and left to the faults of its seats; what
-//! is not here yet is fetched.
+//! by side: it is compiled here while the leader does the same, and before it is in force. What is
+//! none of these any more is let go of. *Guarantees:* nobody waits for a component but the turns of
+//! its own framework, which begin once it is there; what cannot be loaded is told in the log and
+//! left to the faults of its seats; what is not here yet is fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::blobs::BlobError;
+use crate::calm::Calm;
 use crate::kernel::Kernel;
 
 /// How long the loading of one may take before somebody should look.
@@ -46,7 +47,7 @@ fn in_the_box(kernel: &Kernel) -> Vec<Named> {
     let boxed = kernel.config().built_in.iter();
     let named = boxed.map(|in_box| Named {
         framework: in_box.name.clone(),
-        component: Digest::of(&in_box.component),
+        component: in_box.digest.clone(),
         limits: in_box.limits.clone(),
     });
     named.collect()
@@ -88,7 +89,7 @@ fn generations(state: &State) -> Vec<(ObjectKey, u64)> {
 /// Keeps what the state names loaded; returns when the log has stopped.
 pub async fn run_components(kernel: Kernel) {
     let heart = kernel.hearts().start("components");
-    let mut view = kernel.watch();
+    let mut view = Calm::new(kernel.watch());
     let places = std::thread::available_parallelism().map_or(LEAST_PLACES, usize::from);
     let places = Arc::new(Semaphore::new(places.max(LEAST_PLACES)));
     let in_the_box = in_the_box(&kernel);
@@ -97,7 +98,7 @@ pub async fn run_components(kernel: Kernel) {
     let mut begun: BTreeMap<Named, bool> = BTreeMap::new();
     let mut loading: JoinSet<(Named, bool)> = JoinSet::new();
     loop {
-        let state = view.borrow_and_update().clone();
+        let state = view.newest();
         // Most states differ in tasks only, and there may be a thousand in a second.
         let newest = Some((state.frameworks.clone(), generations(&state)));
         if newest != known {
@@ -105,6 +106,8 @@ pub async fn run_components(kernel: Kernel) {
             wanted = in_the_box.iter().cloned().collect();
             wanted.extend(in_force(&state));
             wanted.extend(asked_for(&state));
+            let components = wanted.iter().map(|named| named.component.clone());
+            kernel.keep_components(&components.collect());
         }
         drop(state);
         begun.retain(|named, _| wanted.contains(named));
@@ -124,11 +127,11 @@ pub async fn run_components(kernel: Kernel) {
         tokio::select! {
             changed = view.changed() => if changed.is_err() { return },
             Some(ended) = loading.join_next(), if !loading.is_empty() => match ended {
-                Ok((named, true)) => {
-                    if let Some(is_loading) = begun.get_mut(&named) {
-                        *is_loading = false;
-                    }
-                }
+                Ok((named, true)) => match begun.get_mut(&named) {
+                    Some(is_loading) => *is_loading = false,
+                    // Nobody wants it any more.
+                    None => known = None,
+                },
                 Ok((named, false)) => {
                     begun.remove(&named);
                 }
@@ -160,11 +163,11 @@ async fn has_ended(kernel: &Kernel, named: &Named) -> bool {
         limits,
     } = named;
     let mut boxed = kernel.config().built_in.iter();
-    let in_box = boxed.find(|in_box| Digest::of(&in_box.component) == *component);
+    let in_box = boxed.find(|in_box| in_box.digest == *component);
     let content = match in_box {
-        Some(in_box) => in_box.component.clone(),
+        Some(in_box) => Arc::clone(&in_box.component),
         None => match kernel.read_blob(component).await {
-            Ok(content) => content,
+            Ok(content) => content.into(),
             Err(error) => {
                 warn!(%framework, %component, %error, "the component cannot be read yet");
                 return !matches!(error, BlobError::Io { .. } | BlobError::Away { .. });

@@ -48,9 +48,24 @@ pub struct BuiltIn {
     /// `service`.
     pub name: String,
     /// Its component.
-    pub component: Vec<u8>,
+    pub component: Arc<[u8]>,
+    /// That of the component.
+    pub digest: Digest,
     /// What it may use.
     pub limits: Limits,
+}
+
+impl BuiltIn {
+    /// A framework with the usual limits.
+    #[must_use]
+    pub fn new(name: &str, component: &[u8]) -> Self {
+        Self {
+            name: name.to_owned(),
+            component: Arc::from(component),
+            digest: Digest::of(component),
+            limits: Limits::default(),
+        }
+    }
 }
 
 /// How a kernel is started.
@@ -410,7 +425,7 @@ impl Kernel {
         self.inner.components.borrow().clone()
     }
 
-    /// Hears of every component that joins [`Self::components`].
+    /// Hears of every component that joins or leaves [`Self::components`].
     pub fn watch_components(&self) -> watch::Receiver<Arc<BTreeSet<Digest>>> {
         self.inner.components.subscribe()
     }
@@ -421,6 +436,19 @@ impl Kernel {
             Arc::make_mut(known).insert(component);
         });
         self.poke();
+    }
+
+    /// Lets go of the components that are not among these. Whoever is called in vain for that finds
+    /// them gone from [`Self::components`].
+    pub(crate) fn keep_components(&self, wanted: &BTreeSet<Digest>) {
+        self.inner.components.send_if_modified(|known| {
+            let gone: Vec<Digest> = known.difference(wanted).cloned().collect();
+            for component in &gone {
+                Arc::make_mut(known).remove(component);
+                self.host().unload(component);
+            }
+            !gone.is_empty()
+        });
     }
 
     /// The blobs on this member's disk.

@@ -15,6 +15,7 @@ pub mod archive;
 mod attendance;
 mod authorities;
 pub mod blobs;
+mod calm;
 mod clock;
 pub mod codec;
 mod comparison;

@@ -26,6 +26,7 @@ use kelson_model::request::Refusal;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::calm::Calm;
 use crate::kernel::Kernel;
 use crate::leader::{DutyEnd, Tenure};
 use crate::proposing::SubmitError;
@@ -237,10 +238,10 @@ pub async fn run_record(kernel: Kernel) {
 /// Brings the members of the log in line with the records, while this member leads.
 pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
     let heart = tenure.hearts().start("members");
-    let mut view = tenure.watch();
+    let mut view = Calm::new(tenure.watch());
     loop {
         heart.works("looks at the members", PATIENCE.saturating_mul(3));
-        let state = view.borrow_and_update().clone();
+        let state = view.newest();
         let members = tenure.member().members();
         if let Some(version) = next_version(&state, &members) {
             let raise = Command::SetClusterVersion(SetClusterVersion { version });

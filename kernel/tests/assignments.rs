@@ -8,11 +8,15 @@ use std::time::Duration;
 use kelson_kernel_core::State;
 use kelson_kernel_core::port::Op;
 use kelson_model::id::{AgentId, TaskId};
-use kelson_proto::v1;
 use kelson_proto::v1::agent_message::Message as Up;
+use kelson_proto::v1::assignment::Order;
 use kelson_proto::v1::kernel_message::Message as Down;
+use kelson_proto::{PAGE, v1};
+use prost::Message as _;
+use serde_json::json;
 
-use crate::sessions::{Listener, commit, tasks, with_task};
+use crate::sessions::{Listener, commit, launch, serve, tasks, template, with_task};
+use crate::support::{self, session};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -56,6 +60,7 @@ async fn an_assignment_is_told_once_whatever_its_agent_says_of_the_task() {
         slot: 1,
         agent: AgentId(1),
         environment: BTreeMap::new(),
+        resources: BTreeMap::new(),
     };
     commit(&kernel, std::iter::once(second)).await;
     assert_eq!(told_up_to(&mut agent, 2).await, [2]);
@@ -67,4 +72,38 @@ async fn an_assignment_is_told_once_whatever_its_agent_says_of_the_task() {
     assert_eq!(tasks(&pages), BTreeSet::from([2]));
     let unchanged: Vec<u64> = pages.into_iter().flat_map(|page| page.unchanged).collect();
     assert_eq!(unchanged, [1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ten_thousand_tasks_of_one_agent_are_told_in_pages_that_fit() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    let address = serve(&kernel).await;
+    let mut first = Listener::attach(&address, 0, 1, "").await;
+    let agent = AgentId(first.attached().await.agent);
+    assert!(first.list().await.is_empty());
+    drop(first);
+    launch(&kernel, template(json!({})), agent, 10_000).await;
+
+    let says = |order| matches!(order, Order::Run(spec) if !spec.template_json.is_empty());
+    for (incarnation, reads_kin) in [(2, true), (3, false)] {
+        let attach = v1::Attach {
+            incarnation,
+            reads_kin,
+            token: "token".to_owned(),
+            ..session::attach(agent.0)
+        };
+        let mut again = Listener::begin(&address, attach).await;
+        again.attached().await;
+        let pages = again.list().await;
+        assert_eq!(tasks(&pages).len(), 10_000);
+        assert!(pages.len() > 1, "all of them fit one page");
+        for page in pages {
+            assert!(page.encoded_len() <= PAGE + 100);
+            let mut orders = page.tasks.into_iter().filter_map(|task| task.order);
+            // The first says for all what they run, to whoever reads it so.
+            assert!(orders.next().is_some_and(says));
+            assert!(orders.all(|order| says(order) != reads_kin));
+        }
+    }
 }

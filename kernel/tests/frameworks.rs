@@ -4,6 +4,7 @@
 
 use crate::support;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
@@ -13,13 +14,14 @@ use kelson_kernel::{Kernel, KernelConfig, Place, leader, run_components};
 use kelson_kernel_core::port::COMPILATION;
 use kelson_kernel_core::record::Framework;
 use kelson_model::framework::{Ceiling, FaultCause};
+use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::text::MESSAGE_BYTES;
 use serde_json::json;
 
 use self::support::talker::{Talker, accept, framework};
 
-async fn start(data_dir: &Path, host: Talker) -> Kernel {
+async fn start(data_dir: &Path, host: Arc<Talker>) -> Kernel {
     let config = KernelConfig {
         data_dir: data_dir.to_owned(),
         lease: Duration::from_secs(10),
@@ -28,7 +30,7 @@ async fn start(data_dir: &Path, host: Talker) -> Kernel {
         repository: None,
         place: Place::default(),
     };
-    let kernel = Kernel::start(config, Arc::new(host)).await.unwrap();
+    let kernel = Kernel::start(config, host).await.unwrap();
     tokio::spawn(run_components(kernel.clone()));
     kernel
 }
@@ -44,7 +46,7 @@ async fn judged(kernel: &Kernel, name: &str) -> Arc<Framework> {
 #[tokio::test]
 async fn a_framework_that_says_too_much_is_at_fault_and_the_next_is_put_in_force() {
     let folder = tempfile::tempdir().unwrap();
-    let kernel = start(folder.path(), Talker::default()).await;
+    let kernel = start(folder.path(), Arc::default()).await;
     let running = tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
     let config = json!({"text": "x".repeat(150 << 10)});
     let objects = vec![
@@ -80,7 +82,7 @@ async fn the_loop_is_not_late_while_a_component_may_still_be_compiled() {
         hanging: Mutex::new(Some(hanging)),
         ..Talker::default()
     };
-    let kernel = start(folder.path(), host).await;
+    let kernel = start(folder.path(), Arc::new(host)).await;
     tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
     let slow = framework(&kernel, "slow", "hang Slow 1", json!({})).await;
     accept(&kernel, vec![slow]).await;
@@ -102,4 +104,26 @@ async fn the_loop_is_not_late_while_a_component_may_still_be_compiled() {
     held.send(()).unwrap();
     assert!(judged(&kernel, "slow").await.fault.is_none());
     assert_eq!(until("waits for a change").await, None);
+}
+
+#[tokio::test]
+async fn a_component_that_no_framework_uses_any_more_is_let_go_of() {
+    let folder = tempfile::tempdir().unwrap();
+    let host = Arc::<Talker>::default();
+    let kernel = start(folder.path(), Arc::clone(&host)).await;
+    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    let (old, new) = ("describe Bird 10", "describe Bird 11");
+    let birds = framework(&kernel, "birds", old, json!({})).await;
+    accept(&kernel, vec![birds]).await;
+    let old = Digest::of(old.as_bytes());
+    let in_force = judged(&kernel, "birds").await.component.clone();
+    assert_eq!(in_force.as_ref(), Some(&old));
+    let birds = framework(&kernel, "birds", new, json!({})).await;
+    accept(&kernel, vec![birds]).await;
+    let mut components = kernel.watch_components();
+    let gone = components.wait_for(|components| !components.contains(&old));
+    let gone = tokio::time::timeout(Duration::from_secs(60), gone).await;
+    assert!(gone.unwrap().is_ok());
+    let new = Digest::of(new.as_bytes());
+    assert_eq!(*host.loaded.lock().unwrap(), BTreeSet::from([new]));
 }

@@ -57,7 +57,8 @@ async fn get(address: &str, path: &str) -> (u16, Value) {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_member_takes_a_change_and_shows_it_at_once_and_all_come_to_the_same_state() {
     let peers = start().trio().await;
-    for (place, peer) in (1..).zip(&peers) {
+    // A namespace that weighs 1 is as if nobody had said anything of it.
+    for (place, peer) in (2..).zip(&peers) {
         let client = format!("client-{place}");
         let reply = peer.kernel.submit(weight(&client, 1, place)).await.unwrap();
         assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
@@ -69,6 +70,14 @@ async fn any_member_takes_a_change_and_shows_it_at_once_and_all_come_to_the_same
             place,
             "it is shown where it was asked"
         );
+        // By lease it is as fresh everywhere: whoever does not lead asks the one that does.
+        for any in &peers {
+            let (number, list) = get(&any.address, "/v1/namespaces?lease=true").await;
+            let mut items = list["items"].as_array().unwrap().iter();
+            let is_shown =
+                items.any(|one| one["name"] == client.as_str() && one["weight"] == place);
+            assert!(number == 200 && is_shown, "{list}");
+        }
         // Asked again at another member, it is answered alike.
         let other = &peers[usize::try_from(place).unwrap() % 3];
         let again = other

@@ -9,43 +9,96 @@
 
 use crate::support;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use support::{get, serve};
 
-/// Reads a page as strictly as a scraper: each sample belongs to a family that was described before
-/// it, is a number, and comes once; the page says where it ends.
+/// Reads a page as strictly as OpenMetrics 1.0 is written: a scraper throws all of it away for one
+/// line that it does not take.
 fn samples(page: &str) -> BTreeMap<String, f64> {
-    let mut kinds: BTreeMap<&str, &str> = BTreeMap::new();
-    let mut samples = BTreeMap::new();
     let body = page.strip_suffix("# EOF\n").unwrap();
+    let mut families = BTreeSet::new();
+    let mut samples = BTreeMap::new();
+    let mut buckets: BTreeMap<&str, Vec<(f64, f64)>> = BTreeMap::new();
+    // What is being told: all of a family stands together, behind its help and its kind.
+    let (mut family, mut kind) = ("", "");
     for line in body.lines() {
+        if let Some(described) = line.strip_prefix("# HELP ") {
+            let (name, help) = described.split_once(' ').unwrap();
+            assert!(name.starts_with("kelson_") && is_name(name), "{line}");
+            assert!(families.insert(name), "{name} is described twice");
+            assert!(help.len() > 1, "{line}");
+            (family, kind) = (name, "");
+            continue;
+        }
         if let Some(described) = line.strip_prefix("# TYPE ") {
-            let (name, kind) = described.split_once(' ').unwrap();
-            assert_eq!(kinds.insert(name, kind), None, "{name} is described twice");
+            assert_eq!(kind, "", "{line}");
+            kind = described.strip_prefix(family).unwrap().trim_start();
             continue;
         }
-        if line.starts_with("# HELP ") {
-            continue;
-        }
+        // There is no time behind the number: the scraper has its own.
         let (sample, value) = line.rsplit_once(' ').unwrap();
-        let name = sample.split('{').next().unwrap();
-        let is_of = |(family, kind): (&&str, &&str)| {
-            let endings: &[&str] = match *kind {
-                "counter" => &["_total"],
-                "gauge" => &[""],
-                "histogram" => &["_bucket", "_count", "_sum"],
-                other => panic!("{family} is a {other}"),
-            };
-            endings.iter().any(|end| name == format!("{family}{end}"))
-        };
-        assert!(kinds.iter().any(is_of), "nothing describes {line}");
-        assert!(name.starts_with("kelson_"), "{name}");
         let value: f64 = value.parse().unwrap();
+        let (name, labels) = match sample.split_once('{') {
+            Some((name, rest)) => (name, labels(rest.strip_suffix('}').unwrap())),
+            None => (sample, BTreeMap::new()),
+        };
+        let bound = labels.get("le");
+        let ending = name.strip_prefix(family);
+        match (kind, ending.unwrap_or("of another family")) {
+            ("gauge", "") | ("counter", "_total") | ("histogram", "_count" | "_sum") => {
+                assert_eq!(bound, None, "{line}");
+            }
+            ("histogram", "_bucket") => {
+                let bound = bound.unwrap().parse().unwrap();
+                buckets.entry(family).or_default().push((bound, value));
+            }
+            _ => panic!("{line} is no sample of the {kind} {family}"),
+        }
+        assert!(value.is_finite() && value >= 0.0, "{line}");
         let twice = samples.insert(sample.to_owned(), value);
         assert_eq!(twice, None, "{sample} comes twice");
     }
+    for (family, buckets) in buckets {
+        let grow = |pair: &[(f64, f64)]| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1;
+        assert!(buckets.windows(2).all(grow), "{family}: {buckets:?}");
+        let all = samples[&format!("{family}_count")];
+        assert_eq!(buckets.last(), Some(&(f64::INFINITY, all)), "{family}");
+    }
     samples
+}
+
+fn is_name(text: &str) -> bool {
+    let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    text.bytes().all(is_part) && !text.starts_with(|first: char| first.is_ascii_digit())
+}
+
+/// The labels that stand between braces, each once; a value ends at the first quote that is not
+/// spelt out.
+fn labels(text: &str) -> BTreeMap<&str, String> {
+    let mut labels = BTreeMap::new();
+    let mut rest = text;
+    loop {
+        let (name, quoted) = rest.split_once("=\"").unwrap();
+        assert!(!name.is_empty() && is_name(name), "{text}");
+        let (mut value, mut letters) = (String::new(), quoted.chars());
+        loop {
+            match letters.next().unwrap() {
+                '"' => break,
+                '\\' => match letters.next().unwrap() {
+                    'n' => value.push('\n'),
+                    letter @ ('\\' | '"') => value.push(letter),
+                    other => panic!("\\{other} in {text}"),
+                },
+                letter => value.push(letter),
+            }
+        }
+        assert_eq!(labels.insert(name, value), None, "{text}");
+        rest = match letters.as_str() {
+            "" => return labels,
+            more => more.strip_prefix(',').unwrap(),
+        };
+    }
 }
 
 #[tokio::test]
@@ -54,11 +107,8 @@ async fn a_scraper_reads_what_a_member_does() {
     let kernel = support::start(folder.path()).await;
     let address = serve(&kernel).await;
     let answer = get(&address, "/metrics").await;
-    assert!(
-        answer
-            .head
-            .contains("content-type: application/openmetrics-text")
-    );
+    let form = "content-type: application/openmetrics-text; version=1.0.0; charset=utf-8";
+    assert!(answer.head.contains(form), "{}", answer.head);
     let before = samples(&answer.body);
     assert_eq!(before["kelson_raft_is_leader"], 1.0);
     assert!(before["kelson_process_resident_bytes"] > 1e6);

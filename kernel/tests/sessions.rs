@@ -20,9 +20,10 @@ use kelson_model::request::{Accept, DeleteVolume, Stage, StopTask};
 use kelson_model::template::TaskTemplate;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::agents_client::AgentsClient;
+use kelson_proto::v1::assignment::Order;
 use kelson_proto::v1::kernel_client::KernelClient;
 use kelson_proto::v1::kernel_message::Message as Down;
-use kelson_proto::{MAX_MESSAGE, PAGE, v1};
+use kelson_proto::{MAX_MESSAGE, v1};
 use prost::Message as _;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -70,7 +71,7 @@ pub(crate) async fn commit(kernel: &Kernel, ops: impl Iterator<Item = Op>) {
 }
 
 /// Makes a Service with a framework that handles it, and launches tasks of it on an agent.
-async fn launch(kernel: &Kernel, spec: Value, agent: AgentId, count: u32) {
+pub(crate) async fn launch(kernel: &Kernel, spec: Value, agent: AgentId, count: u32) {
     let description = Description {
         name: "service".to_owned(),
         version: "1".to_owned(),
@@ -136,13 +137,14 @@ async fn launch(kernel: &Kernel, spec: Value, agent: AgentId, count: u32) {
             template: 0,
             slot: *slot,
             agent,
-            environment: BTreeMap::new(),
+            environment: [("TEXT".to_owned(), "x".repeat(100))].into(),
+            resources: BTreeMap::new(),
         });
         commit(kernel, ops).await;
     }
 }
 
-fn template(extra: Value) -> Value {
+pub(crate) fn template(extra: Value) -> Value {
     let mut run = json!({"command": "true"});
     run.as_object_mut()
         .unwrap()
@@ -159,7 +161,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    async fn attach(address: &str, agent: u64, incarnation: u64, cluster: &str) -> Self {
+    pub(crate) async fn attach(address: &str, agent: u64, incarnation: u64, cluster: &str) -> Self {
         Self::resume(address, agent, (incarnation, 0), 0, cluster).await
     }
 
@@ -171,8 +173,8 @@ impl Listener {
         index: u64,
         cluster: &str,
     ) -> Self {
-        let (up, messages) = mpsc::channel(16);
         let attach = v1::Attach {
+            reads_kin: true,
             session,
             index,
             agent,
@@ -189,6 +191,12 @@ impl Listener {
             token: "token".to_owned(),
             cluster: cluster.to_owned(),
         };
+        Self::begin(address, attach).await
+    }
+
+    /// Begins a session with these words.
+    pub(crate) async fn begin(address: &str, attach: v1::Attach) -> Self {
+        let (up, messages) = mpsc::channel(16);
         let this = Up::Attach(attach);
         up.send(v1::AgentMessage {
             message: Some(this),
@@ -244,7 +252,7 @@ impl Listener {
     }
 }
 
-async fn serve(kernel: &Kernel) -> String {
+pub(crate) async fn serve(kernel: &Kernel) -> String {
     let address = format!("http://{}", support::serve(kernel).await);
     // Ends with the test's runtime.
     tokio::spawn(api::run_dispatch(kernel.clone()));
@@ -254,30 +262,6 @@ async fn serve(kernel: &Kernel) -> String {
 pub(crate) fn tasks(pages: &[v1::Assignments]) -> BTreeSet<u64> {
     let all = pages.iter().flat_map(|page| &page.tasks);
     all.map(|one| one.task).collect()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_tasks_of_one_agent_are_told_in_pages_that_fit() {
-    let folder = tempfile::tempdir().unwrap();
-    let kernel = support::start(folder.path()).await;
-    let address = serve(&kernel).await;
-    let mut first = Listener::attach(&address, 0, 1, "").await;
-    let agent = AgentId(first.attached().await.agent);
-    assert!(first.list().await.is_empty());
-    drop(first);
-    let spec = template(json!({"env": {"TEXT": "x".repeat(200)}}));
-    launch(&kernel, spec, agent, 10_000).await;
-
-    let mut again = Listener::attach(&address, agent.0, 2, "").await;
-    again.attached().await;
-    let pages = again.list().await;
-    assert_eq!(tasks(&pages).len(), 10_000);
-    let bytes: usize = pages.iter().map(v1::Assignments::encoded_len).sum();
-    assert!(
-        bytes > MAX_MESSAGE,
-        "as one message it would not fit: {bytes}"
-    );
-    assert!(pages.iter().all(|page| page.encoded_len() <= PAGE + 100));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -330,9 +314,12 @@ async fn long_contents_of_files_travel_as_blobs_and_short_ones_with_their_task()
         assert!(page.encoded_len() < 80 * 1000, "{}", page.encoded_len());
         for task in page.tasks {
             told.insert(task.task);
-            let Some(v1::assignment::Order::Run(spec)) = task.order else {
+            let Some(Order::Run(spec)) = task.order else {
                 panic!("not to be run: {task:?}");
             };
+            if spec.workload.is_empty() {
+                continue;
+            }
             let template: TaskTemplate = serde_json::from_str(&spec.template_json).unwrap();
             let [long, short] = template.run.files.as_slice() else {
                 panic!("not its files: {template:?}");
@@ -480,7 +467,7 @@ async fn a_volume_that_is_given_up_is_gone_once_its_agent_has_it_no_more() {
         panic!("only changes are told");
     };
     let order = page.tasks.into_iter().find_map(|task| task.order);
-    let Some(v1::assignment::Order::Run(spec)) = order else {
+    let Some(Order::Run(spec)) = order else {
         panic!("not to be run: {order:?}");
     };
     let given = spec.volumes.into_iter().next().unwrap();

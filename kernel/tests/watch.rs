@@ -7,9 +7,7 @@ use crate::support;
 use kelson_kernel::Kernel;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_client::KernelClient;
-use kelson_proto::v1::{
-    CheckState, StatusUpdates, TaskState, TaskStatus, WatchBatch, WatchRequest,
-};
+use kelson_proto::v1::{Exit, StatusUpdates, TaskState, TaskStatus, WatchBatch, WatchRequest};
 use tonic::Streaming;
 
 use crate::sessions::with_task;
@@ -70,7 +68,7 @@ async fn a_token_of_another_life_begins_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_brief_watch_tells_where_tasks_stand_and_not_how_they_do() {
+async fn a_brief_watch_tells_of_a_task_once_somebody_has_ended_it() {
     let folder = tempfile::tempdir().unwrap();
     let (_kernel, address, agent) = with_task(folder.path()).await;
     let mut client = KernelClient::connect(address).await.unwrap();
@@ -79,27 +77,42 @@ async fn a_brief_watch_tells_where_tasks_stand_and_not_how_they_do() {
         brief: true,
         ..WatchRequest::default()
     };
-    let mut rows = client.watch(request).await.unwrap().into_inner();
+    let kinds = |batch: WatchBatch| -> Vec<String> {
+        let rows = batch.rows.into_iter();
+        rows.map(|row| row.kind).collect()
+    };
+    let mut rows = client.watch(request.clone()).await.unwrap().into_inner();
     let all = next(&mut rows).await;
     assert!(all.restart && all.current, "{all:?}");
-    assert_eq!(all.rows.len(), 2);
+    let begun = all.index;
+    assert_eq!(kinds(all), ["object"]);
 
-    let healths = [CheckState::Unknown, CheckState::Healthy];
+    let killed = Exit {
+        signal: Some(9),
+        ..Exit::default()
+    };
+    let steps = [
+        (TaskState::Running, None),
+        (TaskState::Failed, Some(killed)),
+    ];
     let mut told: Vec<Vec<String>> = Vec::new();
-    for (sequence, health) in (1..).zip(healths) {
+    for (sequence, (state, exit)) in (1..).zip(steps) {
         let status = TaskStatus {
             task: 1,
             sequence,
-            state: TaskState::Running.into(),
-            health: health.into(),
+            state: state.into(),
+            exit,
             ..TaskStatus::default()
         };
         let statuses = vec![status];
         agent.say(Up::Statuses(StatusUpdates { statuses })).await;
         let batch = next(&mut rows).await;
-        assert!(batch.index > all.index && !batch.restart, "{batch:?}");
-        told.push(batch.rows.into_iter().map(|row| row.kind).collect());
+        assert!(batch.index > begun && !batch.restart, "{batch:?}");
+        told.push(batch.rows.into_iter().map(|row| row.key).collect());
     }
-    // Its object counts it among those that run, and then among the healthy ones.
-    assert_eq!(told, [vec!["task".to_owned()], Vec::new()]);
+    // Its object counts it among those that run, and then no more: that is no row.
+    assert_eq!(told, [Vec::new(), vec!["tsk_1".to_owned()]]);
+    // Whoever begins to watch now is told of it at once.
+    let mut anew = client.watch(request).await.unwrap().into_inner();
+    assert_eq!(kinds(next(&mut anew).await), ["object", "task"]);
 }

@@ -121,6 +121,14 @@ impl Digest {
         &self.0
     }
 
+    /// What it begins with as a number, below 2^53 so that every guest language can hold it.
+    pub fn number(&self) -> u64 {
+        let first = self.0.get(..13);
+        first
+            .and_then(|hex| u64::from_str_radix(hex, 16).ok())
+            .unwrap_or(0)
+    }
+
     /// The hash itself.
     pub fn to_bytes(&self) -> [u8; 32] {
         of_hex(&self.0)
@@ -264,6 +272,7 @@ mod tests {
         let digest = Digest::of(b"");
         let bytes = digest.to_bytes();
         assert_eq!((bytes.first(), bytes.last()), (Some(&0xe3), Some(&0x55)));
+        assert_eq!(digest.number(), 0xe_3b0c_4429_8fc1);
         assert_eq!(Digest::from_bytes(&bytes), digest);
         let revision: Revision = "0123456789abcdef0123456789abcdef01234567".parse().unwrap();
         assert_eq!(Revision::from_bytes(&revision.to_bytes()), revision);

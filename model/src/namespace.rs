@@ -1,14 +1,16 @@
-//! What a manifest says of a namespace: its weight, what it is sure of, the most that it holds, and
-//! how far its tasks come before others.
+//! What a manifest says of a namespace: its weight, what it is sure of, the most that it holds,
+//! what is kept for it, and how far its tasks come before others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use serde::de::{Deserializer, Error as _};
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
 
-use crate::object::{Namespace, ObjectKey};
+use crate::object::{Namespace, ObjectKey, is_valid_name};
+use crate::placement::{Constraint, Rule};
 use crate::priority::Priority;
 use crate::quantity::{Bytes, MilliCpus, ParseQuantityError};
 use crate::resources::{Amount, Others, Resources, check_resource_name};
@@ -38,6 +40,92 @@ pub struct NamespaceSpec {
     /// around it, and at the top not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preempts: Option<bool>,
+    /// Room that is kept for it on some agents, whether it uses that or not.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reservations: Vec<ReservationWish>,
+}
+
+/// So much on so many agents, for the tasks in a namespace and in all below it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReservationWish {
+    /// Tells it from the others of the namespace.
+    pub name: String,
+    /// On how many agents.
+    #[serde(default = "one")]
+    pub agents: u32,
+    /// What must hold of each of them.
+    #[serde(default)]
+    pub constraints: Vec<Constraint>,
+    /// How much on each of them.
+    pub resources: Amounts,
+}
+
+impl ReservationWish {
+    /// Most of one namespace.
+    pub const MOST: usize = 16;
+    /// Most agents of one.
+    pub const MOST_AGENTS: u32 = 1000;
+
+    fn check(&self) -> Result<(), String> {
+        let name = &self.name;
+        let is_of_one_agent = |constraint: &Constraint| match constraint.rule() {
+            Some(Rule::Is(_) | Rule::Like(_) | Rule::Unlike(_)) => true,
+            Some(
+                Rule::MaxPer(_)
+                | Rule::Cluster
+                | Rule::GroupBy(_)
+                | Rule::With(_)
+                | Rule::Without(_),
+            )
+            | None => false,
+        };
+        if !is_valid_name(name) {
+            return Err("the name of a reservation is 1 to 63 of a-z, 0-9 and -".to_owned());
+        }
+        if !(1..=Self::MOST_AGENTS).contains(&self.agents) {
+            let most = Self::MOST_AGENTS;
+            return Err(format!("reservation {name} is on 1 to {most} agents"));
+        }
+        if !self.constraints.iter().all(is_of_one_agent) {
+            return Err(format!(
+                "a constraint of reservation {name} says `is`, `like` or `unlike`"
+            ));
+        }
+        if self.resources.to_resources() == Resources::default() {
+            return Err(format!("reservation {name} keeps nothing"));
+        }
+        Ok(())
+    }
+}
+
+/// Room that an agent keeps for a namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Reservation {
+    /// For whose tasks: those in it and in all below it.
+    pub namespace: Namespace,
+    /// What its manifest calls it.
+    pub name: String,
+    /// How much.
+    pub resources: Resources,
+    /// What these tasks and their volumes hold on the agent, which may be more.
+    pub used: Resources,
+}
+
+fn check_reservations(all: &[ReservationWish]) -> Result<(), String> {
+    if all.len() > ReservationWish::MOST {
+        let most = ReservationWish::MOST;
+        return Err(format!("a namespace has at most {most} reservations"));
+    }
+    let mut names = BTreeSet::new();
+    for one in all {
+        one.check()?;
+        if !names.insert(&one.name) {
+            return Err(format!("there are two reservations {}", one.name));
+        }
+    }
+    Ok(())
 }
 
 fn one() -> u32 {
@@ -54,14 +142,15 @@ impl NamespaceSpec {
     /// Says what is wrong with it.
     pub fn from_spec(spec: &Spec) -> Result<Self, String> {
         let read = Self::deserialize(spec.value()).map_err(|error| error.to_string())?;
-        if (1..=Self::MAX_WEIGHT).contains(&read.weight) {
-            return Ok(read);
+        if !(1..=Self::MAX_WEIGHT).contains(&read.weight) {
+            return Err(format!(
+                "{} is not a weight, which is a number from 1 to {}",
+                read.weight,
+                Self::MAX_WEIGHT
+            ));
         }
-        Err(format!(
-            "{} is not a weight, which is a number from 1 to {}",
-            read.weight,
-            Self::MAX_WEIGHT
-        ))
+        check_reservations(&read.reservations)?;
+        Ok(read)
     }
 }
 
@@ -100,6 +189,21 @@ impl Amounts {
     /// Whether nothing is said of any.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The same, with nothing of what is not named.
+    pub fn to_resources(&self) -> Resources {
+        let own = |name: &str| self.get(name).unwrap_or(0);
+        let others = self.iter();
+        let others = others.filter(|(name, _)| !matches!(*name, "cpus" | "memory" | "disk"));
+        Resources {
+            cpus: MilliCpus(own("cpus")),
+            memory: Bytes(own("memory")),
+            disk: Bytes(own("disk")),
+            others: others
+                .map(|(name, amount)| (Arc::from(name), Amount(amount)))
+                .collect(),
+        }
     }
 
     /// The first resource of which there is more in `held` than here, and how much is here.
@@ -251,5 +355,43 @@ mod tests {
         }
         assert!(read(json!({"wieght": 1})).is_err());
         assert!(read(json!({"limit": {"cpus": 5}})).is_err());
+    }
+
+    #[test]
+    fn a_reservation_says_how_much_and_on_which_agents_and_nothing_that_could_not_be_kept() {
+        let read = |reservations: serde_json::Value| {
+            let spec = Spec::from(json!({"reservations": reservations}));
+            NamespaceSpec::from_spec(&spec).map(|spec| spec.reservations)
+        };
+        let some = json!({"cpus": "4", "gpus": "1"});
+        let plain = read(json!([{"name": "db", "resources": some}])).unwrap();
+        let plain = plain.first().unwrap();
+        assert_eq!((plain.agents, plain.constraints.len()), (1, 0));
+        let amount = plain.resources.to_resources();
+        assert_eq!(amount.to_string(), "4 cpus, 0 memory, 0 disk, 1 gpus");
+        let placed = |rule: serde_json::Value| json!([{"name": "db", "resources": some, "constraints": [rule]}]);
+        assert!(read(placed(json!({"attribute": "zone", "is": "a"}))).is_ok());
+        for (wrong, word) in [
+            (json!([{"name": "DB", "resources": some}]), "the name of"),
+            (
+                json!([{"name": "db", "resources": some, "agents": 0}]),
+                "1 to 1000 agents",
+            ),
+            (
+                json!([{"name": "db", "resources": {"cpus": "0"}}]),
+                "keeps nothing",
+            ),
+            (
+                json!([{"name": "db", "resources": some}, {"name": "db", "resources": some}]),
+                "two reservations db",
+            ),
+            (
+                placed(json!({"attribute": "zone", "unique": true})),
+                "says `is`",
+            ),
+        ] {
+            let error = read(wrong).unwrap_err();
+            assert!(error.contains(word), "{error}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use crate::spec::Spec;
 
 /// A namespace: a path of names, `shop/checkout`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "String")]
 pub struct Namespace(String);
 
 /// Whether `name` is a valid name: `[a-z0-9-]`, 1 to 63 characters.
@@ -208,6 +208,19 @@ impl DesiredObject {
     /// The largest object, as JSON: what fits into one entry of the kernel's log with room to
     /// spare.
     pub const MAX_BYTES: usize = 160 << 10;
+
+    /// How many bytes it has as JSON. Its specification is JSON, and is not read for that.
+    pub fn size(&self) -> usize {
+        let nothing = Spec::default();
+        let around = Self {
+            spec: nothing.clone(),
+            ..self.clone()
+        };
+        let around = serde_json::to_vec(&around).map_or(usize::MAX, |json| json.len());
+        around
+            .saturating_sub(nothing.text().len())
+            .saturating_add(self.spec.text().len())
+    }
 }
 
 /// How well an object does what it is for: an axis of its own beside [`Sync`].
@@ -264,5 +277,31 @@ impl fmt::Display for Health {
 impl fmt::Display for Sync {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn the_size_of_an_object_is_that_of_its_json() {
+        let mut object = DesiredObject {
+            key: ObjectKey::new("Service", Namespace::default_namespace(), "web"),
+            labels: [("team".to_owned(), "\"é\"".to_owned())].into(),
+            lifecycle: Lifecycle::default(),
+            spec: serde_json::json!({"run": {"args": ["\n", 0.1, null]}}).into(),
+            origin: Origin {
+                file: "web.yaml".to_owned(),
+                line: 1,
+                column: None,
+            },
+            written: None,
+        };
+        for written in [None, Some(Digest::of(b"web"))] {
+            object.written = written;
+            assert_eq!(object.size(), serde_json::to_vec(&object).unwrap().len());
+        }
     }
 }

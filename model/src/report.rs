@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::member::MemberRow;
 use crate::object::{Health, ObjectKey, Origin, RolloutState, Sync};
+use crate::resources::Resources;
 use crate::source::{Fault, Held, Kept};
 
 /// `apiVersion` of every manifest and every report.
@@ -261,6 +262,9 @@ pub struct TaskRow {
     /// Port numbers by name.
     #[serde(default)]
     pub ports: BTreeMap<String, u16>,
+    /// What it takes from its agent until it has ended; an older kernel does not say.
+    #[serde(default)]
+    pub resources: Option<Resources>,
     /// RFC 3339.
     #[serde(default)]
     pub started_at: Option<String>,

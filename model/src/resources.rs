@@ -132,6 +132,10 @@ pub fn check_resource_name(name: &str) -> Result<(), String> {
 }
 
 impl Resources {
+    /// Most that an agent has of one, in thousandths or bytes: schedulers hold no larger numbers,
+    /// and some file systems say that they have no end.
+    pub const MOST: u64 = (1 << 53) - 1;
+
     /// What every agent has, and nothing else.
     pub fn new(cpus: MilliCpus, memory: Bytes, disk: Bytes) -> Self {
         Self {
@@ -165,6 +169,35 @@ impl Resources {
         let others = others.map(|(name, amount)| (name.clone(), amount));
         self.others = others.chain(devices.iter().map(counted)).collect();
         self
+    }
+
+    /// The same with no more of what is named here than this, in thousandths of one or bytes.
+    #[must_use]
+    pub fn at_most(&self, amounts: &BTreeMap<String, u64>) -> Self {
+        if amounts.is_empty() {
+            return self.clone();
+        }
+        let of = |name: &str| {
+            let most = amounts.get(name).copied().unwrap_or(u64::MAX);
+            self.amount_of(name).min(most)
+        };
+        let names = self.others.iter().map(|(name, _)| name);
+        Self {
+            cpus: MilliCpus(of("cpus")),
+            memory: Bytes(of("memory")),
+            disk: Bytes(of("disk")),
+            others: names.map(|name| (name.clone(), Amount(of(name)))).collect(),
+        }
+    }
+
+    /// How much there is of what `whole` has more of; [`Resources::at_most`] makes `self` of both.
+    pub fn less_than(&self, whole: &Resources) -> BTreeMap<String, u64> {
+        let others = whole.others.iter().map(|(name, _)| &**name);
+        let names = ["cpus", "memory", "disk"].into_iter().chain(others);
+        let amounts = names.map(|name| (name, self.amount_of(name)));
+        let less = amounts.filter(|(name, amount)| *amount < whole.amount_of(name));
+        less.map(|(name, amount)| (name.to_owned(), amount))
+            .collect()
     }
 
     /// Whether `self` holds at least `wanted` of everything.
@@ -379,6 +412,19 @@ mod tests {
         };
         let text = serde_json::to_string(&sum).unwrap();
         assert_eq!(read(&text), Ok(sum));
+    }
+
+    #[test]
+    fn less_of_some_resources_is_told_by_their_names() {
+        let whole = r#"{"cpus":"2","memory":"1Gi","disk":"0","gpus":"1","tapes":"2"}"#;
+        let whole = read(whole).unwrap();
+        let less = BTreeMap::from([("cpus".to_owned(), 500), ("gpus".to_owned(), 0)]);
+        let taken = whole.at_most(&less);
+        assert_eq!(taken.to_string(), "0.5 cpus, 1Gi memory, 0 disk, 2 tapes");
+        assert_eq!(taken.less_than(&whole), less);
+        let more = BTreeMap::from([("cpus".to_owned(), 9000), ("films".to_owned(), 1)]);
+        assert_eq!(whole.at_most(&more), whole);
+        assert!(whole.less_than(&whole).is_empty());
     }
 
     #[test]

@@ -317,13 +317,24 @@ impl TaskTemplate {
             .pointer(pointer)
             .ok_or_else(|| format!("the specification has nothing at '{pointer}'"))?;
         let template = Self::deserialize(part).map_err(|error| error.to_string())?;
-        let most = Others::MOST;
-        if template.resources.others.iter().count() > most {
+        if template.has_too_many_resources() {
+            let most = Others::MOST;
             return Err(format!(
                 "more than {most} resources beside cpus, memory and disk"
             ));
         }
         Ok(template)
+    }
+
+    /// Whether a specification, as JSON text, is a template as a whole: whether
+    /// [`Self::from_spec`] reads one at the pointer to all of it. No tree is made for that.
+    pub fn is_whole(spec: &str) -> bool {
+        let template = serde_json::from_str::<Self>(spec);
+        template.is_ok_and(|template| !template.has_too_many_resources())
+    }
+
+    fn has_too_many_resources(&self) -> bool {
+        self.resources.others.iter().count() > Others::MOST
     }
 
     /// Names what of this template a task is started with: equal templates have equal ids, below
@@ -346,12 +357,7 @@ impl TaskTemplate {
             ..self.clone()
         };
         let text = serde_json::to_vec(&started).unwrap_or_default();
-        let digest = Digest::of(&text);
-        digest
-            .hex()
-            .get(..13)
-            .and_then(|hex| u64::from_str_radix(hex, 16).ok())
-            .unwrap_or(0)
+        Digest::of(&text).number()
     }
 }
 
@@ -433,7 +439,9 @@ mod tests {
             let common = ["cpus", "memory", "disk"].map(|name| (name.to_owned(), "0"));
             let resources: serde_json::Value = amounts.chain(common).collect();
             let spec = serde_json::json!({"run": {"command": "true"}, "resources": resources});
-            TaskTemplate::from_spec(&spec, "").map(drop)
+            let read = TaskTemplate::from_spec(&spec, "").map(drop);
+            assert_eq!(TaskTemplate::is_whole(&spec.to_string()), read.is_ok());
+            read
         };
         assert_eq!(with(16), Ok(()));
         assert!(with(17).unwrap_err().contains("more than 16 resources"));

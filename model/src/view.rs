@@ -14,7 +14,7 @@ use crate::agent::{AgentState, PortRange};
 use crate::drift::ByHand;
 use crate::framework::{Description, FaultCause, KindDescription, Limits, LogLevel};
 use crate::id::{Digest, Index, Revision};
-use crate::namespace::Amounts;
+use crate::namespace::{Amounts, Reservation};
 use crate::object::{Health, Lifecycle, Namespace, ObjectKey, Origin, Sync};
 use crate::principal::Principal;
 use crate::priority::Priority;
@@ -201,6 +201,9 @@ pub struct AgentView {
     pub resources: Resources,
     /// What its tasks take.
     pub used: Resources,
+    /// Room that it keeps for namespaces.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reservations: Vec<Reservation>,
     /// The devices that make up some of that, by the names of these resources.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<String, Vec<DeviceView>>,
@@ -572,8 +575,7 @@ pub struct MemberInfo {
     pub member: u64,
     /// Where it keeps what it knows.
     pub data_dir: PathBuf,
-    /// The repository that is followed by the reconciler beside it; absent: none, or it does not
-    /// say.
+    /// The repository that the reconciler beside it follows; absent: none, or it does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<PathBuf>,
 }

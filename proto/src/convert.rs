@@ -83,7 +83,7 @@ fn others(from: HashMap<String, u64>) -> Result<Others, ConvertError> {
     names.map_err(ConvertError::Resource)?;
     let amounts = from.into_iter();
     Ok(amounts
-        .map(|(name, amount)| (name.into(), Amount(amount)))
+        .map(|(name, amount)| (name.into(), Amount(amount.min(Resources::MOST))))
         .collect())
 }
 
@@ -104,9 +104,9 @@ impl TryFrom<v1::AgentDescription> for AgentDescription {
         let devices: Devices = devices.map(|(name, devices)| (name, devices.ids)).collect();
         check_devices(&devices).map_err(ConvertError::Resource)?;
         let common = Resources::new(
-            MilliCpus(from.milli_cpus),
-            Bytes(from.memory_bytes),
-            Bytes(from.disk_bytes),
+            MilliCpus(from.milli_cpus.min(Resources::MOST)),
+            Bytes(from.memory_bytes.min(Resources::MOST)),
+            Bytes(from.disk_bytes.min(Resources::MOST)),
         );
         let resources = Resources {
             others: others(from.others)?,
@@ -338,7 +338,7 @@ impl TryFrom<v1::Volume> for VolumeLabel {
             object: ObjectKey::new(&from.kind, namespace, &from.workload),
             slot: from.slot,
             name: from.name,
-            size: Bytes(from.size_bytes),
+            size: Bytes(from.size_bytes.min(Resources::MOST)),
         })
     }
 }
@@ -382,6 +382,19 @@ mod tests {
         };
         let read = AgentDescription::try_from(earlier).unwrap();
         assert!(read.devices.is_empty() && read.resources.others.is_empty());
+    }
+
+    #[test]
+    fn an_agent_that_says_it_has_no_end_has_as_much_as_schedulers_can_count() {
+        let told = v1::AgentDescription {
+            disk_bytes: u64::MAX,
+            others: [("tapes".to_owned(), u64::MAX)].into(),
+            ..v1::AgentDescription::from(&description())
+        };
+        let read = AgentDescription::try_from(told).unwrap().resources;
+        assert_eq!(read.disk, Bytes((1 << 53) - 1));
+        assert_eq!(read.others.of("tapes"), Amount((1 << 53) - 1));
+        assert_eq!(read.memory, Bytes(1 << 30));
     }
 
     #[test]

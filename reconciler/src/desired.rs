@@ -9,10 +9,11 @@ use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
-    FRAMEWORK, Kinds, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, check_frameworks,
-    check_namespaces, check_priorities, fault_at, load, rejected, resolve, tidy,
+    Checker, FRAMEWORK, Kinds, Loaded, LoadedObject, ManifestFile, Outcome, ParseCache, Unreadable,
+    check_frameworks, check_namespaces, check_priorities, fault_at, load, rejected, resolve, tidy,
 };
 
+use crate::side_by_side::side_by_side;
 use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault};
 use crate::validator::{Problem, Validator};
 
@@ -45,6 +46,12 @@ struct Judged {
     is_too_deep: Option<usize>,
 }
 
+impl Judged {
+    fn key(&self) -> &ObjectKey {
+        &self.object.desired.key
+    }
+}
+
 /// Loads revisions one after another, at the cost of what has changed between them.
 ///
 /// *Assumes*: called where blocking is allowed.
@@ -53,7 +60,8 @@ pub struct Loader {
     cache: ParseCache,
     names: BTreeMap<BlobId, Arc<str>>,
     digests: BTreeMap<BlobId, Digest>,
-    judged: BTreeMap<ObjectKey, Judged>,
+    /// What was judged the last time, in the order of its keys.
+    judged: Vec<Judged>,
     kinds: Option<Digest>,
     /// Whether something could not be read in this load that may be readable the next time.
     is_unsure: bool,
@@ -67,7 +75,7 @@ impl Loader {
             cache: ParseCache::default(),
             names: BTreeMap::new(),
             digests: BTreeMap::new(),
-            judged: BTreeMap::new(),
+            judged: Vec::new(),
             kinds: None,
             is_unsure: false,
         }
@@ -85,7 +93,7 @@ impl Loader {
 
     /// Forgets what these components have said, or could not say.
     pub(crate) fn forget_judgements_of(&mut self, components: &BTreeSet<Digest>) {
-        self.judged.retain(|_, judged| {
+        self.judged.retain(|judged| {
             let by = judged.by.as_ref();
             by.is_none_or(|by| !components.contains(by))
         });
@@ -102,33 +110,21 @@ impl Loader {
     ) -> Result<Desired, SourceError> {
         if self.kinds.as_ref() != Some(kinds.fingerprint()) {
             self.kinds = Some(kinds.fingerprint().clone());
-            self.judged.retain(|_, judged| judged.by.is_some());
+            self.judged.retain(|judged| judged.by.is_some());
         }
         let listing = source.files()?;
         let files = self.manifests(&listing);
-        let mut failure = None;
-        self.is_unsure = false;
-        let mut loaded = load(&files, kinds, &mut self.cache, |file| {
-            let found = listing.file(&file.path).ok_or_else(|| Unreadable {
-                message: "it has left the listing".to_owned(),
-                hint: String::new(),
-            })?;
-            match source.read(found) {
-                Ok(bytes) => Ok(Arc::from(&*bytes)),
-                Err(error) => {
-                    let unreadable = Unreadable {
-                        message: error.to_string(),
-                        hint: "mend the file, or its permissions".to_owned(),
-                    };
-                    self.is_unsure |= error.may_pass();
-                    if matches!(error, SourceError::Gone { .. }) {
-                        failure = Some(error);
-                    }
-                    Err(unreadable)
-                }
-            }
+        let mut errors = Vec::new();
+        let mut loaded = load(&files, kinds, &mut self.cache, |unknown, checker| {
+            let check = |file: &&ManifestFile| check(source, &listing, file, checker);
+            let checked = side_by_side(unknown, check).into_iter();
+            let (outcomes, failed): (Vec<Outcome>, Vec<Option<SourceError>>) = checked.unzip();
+            errors.extend(failed.into_iter().flatten());
+            outcomes
         });
-        if let Some(error) = failure {
+        self.is_unsure = errors.iter().any(SourceError::may_pass);
+        let is_gone = |error: &SourceError| matches!(error, SourceError::Gone { .. });
+        if let Some(error) = errors.into_iter().find(is_gone) {
             return Err(error);
         }
         loaded.refuse(listing.faults.iter().map(tree_fault).collect());
@@ -233,7 +229,7 @@ impl Loader {
     /// place.
     fn judge(&mut self, loaded: &mut Loaded, kinds: &Kinds) {
         let mut verdicts = self.verdicts(&loaded.objects).into_iter();
-        let mut judged = BTreeMap::new();
+        let mut judged = Vec::with_capacity(loaded.objects.len());
         let mut faults = Vec::new();
         let mut waiting: BTreeMap<&str, BTreeMap<ObjectKey, String>> = BTreeMap::new();
         for object in &loaded.objects {
@@ -246,7 +242,7 @@ impl Loader {
             if let (Some(framework), Some(first)) = (awaited, verdict.problems.first()) {
                 let waits = waiting.entry(framework).or_default();
                 waits.insert(key.clone(), first.message.clone());
-                judged.insert(key.clone(), verdict);
+                judged.push(verdict);
                 continue;
             }
             for problem in &verdict.problems {
@@ -273,7 +269,7 @@ impl Loader {
                     "nest it less deep".to_owned(),
                 ));
             }
-            judged.insert(key.clone(), verdict);
+            judged.push(verdict);
         }
         self.judged = judged;
         for (framework, objects) in &waiting {
@@ -288,12 +284,16 @@ impl Loader {
         let mut unknown: Vec<(&Arc<LoadedObject>, Option<Digest>)> = Vec::new();
         let mut by_kind: BTreeMap<&str, Option<Digest>> = BTreeMap::new();
         let mut known = Vec::with_capacity(objects.len());
+        // Both are in the order of their keys: nothing has to be searched for.
+        let mut judged = std::mem::take(&mut self.judged).into_iter().peekable();
         for object in objects {
             let key = &object.desired.key;
             let by = by_kind
                 .entry(&key.kind)
                 .or_insert_with(|| self.validator.component(&key.kind));
-            let before = self.judged.remove(key).filter(|before| {
+            while judged.next_if(|before| before.key() < key).is_some() {}
+            let before = judged.next_if(|before| before.key() == key);
+            let before = before.filter(|before| {
                 let is_same =
                     Arc::ptr_eq(&before.object, object) || before.object.desired == object.desired;
                 is_same && before.by == *by
@@ -306,7 +306,11 @@ impl Loader {
                 ..before
             }));
         }
-        let mut asked = ask_all(self.validator.as_ref(), &unknown).into_iter();
+        let validator = &*self.validator;
+        let asked = side_by_side(&unknown, |(object, by)| {
+            verdict(validator, object, by.clone())
+        });
+        let mut asked = asked.into_iter();
         let verdicts = known
             .into_iter()
             .map(|known| known.or_else(|| asked.next()));
@@ -314,34 +318,24 @@ impl Loader {
     }
 }
 
-/// Fewest objects for which another thread is worth its start.
-const MIN_PART: usize = 16;
-
-/// Asks about objects side by side; the answers come in the order of the questions.
-fn ask_all(
-    validator: &dyn Validator,
-    asked: &[(&Arc<LoadedObject>, Option<Digest>)],
-) -> Vec<Judged> {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let part = asked.len().div_ceil(processors).max(MIN_PART);
-    let judge = |part: &[(&Arc<LoadedObject>, Option<Digest>)]| {
-        let verdicts = part.iter();
-        let verdicts = verdicts.map(|(object, by)| verdict(validator, object, by.clone()));
-        verdicts.collect::<Vec<Judged>>()
-    };
-    let mut parts = asked.chunks(part);
-    let first = parts.next().unwrap_or_default();
-    std::thread::scope(|scope| {
-        let others: Vec<_> = parts.map(|part| scope.spawn(move || judge(part))).collect();
-        let mut verdicts = judge(first);
-        for other in others {
-            match other.join() {
-                Ok(answers) => verdicts.extend(answers),
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
+/// Reads and checks one manifest; with the error, where its source does not give its bytes.
+fn check(
+    source: &dyn ManifestSource,
+    listing: &Listing,
+    file: &ManifestFile,
+    checker: Checker<'_>,
+) -> (Outcome, Option<SourceError>) {
+    let read = listing.file(&file.path).map(|found| source.read(found));
+    let (message, hint, error) = match read {
+        Some(Ok(bytes)) => return (checker.check(file, Ok(&bytes)), None),
+        Some(Err(error)) => {
+            let hint = "mend the file, or its permissions";
+            (error.to_string(), hint.to_owned(), Some(error))
         }
-        verdicts
-    })
+        None => ("it has left the listing".to_owned(), String::new(), None),
+    };
+    let unreadable = Unreadable { message, hint };
+    (checker.check(file, Err(unreadable)), error)
 }
 
 fn verdict(validator: &dyn Validator, object: &Arc<LoadedObject>, by: Option<Digest>) -> Judged {
@@ -351,7 +345,7 @@ fn verdict(validator: &dyn Validator, object: &Arc<LoadedObject>, by: Option<Dig
     } else {
         validator.validate(&desired.key, &desired.spec)
     };
-    let size = serde_json::to_vec(desired).map_or(usize::MAX, |json| json.len());
+    let size = desired.size();
     let depth = desired.spec.depth();
     Judged {
         object: Arc::clone(object),

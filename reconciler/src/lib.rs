@@ -30,6 +30,7 @@ mod planning;
 mod reconciler;
 mod revisions;
 mod rows;
+mod side_by_side;
 /// Where manifests come from: git branches and folders, and when to look again.
 pub mod source;
 mod stage;

@@ -1,13 +1,12 @@
 //! A mirror of the kernel's rows, as much of them as plan and drift look at.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use kelson_model::drift::{self, DriftItem, DriftState, Plane};
 use kelson_model::id::{Digest, Index, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_model::source::SourceRecord;
-use kelson_model::task::{CheckState, TaskState, is_ended_by_hand};
+use kelson_model::task::is_ended_by_hand;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
@@ -48,22 +47,6 @@ impl Changes {
     }
 }
 
-/// What is kept of every task; there may be a million.
-#[derive(Debug, Clone)]
-struct Place {
-    workload: Arc<ObjectKey>,
-    slot: u32,
-    state: TaskState,
-}
-
-/// A task that somebody may have ended.
-#[derive(Debug, Clone)]
-struct Ended {
-    task: ObservedTask,
-    /// Absent for a task that had ended before this mirror began.
-    at: Option<WallTime>,
-}
-
 /// The kernel's rows as of [`index`](Self::index).
 ///
 /// *Guarantees*: holds nothing of before a restart of the watch. While
@@ -79,9 +62,9 @@ pub struct Mirror {
     objects: BTreeMap<ObjectKey, ObservedObject>,
     /// The row's key of each object.
     object_keys: BTreeMap<String, ObjectKey>,
-    tasks: BTreeMap<TaskId, Place>,
-    by_workload: BTreeMap<Arc<ObjectKey>, BTreeSet<TaskId>>,
-    ended_by_hand: BTreeMap<TaskId, Ended>,
+    /// Those of slots in which somebody has ended one: the kernel tells of no others. When one has
+    /// ended is not known where that was before this mirror began.
+    tasks: BTreeMap<TaskId, ObservedTask>,
     /// When tasks ended whose rows a restart has taken; they come again.
     seen_to_end: BTreeMap<TaskId, Option<WallTime>>,
     sources: BTreeMap<String, SourceRecord>,
@@ -95,8 +78,9 @@ impl Mirror {
         let mut changes = Changes::default();
         if batch.is_restart {
             let mut seen_to_end = std::mem::take(&mut self.seen_to_end);
-            let ended = std::mem::take(&mut self.ended_by_hand).into_iter();
-            seen_to_end.extend(ended.map(|(id, ended)| (id, ended.at)));
+            let ended = std::mem::take(&mut self.tasks).into_values();
+            let ended = ended.filter(has_ended_by_hand);
+            seen_to_end.extend(ended.map(|task| (task.id, task.ended_at)));
             *self = Self {
                 seen_to_end,
                 version: self.version,
@@ -200,48 +184,24 @@ impl Mirror {
     ) -> Result<Changes, RowError> {
         let Some(json) = json else {
             let id: TaskId = row.parse()?;
-            if let Some(gone) = self.tasks.remove(&id)
-                && let Some(ids) = self.by_workload.get_mut(&gone.workload)
-            {
-                ids.remove(&id);
-                if ids.is_empty() {
-                    self.by_workload.remove(&gone.workload);
-                }
-            }
+            let gone = self.tasks.remove(&id);
             return Ok(Changes {
-                drift: self.ended_by_hand.remove(&id).is_some(),
+                drift: gone.as_ref().is_some_and(has_ended_by_hand),
                 ..Changes::default()
             });
         };
-        let task = rows::task(json)?;
-        let (id, state) = (task.id, task.state);
-        let workload = match self.by_workload.get_key_value(&task.workload) {
-            Some((known, _)) => Arc::clone(known),
-            None => Arc::new(task.workload.clone()),
-        };
-        let place = Place {
-            workload: Arc::clone(&workload),
-            slot: task.slot,
-            state,
-        };
-        let before = self.tasks.insert(id, place);
-        let is_changed = before.is_none_or(|before| before.state != state);
+        let mut task = rows::task(json)?;
+        let before = self.tasks.get(&task.id);
+        let is_changed = before.is_none_or(|before| before.state != task.state);
         if has_ended_by_hand(&task) {
-            let known = self.ended_by_hand.get(&id).map(|known| known.at);
-            let at = known
-                .or_else(|| self.seen_to_end.remove(&id))
-                .unwrap_or(now);
-            self.ended_by_hand.insert(id, Ended { task, at });
+            let known = before.filter(|before| has_ended_by_hand(before));
+            let known = known.map(|before| before.ended_at);
+            let known = known.or_else(|| self.seen_to_end.remove(&task.id));
+            task.ended_at = known.unwrap_or(now);
         }
-        let of_workload = self.by_workload.entry(workload).or_default();
-        of_workload.insert(id);
-        let is_drift = is_changed
-            && !self.ended_by_hand.is_empty()
-            && of_workload
-                .iter()
-                .any(|task| self.ended_by_hand.contains_key(task));
+        self.tasks.insert(task.id, task);
         Ok(Changes {
-            drift: is_drift,
+            drift: is_changed,
             ..Changes::default()
         })
     }
@@ -295,8 +255,8 @@ impl Mirror {
         ours.cloned().collect()
     }
 
-    /// The tasks that somebody ended, with the other tasks of their workloads that run; `now`
-    /// stands for an end that nobody saw.
+    /// The tasks that somebody ended, with the others of their slots; `now` stands for an end that
+    /// nobody saw.
     pub fn tasks_of_interest(&self, now: WallTime) -> Vec<ObservedTask> {
         let healed = self
             .ledger
@@ -309,39 +269,14 @@ impl Mirror {
         } else {
             now
         };
-        let ended = || self.ended_by_hand.values();
-        let workloads: BTreeSet<&ObjectKey> = ended().map(|ended| &ended.task.workload).collect();
-        let ids = workloads
-            .into_iter()
-            .filter_map(|workload| self.by_workload.get(workload))
-            .flatten();
-        let running = ids.filter_map(|id| {
-            let place = self.tasks.get(id)?;
-            (place.state == TaskState::Running).then(|| running(*id, place))
+        let tasks = self.tasks.values().map(|task| {
+            let unseen = has_ended_by_hand(task).then_some(unseen);
+            ObservedTask {
+                ended_at: task.ended_at.or(unseen),
+                ..task.clone()
+            }
         });
-        let ended = ended().map(|ended| ObservedTask {
-            ended_at: Some(ended.at.unwrap_or(unseen)),
-            ..ended.task.clone()
-        });
-        let mut tasks: Vec<ObservedTask> = running.chain(ended).collect();
-        tasks.sort_by_key(|task| task.id);
-        tasks
-    }
-}
-
-/// A task that runs, as much of it as drift looks at.
-fn running(id: TaskId, place: &Place) -> ObservedTask {
-    ObservedTask {
-        id,
-        workload: ObjectKey::clone(&place.workload),
-        slot: place.slot,
-        state: place.state,
-        health: CheckState::default(),
-        agent: None,
-        exit: None,
-        stop_reason: None,
-        stopped_by: None,
-        ended_at: None,
+        tasks.collect()
     }
 }
 
@@ -424,13 +359,9 @@ mod tests {
     }
 
     #[test]
-    fn only_tasks_that_somebody_ended_and_their_replacements_matter() {
+    fn tasks_that_somebody_ended_and_their_replacements_matter() {
         let mut mirror = Mirror::default();
-        mirror.take_in(
-            batch(1, true, vec![task_row(1, "running", "")]),
-            WallTime(1),
-        );
-        assert!(mirror.tasks_of_interest(WallTime(5)).is_empty());
+        mirror.take_in(batch(1, true, Vec::new()), WallTime(1));
         let killed =
             r#","exit":{"code":null,"signal":9,"oom":false,"reason":null},"exitByAgent":false"#;
         let changes = mirror.take_in(
@@ -456,7 +387,12 @@ mod tests {
             json: None,
             ..task_row(1, "failed", "")
         };
-        mirror.take_in(batch(4, false, vec![gone]), WallTime(9));
-        assert!(mirror.tasks_of_interest(WallTime(9)).is_empty());
+        assert!(
+            mirror
+                .take_in(batch(4, false, vec![gone]), WallTime(9))
+                .drift
+        );
+        let left = mirror.tasks_of_interest(WallTime(9));
+        assert_eq!(left.first().unwrap().id, TaskId(2));
     }
 }

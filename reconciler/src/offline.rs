@@ -60,6 +60,7 @@ pub fn plan_source(
             is_rewritten,
             prune_window: record.prune_window.unwrap_or(guard::WINDOW),
             now,
+            is_unread: false,
         },
     )
 }

@@ -27,6 +27,8 @@ pub struct Circumstances<'a> {
     pub prune_window: Millis,
     /// For that window.
     pub now: WallTime,
+    /// Whether it is only carried out, and nobody reads it.
+    pub is_unread: bool,
 }
 
 /// Plans what a revision (absent: a folder) would change.
@@ -43,6 +45,7 @@ pub fn plan_revision(
         is_rewritten,
         prune_window,
         now,
+        is_unread,
     } = circumstances;
     // What a person has released is of the revision that was seen, and of no other.
     let is_observed = record.observed.as_ref() == revision;
@@ -57,6 +60,7 @@ pub fn plan_revision(
             is_rewritten,
             released: if is_observed { &record.released } else { &[] },
             recently_pruned: record.pruned_within(prune_window, now),
+            is_unread,
         },
     )
 }

@@ -230,6 +230,7 @@ impl Reconciler {
                 is_rewritten: self.revisions.is_rewritten(revision, record).await?,
                 prune_window: self.voice.prune_window,
                 now,
+                is_unread: true,
             },
         );
         if self.has_work(revision, &desired, &plan, record) {

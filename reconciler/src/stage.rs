@@ -1,7 +1,6 @@
 //! Staging: what a revision sets and takes away, in parts that fit into the kernel's log.
 
 use kelson_model::object::{DesiredObject, ObjectKey};
-use serde::Serialize;
 
 /// The largest part, as JSON.
 const PART_BYTES: usize = 180 << 10;
@@ -14,11 +13,11 @@ pub(crate) type Part = (Vec<DesiredObject>, Vec<ObjectKey>);
 pub(crate) fn parts(objects: Vec<DesiredObject>, prune: Vec<ObjectKey>) -> Vec<Part> {
     let mut packer = Packer::default();
     for object in objects {
-        packer.make_room(&object);
+        packer.make_room(object.size());
         packer.open.0.push(object);
     }
     for key in prune {
-        packer.make_room(&key);
+        packer.make_room(serde_json::to_vec(&key).map_or(PART_BYTES, |json| json.len()));
         packer.open.1.push(key);
     }
     packer.end()
@@ -32,14 +31,14 @@ struct Packer {
 }
 
 impl Packer {
-    /// Begins a new part where one thing more does not fit into the open one.
-    fn make_room(&mut self, more: &impl Serialize) {
-        let size = serde_json::to_vec(more).map_or(PART_BYTES, |json| json.len() + 1);
-        if self.filled > 0 && self.filled + size > PART_BYTES {
+    /// Begins a new part where one thing more, of this size, does not fit into the open one.
+    fn make_room(&mut self, size: usize) {
+        let size = size.saturating_add(1);
+        if self.filled > 0 && self.filled.saturating_add(size) > PART_BYTES {
             self.full.push(std::mem::take(&mut self.open));
             self.filled = 0;
         }
-        self.filled += size;
+        self.filled = self.filled.saturating_add(size);
     }
 
     fn end(mut self) -> Vec<Part> {

@@ -440,14 +440,15 @@ impl Cluster {
             self.tend();
             self.agents_obey();
             while self.round(None) > 0 {}
-            quiet = if self.state.index == before {
-                quiet + 1
+            // A state that has not changed is as whole as it was.
+            if self.state.index == before {
+                quiet += 1;
             } else {
-                0
-            };
-            self.check()?;
+                quiet = 0;
+                self.check()?;
+            }
             if quiet >= 60 {
-                return Ok(());
+                return self.check();
             }
             self.pass(Millis(1000));
         }

@@ -8,30 +8,28 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use kelson_kernel_core::port::SchedulerHost;
 use kelson_plugin_host::{HostConfig, WasmHost};
-use tempfile::TempDir;
 
-/// A sandbox with its compile cache.
+/// A sandbox.
 pub struct Components {
     /// The sandbox.
     pub host: Arc<dyn SchedulerHost>,
-    _cache: TempDir,
 }
 
 impl Components {
-    /// Makes a sandbox with an empty cache.
+    /// Makes a sandbox that finds what others have compiled, and keeps what it compiles for those
+    /// that come.
     ///
     /// # Errors
     /// The sandbox or its folder cannot be made.
     pub fn new() -> Result<Self> {
-        let cache = tempfile::tempdir()?;
-        let mut config = HostConfig::new(cache.path());
+        let (_, target) = folders()?;
+        let mut config = HostConfig::new(target.join("tmp/compiled"));
         // Fuel decides; the machine may be as busy as it likes.
         config.turn_guard = Duration::from_secs(600);
         config.restore_guard = Duration::from_secs(600);
         let host = WasmHost::new(config)?;
         Ok(Self {
             host: Arc::new(host),
-            _cache: cache,
         })
     }
 }
@@ -41,11 +39,17 @@ impl Components {
 /// # Errors
 /// It does not compile.
 pub fn guest(package: &str) -> Result<Vec<u8>> {
+    let (workspace, target) = folders()?;
+    let built =
+        kelson_plugins_builder::build_component(&workspace, &target.join("guests"), package)?;
+    std::fs::read(&built).with_context(|| format!("{} cannot be read", built.display()))
+}
+
+/// The folder of the workspace, and that of all that is built of it.
+fn folders() -> Result<(PathBuf, PathBuf)> {
     let workspace = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..");
     let workspace = workspace.canonicalize().context("the workspace is gone")?;
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| workspace.join("target"), PathBuf::from);
-    let built =
-        kelson_plugins_builder::build_component(&workspace, &target.join("guests"), package)?;
-    std::fs::read(&built).with_context(|| format!("{} cannot be read", built.display()))
+    Ok((workspace, target))
 }

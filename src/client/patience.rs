@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use kelson_model::code::Code;
 use tokio::time::{Instant, sleep};
 
-use crate::exit::{Exit, exit_of};
+use crate::exit::{Exit, exit_of, failure_of};
 use crate::output::{plain, say};
 
 /// How long a cluster that was heard may be away: longer than a kernel takes to start again.
@@ -26,10 +27,13 @@ impl Patience {
         self.since = None;
     }
 
-    /// Whether to ask again after an error: another member may answer, or the kernel be back.
+    /// Whether to ask again after an error: another member may answer, or the kernel be back, and
+    /// agents come to another member too.
     pub(crate) fn bears(&mut self, error: &anyhow::Error) -> bool {
         let since = *self.since.get_or_insert_with(Instant::now);
-        let is_away = exit_of(error) == Exit::NothingListens;
+        let code = failure_of(error).and_then(|failure| failure.code.clone());
+        let is_away =
+            exit_of(error) == Exit::NothingListens || code == Some(Code::OutputAway.into());
         is_away && self.was_heard && since.elapsed() < AWAY
     }
 

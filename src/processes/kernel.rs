@@ -17,7 +17,7 @@ use kelson_kernel::{
 };
 use kelson_kernel_core::LEASE;
 use kelson_kernel_core::port::SchedulerHost;
-use kelson_model::framework::{Ceiling, Limits};
+use kelson_model::framework::Ceiling;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::principal::Principal;
@@ -277,11 +277,7 @@ pub(super) async fn start_member(
         lease: Duration::from_millis(LEASE.0),
         built_in: kelson_plugins_bundle::ALL
             .iter()
-            .map(|bundled| BuiltIn {
-                name: bundled.name.to_owned(),
-                component: bundled.component.to_vec(),
-                limits: Limits::default(),
-            })
+            .map(|bundled| BuiltIn::new(bundled.name, bundled.component))
             .collect(),
         ceiling,
         repository,
@@ -491,25 +487,32 @@ async fn comes_in_time(
 
 impl Validator for Frameworks {
     fn validate(&self, key: &ObjectKey, spec: &Spec) -> Vec<Problem> {
-        let state = self.member.state();
-        let framework = state.framework_for(&key.kind, &key.namespace);
-        let Some(component) = framework.and_then(|framework| framework.component.as_ref()) else {
-            return Vec::new();
-        };
-        if !self.member.components().contains(component) {
-            let known = state.objects.get(key);
-            if known.is_some_and(|known| known.desired == Some(spec.digest())) {
-                // It was judged when it was accepted, and nobody waits for a component for it.
+        loop {
+            let state = self.member.state();
+            let framework = state.framework_for(&key.kind, &key.namespace);
+            let Some(component) = framework.and_then(|framework| framework.component.as_ref())
+            else {
                 return Vec::new();
+            };
+            if !self.member.components().contains(component) {
+                let known = state.objects.get(key);
+                if known.is_some_and(|known| known.desired == Some(spec.digest())) {
+                    // It was judged when it was accepted, and nobody waits for a component for it.
+                    return Vec::new();
+                }
+                if !self.wait_for(component) {
+                    // A verdict is remembered: that it cannot be judged now would be said of it
+                    // also when it can. Its scheduler sees it once that is there.
+                    tracing::warn!(object = %key, %component, "the component is not loaded: the schema alone has judged");
+                    return Vec::new();
+                }
             }
-            if !self.wait_for(component) {
-                // A verdict is remembered: that it cannot be judged now would be said of it also
-                // when it can. Its scheduler sees it once that is there.
-                tracing::warn!(object = %key, %component, "the component is not loaded: the schema alone has judged");
-                return Vec::new();
+            let problems = ask(self.member.host().as_ref(), component, &key.kind, spec);
+            if problems.is_empty() || self.member.components().contains(component) {
+                return problems;
             }
+            // Another one has come in force meanwhile, and this one was let go of.
         }
-        ask(self.member.host().as_ref(), component, &key.kind, spec)
     }
 }
 

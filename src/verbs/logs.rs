@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::target::{Target, in_order, keys, status, task, tasks};
 use super::tasks::{exit_words, state_word};
-use crate::client::{Client, WatchBatch};
+use crate::client::{Client, Output, Patience, WatchBatch};
 use crate::context::Context;
 use crate::exit::{Exit, Failure, failure_of};
 use crate::output::{Format, emit, plain, say};
@@ -57,6 +57,8 @@ impl Stream {
     }
 }
 
+/// What tells of new tasks, and that an object is gone.
+const ROWS: &str = "task,object";
 /// Between two looks at a task whose agent has nothing of it yet.
 const UNSTARTED: Duration = Duration::from_millis(200);
 /// Longest line that is kept together.
@@ -99,16 +101,15 @@ pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
 }
 
 /// Follows the tasks of an object, and those that come after them, until it is gone and all have
-/// ended.
+/// ended. Where a member ends, it goes on with another one.
 async fn follow_object(
     client: &Client,
     reading: &Reading<'_>,
     key: &ObjectKey,
     first: Vec<TaskRow>,
 ) -> Result<()> {
-    let mut rows = client
-        .watch("task,object", Some(&key.namespace), None)
-        .await?;
+    let mut rows = client.watch(ROWS, Some(&key.namespace), None).await?;
+    let (mut patience, mut broken) = (Patience::default(), None);
     let mut begun: BTreeSet<String> = BTreeSet::new();
     let mut reads = FuturesUnordered::new();
     for row in first {
@@ -124,15 +125,24 @@ async fn follow_object(
                     say(&plain(&error.to_string()));
                 }
             }
-            batch = rows.line::<WatchBatch>() => {
-                let Some(batch) = batch? else {
-                    return Err(client.ended().into());
-                };
-                for row in new_tasks(batch, key, &mut begun) {
-                    say(&format!("{} ({}) is new", row.name, row.id));
-                    // Nothing of it has been shown.
-                    reads.push(reading.follow(row, None));
+            batch = rows.line::<WatchBatch>() => match batch {
+                Ok(Some(batch)) => {
+                    patience.hear();
+                    for row in new_tasks(batch, key, &mut begun) {
+                        say(&format!("{} ({}) is new", row.name, row.id));
+                        // Nothing of it has been shown.
+                        reads.push(reading.follow(row, None));
+                    }
                 }
+                Ok(None) => broken = Some(client.ended()),
+                Err(failure) => broken = Some(failure),
+            }
+        }
+        while let Some(failure) = broken.take() {
+            patience.rest(failure.into()).await?;
+            match client.watch(ROWS, Some(&key.namespace), None).await {
+                Ok(again) => rows = again,
+                Err(failure) => broken = Some(failure),
             }
         }
         if reads.is_empty() {
@@ -254,17 +264,9 @@ impl<'c> Reading<'c> {
     }
 
     async fn print(&self, printer: &mut Printer<'_>, tail: Option<u64>) -> Result<()> {
-        let tail = tail.map(|tail| tail.to_string());
-        let mut query = vec![
-            ("task", printer.row.id.as_str()),
-            ("stream", printer.stream.name()),
-        ];
-        query.extend(tail.as_deref().map(|tail| ("tail", tail)));
-        if self.arguments.follow {
-            query.push(("follow", "true"));
-        }
-        let mut stream = self.client.stream("/v1/logs", &query).await?;
-        while let Some(chunk) = stream.chunk().await? {
+        let (row, stream, follow) = (printer.row, printer.stream.name(), self.arguments.follow);
+        let mut output = Output::new(self.client, &row.id, stream, tail, follow);
+        while let Some(chunk) = output.chunk().await? {
             printer.take(&chunk)?;
         }
         printer.finish()

@@ -82,7 +82,7 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
         "AGE",
     ];
     if is_wide {
-        heads.extend(["GENERATION", "ADDRESS", "ISOLATION"]);
+        heads.extend(["GENERATION", "ADDRESS", "RESOURCES", "ISOLATION"]);
     }
     heads.push("MESSAGE");
     let mut rows: Vec<&TaskRow> = list.items.iter().collect();
@@ -114,6 +114,8 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
         if is_wide {
             row.push(task.generation.to_string().into());
             row.push(Cell::maybe(task.address.as_deref()));
+            let resources = task.resources.as_ref();
+            row.push(Cell::maybe(resources.map(ToString::to_string)));
             row.push(Cell::maybe(task.isolation.as_deref()));
         }
         row.push(Cell::plain(remark(task)));

@@ -17,7 +17,7 @@ use crate::deadline::{Look, wait_for};
 use crate::guardian::Guardian;
 use crate::ports::PortRange;
 use crate::processes::{self, Process};
-use crate::{programs, status};
+use crate::{compiled, programs, status};
 
 /// How long `kelson dev` may take until it is ready: the first start compiles the scheduler.
 const READY: Duration = Duration::from_secs(90);
@@ -106,6 +106,7 @@ impl DevBuilder {
         std::fs::create_dir_all(&data)
             .with_context(|| format!("cannot make {}", data.display()))?;
         let data = data.canonicalize()?;
+        compiled::share(&data.join("kernel"))?;
         let guardian = Guardian::watch(&data, folder.path())?;
         let mut dev = Dev {
             cli: Cli::new(&program, None, &repo),

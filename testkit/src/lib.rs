@@ -13,6 +13,7 @@
 
 pub mod chaos;
 mod cli;
+mod compiled;
 mod deadline;
 mod dev;
 mod guardian;

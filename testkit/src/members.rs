@@ -16,7 +16,7 @@ use crate::cli::{Cli, isolate};
 use crate::deadline::{Look, wait_for};
 use crate::guardian::Guardian;
 use crate::ports::PortRange;
-use crate::{processes, programs};
+use crate::{compiled, processes, programs};
 
 /// How long a member may take until it listens, and all until they are one cluster.
 const READY: Duration = Duration::from_secs(90);
@@ -510,6 +510,9 @@ impl Members {
 }
 
 fn start(part: &mut Part, program: &Path, folder: &Path, args: &[&str]) -> Result<()> {
+    if part.verb == "kernel" {
+        compiled::share(&part.data)?;
+    }
     part.starts += 1;
     let mut command = Command::new(program);
     isolate(&mut command);

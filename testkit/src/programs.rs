@@ -49,15 +49,35 @@ pub fn build_faulty_kelson() -> Result<()> {
         let _ = std::fs::remove_file(&aside);
         std::fs::hard_link(&ordinary, &aside)?;
     }
-    let built = build(&["--package", "kelson", "--features", "kelson/faults"]);
-    // Not over one that may run.
-    let fresh = folder.join("kelson-faults.new");
+    // With all others, for which what it is made from was built already: by itself it would get
+    // other features of some libraries, and these would be built once more.
+    let built = build(&[
+        "--workspace",
+        "--exclude",
+        "kelson-bench",
+        "--exclude",
+        "xtask",
+        "--features",
+        "kelson/faults",
+    ]);
+    // Not over one that may run; and one that is the same stays, since whoever runs it starts it
+    // again by its path.
+    let (fresh, faulty) = (
+        folder.join("kelson-faults.new"),
+        folder.join("kelson-faults"),
+    );
     let copied = built.and_then(|()| Ok(std::fs::copy(&ordinary, &fresh)?));
     if is_there {
         std::fs::rename(&aside, &ordinary)?;
     }
     copied?;
-    std::fs::rename(&fresh, folder.join("kelson-faults"))?;
+    let is_known = std::fs::read(&faulty)
+        .is_ok_and(|known| std::fs::read(&fresh).is_ok_and(|new| new == known));
+    if is_known {
+        std::fs::remove_file(&fresh)?;
+    } else {
+        std::fs::rename(&fresh, &faulty)?;
+    }
     Ok(())
 }
 

@@ -160,7 +160,8 @@ fn copy(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
+        // Also where a link leads to one.
+        if entry.path().is_dir() {
             copy(&entry.path(), &target);
         } else {
             match fs::copy(entry.path(), target) {

@@ -109,6 +109,13 @@ impl Operator {
         }
     }
 
+    fn wait_for_member(&self, name: &str) {
+        let since = Instant::now();
+        while !self.run("kelson members").contains(name) {
+            assert!(since.elapsed() < DEADLINE, "{name} has not joined");
+        }
+    }
+
     fn wait_for_votes(&self) {
         let since = Instant::now();
         while self.run("kelson members").matches("voter").count() < 3 {
@@ -164,6 +171,13 @@ impl Operator {
             let mut shell = self.shell(&command);
             let process = shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
             self.running.push(process.unwrap());
+            if let Some((_, name)) = command
+                .split_once("kernel join")
+                .and(command.split_once("--name "))
+            {
+                // Members are numbered in the order in which they come.
+                self.wait_for_member(name.trim());
+            }
         } else if remark.trim() == "until all are ready" {
             self.wait_for_agents("ready");
         } else if remark.trim() == "until all vote" {

@@ -8,8 +8,9 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsStream;
+
+use crate::strangers::Place;
 
 /// A connection to a member or to a client.
 #[derive(Debug)]
@@ -18,7 +19,7 @@ pub struct Connection {
     /// Ends it, where somebody has shown a certificate.
     distrust: Option<Distrust>,
     /// Given back when the connection ends.
-    _place: Option<OwnedSemaphorePermit>,
+    _place: Option<Place>,
 }
 
 /// Whether what was shown is believed no more: the certificate is nearly over, or its CA is gone.
@@ -67,7 +68,7 @@ impl Connection {
     pub(crate) fn secure(
         stream: impl Into<TlsStream<TcpStream>>,
         distrust: Option<Distrust>,
-        place: Option<OwnedSemaphorePermit>,
+        place: Option<Place>,
     ) -> Self {
         Self {
             stream: Stream::Secure(Box::new(stream.into())),

@@ -26,6 +26,7 @@ mod keyed;
 mod listener;
 mod provider;
 mod secret;
+mod strangers;
 mod tls;
 mod token;
 

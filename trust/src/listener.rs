@@ -8,13 +8,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use kelson_model::time::WallTime;
 use rustls::server::Accepted;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_rustls::{Accept, StartHandshake, TlsAcceptor};
 
 use crate::beginnings::Beginnings;
 use crate::connection::{Connection, Distrust};
 use crate::identity::{Certified, issuer_of};
+use crate::strangers::Strangers;
 use crate::tls::{ServerTls, explain};
 
 /// After an error of the system that passes, such as too many open files.
@@ -34,7 +35,7 @@ pub struct Limits {
     pub handshakes: usize,
     /// Where as many are, the oldest is given up for a new one after this time.
     pub turn: Duration,
-    /// Connections that may be open without a certificate.
+    /// Connections that may be open without a certificate, half of them from one machine.
     pub strangers: usize,
 }
 
@@ -68,7 +69,7 @@ pub struct Peer {
 pub struct Listener {
     source: Source,
     tls: Option<ServerTls>,
-    strangers: Arc<Semaphore>,
+    strangers: Arc<Strangers>,
     handshakes: Beginnings<(Connection, Peer)>,
 }
 
@@ -125,7 +126,7 @@ impl Listener {
         Self {
             source,
             tls,
-            strangers: Arc::new(Semaphore::new(limits.strangers)),
+            strangers: Arc::new(Strangers::new(limits.strangers)),
             handshakes: Beginnings::new(limits),
         }
     }
@@ -240,7 +241,7 @@ pub(crate) async fn finish(
     handshake: Accept<TcpStream>,
     address: SocketAddr,
     tls: ServerTls,
-    strangers: Option<Arc<Semaphore>>,
+    strangers: Option<Arc<Strangers>>,
 ) -> Option<(Connection, Peer)> {
     match shake(handshake, address, &tls, strangers).await {
         Ok(taken) => Some(taken),
@@ -255,7 +256,7 @@ async fn shake(
     handshake: Accept<TcpStream>,
     address: SocketAddr,
     tls: &ServerTls,
-    strangers: Option<Arc<Semaphore>>,
+    strangers: Option<Arc<Strangers>>,
 ) -> Result<(Connection, Peer), String> {
     let stream = handshake.await.map_err(|error| explain(&error))?;
     let shown = stream.get_ref().1.peer_certificates();
@@ -278,8 +279,8 @@ async fn shake(
         (Some(_), _) | (None, None) => None,
         (None, Some(strangers)) => Some(
             strangers
-                .try_acquire_owned()
-                .map_err(|_| "too many connections have shown no certificate".to_owned())?,
+                .take(address.ip())
+                .ok_or("too many connections have shown no certificate")?,
         ),
     };
     let peer = Peer {

@@ -23,6 +23,7 @@ Usage: cargo xtask TASK
   test [FILTER…]        set up what is missing, then run the tests of the whole workspace
   demo [--check]        play the acts on a cluster of its own; then stay up, or with --check end
        [--act NAME]…    play the first act and these only
+       [--built]        with the programs as they were built last, by the tests for example
   chaos [--seed N] [--seconds S] [--members M] [--agents A]
                         let everything go wrong at random, among commits and clients; then all must be
                         as git says, and nothing lost or done twice

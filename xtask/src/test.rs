@@ -14,10 +14,13 @@ use crate::{packages, setup, shell};
 pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
     setup::ensure_tools(root)?;
     packages::ensure_all(root)?;
-    // Tests start these as processes; `cargo test` builds the programs of a package for that
-    // package's tests only.
+    // All tests, and the programs that they start as processes: built together, so that both are
+    // made from the same dependencies, and nothing is built twice.
+    shell::run(
+        root,
+        Command::new(shell::cargo()).args(["test", "--workspace", "--no-run"]),
+    )?;
     programs::build_faulty_kelson()?;
-    setup::build_programs(root)?;
     if has_nextest(root) {
         shell::run(
             root,
@@ -25,11 +28,17 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
                 .args(["nextest", "run", "--workspace", "--no-fail-fast"])
                 .args(filters),
         )?;
-        // nextest runs no doc tests.
+        // nextest runs no examples. The SDK has all that there are, which `layers` sees to.
         if filters.is_empty() {
             shell::run(
                 root,
-                Command::new(shell::cargo()).args(["test", "--quiet", "--workspace", "--doc"]),
+                Command::new(shell::cargo()).args([
+                    "test",
+                    "--quiet",
+                    "--package",
+                    "kelson-sdk",
+                    "--doc",
+                ]),
             )?;
         }
         return Ok(());

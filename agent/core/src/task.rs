@@ -460,10 +460,9 @@ impl Task {
         } else {
             TaskState::Failed
         };
-        let reason = if self.stop.is_some() {
-            "it was stopped before it was started".to_owned()
-        } else {
-            format!("could not be started: {reason}")
+        let reason = match &self.stop {
+            Some(stop) => format!("it was stopped before it was started ({stop})"),
+            None => format!("could not be started: {reason}"),
         };
         self.end(
             state,

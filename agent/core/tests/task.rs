@@ -241,6 +241,25 @@ fn what_was_fenced_says_so_unless_it_had_been_asked_to_end() {
 }
 
 #[test]
+fn what_was_fenced_before_it_started_has_not_failed() {
+    let (mut task, _) = Task::new(TaskId(1), settings());
+    task.apply(Moment(1), Input::Prepared);
+    task.apply(Moment(1), Input::ShimSpawned);
+    let refused = Input::Ended(Ending {
+        not_started: Some("its agent has no lease".to_owned()),
+        is_fenced: true,
+        ..Ending::default()
+    });
+    let status = told(&task.apply(Moment(2), refused)).unwrap();
+    let exit = status.exit.unwrap();
+    assert_eq!(
+        (status.state, exit.cause, exit.has_run()),
+        (TaskState::Killed, Some(ExitCause::Fenced), Some(false))
+    );
+    assert!(exit.reason.contains("fenced"), "{}", exit.reason);
+}
+
+#[test]
 fn what_outlives_an_agent_that_was_to_end_goes_on_with_the_next_one() {
     let mut task = running(settings());
     let note = noted(&task.apply(Moment(10), Input::AgentEnds));

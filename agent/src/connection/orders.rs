@@ -41,10 +41,14 @@ impl OrderReader {
 
 /// An order that cannot be read is refused by itself and spoils no other.
 fn read_batch(assignments: v1::Assignments) -> Batch {
+    let mut before = None;
     let orders = assignments.tasks.into_iter().filter_map(|assignment| {
         let task = TaskId(assignment.task);
         let order = match assignment.order? {
-            assignment::Order::Run(spec) => read_run(task, assignment.generation, spec),
+            assignment::Order::Run(spec) => {
+                let spec = complete(spec, &mut before);
+                read_run(task, assignment.generation, spec)
+            }
             assignment::Order::Stop(stop) => Order::Stop {
                 reason: stop.reason,
             },
@@ -58,14 +62,33 @@ fn read_batch(assignments: v1::Assignments) -> Batch {
     }
 }
 
+/// Adds what the run order before has said for this one as well.
+fn complete(spec: v1::TaskSpec, before: &mut Option<v1::TaskSpec>) -> v1::TaskSpec {
+    if !spec.workload.is_empty() {
+        *before = Some(spec.clone());
+        return spec;
+    }
+    let Some(before) = before else { return spec };
+    v1::TaskSpec {
+        namespace: before.namespace.clone(),
+        kind: before.kind.clone(),
+        workload: before.workload.clone(),
+        workload_generation: before.workload_generation,
+        template_json: before.template_json.clone(),
+        ..spec
+    }
+}
+
 fn read_run(task: TaskId, generation: u64, spec: v1::TaskSpec) -> Order {
-    let template: TaskTemplate = match serde_json::from_str(&spec.template_json) {
+    let mut template: TaskTemplate = match serde_json::from_str(&spec.template_json) {
         Ok(template) => template,
         Err(error) => {
             let reason = format!("its template cannot be read: {error}");
             return Order::Invalid { reason };
         }
     };
+    let less = spec.resources.into_iter().collect();
+    template.resources = template.resources.at_most(&less);
     let mut ports = BTreeMap::new();
     for (name, number) in spec.ports {
         let Ok(number) = u16::try_from(number) else {
@@ -113,6 +136,8 @@ fn read_volume(volume: v1::TaskVolume) -> Result<VolumeOrder, ConvertError> {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_model::quantity::{Bytes, MilliCpus};
+
     use super::*;
 
     #[test]
@@ -147,17 +172,79 @@ mod tests {
     }
 
     #[test]
+    fn what_tasks_of_a_workload_have_in_common_is_said_once() {
+        let run = |task: u64, workload: &str, template_json: &str| v1::Assignment {
+            task,
+            generation: 1,
+            order: Some(assignment::Order::Run(v1::TaskSpec {
+                name: format!("task {task}"),
+                workload: workload.to_owned(),
+                template_json: template_json.to_owned(),
+                ..v1::TaskSpec::default()
+            })),
+        };
+        let (one, other) = (
+            r#"{"run":{"command":"one"}}"#,
+            r#"{"run":{"command":"other"}}"#,
+        );
+        let tasks = vec![
+            run(1, "web", one),
+            run(2, "", ""),
+            run(3, "db", other),
+            run(4, "", ""),
+        ];
+        let batch = read_batch(v1::Assignments {
+            tasks,
+            ..v1::Assignments::default()
+        });
+        let read = batch.orders.iter().map(|(_, _, order)| match order {
+            Order::Run(order) => {
+                let command = order.template.run.command.as_str();
+                (order.name.as_str(), order.workload.as_str(), command)
+            }
+            Order::Invalid { .. } | Order::Stop { .. } | Order::Forget => ("", "", ""),
+        });
+        let read: Vec<_> = read.collect();
+        assert_eq!(
+            read,
+            [
+                ("task 1", "web", "one"),
+                ("task 2", "web", "one"),
+                ("task 3", "db", "other"),
+                ("task 4", "db", "other"),
+            ]
+        );
+    }
+
+    fn run_order(spec: v1::TaskSpec) -> TaskOrder {
+        let order = match read_run(TaskId(7), 1, spec) {
+            Order::Run(order) => Some(*order),
+            Order::Invalid { .. } | Order::Stop { .. } | Order::Forget => None,
+        };
+        order.unwrap()
+    }
+
+    #[test]
+    fn a_task_that_takes_less_than_its_template_asks_for_is_held_to_that() {
+        let template =
+            r#"{"run":{"command":"true"},"resources":{"cpus":"2","memory":"1Gi","disk":"0"}}"#;
+        let order = run_order(v1::TaskSpec {
+            template_json: template.to_owned(),
+            resources: [("memory".to_owned(), 64 << 20)].into(),
+            ..v1::TaskSpec::default()
+        });
+        let plan = order.plan_launch("127.0.0.1", "/d", "/bin", None).unwrap();
+        assert_eq!((plan.cpus, plan.memory), (MilliCpus(2000), Bytes(64 << 20)));
+    }
+
+    #[test]
     fn a_task_that_asks_for_nothing_new_is_written_down_as_the_first_agents_did() {
         let spec = v1::TaskSpec {
             template_json: r#"{"run":{"command":"true"}}"#.to_owned(),
             slot: 2,
             ..v1::TaskSpec::default()
         };
-        let order = match read_run(TaskId(7), 1, spec) {
-            Order::Run(order) => Some(order),
-            Order::Invalid { .. } | Order::Stop { .. } | Order::Forget => None,
-        };
-        let order = serde_json::to_value(order.unwrap()).unwrap();
+        let order = serde_json::to_value(run_order(spec)).unwrap();
         let first = include_str!("../../golden/spec-1.json");
         let first: serde_json::Value = serde_json::from_str(first).unwrap();
         let names = |value: &serde_json::Value| -> Vec<String> {

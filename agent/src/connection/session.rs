@@ -191,6 +191,7 @@ impl Attachment {
         let (output, outgoing_output) = mpsc::channel(OUTGOING_OUTPUT);
         let outgoing = ReceiverStream::new(outgoing).merge(ReceiverStream::new(outgoing_output));
         let attach = v1::Attach {
+            reads_kin: true,
             agent: self.identity.agent,
             incarnation: self.identity.incarnation,
             description: Some(v1::AgentDescription::from(&self.description)),
@@ -227,7 +228,8 @@ impl Attachment {
         let _ = self.supervisor.send(Notice::SessionUp(out.clone())).await;
 
         let lease = Millis(attached.lease_ms.max(SHORTEST_LEASE));
-        let mut beats = Heartbeats::new(lease, clock::now());
+        let begun = clock::now();
+        let mut beats = Heartbeats::new(lease, begun);
         let mut heartbeat = tokio::time::interval(Duration::from_millis(beats.interval().0));
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut readers = Readers::default();
@@ -237,7 +239,7 @@ impl Attachment {
                 received = stream.message() => match received?.map(|one| one.message) {
                     Some(Some(kernel_message::Message::Renewed(renewed))) => {
                         if let Some(end) = beats.answer(renewed.number) {
-                            self.lease.keep(end);
+                            self.lease.keep(begun, end);
                         }
                         if !renewed.members.is_empty() {
                             self.learn(&renewed.members);

@@ -2,7 +2,8 @@
 //!
 //! *Flow*: when the lease that is known ends, `lease.json` is looked at. Where it was renewed, the
 //! next look is at its new end; else the program is asked to end, and killed after the grace of its
-//! stop. *Guarantees*: nothing starts without a lease; a fence that has closed stays so, whoever
+//! stop. *Guarantees*: nothing starts without a lease, nor under a later one than it was ordered
+//! under, since it may have been replaced in between; a fence that has closed stays so, whoever
 //! comes back; a program that its agent has asked before gets no second signal and no second grace.
 //! *Assumes*: what `lease.rs` promises. *Caveats*: a lease that cannot be read has ended.
 
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use kelson_agent_core::{Moment, parse_signal};
 use kelson_model::quantity::Millis;
-use kelson_model::template::{LeaseEnd, TaskTemplate};
+use kelson_model::template::LeaseEnd;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -21,7 +22,8 @@ use rustix::time::{
 use super::control::Command;
 use crate::clock;
 use crate::layout::ROOT_OF_TASK;
-use crate::lease::lease_end;
+use crate::lease::{Lease, read_lease};
+use crate::record::SpecRecord;
 
 /// How long it is waited for a lease: an agent that has just attached has none yet.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -44,12 +46,12 @@ impl Fence {
     ///
     /// # Errors
     /// Says why it must not start.
-    pub(super) fn around(template: &TaskTemplate) -> Result<Option<Self>, String> {
+    pub(super) fn around(spec: &SpecRecord) -> Result<Option<Self>, String> {
+        let template = &spec.order.template;
         if template.unreachable.tasks == LeaseEnd::Keep {
             return Ok(None);
         }
-        let next = wait_for_lease()
-            .ok_or("its agent has no lease, without which it must not run (unreachable.tasks)")?;
+        let next = wait_for_lease(spec.launch.ordered_at)?;
         let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)
             .map_err(|error| format!("its fence: {error}"))?;
         let rule = Rule {
@@ -75,7 +77,8 @@ impl Fence {
         if now < self.next {
             return None;
         }
-        let (command, next) = self.rule.decide(lease_end(Path::new(ROOT_OF_TASK)), now);
+        let lease = read_lease(Path::new(ROOT_OF_TASK)).map(|lease| lease.end);
+        let (command, next) = self.rule.decide(lease, now);
         self.next = next;
         self.set_timer();
         command
@@ -100,16 +103,30 @@ impl Fence {
     }
 }
 
-/// Gives the end of a lease that lasts.
-fn wait_for_lease() -> Option<Moment> {
+/// Gives the end of a lease that lasts, for a program that was ordered then; or says why it must
+/// not start.
+fn wait_for_lease(ordered_at: Option<Moment>) -> Result<Moment, &'static str> {
     let begin = Instant::now();
     loop {
-        let end = lease_end(Path::new(ROOT_OF_TASK)).filter(|end| *end > clock::now());
-        if end.is_some() || begin.elapsed() > PATIENCE {
-            return end;
+        let lease = read_lease(Path::new(ROOT_OF_TASK));
+        if let Some(lease) = lease.filter(|lease| lease.end > clock::now()) {
+            return if covers(lease, ordered_at) {
+                Ok(lease.end)
+            } else {
+                Err("the lease that it was ordered under had ended before it started")
+            };
+        }
+        if begin.elapsed() > PATIENCE {
+            return Err("its agent has no lease, without which it must not run");
         }
         std::thread::sleep(PAUSE);
     }
+}
+
+/// Whether the kernel has counted on the agent ever since it ordered a program. Else that may run
+/// elsewhere by now, and nobody has told this agent yet.
+fn covers(lease: Lease, ordered_at: Option<Moment>) -> bool {
+    ordered_at.is_none_or(|ordered_at| lease.since <= ordered_at)
 }
 
 /// What follows for a program from the lease and the time.
@@ -166,6 +183,17 @@ mod tests {
         // A lease that is renewed now comes too late.
         let killed = (Some(Command::Kill), Moment(3500));
         assert_eq!(rule.decide(Some(Moment(9000)), Moment(1500)), killed);
+    }
+
+    #[test]
+    fn what_was_ordered_before_a_gap_between_leases_does_not_start_after_it() {
+        let lease = Lease {
+            since: Moment(500),
+            end: Moment(1500),
+        };
+        assert!(covers(lease, Some(Moment(500))) && covers(lease, Some(Moment(900))));
+        assert!(!covers(lease, Some(Moment(499))));
+        assert!(covers(lease, None), "an earlier agent did not say when");
     }
 
     #[test]

@@ -100,7 +100,13 @@ fn hold(directory: &Path) -> Result<(), ShimError> {
     // Held until this process is gone, and never handed on.
     let _claims = match claimed {
         Ok(claims) => claims,
-        Err(taken) => return finish_unstarted(taken.reason, taken.ports, &spec),
+        Err(taken) => {
+            let unstarted = ExitedRecord {
+                taken_ports: taken.ports,
+                ..ExitedRecord::default()
+            };
+            return finish_unstarted(taken.reason, unstarted, &spec);
+        }
     };
     let control = listen().map_err(io("the control pipe"))?;
     let (mut child, mut socket) = start_gate()?;
@@ -108,14 +114,20 @@ fn hold(directory: &Path) -> Result<(), ShimError> {
     reserve_exit(here)?;
     write_record(here, RUNNING, &record)?;
     // Only now, since all that may take long.
-    let (fence, reason) = match Fence::around(&spec.order.template) {
+    let fence = Fence::around(&spec);
+    let is_fenced = fence.is_err();
+    let (fence, reason) = match fence {
         Ok(fence) => (fence, open_gate(&mut socket)),
         Err(reason) => (None, reason),
     };
     if !reason.is_empty() {
         drop(socket);
         let _ = child.wait();
-        return finish_unstarted(reason, Vec::new(), &spec);
+        let unstarted = ExitedRecord {
+            is_fenced,
+            ..ExitedRecord::default()
+        };
+        return finish_unstarted(reason, unstarted, &spec);
     }
     say(&format!("running {} {}", child.id(), record.started_at_ms));
     let exited = watch(&mut child, control, fence, &spec)?;
@@ -177,17 +189,17 @@ fn running_record(pid: u32) -> RunningRecord {
     }
 }
 
+/// Records that the program was not started, with what `unstarted` says of it.
 fn finish_unstarted(
     reason: String,
-    taken_ports: Vec<u16>,
+    unstarted: ExitedRecord,
     spec: &SpecRecord,
 ) -> Result<(), ShimError> {
     let record = ExitedRecord {
         version: RECORD_VERSION,
         not_started: Some(reason.chars().take(MAX_REASON).collect()),
-        taken_ports,
         ended_at_ms: now_ms(),
-        ..ExitedRecord::default()
+        ..unstarted
     };
     sweep_orphans(&spec.launch.groups);
     write_exit(Path::new("."), &record)?;

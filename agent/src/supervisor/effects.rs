@@ -8,6 +8,7 @@ use kelson_model::id::TaskId;
 use tracing::Instrument;
 
 use super::{Notice, Supervisor};
+use crate::clock;
 use crate::drift::{Seen, Watched, compare};
 use crate::launch::not_laid;
 use crate::record::write_notes;
@@ -69,6 +70,8 @@ impl Supervisor {
         let (Some(order), Some(plan)) = (entry.order.clone(), entry.plan.clone()) else {
             return;
         };
+        // This is the first that an order comes to.
+        let ordered_at = clock::now();
         let has_volumes = !order.volumes.is_empty();
         let halt = Arc::clone(&entry.halt);
         let (launcher, inputs, notices) = (
@@ -84,7 +87,7 @@ impl Supervisor {
                 }
             };
             let prepared = match fetched {
-                Ok(contents) => launcher.prepare(order, plan, contents).await,
+                Ok(contents) => launcher.prepare(order, ordered_at, plan, contents).await,
                 Err(reason) => Err(reason),
             };
             match prepared {

@@ -20,6 +20,7 @@ use kelson_kernel_core::port::{
 use kelson_model::framework::Limits;
 use kelson_model::id::{AgentId, Digest, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::resources::Amount;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_testkit::programs;
@@ -36,6 +37,10 @@ struct View(SeatRows);
 impl SeatView for View {
     fn all_rows(&self) -> SeatRows {
         self.0.clone()
+    }
+
+    fn row_count(&self) -> usize {
+        self.0.workloads.len() + self.0.tasks.len()
     }
 
     fn spec(&self, _workload: WorkloadId, _generation: u64) -> Option<String> {
@@ -56,6 +61,14 @@ impl SeatView for View {
 
     fn endpoint(&self, _task: TaskId) -> Option<Endpoint> {
         None
+    }
+
+    fn volumes(&self, _: WorkloadId, _: u64, _: u32) -> Vec<(u32, Option<AgentId>)> {
+        Vec::new()
+    }
+
+    fn devices(&self, _agent: AgentId, _resource: &str) -> Vec<Amount> {
+        Vec::new()
     }
 
     fn is_said(&self, _status: &Op) -> bool {
@@ -283,12 +296,13 @@ impl Bench {
         times.collect()
     }
 
-    /// An instance that is made for one call: a validation, which sees no rows.
+    /// An instance that is made for one call: a validation, which sees no rows. Its answer cannot
+    /// be read, and so the instance is not kept for the next one.
     fn fresh_instance(&self) -> Result<Series, TurnFault> {
         micros(self.samples, || {
-            let (problems, took, _) =
-                timed(|| self.host.validate(&self.base.component, "Probe", "{}"));
-            black_box(problems?);
+            let component = &self.base.component;
+            let (answer, took, _) = timed(|| self.host.validate(component, "Probe", "\"garbage\""));
+            drop(black_box(answer));
             Ok(took)
         })
     }
@@ -336,6 +350,7 @@ fn take_all(offers: &[Offer]) -> Vec<Operation> {
                 slot,
                 agent: offer.agent,
                 environment: BTreeMap::new(),
+                resources: BTreeMap::new(),
             },
         })
         .collect()

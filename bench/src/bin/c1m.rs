@@ -9,7 +9,6 @@
 use anyhow::Result;
 use kelson_bench::{Cluster, Options, Tenant, Trial};
 use kelson_fleet::{Class, Plan};
-use kelson_model::object::DesiredObject;
 use kelson_model::quantity::{Bytes, MilliCpus};
 
 /// Tasks of one Service.
@@ -53,12 +52,10 @@ fn run(options: Options, agents: usize, services: usize, namespaces: usize) -> R
         Tenant::new(&format!("team-{number}"), services, TASKS as u64)
     });
     let tenants: Vec<Tenant> = tenants.collect::<Result<_>>()?;
-    let objects: Vec<DesiredObject> = tenants.iter().flat_map(Tenant::objects).collect();
-    let placed = cluster.place(&objects, (services * TASKS) as u64)?;
     let name = match namespaces {
         1 => "in one namespace".to_owned(),
         several => format!("in {several} namespaces"),
     };
     let each = [cpus.0, memory.0 >> 20];
-    Trial::new(&name, &cluster, placed, &tenants, (agents, each))
+    Trial::place(&name, &mut cluster, &tenants, (agents, each))
 }

@@ -11,25 +11,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use kelson_bench::{
-    Bar, Cluster, Histogram, Measure, Options, Plot, Report, Series, Watch, cpu_time_of,
-    peak_memory, service, service_with,
+    Bar, Cluster, Histogram, Measure, Newcomer, Options, Plot, Report, Series, cpu_time_of,
+    lasting_service, peak_memory,
 };
 use kelson_fleet::{Plan, Script};
-use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
-use kelson_model::request::{Request, SetField};
-use kelson_testkit::http;
-use serde_json::{Value, json};
+use kelson_model::object::{DesiredObject, Namespace};
 
 /// Agents that share a connection.
 const EACH: usize = 20;
 /// Tasks of one Service.
 const TASKS: usize = 1000;
-/// Where the tasks are that are waited for.
-const ELSEWHERE: &str = "elsewhere";
-/// How long one may take until it runs.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two of them.
-const PAUSE: Duration = Duration::from_millis(100);
 
 fn main() -> Result<()> {
     let sizes = [("agents", 5_000, 200), ("tasks", 100_000, 1_000)];
@@ -45,37 +36,32 @@ fn main() -> Result<()> {
         ..Plan::new(agents, EACH)
     };
     let cluster = Cluster::raise(options, plan)?;
-    let mut churn = Churn::new(cluster, 2 * samples)?;
-    if !options.is_quick {
-        let address = churn.cluster.address()?;
-        churn.cluster.client.way().rest(&address)?;
-    }
-    let calm = churn.take(samples)?;
+    let mut newcomer = Newcomer::new(cluster, 2 * samples)?;
+    newcomer.cluster.rest(options)?;
+    let calm = newcomer.take(samples)?;
 
-    // A task that has ended is replaced at once.
-    let pace = json!({"restart": {"backoff": {"initial": "1ms", "factor": 1, "max": "1ms"}}});
     let services = tasks.div_ceil(TASKS);
     let objects = (0..services).map(|number| {
         let name = format!("service-{number}");
         let namespace = Namespace::default_namespace();
-        service_with(namespace, &name, TASKS.min(tasks) as u64, &pace)
+        lasting_service(namespace, &name, TASKS.min(tasks) as u64)
     });
     let objects: Vec<DesiredObject> = objects.collect();
     let all = (services * TASKS.min(tasks)) as u64;
-    churn.cluster.place(&objects, all)?;
+    newcomer.cluster.place(&objects, all)?;
     // By then their ends are spread.
     std::thread::sleep(options.pick(Duration::from_secs(60), Duration::from_secs(3)));
 
-    let pid = churn.cluster.pid()?;
+    let pid = newcomer.cluster.pid()?;
     let cpu = || cpu_time_of(pid).unwrap_or_default();
-    let started = |churn: &Churn| {
-        let tally = churn.cluster.fleet.board().tally(Instant::now());
+    let started = |newcomer: &Newcomer| {
+        let tally = newcomer.cluster.fleet.board().tally(Instant::now());
         tally.started
     };
-    let (begun, used, before) = (Instant::now(), cpu(), started(&churn));
-    let busy = churn.take(samples)?;
+    let (begun, used, before) = (Instant::now(), cpu(), started(&newcomer));
+    let busy = newcomer.take(samples)?;
     let (took, used) = (begun.elapsed(), cpu().saturating_sub(used));
-    let launches = (started(&churn) - before).max(1) as f64;
+    let launches = (started(&newcomer) - before).max(1) as f64;
 
     let calm = Measure::of("one task more, while nothing else happens", &calm);
     let what = format!(
@@ -107,64 +93,4 @@ fn main() -> Result<()> {
             marks: Vec::new(),
         });
     report.publish(&plot)
-}
-
-struct Churn {
-    cluster: Cluster,
-    watch: Watch,
-    /// How many Services elsewhere have their task.
-    asked: usize,
-}
-
-impl Churn {
-    /// Makes so many Services elsewhere, without tasks.
-    fn new(mut cluster: Cluster, services: usize) -> Result<Churn> {
-        let address = cluster.address()?;
-        let objects = (0..services).map(|number| {
-            let namespace = ELSEWHERE.parse()?;
-            anyhow::Ok(service(namespace, &probe(number), 0))
-        });
-        let objects: Vec<DesiredObject> = objects.collect::<Result<_>>()?;
-        cluster.client.accept(&address, &objects)?;
-        let http = http::Client::with_credentials(&cluster.members.credentials())?;
-        let query = format!("kinds=task&namespace={ELSEWHERE}");
-        Ok(Churn {
-            watch: Watch::open(&http, &format!("https://{address}"), &query)?,
-            cluster,
-            asked: 0,
-        })
-    }
-
-    /// Asks for one task more, again and again: how long each takes until it runs.
-    fn take(&mut self, samples: usize) -> Result<Series> {
-        Series::take(samples, |_| {
-            std::thread::sleep(PAUSE);
-            let name = probe(self.asked);
-            self.asked += 1;
-            let one = Request::SetField(SetField {
-                object: ObjectKey::new("Service", ELSEWHERE.parse()?, &name),
-                path: "/spec/instances".to_owned(),
-                value: json!(1),
-            });
-            let address = self.cluster.address()?;
-            let begun = Instant::now();
-            self.cluster.client.change(&address, one)?;
-            let name = Value::from(name);
-            let runs = |task: &Value| {
-                let is_it = task.pointer("/workload/name") == Some(&name);
-                is_it && task.get("state").is_some_and(|state| state == "running")
-            };
-            loop {
-                let batch = self.watch.next(PATIENCE)?;
-                if batch.rows_of("task").any(runs) {
-                    return anyhow::Ok(batch.at.saturating_duration_since(begun));
-                }
-            }
-        })
-    }
-}
-
-/// The Service that gets a task.
-fn probe(number: usize) -> String {
-    format!("probe-{number}")
 }

@@ -1,5 +1,6 @@
 //! `fail-over`: three members serve 40,000 agents with 400,000 tasks of 200 seats, and the leader
 //! is killed; how long until a change is answered, a task is placed, and all agents are attached.
+//! Before that, nothing goes wrong for half an hour of full load, and nobody is to be elected.
 //!
 //! Three `kelson kernel` processes on loopback, over TLS, each with a log of its own on the same
 //! disk, and agents that pretend in this process. At the moment of the kill, a member that goes on
@@ -32,11 +33,12 @@ const RAISING: Duration = Duration::from_secs(3600);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn main() -> Result<()> {
-    let (options, [agents, connections, tasks, seats, kills]) = Options::with_sizes([
+    let (options, [agents, connections, tasks, seats, seconds, kills]) = Options::with_sizes([
         ("agents", 40_000, 1_000),
         ("connections", 2_000, 50),
         ("tasks", 400_000, 5_000),
         ("seats", 200, 5),
+        ("seconds", 1_800, 5),
         ("kills", 20, 2),
     ])?;
     let folder = tempfile::tempdir_in(options.scratch()?)?;
@@ -57,6 +59,9 @@ fn main() -> Result<()> {
     let raised = cluster.raise(tasks, kills)?;
     eprintln!("{tasks} tasks run after {raised:?}");
 
+    let elections = cluster.burden(tasks, Duration::from_secs(u64::try_from(seconds)?))?;
+    eprintln!("{elections} elections in {seconds} s of full load");
+
     let mut found = Found::default();
     for round in 0..kills {
         cluster.kill(round, &mut found)?;
@@ -68,7 +73,7 @@ fn main() -> Result<()> {
 
     let reference = Measure::of("a change, asked of a follower in peace", &found.calm);
     let what = format!(
-        "{MEMBERS} members as processes on loopback, {agents} agents that pretend on {connections} connections, {tasks} tasks of {seats} seats; {kills} times the leader is killed by SIGKILL; peak memory is of one member"
+        "{MEMBERS} members as processes on loopback, {agents} agents that pretend on {connections} connections, {tasks} tasks of {seats} seats; {seconds} s of full load, then {kills} times the leader is killed by SIGKILL; peak memory is of one member"
     );
     let mut report = Report::new("fail-over", what, options);
     report.measures = vec![
@@ -81,10 +86,16 @@ fn main() -> Result<()> {
         Measure::of("to the first new placement", &found.placed).p99_at_most(1_000.0),
         Measure::of("to all agents attached", &found.attached).p99_at_most(5_000.0),
     ];
-    report.breakdown = vec![Measure::of(
-        "to each agent that had to attach again",
-        &found.agents,
-    )];
+    let elections: Series = [elections].into_iter().collect();
+    report.breakdown = vec![
+        Measure::of("to each agent that had to attach again", &found.agents),
+        Measure::of_unit(
+            "under full load, with nothing wrong",
+            "elections",
+            &elections,
+        )
+        .p50_at_most(0.0),
+    ];
     report.reference = vec![reference];
     report.peak_memory = peak_memory;
     report.details = json!({
@@ -133,12 +144,7 @@ impl Cluster {
     /// took.
     fn raise(&mut self, tasks: usize, kills: usize) -> Result<Duration> {
         let leader = self.members.address(self.members.settle()?)?;
-        let mut objects: Vec<DesiredObject> = Vec::new();
-        for (number, first) in (0..tasks).step_by(TASKS).enumerate() {
-            let instances = u64::try_from(TASKS.min(tasks - first))?;
-            let name = format!("service-{number}");
-            objects.push(service(self.seat(number)?, &name, instances));
-        }
+        let mut objects = self.services(tasks, TASKS)?;
         for round in 0..kills {
             objects.push(service(self.seat(round)?, &probe(round), 0));
         }
@@ -156,6 +162,36 @@ impl Cluster {
         let took = begun.elapsed();
         self.client.way().rest(leader)?;
         Ok(took)
+    }
+
+    /// The Services that have all tasks, each with so many at the most.
+    fn services(&self, tasks: usize, most: usize) -> Result<Vec<DesiredObject>> {
+        let all = (0..tasks).step_by(TASKS).enumerate();
+        let services = all.map(|(number, first)| {
+            let instances = u64::try_from(most.min(tasks - first))?;
+            let name = format!("service-{number}");
+            Ok(service(self.seat(number)?, &name, instances))
+        });
+        services.collect()
+    }
+
+    /// Takes a tenth of all tasks away and gives it back, again and again for a while, and lets
+    /// nothing go wrong; gives how many elections there were.
+    fn burden(&mut self, tasks: usize, span: Duration) -> Result<f64> {
+        let member = self.members.address(self.members.settle()?)?;
+        let term = |client: &Client| client.way().measured(member, "kelson_raft_term");
+        let (before, begun) = (term(&self.client)?, Instant::now());
+        for most in [TASKS - TASKS / 10, TASKS].into_iter().cycle() {
+            // Whoever is killed next finds all tasks there.
+            if begun.elapsed() >= span && most < TASKS {
+                break;
+            }
+            let objects = self.services(tasks, most)?;
+            self.client.accept(member, &objects)?;
+        }
+        let elections = term(&self.client)? - before;
+        self.client.way().rest(member)?;
+        Ok(elections)
     }
 
     /// The namespace of a seat; they are taken in turns.

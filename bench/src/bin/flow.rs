@@ -2,20 +2,25 @@
 //!
 //! All in this process and on one thread, without log, agents or network: rounds are planned, the
 //! scheduler in the box takes its turns, each entry is written, read and applied as a member does
-//! it and its state is shown; then agents say of each task that it starts, and that it runs. What
-//! counts is the time of a processor, so a busy machine spoils little. Connections and syncs come
-//! on top: `c1m` has them all.
+//! it and its state is shown; then agents say of each task that it starts, and that it runs. After
+//! each entry the reconciler looks at what has changed, as it does in every cluster. What a client
+//! costs that watches all tasks is measured beside that: somebody has to ask for it. What counts is
+//! the time of a processor, so a busy machine spoils little. Connections and syncs come on top:
+//! `c1m` has them all. The reference, in the same run: the same with the scheduler compiled for
+//! this machine, without a sandbox.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use kelson_bench::{Bar, Crowd, Measure, Options, Plot, Report, Series, cpu_time, peak_memory};
+use kelson_bench::{
+    Bar, Crowd, Measure, Native, Options, Plot, Report, Series, cpu_time, peak_memory,
+};
 use kelson_kernel_core::assignment::assignment;
 use kelson_kernel_core::command::{Command, OfAgent, RecordStatuses, SetClusterVersion, Together};
 use kelson_kernel_core::form::{CLUSTER_VERSION, decode_entry, encode_entry};
-use kelson_kernel_core::port::SchedulerHost;
+use kelson_kernel_core::port::{SchedulerHost, TurnOutcome, TurnRequest};
 use kelson_kernel_core::round::{RoundMemory, plan_round, says_nothing};
 use kelson_kernel_core::{Entry, Reply, RowKey, State, apply_form, report};
 use kelson_model::id::{AgentId, Digest, Index, TaskId};
@@ -45,10 +50,11 @@ enum Stage {
     Dispatch,
     Statuses,
     Watch,
+    Client,
 }
 
 impl Stage {
-    const ALL: [Stage; 7] = [
+    const ALL: [Stage; 8] = [
         Self::Round,
         Self::Guest,
         Self::Form,
@@ -56,46 +62,66 @@ impl Stage {
         Self::Dispatch,
         Self::Statuses,
         Self::Watch,
+        Self::Client,
     ];
 
-    /// What it is, and how many µs it may take for each task.
-    fn described(self) -> (&'static str, f64) {
+    /// What it is, and how many µs it may take for each task; none where it is no part of the way.
+    fn described(self) -> (&'static str, Option<f64>) {
         match self {
-            Self::Round => ("offers are cut, and rounds kept", 2.0),
-            Self::Guest => ("the scheduler's turns", 8.0),
-            Self::Form => ("entries are written and read", 4.0),
-            Self::Apply => ("launches are applied, and shown", 5.0),
-            Self::Dispatch => ("assignments are made", 4.0),
-            Self::Statuses => ("two statuses are applied, and shown", 12.0),
-            Self::Watch => ("a watch tells what has changed", 2.0),
+            Self::Round => ("offers are cut, and rounds kept", Some(2.0)),
+            Self::Guest => ("the scheduler's turns", Some(8.0)),
+            Self::Form => ("entries are written and read", Some(4.0)),
+            Self::Apply => ("launches are applied, and shown", Some(5.0)),
+            Self::Dispatch => ("assignments are made", Some(4.0)),
+            Self::Statuses => ("two statuses are applied, and shown", Some(12.0)),
+            Self::Watch => ("the reconciler looks at what has changed", Some(2.0)),
+            Self::Client => ("beside that, a client that watches all tasks", None),
         }
     }
 }
 
-/// The time that each stage has taken so far.
+/// The time that each stage has taken so far, and for how much.
 #[derive(Debug, Default)]
-struct Stages(BTreeMap<Stage, Duration>);
+struct Stages {
+    taken: BTreeMap<Stage, Duration>,
+    turns: u64,
+    entries: u64,
+}
 
 impl Stages {
     fn time<T>(&mut self, stage: Stage, work: impl FnOnce() -> T) -> T {
         let begun = cpu_time();
         let done = work();
-        *self.0.entry(stage).or_default() += cpu_time().saturating_sub(begun);
+        *self.taken.entry(stage).or_default() += cpu_time().saturating_sub(begun);
         done
     }
+
+    fn taken(&self, stage: Stage) -> Duration {
+        self.taken.get(&stage).copied().unwrap_or_default()
+    }
+
+    /// What all parts of the way have taken together.
+    fn of_way(&self) -> Duration {
+        let stages = Stage::ALL.into_iter();
+        let of_way = stages.filter(|stage| stage.described().1.is_some());
+        of_way.map(|stage| self.taken(stage)).sum()
+    }
 }
+
+/// Takes a turn of the scheduler.
+type Turns = Box<dyn FnMut(&TurnRequest) -> Result<TurnOutcome>>;
 
 /// A kernel without its shell.
 struct Flow {
     crowd: Crowd,
-    host: WasmHost,
+    scheduler: Turns,
     memory: RoundMemory,
     now: ClusterTime,
     /// What everybody else sees.
     shown: State,
+    /// Up to which entry the client has been told of tasks.
+    told: Index,
     stages: Stages,
-    turns: u64,
-    entries: u64,
 }
 
 fn main() -> Result<()> {
@@ -114,26 +140,23 @@ fn main() -> Result<()> {
     let component = kelson_plugins_bundle::component("service").context("no service")?;
     let digest = Digest::of(component);
     let description = host.load(&digest, component, &Crowd::limits())?;
-    let mut crowd = Crowd::new(
-        agents as u64,
-        services as u64,
-        instances as u64,
-        digest,
-        description,
-    )?;
-    let version = CLUSTER_VERSION;
-    crowd.put(Command::SetClusterVersion(SetClusterVersion { version }))?;
-    let mut flow = Flow {
-        now: crowd.state.time,
-        shown: crowd.state.clone(),
-        crowd,
-        host,
-        memory: RoundMemory::unpaced(),
-        stages: Stages::default(),
-        turns: 0,
-        entries: 0,
+    let run = |scheduler: Turns| -> Result<Stages> {
+        let crowd = Crowd::new(
+            agents as u64,
+            services as u64,
+            instances as u64,
+            digest.clone(),
+            description.clone(),
+        )?;
+        let mut flow = Flow::new(crowd, scheduler)?;
+        flow.run(tasks)?;
+        Ok(flow.stages)
     };
-    flow.run(tasks)?;
+    let stages = run(Box::new(move |request: &TurnRequest| {
+        anyhow::Ok(host.turn(request)?)
+    }))?;
+    let mut native = Native::default();
+    let natively = run(Box::new(move |request: &TurnRequest| native.turn(request)))?;
 
     let what = format!(
         "{services} Services of {instances} tasks on {agents} agents; processor time for each task; one thread, no log, no agents, no network"
@@ -143,15 +166,26 @@ fn main() -> Result<()> {
         let micros = took.as_secs_f64() * 1e6 / tasks as f64;
         [micros].into_iter().collect()
     };
-    let taken = |stage: Stage| flow.stages.0.get(&stage).copied().unwrap_or_default();
-    let all: Duration = Stage::ALL.into_iter().map(taken).sum();
-    report.measures = vec![Measure::of_unit("all of it", "µs", &each(all)).p50_at_most(37.0)];
-    let stages = Stage::ALL.into_iter().map(|stage| {
+    let reference = "all of it, with the scheduler compiled for this machine";
+    let reference = Measure::of_unit(reference, "µs", &each(natively.of_way()));
+    let all = Measure::of_unit("all of it", "µs", &each(stages.of_way())).p50_at_most(37.0);
+    let more = 100.0 * (all.p50 / reference.p50 - 1.0);
+    let more = Series::from_iter([more]);
+    report.measures = vec![
+        all.against(&reference),
+        Measure::of_unit("what the sandbox adds", "%", &more).p50_at_most(5.0),
+    ];
+    report.reference = vec![reference];
+    let by_stage = Stage::ALL.into_iter().map(|stage| {
         let (name, goal) = stage.described();
-        Measure::of_unit(name, "µs", &each(taken(stage))).p50_at_most(goal)
+        let measure = Measure::of_unit(name, "µs", &each(stages.taken(stage)));
+        match goal {
+            Some(goal) => measure.p50_at_most(goal),
+            None => measure,
+        }
     });
-    report.breakdown = stages.collect();
-    report.details = json!({"turns": flow.turns, "entries": flow.entries});
+    report.breakdown = by_stage.collect();
+    report.details = json!({"turns": stages.turns, "entries": stages.entries});
     report.peak_memory = peak_memory(std::process::id());
     let bars: Vec<Bar> = report.breakdown.iter().map(Bar::from).collect();
     let plot = Plot::new(
@@ -163,6 +197,20 @@ fn main() -> Result<()> {
 }
 
 impl Flow {
+    fn new(mut crowd: Crowd, scheduler: Turns) -> Result<Flow> {
+        let version = CLUSTER_VERSION;
+        crowd.put(Command::SetClusterVersion(SetClusterVersion { version }))?;
+        Ok(Flow {
+            now: crowd.state.time,
+            shown: crowd.state.clone(),
+            told: crowd.state.index,
+            crowd,
+            scheduler,
+            memory: RoundMemory::unpaced(),
+            stages: Stages::default(),
+        })
+    }
+
     /// Lets rounds and agents take turns until so many tasks run.
     fn run(&mut self, tasks: usize) -> Result<()> {
         let (mut running, mut idle) = (0, 0);
@@ -170,6 +218,7 @@ impl Flow {
             let last = self.crowd.state.last_task;
             let turns = self.round()?;
             let started = self.start(TaskId(last.0 + 1))?;
+            self.tell_client();
             running += started;
             idle = if turns + started > 0 { 0 } else { idle + 1 };
             ensure!(idle < PATIENCE, "only {running} of {tasks} tasks run");
@@ -186,10 +235,10 @@ impl Flow {
         });
         let turns = round.turns.len();
         for turn in round.turns {
-            self.turns += 1;
+            self.stages.turns += 1;
             let outcome = self
                 .stages
-                .time(Stage::Guest, || self.host.turn(&turn.request))?;
+                .time(Stage::Guest, || (self.scheduler)(&turn.request))?;
             let is_full = outcome.is_full;
             let command = self.stages.time(Stage::Round, || {
                 let (state, memory) = (&self.crowd.state, &mut self.memory);
@@ -242,9 +291,27 @@ impl Flow {
         Ok(by_agent.values().map(Vec::len).sum())
     }
 
+    /// Makes the rows of all tasks that have changed since the client was told last. That is once
+    /// in a step and not after each entry: a watch rests after it has told much, and what has
+    /// changed several times by then comes once.
+    fn tell_client(&mut self) {
+        let state = &self.shown;
+        self.stages.time(Stage::Client, || {
+            for key in state.changed_since(self.told).unwrap_or_default() {
+                if let RowKey::Task(id) = key
+                    && let Some(task) = state.tasks.get(id)
+                {
+                    let row = report::task_row(state, task);
+                    let _ = black_box(serde_json::to_string(&row));
+                }
+            }
+        });
+        self.told = state.index;
+    }
+
     /// Has a command written as an entry, read, applied and shown, as a member does it.
     fn carry(&mut self, command: Command, applied: Stage) -> Result<Reply> {
-        self.entries += 1;
+        self.stages.entries += 1;
         let index = Index(self.crowd.state.index.0 + 1);
         let entry = Entry {
             principal: Principal::kernel(),
@@ -277,8 +344,8 @@ impl Flow {
                 if let RowKey::Task(id) = key
                     && let Some(task) = self.shown.tasks.get(id)
                 {
-                    let row = report::task_row(&self.shown, task);
-                    let _ = black_box(serde_json::to_string(&row));
+                    let (workload, slot) = (task.workload(), task.slot());
+                    black_box(self.shown.tasks_of_touched_slot(workload, slot).count());
                 }
             }
         });

@@ -5,23 +5,31 @@
 //! without tasks. Then a namespace that has none is changed, again and again, one change after the
 //! other; the member itself measures how long its rounds are planned. The reference, in the same
 //! run: a cycle of the model of Mesos with as many frameworks, which have all refused all agents.
+//!
+//! Then as many seats want room on as many agents, are offered it, and leave it all: that is on
+//! virtual time, in this process, with schedulers that cost nothing. Its reference: a cycle of the
+//! model that offers all agents to frameworks which refuse them.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use anyhow::Result;
 use kelson_bench::{
-    Bar, Cluster, Framework, Measure, Mesos, Options, Plot, Report, Series, cpu_time_of,
-    peak_memory, service,
+    Cluster, Framework, Idle, Measure, Mesos, Options, Report, Series, peak_memory, service, timed,
 };
 use kelson_fleet::Plan;
+use kelson_kernel_core::port::{
+    Demand, ForkTurns, LoadFault, Placement, Problem, SchedulerHost, SeatId, TurnFault,
+    TurnOutcome, TurnRequest, WorkloadRow,
+};
+use kelson_model::framework::{Description, KindDescription, Limits};
+use kelson_model::id::Digest;
 use kelson_model::object::DesiredObject;
-use kelson_model::request::{Request, SetNamespace};
+use kelson_model::quantity::Millis;
+use kelson_sim::object;
 use serde_json::json;
 
 /// Agents that share a connection.
 const EACH: usize = 20;
-/// What the member says of the planning of its rounds.
-const PLANNED: [&str; 2] = ["kelson_round_seconds_sum", "kelson_round_seconds_count"];
 
 fn main() -> Result<()> {
     let sizes = [("agents", 10_000, 500), ("seats", 1_000, 50)];
@@ -29,41 +37,49 @@ fn main() -> Result<()> {
     let changes = options.pick(500, 50);
     let mut cluster = Cluster::raise(options, Plan::new(agents, EACH))?;
     let address = cluster.address()?;
-    let idle = (0..seats).map(|seat| {
+    let objects = (0..seats).map(|seat| {
         let namespace = format!("seat-{seat}").parse()?;
         anyhow::Ok(service(namespace, "idle", 0))
     });
-    let idle: Vec<DesiredObject> = idle.collect::<Result<_>>()?;
-    cluster.client.accept(&address, &idle)?;
+    let objects: Vec<DesiredObject> = objects.collect::<Result<_>>()?;
+    cluster.client.accept(&address, &objects)?;
     cluster.client.way().rest(&address)?;
+    let idle = Idle::take(&mut cluster, changes)?;
 
-    let pid = cluster.pid()?;
-    let cpu = || cpu_time_of(pid).unwrap_or_default();
-    let planned = |cluster: &Cluster| -> Result<[f64; 2]> {
-        let [sum, count] = PLANNED.map(|name| cluster.client.way().measured(&address, name));
-        Ok([sum?, count?])
-    };
-    let (mut planning, mut answers) = (Series::default(), Series::default());
-    let [mut before, first] = planned(&cluster)?;
-    let mut used = Duration::ZERO;
-    for number in 0..changes {
-        let change = Request::SetNamespace(SetNamespace {
-            namespace: "elsewhere".parse()?,
-            weight: number % 2 + 1,
-        });
-        let from = cpu();
-        answers.push(cluster.client.change(&address, change)?);
-        used += cpu().saturating_sub(from);
-        let [now, _] = planned(&cluster)?;
-        planning.push_value((now - before) * 1e3);
-        before = now;
-    }
-    let [_, last] = planned(&cluster)?;
+    let (declined, turns) = decline(agents, seats, options.pick(50, 10))?;
+    let cycles = Series::take(3, |_| anyhow::Ok(mesos(agents, seats).idle()))?;
+    let reference = Measure::of("a cycle of the model of Mesos", &cycles);
+    // Nothing is launched, and one cycle is all that there is.
+    let cycles: Series = (0..3)
+        .map(|_| mesos(agents, seats).run().cycles.max())
+        .collect();
+    let offered = Measure::of("the same where all agents are offered and refused", &cycles);
 
+    let what = format!(
+        "{agents} agents that pretend, {seats} seats without demand, {changes} changes that concern none of them; one member as a process, over TLS; peak memory is the member's. Then as many seats that want room and leave it, in this process and on virtual time"
+    );
+    let mut report = Report::new("idle-round", what, options);
+    report.measures = vec![
+        Measure::of("planning of rounds for each change", &idle.planning)
+            .p50_at_most(1.0)
+            .against(&reference),
+        Measure::of("a round in which all want room and leave it", &declined)
+            .p50_at_most(50.0)
+            .against(&offered),
+    ];
+    report.breakdown = vec![Measure::of("a change is answered", &idle.answers)];
+    report.reference = vec![reference, offered];
+    report.peak_memory = peak_memory(cluster.pid()?);
+    report.details = json!({"idle": idle.details, "turnsInEachRoundWhereAllWantRoom": turns});
+    report.publish_times()
+}
+
+/// The model of Mesos with so many frameworks, none of which wants anything.
+fn mesos(agents: usize, frameworks: usize) -> Mesos {
     let mut mesos = Mesos::default();
     mesos.add_agents(agents, [24_000, 4096]);
     let role = mesos.add_role(1, [0; 2]);
-    for _ in 0..seats {
+    for _ in 0..frameworks {
         mesos.add_framework(Framework {
             role,
             tasks: 0,
@@ -71,32 +87,104 @@ fn main() -> Result<()> {
             of_offer: 0,
         });
     }
-    let cycles = Series::take(3, |_| anyhow::Ok(mesos.idle()))?;
-    let reference = Measure::of("a cycle of the model of Mesos", &cycles);
+    mesos
+}
 
-    let what = format!(
-        "{agents} agents that pretend, {seats} seats without demand, {changes} changes that concern none of them; one member as a process, over TLS; peak memory is the member's"
-    );
-    let mut report = Report::new("idle-round", what, options);
-    report.measures = vec![
-        Measure::of("planning of rounds for each change", &planning)
-            .p50_at_most(1.0)
-            .against(&reference),
-    ];
-    report.breakdown = vec![Measure::of("a change is answered", &answers)];
-    report.reference = vec![reference];
-    report.peak_memory = peak_memory(pid);
-    report.details = json!({
-        "roundsForEachChange": (last - first) / f64::from(changes),
-        "kernelCpuMicrosForEachChange": used.as_micros() / u128::from(changes),
+/// Lets each seat want its share of the agents, whole ones, and leave what it is offered, again and
+/// again: how long each round takes with its turns, and how many those are on average.
+fn decline(agents: usize, seats: usize, rounds: usize) -> Result<(Series, f64)> {
+    let count = u32::try_from(agents.div_ceil(seats.max(1)))?;
+    let mut cluster = kelson_sim::Cluster::new(Arc::new(Picky { count }));
+    cluster.install("picky", b"it has no component")?;
+    for number in 0..agents {
+        cluster.attach(&format!("agent-{number}"), 8)?;
+    }
+    let objects = (0..seats).map(|seat| {
+        let resources = json!({"cpus": "8", "memory": "1Gi", "disk": "0"});
+        let spec = json!({"run": {"command": "serve"}, "resources": resources});
+        object("Picky", &format!("seat-{seat}"), "all", spec)
     });
-    let own = report.measures.iter().chain(&report.breakdown);
-    let reference = report.reference.iter().map(|measure| Bar {
-        is_reference: true,
-        ..Bar::from(measure)
-    });
-    let bars: Vec<Bar> = own.map(Bar::from).chain(reference).collect();
-    let title = format!("idle-round: {agents} agents, {seats} seats");
-    let plot = Plot::new(&title, "red: goal; grey: reference").bars("times", "ms", &bars);
-    report.publish(&plot)
+    let objects: Vec<DesiredObject> = objects.collect::<Result<_>>()?;
+    cluster.accept(objects, Vec::new())?;
+    // In this one they say what they want.
+    cluster.measured_round();
+    let mut turns = 0;
+    let series = Series::take(rounds, |_| {
+        cluster.pass(Millis(100));
+        let (count, took, _) = timed(|| cluster.measured_round());
+        turns += count;
+        anyhow::Ok(took)
+    })?;
+    Ok((series, turns as f64 / rounds as f64))
+}
+
+/// A scheduler without a sandbox, which wants room for so many tasks of each workload and never
+/// takes any.
+struct Picky {
+    count: u32,
+}
+
+impl Picky {
+    fn wish(&self, row: &WorkloadRow) -> Demand {
+        Demand {
+            key: row.id.0,
+            workload: row.id,
+            generation: row.generation,
+            template: 0,
+            count: self.count,
+            placement: Placement::Spread,
+            priority: 0,
+            agent: None,
+            choices: 0,
+            together: None,
+            spares_others: false,
+        }
+    }
+}
+
+impl SchedulerHost for Picky {
+    fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, LoadFault> {
+        Ok(Description {
+            name: "picky".to_owned(),
+            version: "1".to_owned(),
+            kinds: vec![KindDescription {
+                kind: "Picky".to_owned(),
+                schema: json!({}),
+                templates: vec![String::new()],
+                count: None,
+            }],
+            config_schema: None,
+        })
+    }
+
+    fn unload(&self, _: &Digest) {}
+
+    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
+        Ok(Vec::new())
+    }
+
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+        let rows = request.changed.workloads.iter();
+        let demand: Vec<Demand> = rows.map(|row| self.wish(row)).collect();
+        Ok(TurnOutcome {
+            demand: (!demand.is_empty()).then_some(demand),
+            ..TurnOutcome::default()
+        })
+    }
+
+    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnFault> {
+        Ok(String::new())
+    }
+
+    fn drop_instance(&self, _: &SeatId) {}
+
+    fn fork(&self) -> Box<dyn ForkTurns + '_> {
+        Box::new(Picky { count: self.count })
+    }
+}
+
+impl ForkTurns for Picky {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+        SchedulerHost::turn(self, request)
+    }
 }

@@ -9,7 +9,6 @@
 use anyhow::Result;
 use kelson_bench::{Cluster, Options, Tenant, Trial};
 use kelson_fleet::{Class, Plan};
-use kelson_model::object::DesiredObject;
 use kelson_model::quantity::{Bytes, MilliCpus};
 
 /// The time for each task that is aimed at, in ms: all 19,500 run within a second.
@@ -55,11 +54,9 @@ fn main() -> Result<()> {
             });
         }
     }
-    let objects: Vec<DesiredObject> = tenants.iter().flat_map(Tenant::objects).collect();
     let wanted: u64 = tenants.iter().map(Tenant::all_tasks).sum();
-    let placed = cluster.place(&objects, wanted)?;
     let each = (agents, [cpus.0, memory.0 >> 20]);
-    let trial = Trial::new("all", &cluster, placed, &tenants, each)?;
+    let trial = Trial::place("all", &mut cluster, &tenants, each)?;
     let what = format!(
         "{wanted} tasks of {} namespaces on {agents} agents that pretend; one member as a process, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's",
         tenants.len()

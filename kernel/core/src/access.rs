@@ -439,6 +439,12 @@ impl Command {
             Self::Stage(_) | Self::Accept(_) | Self::ReportSource(_) | Self::RecordDrift(_) => {
                 (Role::Admin, Place::Everywhere)
             }
+            // What is reserved for a namespace is kept from the whole cluster.
+            Self::SetField(set)
+                if set.object.kind == NAMESPACE && set.path.starts_with("/spec/reservations") =>
+            {
+                (Role::Admin, Place::Everywhere)
+            }
             // What a namespace may hold is for whoever administers the one around it.
             Self::SetField(set) if set.object.kind == NAMESPACE => {
                 let around = declared(&set.object).and_then(|namespace| namespace.parent());

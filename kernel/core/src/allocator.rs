@@ -11,14 +11,16 @@
 //! room, or none is. A demand that one agent alone will do for gets room there whatever its
 //! template says of all tasks together. *Caveats:* an agent that a demand was shown and that its
 //! scheduler declined is not cut again for that demand before it has new room or the demand
-//! changes; the caller keeps that memory. Shares of devices are cut in an order in which they fit:
-//! where several demands have some on one agent, and are launched in another order, the last may be
-//! refused. So may a task whose disk a volume has grown into since it was offered.
+//! changes; the caller keeps that memory. Of a seat that wants very many things in vain, a part is
+//! looked at in each round, so that nobody else waits for that. Shares of devices are cut in an
+//! order in which they fit: where several demands have some on one agent, and are launched in
+//! another order, the last may be refused. So may a task whose disk a volume has grown into since
+//! it was offered.
 //!
-//! `rooms.rs` knows what agents have left, `pools.rs` which of them suit a template, `domains.rs`
-//! what tasks must have in common or apart, `search.rs` finds the agents for one demand,
-//! `precedence.rs` says for which one room is held back, `together.rs` does that, and `victims.rs`
-//! says who gives way where there is none.
+//! `rooms.rs` knows what agents have left and for whom, `pools.rs` which of them suit a template,
+//! `domains.rs` what tasks must have in common or apart, `search.rs` finds the agents for one
+//! demand, `precedence.rs` says for which one room is held back, `together.rs` does that, and
+//! `victims.rs` says who gives way where there is none.
 
 mod domains;
 mod pools;
@@ -58,6 +60,14 @@ pub(crate) use self::victims::{Budgets, Claimant, Outlook, Victims, stated_part}
 
 /// Most tasks that one seat is offered in one round, but for those that start together.
 pub(crate) const MAX_TASKS_PER_SEAT: u32 = 2000;
+/// How much is looked at for one seat before the rest of what it wants waits for the next part,
+/// counted in agents: a hundred demands for which none of a thousand has room.
+const MOST_LOOKS: usize = 100_000;
+/// What a demand costs beside the agents that are looked at for it.
+const LOOKS_OF_A_DEMAND: usize = 20;
+
+/// How many of their demands were looked at so far, of the seats that have too many for one round.
+pub(crate) type Progress = BTreeMap<SeatId, usize>;
 
 /// Offers by seat, each with the template that it is room for.
 pub(crate) type Offers = BTreeMap<SeatId, Vec<(Offer, Arc<TaskTemplate>)>>;
@@ -65,6 +75,9 @@ pub(crate) type Offers = BTreeMap<SeatId, Vec<(Offer, Arc<TaskTemplate>)>>;
 /// A demand while a round is cut.
 struct Wish<'a> {
     demand: &'a Demand,
+    namespace: Namespace,
+    /// Whether agents keep room for its namespace.
+    has_reserved: bool,
     template: Arc<TaskTemplate>,
     pool: PoolId,
     left: u32,
@@ -91,12 +104,14 @@ enum Skipped {
 /// Cuts offers for the demands of these seats from `rooms`, which have that much less then, and
 /// holds room back for the demand that has precedence. `held` is what turns under way may come to
 /// hold, by namespace; `is_declined` says whether an agent is not to be shown to a demand again.
+/// Without `progress` all demands are looked at, however many there are.
 pub(crate) fn cut_offers(
     state: &State,
     rooms: &mut Rooms,
     precedence: &mut Precedence,
     seats: &BTreeMap<SeatId, Arc<Vec<Demand>>>,
     held: &BTreeMap<Namespace, Resources>,
+    mut progress: Option<&mut Progress>,
     is_declined: impl Fn(&SeatId, &Demand, AgentId) -> bool,
 ) -> Offers {
     let away = precedence.away(seats);
@@ -105,10 +120,17 @@ pub(crate) fn cut_offers(
         queue.hold(namespace, resources);
     }
     let before = precedence.sizes();
+    let looked_at = |seat: &SeatId| {
+        let known = progress.as_deref().and_then(|progress| progress.get(seat));
+        known.copied().unwrap_or(0)
+    };
     let mut lists: BTreeMap<&SeatId, Wishes<'_>> = seats
         .iter()
         .chain(&away)
-        .map(|(seat, demands)| (seat, Wishes::of(state, seat, demands, precedence)))
+        .map(|(seat, demands)| {
+            let list = Wishes::of(state, seat, demands, precedence, looked_at(seat));
+            (seat, list)
+        })
         .collect();
     let mut ranks = ranks_of(&lists);
     if ranks.len() > 1 {
@@ -116,6 +138,9 @@ pub(crate) fn cut_offers(
     }
     let mut cut = Cut::new(state, rooms, precedence);
     cut.is_first_away = !away.is_empty();
+    if progress.is_some() {
+        cut.most_looks = MOST_LOOKS;
+    }
     let mut offers = Offers::new();
     while let Some((rank, members)) = ranks.pop_last() {
         members.into_iter().for_each(|seat| queue.put_back(seat));
@@ -150,8 +175,12 @@ pub(crate) fn cut_offers(
                 queue.charge(&seat, &wish.template.resources.times(placed.into()));
             }
             let is_over = wish.left == 0 || placed < wanted || wanted == 0;
+            let is_in_vain = placed < wanted && wish.demand.agent.is_none();
             if let Some(list) = lists.get_mut(&seat) {
                 list.count += placed;
+                if is_in_vain {
+                    list.looks += cut.rooms.order().len();
+                }
                 if is_over {
                     list.end(&seat, &cut, &mut offers);
                     queue.note_next(&seat, None);
@@ -163,8 +192,17 @@ pub(crate) fn cut_offers(
     for (seat, mut list) in lists {
         list.end(seat, &cut, &mut offers);
         choosing.push((seat, list.count, list.choosing));
-        if !away.contains_key(seat) {
+        if away.contains_key(seat) {
+            continue;
+        }
+        if !list.goes_on {
             cut.precedence.note(state, seat, list.passed, &before);
+        }
+        if let Some(progress) = progress.as_deref_mut() {
+            progress.remove(seat);
+            if list.put_off > 0 {
+                progress.insert(seat.clone(), list.total.saturating_sub(list.put_off));
+            }
         }
     }
     // Nobody else wants what is left now.
@@ -206,10 +244,25 @@ struct Wishes<'a> {
     count: u32,
     /// The first that found too little room, each with how many tasks had been given some by then.
     passed: Vec<(&'a Demand, u64)>,
+    /// How many demands there are.
+    total: usize,
+    /// Whether the first of them were looked at in an earlier round.
+    goes_on: bool,
+    /// How much was looked at for them.
+    looks: usize,
+    /// How many have to wait for the next part.
+    put_off: usize,
 }
 
 impl<'a> Wishes<'a> {
-    fn of(state: &State, seat: &SeatId, demands: &'a [Demand], precedence: &Precedence) -> Self {
+    /// Lists demands, without the first `looked_at` of them.
+    fn of(
+        state: &State,
+        seat: &SeatId,
+        demands: &'a [Demand],
+        precedence: &Precedence,
+        looked_at: usize,
+    ) -> Self {
         let open = demands.iter().filter(|demand| demand.count > 0);
         let ranked = open.map(|demand| {
             let rank = state.priority_of(demand.workload, demand.template);
@@ -220,12 +273,21 @@ impl<'a> Wishes<'a> {
             let is_first = precedence.is_of(seat, demand.key);
             (*rank, is_first, demand.priority, Reverse(demand.key))
         });
+        let total = waiting.len();
+        let known = waiting.split_off(total.saturating_sub(looked_at));
+        // Room is held back for it in each round.
+        let first = known.into_iter();
+        waiting.extend(first.filter(|(_, demand)| precedence.is_of(seat, demand.key)));
         Self {
             waiting,
             current: None,
             choosing: Vec::new(),
             count: 0,
             passed: Vec::new(),
+            total,
+            goes_on: looked_at > 0,
+            looks: 0,
+            put_off: 0,
         }
     }
 
@@ -233,6 +295,13 @@ impl<'a> Wishes<'a> {
     fn first(&mut self, cut: &mut Cut<'_>, seat: &SeatId, rank: Priority) -> Option<&mut Wish<'a>> {
         while self.current.is_none() {
             let (_, demand) = self.waiting.pop_if(|(next, _)| *next == rank)?;
+            if self.looks >= cut.most_looks {
+                self.put_off += 1;
+                if !cut.precedence.is_of(seat, demand.key) {
+                    continue;
+                }
+            }
+            self.looks += LOOKS_OF_A_DEMAND;
             match cut.begin(seat, demand) {
                 Ok(wish) => self.current = Some(wish),
                 Err(Skipped::NoRoom) => self.pass(demand, cut),
@@ -298,10 +367,13 @@ struct Cut<'a> {
     state: &'a State,
     rooms: &'a mut Rooms,
     pools: Pools,
-    /// Shapes that fit on no agent of a pool any more: while a round is cut, room only shrinks. So
-    /// a thousand demands that wait for room cost no more than one.
-    nowhere: Vec<(PoolId, Resources)>,
+    /// Shapes that fit on no agent of a pool any more, with the namespace where that is one for
+    /// which some keep room: while a round is cut, room only shrinks. So a thousand demands that
+    /// wait for room cost no more than one.
+    nowhere: Vec<(PoolId, Option<Namespace>, Resources)>,
     precedence: &'a mut Precedence,
+    /// How much may be looked at for one seat.
+    most_looks: usize,
     /// Whether the demand that has precedence cannot be offered anything now.
     is_first_away: bool,
     /// What agents had left before they were tried for tasks that start together.
@@ -321,6 +393,7 @@ impl<'a> Cut<'a> {
             pools: Pools::default(),
             nowhere: Vec::new(),
             precedence,
+            most_looks: usize::MAX,
             is_first_away: false,
             tried: BTreeMap::new(),
             held_back: BTreeSet::new(),
@@ -337,27 +410,43 @@ impl<'a> Cut<'a> {
         if awaited_for(self.state, demand, &template).is_some() {
             return Err(Skipped::Void);
         }
-        let wanted = &template.resources;
+        let (wanted, namespace) = (&template.resources, &seat.namespace);
         let claimed = self.rooms.claimed_for(demand);
-        let claimed = claimed.filter(|room| least == 1 && room.count_of(&template, 1) > 0);
-        let claimed: Vec<AgentId> = claimed.map(|room| room.agent.id).collect();
+        let claimed = claimed.map(|room| {
+            let count = room.count_of(&template, least, namespace);
+            (room.agent.id, count)
+        });
+        let claimed = claimed.filter(|(_, count)| *count > 0);
+        let (mut claimed, places): (Vec<AgentId>, Vec<u32>) = claimed.unzip();
+        if places.iter().sum::<u32>() < least {
+            claimed.clear();
+        }
         let is_first = self.precedence.is_of(seat, demand.key);
         // For whoever has precedence agents may have to be emptied.
         let is_usual = claimed.is_empty() && !is_first;
+        let has_reserved = self.state.has_keepers(namespace);
+        let reserved = has_reserved.then_some(namespace);
         // Where not even the agent with most room will do, none is looked for.
         let most = self.rooms.order().last().map_or(0, |(_, most, _)| *most);
-        if is_usual && amount(wanted) > most {
+        if is_usual && !has_reserved && amount(wanted) > most {
             return Err(Skipped::NoRoom);
         }
         let pool = self
             .pools
-            .of(self.state, self.rooms, &seat.namespace, &template.placement);
+            .of(self.state, self.rooms, namespace, &template.placement);
         let mut nowhere = self.nowhere.iter();
-        if is_usual && nowhere.any(|(known, shape)| *known == pool && wanted.fits(shape)) {
+        let mut is_nowhere = || {
+            nowhere.any(|(known, whose, shape)| {
+                *known == pool && whose.as_ref() == reserved && wanted.fits(shape)
+            })
+        };
+        if is_usual && is_nowhere() {
             return Err(Skipped::NoRoom);
         }
         Ok(Wish {
             demand,
+            namespace: namespace.clone(),
+            has_reserved,
             template,
             pool,
             left: demand.count,
@@ -384,29 +473,26 @@ impl<'a> Cut<'a> {
             let room = self.rooms.of(agent).filter(|room| {
                 self.pools.has(&wish.pool, room) && !is_declined(wish.demand, agent)
             });
-            let count = room.map_or(0, |room| room.count_of(&wish.template, wanted));
+            let namespace = &wish.namespace;
+            let count = room.map_or(0, |room| room.count_of(&wish.template, wanted, namespace));
             if count > 0 {
                 self.give(wish, agent, count);
             }
             return count;
         }
+        let demand = wish.demand;
+        let is_declined = |agent| is_declined(demand, agent);
         let mut placed = 0;
         while placed < wanted {
-            let ground = Ground {
-                state: self.state,
-                demand: wish.demand,
-                template: &wish.template,
-                rooms: self.rooms,
-                pools: &self.pools,
-                is_declined: &|agent| is_declined(wish.demand, agent),
-            };
+            let ground = self.ground(demand, &wish.namespace, &wish.template, &is_declined);
             let search = wish
                 .search
                 .get_or_insert_with(|| Search::new(&ground, wish.pool.clone()));
             let Some((agent, count)) = search.next(&ground, wanted - placed) else {
                 if search.lacks_room() && self.nowhere.len() < Self::MOST_NOWHERE {
                     let shape = wish.template.resources.clone();
-                    self.nowhere.push((wish.pool.clone(), shape));
+                    let reserved = wish.has_reserved.then(|| wish.namespace.clone());
+                    self.nowhere.push((wish.pool.clone(), reserved, shape));
                 }
                 break;
             };
@@ -414,6 +500,25 @@ impl<'a> Cut<'a> {
             placed += count;
         }
         placed
+    }
+
+    /// What is looked at to find agents for a demand.
+    fn ground<'g>(
+        &'g self,
+        demand: &'g Demand,
+        namespace: &'g Namespace,
+        template: &'g TaskTemplate,
+        is_declined: &'g dyn Fn(AgentId) -> bool,
+    ) -> Ground<'g> {
+        Ground {
+            state: self.state,
+            demand,
+            namespace,
+            template,
+            rooms: self.rooms,
+            pools: &self.pools,
+            is_declined,
+        }
     }
 
     /// Gives a demand room for a task each on more agents than it needs, `most` at the most;
@@ -428,18 +533,13 @@ impl<'a> Cut<'a> {
         let has = std::mem::take(&mut wish.given);
         let wanted = usize::try_from(wish.demand.choices.min(MOST_CHOICES)).unwrap_or(0);
         let most = usize::try_from(most).unwrap_or(0);
-        let ground = Ground {
-            state: self.state,
-            demand: wish.demand,
-            template: &wish.template,
-            rooms: self.rooms,
-            pools: &self.pools,
-            is_declined: &|agent| is_declined(wish.demand, agent),
-        };
+        let is_declined = |agent| is_declined(wish.demand, agent);
+        let ground = self.ground(wish.demand, &wish.namespace, &wish.template, &is_declined);
         let mut search = Search::new(&ground, wish.pool.clone());
         // Most of a full cluster is passed over by this alone.
         let rooms = self.rooms.all();
-        let others = rooms.filter(|room| room.has_resources(&wish.template.resources));
+        let others =
+            rooms.filter(|room| room.has_resources(&wish.template.resources, &wish.namespace));
         let others = others.map(|room| room.agent.id);
         let others = others.filter(|agent| !has.contains_key(agent));
         let others = others.filter(|agent| search.could_take(&ground, *agent));
@@ -469,7 +569,9 @@ impl<'a> Cut<'a> {
                 .rooms
                 .claimed_for(wish.demand)
                 .find(is_meant)
-                .map_or(0, |room| room.count_of(&wish.template, wanted - placed));
+                .map_or(0, |room| {
+                    room.count_of(&wish.template, wanted - placed, &wish.namespace)
+                });
             if count > 0 {
                 self.give(wish, agent, count);
                 placed += count;
@@ -482,11 +584,13 @@ impl<'a> Cut<'a> {
     fn give(&mut self, wish: &mut Wish<'_>, agent: AgentId, count: u32) {
         if wish.least > 1
             && !wish.is_first
-            && let Some(room) = self.rooms.of(agent)
+            && let Some(room) = self.rooms.as_it_is(agent)
         {
             self.tried.entry(agent).or_insert_with(|| room.clone());
         }
-        self.change(agent, |room| room.take(&wish.template, count));
+        self.change(agent, |room| {
+            room.take(&wish.template, count, &wish.namespace);
+        });
         *wish.given.entry(agent).or_default() += count;
         wish.left = wish.left.saturating_sub(count);
     }

@@ -11,6 +11,7 @@ use kelson_model::template::TaskTemplate;
 use kelson_model::volume::{VolumeLabel, VolumeState};
 
 use crate::devices::devices_of;
+use crate::object::Object;
 use crate::state::State;
 use crate::tasks::TaskRef;
 
@@ -29,30 +30,20 @@ pub struct Assignment {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
     /// Run it.
-    Run(Box<RunOrder>),
+    Run(RunOrder),
     /// End it.
     Stop(StopReason),
     /// Its end is recorded: what is left of it may go.
     Forget,
 }
 
-/// Everything an agent needs to run a task.
+/// What an agent needs to run a task, beside what the task itself says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunOrder {
-    /// `web.2`.
-    pub name: String,
-    /// Whose.
-    pub object: kelson_model::object::ObjectKey,
-    /// Which slot.
-    pub slot: u32,
-    /// Of which generation.
-    pub generation: u64,
     /// What to run.
     pub template: Arc<TaskTemplate>,
-    /// The ports it was given.
-    pub ports: BTreeMap<String, u16>,
-    /// Variables that go over those of the template.
-    pub environment: BTreeMap<String, String>,
+    /// How much it takes of these resources, where that is less than the template asks for.
+    pub resources: BTreeMap<String, u64>,
     /// The volumes of its slot that the template asks for.
     pub volumes: Vec<VolumeOrder>,
     /// The devices it was given, by the names of their resources.
@@ -72,35 +63,36 @@ pub struct VolumeOrder {
 
 /// The assignment of one task. A task whose template is not kept any more can only be ended.
 pub fn assignment(state: &State, task: TaskRef<'_>) -> Assignment {
-    let host = state.agents.get(&task.agent());
     let order = if task.state().is_terminal() {
         Order::Forget
     } else if let Some(stop) = task.stop() {
         Order::Stop(stop.reason)
     } else {
-        match (state.object_of(task.workload()), template_of(state, task)) {
-            (Some(object), Some(template)) => Order::Run(Box::new(RunOrder {
-                name: task.name(),
-                object: task.object().clone(),
-                slot: task.slot(),
-                generation: task.generation(),
-                volumes: volumes_of(state, task, &template),
-                template,
-                ports: task.ports(),
-                environment: task.environment(),
-                devices: host
-                    .map(|host| devices_of(host, task.id()))
-                    .unwrap_or_default(),
-                is_drift_enforced: object.lifecycle.drift == DriftPolicy::Enforce,
-            })),
-            (Some(_), None) | (None, _) => Order::Stop(StopReason::Removed),
-        }
+        let run = state
+            .object_of(task.workload())
+            .and_then(|object| run_order(state, task, object));
+        run.map_or(Order::Stop(StopReason::Removed), Order::Run)
     };
     Assignment {
         task: task.id(),
         generation: task.assignment(),
         order,
     }
+}
+
+fn run_order(state: &State, task: TaskRef<'_>, object: &Object) -> Option<RunOrder> {
+    let template = template_among(object, task)?;
+    // Devices make up nothing that every agent has.
+    let may_have_devices = !task.resources().others.is_empty();
+    let host = may_have_devices.then(|| state.agents.get(&task.agent()));
+    let devices = host.flatten().map(|host| devices_of(host, task.id()));
+    Some(RunOrder {
+        template: Arc::clone(template),
+        resources: task.resources().less_than(&template.resources),
+        volumes: volumes_of(state, task, template),
+        devices: devices.unwrap_or_default(),
+        is_drift_enforced: object.lifecycle.drift == DriftPolicy::Enforce,
+    })
 }
 
 /// The volumes on a task's agent that its template asks for.
@@ -117,12 +109,15 @@ fn volumes_of(state: &State, task: TaskRef<'_>, template: &TaskTemplate) -> Vec<
 
 /// What a task runs, where that is kept: the template of the newest generation that runs the same.
 pub(crate) fn template_of(state: &State, task: TaskRef<'_>) -> Option<Arc<TaskTemplate>> {
-    let object = state.object_of(task.workload())?;
+    template_among(state.object_of(task.workload())?, task).cloned()
+}
+
+fn template_among<'a>(object: &'a Object, task: TaskRef<'_>) -> Option<&'a Arc<TaskTemplate>> {
     let place = usize::try_from(task.template()).unwrap_or(usize::MAX);
     let mut newest_first = object.history.iter().rev();
     let same = newest_first
         .find(|generation| generation.template_ids.get(place) == Some(&task.template_id()))?;
-    same.templates.get(place).cloned()
+    same.templates.get(place)
 }
 
 /// Whether this is the content of a file of a task that an agent has to run, or one for which it

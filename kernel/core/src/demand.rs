@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use crate::allocator::MAX_TASKS_PER_SEAT;
 use crate::port::Demand;
 
 /// Most rows of demand that a seat may hold.
 pub const MOST_DEMANDS: usize = 100_000;
 /// Most agents among which a scheduler may choose for one row.
 pub const MOST_CHOICES: u32 = 64;
+/// Most tasks of one row that start together.
+pub const MOST_TOGETHER: u32 = MAX_TASKS_PER_SEAT;
 
 /// The demand that a turn leaves behind: `whole` replaces what is held, then each of `changes`
 /// replaces the row of its key, ends it (`count` 0) or is added. Nothing where it is what is held
@@ -77,6 +80,7 @@ mod tests {
             agent: None,
             choices: 0,
             together: None,
+            spares_others: false,
         }
     }
 

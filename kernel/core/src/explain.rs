@@ -4,6 +4,7 @@ mod agents;
 mod claims;
 mod demand;
 mod limits;
+mod reservations;
 mod together;
 mod volumes;
 
@@ -13,6 +14,7 @@ use kelson_model::object::{Health, Namespace, ObjectKey, Sync};
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::task::StopReason;
+use kelson_model::text::number;
 use kelson_model::time::ClusterTime;
 pub use kelson_model::view::Explanation;
 
@@ -20,6 +22,7 @@ use self::agents::explain_agents;
 use self::claims::explain_leaving;
 pub use self::demand::explain_demand;
 pub use self::limits::explain_limits;
+pub(crate) use self::reservations::explain_reservations;
 use self::together::explain_held_back;
 use self::volumes::explain_volumes;
 use crate::leaving::why_it_stays;
@@ -28,6 +31,9 @@ use crate::report::{framework_fault, object_status};
 use crate::round::{RoundMemory, Standing};
 use crate::state::State;
 use crate::tasks::TaskRef;
+
+/// Most demands of an object that are told one by one: each costs a look at the agents.
+const MAX_DEMANDS: usize = 10;
 
 fn line(reason: &str, message: impl Into<String>) -> Explanation {
     Explanation {
@@ -137,11 +143,16 @@ pub fn explain_object(
                 .get(&seat)
                 .map(|seat| seat.demand.clone())
                 .unwrap_or_default();
-            let own = demands
+            let mut own = demands
                 .iter()
                 .filter(|demand| Some(demand.workload) == object.workload && demand.count > 0);
             let told = lines.len();
-            lines.extend(own.map(|demand| explain_demand(state, demand)));
+            let first = own.by_ref().take(MAX_DEMANDS);
+            lines.extend(first.map(|demand| explain_demand(state, demand)));
+            if let more @ 1.. = own.count() {
+                let more = number(u64::try_from(more).unwrap_or(u64::MAX), "more demand");
+                lines.push(line("Waiting", format!("its scheduler has {more} for it")));
+            }
             if lines.len() > told {
                 lines.extend(explain_held_back(state, memory, object, now));
             }

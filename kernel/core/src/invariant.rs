@@ -60,6 +60,15 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
                 agent.id, agent.used
             ));
         }
+        for one in &agent.reservations {
+            let used = state.held_on(agent.id, &one.namespace);
+            if one.used != used {
+                broken.push(format!(
+                    "{} accounts {} to namespace {}, which holds {used}",
+                    agent.id, one.used, one.namespace
+                ));
+            }
+        }
         for (port, task) in &agent.used_ports {
             if state
                 .tasks

@@ -3,6 +3,8 @@
 //! The rows are plain values; how they cross into a sandbox is the host's business
 //! (`plugins/host`). The kernel never sees wasmtime.
 
+mod limits;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -19,21 +21,14 @@ use serde::Deserialize;
 
 use crate::refusal::RefusalDetails;
 
+pub use self::limits::{
+    KEPT_ENDED_OF_SLOT, KEPT_GENERATIONS, MAX_SLOT, MOST_CALL_BYTES, MOST_CALLS, MOST_KEY_BYTES,
+    MOST_MESSAGE_BYTES, MOST_MESSAGES, MOST_REFUSALS, MOST_VARIABLE_BYTES, MOST_VARIABLES,
+    MOST_WAITING_BYTES,
+};
+
 /// How long a host takes at most to compile a component; whoever waits for it is not late before.
 pub const COMPILATION: Millis = Millis(900_000);
-
-/// Most bytes of the arguments of a call, and of its answer.
-pub const MOST_CALL_BYTES: usize = 64 << 10;
-/// Most bytes of a message between a task and its scheduler.
-pub const MOST_MESSAGE_BYTES: usize = 4 << 10;
-/// Most bytes of a key of a seat's pairs.
-pub const MOST_KEY_BYTES: usize = 256;
-/// Highest slot of a workload.
-pub const MAX_SLOT: u32 = 1_000_000;
-/// Most variables that a launch gives to its task.
-pub const MOST_VARIABLES: usize = 32;
-/// Most bytes of their names and values together.
-pub const MOST_VARIABLE_BYTES: usize = 4096;
 
 /// One framework in one namespace: the unit of turn, cursor, state, limits, back-off and fair
 /// share.
@@ -254,6 +249,8 @@ pub struct SeatRows {
 pub trait SeatView: Send + Sync {
     /// All rows, for `restore`.
     fn all_rows(&self) -> SeatRows;
+    /// How many workloads and tasks these are.
+    fn row_count(&self) -> usize;
     /// The normalised specification of a generation of one of the seat's own workloads, as JSON
     /// text.
     fn spec(&self, workload: WorkloadId, generation: u64) -> Option<String>;
@@ -269,17 +266,13 @@ pub trait SeatView: Send + Sync {
     /// number, and the agent that their tasks can be launched on; none: nowhere for now.
     fn volumes(
         &self,
-        _workload: WorkloadId,
-        _generation: u64,
-        _template: u32,
-    ) -> Vec<(u32, Option<AgentId>)> {
-        Vec::new()
-    }
+        workload: WorkloadId,
+        generation: u64,
+        template: u32,
+    ) -> Vec<(u32, Option<AgentId>)>;
     /// What is free of each device that makes up a resource of an agent that may serve the seat or
     /// runs its tasks.
-    fn devices(&self, _agent: AgentId, _resource: &str) -> Vec<Amount> {
-        Vec::new()
-    }
+    fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount>;
     /// Whether this operation would say of a workload what was said of it last.
     fn is_said(&self, status: &Op) -> bool;
     /// The demand that the seat holds.
@@ -351,6 +344,10 @@ pub enum Op {
         /// Variables that go over those of the template.
         #[serde(default)]
         environment: BTreeMap<String, String>,
+        /// How much it takes of these resources, thousandths of one or bytes, where that is less
+        /// than the template asks for.
+        #[serde(skip)]
+        resources: BTreeMap<String, u64>,
     },
     /// End a task.
     Kill {
@@ -433,7 +430,8 @@ pub struct CallAnswer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Placement {
-    /// Over as many agents as possible.
+    /// Over as many agents as possible; of a workload with a hundred tasks or more, each agent
+    /// takes a fiftieth at once.
     #[default]
     Spread,
     /// On as few agents as possible.
@@ -467,6 +465,9 @@ pub struct Demand {
     /// Whether its tasks start together or not at all; absent: each starts when it has a place.
     #[serde(skip)]
     pub together: Option<Together>,
+    /// Whether nobody is to give way to its tasks.
+    #[serde(skip)]
+    pub spares_others: bool,
 }
 
 /// Tasks that start together or not at all.
@@ -536,7 +537,7 @@ pub enum TurnFault {
         call: &'static str,
     },
     /// It asked for more memory than it may have and gave up.
-    #[error("out of memory: the limit is {limit}")]
+    #[error("out of memory: the limit is {}", limit.for_people())]
     OutOfMemory {
         /// The limit.
         limit: kelson_model::quantity::Bytes,
@@ -629,6 +630,10 @@ pub trait SchedulerHost: Send + Sync + 'static {
         component: &[u8],
         limits: &Limits,
     ) -> Result<Description, LoadFault>;
+
+    /// Lets go of a component that no framework uses any more; calls of it fail until it is loaded
+    /// again.
+    fn unload(&self, component: &Digest);
 
     /// Asks a loaded component about one specification (JSON text).
     ///

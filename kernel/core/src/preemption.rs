@@ -3,7 +3,8 @@
 //! *Flow:* the leader looks again and again while there are priorities. Of the demands that find no
 //! room anywhere the most urgent are taken, and each is held against some of the agents that suit
 //! it; where least harm is done, a command asks for room. *Guarantees:* who gives way is found out
-//! once more when that is applied (`command/preempt.rs`); nobody does where room is on its way.
+//! once more when that is applied (`command/preempt.rs`); nobody does where room is on its way, nor
+//! for a part of the tasks that start together.
 //! *Caveats:* a look takes [`MOST_DEMANDS`] demands and for each [`MOST_AGENTS`] agents. The next
 //! one goes on behind them, so that what is best among them need not be the best of all.
 
@@ -44,7 +45,8 @@ impl Lookout {
         self.rooms.follow(&state.agents);
         let mut waiting: Vec<(Reverse<Priority>, &SeatId, &Demand)> = Vec::new();
         for (id, seat) in &state.seats {
-            let open = seat.demand.iter().filter(|demand| demand.count > 0);
+            let open = seat.demand.iter();
+            let open = open.filter(|demand| demand.count > 0 && !demand.spares_others);
             let ranked = open.map(|demand| {
                 let rank = state.priority_of(demand.workload, demand.template);
                 (Reverse(rank), id, demand)
@@ -87,7 +89,7 @@ impl Lookout {
         };
         let matchers = claimant.matchers(state, seat);
         let domains = claimant.domains(state, &self.rooms, &matchers);
-        if claimant.finds_room(&self.rooms, &matchers, &domains) {
+        if claimant.finds_room(state, &self.rooms, &matchers, &domains) {
             return Vec::new();
         }
         let will_do = |agent: &&Arc<Agent>| {
@@ -98,12 +100,18 @@ impl Lookout {
         let all = state.agents.range(behind);
         let all = all.chain(state.agents.range(..=self.last));
         let suiting = all.map(|(_, agent)| agent).filter(will_do);
+        if claimant.is_gang() {
+            let agents: Vec<Arc<Agent>> = suiting.take(MOST_AGENTS).cloned().collect();
+            self.last = agents.last().map_or(self.last, |agent| agent.id);
+            let victims = claimant.gather(state, &agents, budgets).into_iter();
+            return victims.map(|victims| victims.agent).collect();
+        }
         let mut left = claimant.left;
         let mut last = self.last;
         let mut found: Vec<Victims> = Vec::new();
         for agent in suiting.take(MOST_AGENTS) {
             last = agent.id;
-            match claimant.look_at(state, agent, claimant.left, budgets) {
+            match claimant.look_at(state, agent, (claimant.left, 1), budgets) {
                 Outlook::Room(count) => left = left.saturating_sub(count),
                 Outlook::Victims(victims) => found.push(victims),
                 Outlook::Nothing => {}

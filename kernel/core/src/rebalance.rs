@@ -4,13 +4,14 @@
 //! as it is wished, those of agents that are much fuller than others, or all that runs on agents
 //! that can be emptied. For each the allocator is asked for a place, as if its scheduler asked now.
 //! *Guarantees:* nothing is proposed for which it has no place, or none that is better; nothing
-//! that has a volume; and of a workload no more than may be on their way at a time by its own word
-//! (`update`), so nothing of one that says nothing, or that is not whole. No agent both loses tasks
-//! and gets some. Of two agents the fuller one is less full after a task was spread than it was
-//! before, and the other one never as full, so that plan after plan comes to an end. The result
-//! depends on the state alone. *Caveats:* it costs a look at each object and agent, at all agents
-//! for each object whose constraints are about all its tasks together, and at them again for each
-//! of [`TRIES`] tasks at most. What others wait for may take a place first.
+//! that has a volume, or whose agent keeps room for it, unless a constraint does not hold there;
+//! and of a workload no more than may be on their way at a time by its own word (`update`), so
+//! nothing of one that says nothing, or that is not whole. No agent both loses tasks and gets some.
+//! Of two agents the fuller one is less full after a task was spread than it was before, and the
+//! other one never as full, so that plan after plan comes to an end. The result depends on the
+//! state alone. *Caveats:* it costs a look at each object and agent, at all agents for each object
+//! whose constraints are about all its tasks together, and at them again for each of [`TRIES`]
+//! tasks at most. What others wait for may take a place first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -203,7 +204,9 @@ impl<'a> Plan<'a> {
                 return;
             }
             let mut tasks = tasks_on(state, agent);
-            tasks.retain(|task| has_strategy(state, *task, Strategy::Spread));
+            tasks.retain(|task| {
+                has_strategy(state, *task, Strategy::Spread) && !has_reserved(agent, *task)
+            });
             tasks.sort_by_key(|task| {
                 let size = fullness(task.resources(), agent);
                 (Reverse(size), Reverse(task.id()))
@@ -253,7 +256,9 @@ impl<'a> Plan<'a> {
             }
             let (tasks, tries) = (tasks_on(state, agent), self.tries);
             let may_go = |task: &TaskRef<'a>| {
-                has_strategy(state, *task, Strategy::Pack) && self.may_move(*task)
+                has_strategy(state, *task, Strategy::Pack)
+                    && !has_reserved(agent, *task)
+                    && self.may_move(*task)
             };
             if tasks.len() > tries || !tasks.iter().all(may_go) {
                 continue;
@@ -339,6 +344,7 @@ impl<'a> Plan<'a> {
             &mut Precedence::default(),
             &seats,
             &BTreeMap::new(),
+            None,
             |_, _, agent| is_left(agent) || is_out(agent),
         );
         let (seat, offers) = offers.into_iter().next()?;
@@ -429,6 +435,13 @@ fn has_strategy(state: &State, task: TaskRef<'_>, strategy: Strategy) -> bool {
     template.is_some_and(|(_, template)| template.placement.strategy == strategy)
 }
 
+/// Whether an agent keeps room for a task: it would be placed there before all others.
+fn has_reserved(agent: &Agent, task: TaskRef<'_>) -> bool {
+    let namespace = &task.object().namespace;
+    let mut kept = agent.reservations.iter();
+    kept.any(|one| namespace.is_within(&one.namespace))
+}
+
 /// What a scheduler asks for that wants one task more.
 fn demand_for(
     workload: WorkloadId,
@@ -450,6 +463,7 @@ fn demand_for(
         agent: None,
         choices: 0,
         together: None,
+        spares_others: false,
     }
 }
 

@@ -12,6 +12,7 @@ use kelson_model::id::{
     AgentId, Digest, Index, MemberId, Revision, TaskId, TokenId, VolumeId, WorkloadId,
 };
 use kelson_model::member::MemberDescription;
+use kelson_model::namespace::Reservation;
 use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
@@ -172,6 +173,9 @@ pub struct Agent {
     /// Room that it makes for somebody; absent: for nobody.
     #[serde(skip)]
     pub claim: Option<Arc<Claim>>,
+    /// Room that it keeps for namespaces, those within others first.
+    #[serde(skip)]
+    pub reservations: Vec<Reservation>,
     /// What its tasks take.
     pub used: Resources,
     /// The ports that its tasks hold.

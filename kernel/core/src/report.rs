@@ -14,7 +14,7 @@ use kelson_model::source::SourceRecord;
 use kelson_model::task::{CheckState, TaskState};
 
 use crate::command::place_objection;
-use crate::explain::{Explanation, explain_limits};
+use crate::explain::{Explanation, explain_limits, explain_reservations};
 use crate::leaving::why_it_stays;
 use crate::object::Object;
 use crate::state::{Losses, State};
@@ -153,7 +153,8 @@ fn is_unhandled(state: &State, object: &Object) -> bool {
         && (object.workload.is_none() || state.framework_for(kind, namespace).is_none())
 }
 
-/// A namespace is as it should be unless it, or one around it, holds more than it may.
+/// A namespace is as it should be unless it, or one around it, holds more than it may, or less is
+/// kept for it than is reserved.
 fn namespace_health(
     state: &State,
     object: &Object,
@@ -163,9 +164,11 @@ fn namespace_health(
         let message = "it is in force once every member runs a program that knows its kind";
         return (Health::Progressing, None, Some(message.to_owned()), None);
     };
-    match explain_limits(state, &namespace, &Resources::default()) {
-        Some(Explanation { reason, message }) => {
-            (Health::Degraded, Some(reason), Some(message), None)
+    let limit = explain_limits(state, &namespace, &Resources::default());
+    let limit = limit.map(|limit| (Health::Degraded, limit));
+    match limit.or_else(|| explain_reservations(state, &namespace)) {
+        Some((health, Explanation { reason, message })) => {
+            (health, Some(reason), Some(message), None)
         }
         None => (Health::Healthy, None, None, None),
     }
@@ -298,6 +301,7 @@ pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
             .get(&task.agent())
             .map(|agent| agent.description.address.clone()),
         ports: task.ports(),
+        resources: Some(task.resources().clone()),
         started_at: task.started_at().map(|at| at.to_string()),
         exit: task.exit().map_or_else(ExitRow::default, |exit| ExitRow {
             code: exit.code,

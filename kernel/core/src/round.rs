@@ -7,12 +7,12 @@
 //! it; a round in which there is nothing to do plans nothing and costs what changed, not what there
 //! is; a new leader goes on where the cursors in the state say, so that a seat to which nothing is
 //! new gets no turn. *Assumes:* one leader, which hands the same memory to every call and tells it
-//! once how each turn ended. *Caveats:* a demand is offered nothing for a moment while other seats
-//! look at workloads that are new or have changed (`patience.rs`). A turn that says nothing writes
-//! no entry, so that no cursor moves before the next turn that counts, of whichever seat, moves the
-//! common one: what was shown in between is shown once more by the next leader. A seat whose turns
-//! are void, or whose component is still being loaded, holds the common cursor back; the others
-//! then have their own.
+//! once how each turn ended. *Caveats:* a demand for more than a part of what is free is offered
+//! nothing while other seats look at workloads that are new or have changed (`patience.rs`). A turn
+//! that says nothing writes no entry, so that no cursor moves before the next turn that counts, of
+//! whichever seat, moves the common one: what was shown in between is shown once more by the next
+//! leader. A seat whose turns are void, or whose component is still being loaded, holds the common
+//! cursor back; the others then have their own.
 
 mod changes;
 mod memory;
@@ -29,7 +29,7 @@ use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 use kelson_model::time::ClusterTime;
 
-use crate::allocator::{Offers, Precedence, Rooms, cut_offers};
+use crate::allocator::{Offers, Precedence, Progress, Rooms, cut_offers};
 use crate::command::{Command, CommitTurn};
 use crate::demand::demand_after;
 use crate::fairness::Queue;
@@ -39,7 +39,7 @@ use crate::rows::{Changes, StateView, rows_of};
 use crate::state::State;
 
 use changes::collect_changes;
-use memory::{Cut, Declined, Flight};
+use memory::{Cut, Declined};
 pub use memory::{Pause, RoundMemory};
 pub use overlooked::overlooked_seats;
 pub use standing::{Reasons, Standing};
@@ -152,12 +152,11 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
             }
             Standing::Due(reasons) => reasons,
         };
-        let patience = memory.patience.until(&id, now);
-        let patience = patience.filter(|_| reasons.demand);
-        memory.patience.note(&id, patience);
+        let must_wait =
+            reasons.demand && memory.patience.must_wait(state, seat, &memory.offered, now);
         let times_left = memory.times_left;
         let known = memory.seat(&id);
-        if patience.is_some() {
+        if must_wait {
             reasons.demand = false;
             known.cut = None;
         }
@@ -176,7 +175,7 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
         let refused = known.refused.as_ref().map(|refused| refused.at);
         let deaf = known.deaf.as_ref().map(|deaf| deaf.until);
         let moments = state.wakes_at(seat).into_iter().chain(refused).chain(deaf);
-        let moments = moments.chain(patience);
+        let moments = moments.chain(memory.patience.next_part(&id, now));
         memory.set_alarm(&id, moments.filter(|at| *at > now).min(), wants);
         if reasons.is_certain() {
             due.insert(id.clone());
@@ -187,9 +186,19 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
     }
     let mut rooms = std::mem::take(&mut memory.rooms);
     let mut precedence = std::mem::take(&mut memory.precedence);
-    let mut offers = cut_for(state, memory, &mut rooms, &mut precedence, &wanting);
+    let mut progress = std::mem::take(&mut memory.progress);
+    let mut offers = cut_for(
+        state,
+        memory,
+        &mut rooms,
+        &mut precedence,
+        &mut progress,
+        &wanting,
+    );
     memory.rooms = rooms;
     memory.precedence = precedence;
+    memory.progress = progress;
+    wanting.keys().for_each(|seat| memory.go_on(seat, now));
     due.extend(offers.keys().cloned());
     let order = Queue::new(state, due.iter()).in_order();
     let mut turns = Vec::new();
@@ -220,6 +229,7 @@ fn cut_for(
     memory: &RoundMemory,
     rooms: &mut Rooms,
     precedence: &mut Precedence,
+    progress: &mut Progress,
     wanting: &BTreeMap<SeatId, Arc<Vec<Demand>>>,
 ) -> Offers {
     if wanting.is_empty() {
@@ -228,20 +238,30 @@ fn cut_for(
     rooms.follow(&state.agents);
     precedence.choose(state, |seat, key| memory.has_declined(state, seat, key));
     let held = memory.held();
+    // Asked of every agent that is looked at, and nearly none was declined.
     let is_declined = |id: &SeatId, demand: &Demand, agent: AgentId| {
-        let version = state.seats.get(id).map(|seat| seat.demand_version);
-        let declined = memory
-            .seats
-            .get(id)
-            .map(|known| &known.declined)
-            .filter(|declined| version == Some(declined.demand_version));
-        let room = state
-            .agents
-            .get(&agent)
-            .map_or(0, |agent| agent.room_version);
-        declined.and_then(|declined| declined.rooms.get(&(demand.key, agent))) == Some(&room)
+        let declined = memory.seats.get(id).map(|known| &known.declined);
+        let left = declined.and_then(|declined| {
+            let room = declined.rooms.get(&(demand.key, agent))?;
+            Some((declined.demand_version, *room))
+        });
+        left.is_some_and(|(version, room)| {
+            let seat = state.seats.get(id);
+            let now = state.agents.get(&agent);
+            seat.is_some_and(|seat| seat.demand_version == version)
+                && now.map_or(0, |agent| agent.room_version) == room
+        })
     };
-    cut_offers(state, rooms, precedence, wanting, &held, is_declined)
+    let progress = (!memory.is_unpaced).then_some(progress);
+    cut_offers(
+        state,
+        rooms,
+        precedence,
+        wanting,
+        &held,
+        progress,
+        is_declined,
+    )
 }
 
 /// Whether an outcome of a turn that began at `now` would leave the state as it is: then no entry
@@ -327,12 +347,9 @@ fn plan_turn(
         }),
         is_throw_away: false,
     };
-    known.flight = Some(Flight {
-        since: now,
-        held: held_of(&record.demand, &offers),
-    });
+    memory.begin_flight(seat, held_of(&record.demand, &offers), now);
     if !changes.objects.is_empty() {
-        memory.patience.begin(seat, now);
+        memory.patience.begin(state, seat, now);
     }
     Some(PlannedTurn {
         request,
@@ -408,18 +425,8 @@ pub fn plan_query(state: &State, seat: &SeatId, now: ClusterTime) -> Option<Turn
 
 /// A hash of cluster, seat and turn number, below 2^53.
 fn seed(state: &State, seat: &SeatId, turn_no: u64) -> u64 {
-    let digest = Digest::of(
-        format!(
-            "{} {} {} {turn_no}",
-            state.cluster, seat.framework, seat.namespace
-        )
-        .as_bytes(),
-    );
-    digest
-        .hex()
-        .get(..13)
-        .and_then(|hex| u64::from_str_radix(hex, 16).ok())
-        .unwrap_or(0)
+    let (cluster, framework, namespace) = (&state.cluster, &seat.framework, &seat.namespace);
+    Digest::of(format!("{cluster} {framework} {namespace} {turn_no}").as_bytes()).number()
 }
 
 /// Counts how many seats were looked at, for tests of what a round costs.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::resources::Amount;
 use kelson_model::task::{ExitCause, StopReason};
 
@@ -31,6 +31,14 @@ pub struct StateView {
 impl SeatView for StateView {
     fn all_rows(&self) -> SeatRows {
         all_rows(&self.state, &self.seat)
+    }
+
+    fn row_count(&self) -> usize {
+        let workloads =
+            objects_of(&self.state, &self.seat).filter_map(|(_, object)| object.workload);
+        workloads
+            .map(|workload| 1 + self.state.count_tasks_of(workload))
+            .sum()
     }
 
     fn spec(&self, workload: WorkloadId, generation: u64) -> Option<String> {
@@ -157,25 +165,32 @@ impl Changes {
 
 /// All rows of a seat: its workloads, their tasks, and the agents that run them.
 pub(crate) fn all_rows(state: &State, seat: &SeatId) -> SeatRows {
-    let kinds = state
-        .frameworks
-        .get(&seat.framework)
-        .and_then(|framework| framework.description.clone());
     let mut changes = Changes::default();
-    for kind in kinds.iter().flat_map(|description| &description.kinds) {
-        let first = ObjectKey::new(&kind.kind, seat.namespace.clone(), "");
-        let of_seat = state
-            .objects
-            .range(first..)
-            .take_while(|(key, _)| key.kind == kind.kind && key.namespace == seat.namespace);
-        for (key, object) in of_seat.filter(|(key, _)| state.is_of_seat(key, seat)) {
-            changes.objects.insert(key.clone());
-            let workload = object.workload.iter();
-            let tasks = workload.flat_map(|workload| state.tasks_of(*workload));
-            changes.tasks.extend(tasks.map(|task| task.id()));
-        }
+    for (key, object) in objects_of(state, seat) {
+        changes.objects.insert(key.clone());
+        let workload = object.workload.iter();
+        let tasks = workload.flat_map(|workload| state.tasks_of(*workload));
+        changes.tasks.extend(tasks.map(|task| task.id()));
     }
     rows_of(state, seat, &changes, &[])
+}
+
+/// The objects that a seat schedules.
+fn objects_of<'a>(
+    state: &'a State,
+    seat: &'a SeatId,
+) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<Object>)> {
+    let framework = state.frameworks.get(&seat.framework);
+    let description = framework.and_then(|framework| framework.description.as_ref());
+    let kinds = description.into_iter().flat_map(|known| &known.kinds);
+    kinds.flat_map(move |kind| {
+        let first = ObjectKey::new(&kind.kind, seat.namespace.clone(), "");
+        let of_kind = state
+            .objects
+            .range(first..)
+            .take_while(move |(key, _)| key.kind == kind.kind && key.namespace == seat.namespace);
+        of_kind.filter(move |(key, _)| state.is_of_seat(key, seat))
+    })
 }
 
 /// These rows of a seat, and the agents named beside them. A row that is gone appears with its
@@ -246,7 +261,7 @@ pub(crate) fn rows_of(
         agents: agents
             .iter()
             .filter_map(|id| state.agents.get(id))
-            .map(|agent| agent_row(agent))
+            .map(|agent| agent_row(agent, &seat.namespace))
             .collect(),
     }
 }
@@ -353,7 +368,7 @@ fn gone_task(id: TaskId) -> TaskRow {
     }
 }
 
-fn agent_row(agent: &Agent) -> AgentRow {
+fn agent_row(agent: &Agent, namespace: &Namespace) -> AgentRow {
     let drain = agent.drain.as_deref();
     let (state, since) = match (agent.state, drain) {
         (AgentState::Ready, None) => (Availability::Ready, agent.state_since),
@@ -369,7 +384,7 @@ fn agent_row(agent: &Agent) -> AgentRow {
         since,
         deadline: drain.and_then(Drain::ends),
         total: agent.description.resources.clone(),
-        free: agent.free(),
+        free: agent.free_for(namespace),
         attributes: agent.attributes.clone(),
     }
 }

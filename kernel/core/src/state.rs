@@ -23,6 +23,7 @@ mod journal;
 mod ledger;
 mod members;
 mod ranks;
+mod reservations;
 mod restore;
 mod rules;
 mod shared;
@@ -72,6 +73,7 @@ pub(crate) use self::clients::Standing;
 pub(crate) use self::drift::{brief_healed, open_bytes};
 pub use self::fleet::{LEASE, Losses};
 pub(crate) use self::journal::Farewell;
+pub(crate) use self::reservations::{kept_from, note_use};
 pub(crate) use self::restore::{HeadRow, Restoring};
 pub use self::task_index::Counts;
 #[cfg(test)]
@@ -331,7 +333,7 @@ impl State {
 
     /// The object of a workload.
     pub fn object_of(&self, workload: WorkloadId) -> Option<&Arc<Object>> {
-        self.objects.get(self.workloads.get(&workload)?)
+        self.directory.object_of(workload)
     }
 
     /// The tasks of a workload: those that live, then those that have ended; by slot and then by
@@ -343,6 +345,11 @@ impl State {
     /// The tasks of a workload that have not ended, by slot and then by age.
     pub fn live_tasks_of(&self, workload: WorkloadId) -> impl Iterator<Item = TaskRef<'_>> + '_ {
         self.known(self.task_index.live_of_workload(workload))
+    }
+
+    /// How many tasks of a workload there are, those that have ended included.
+    pub(crate) fn count_tasks_of(&self, workload: WorkloadId) -> usize {
+        self.task_index.shown(workload)
     }
 
     /// How many tasks of a workload live, run and are healthy.
@@ -401,6 +408,19 @@ impl State {
         slot: u32,
     ) -> impl Iterator<Item = TaskRef<'_>> + '_ {
         self.known(self.task_index.ended_of_slot(workload, slot))
+    }
+
+    /// The tasks of a slot in which somebody has ended one by hand; none of any other slot. That is
+    /// all that drift has to know of tasks: who was ended, and whether another runs there now.
+    pub fn tasks_of_touched_slot(
+        &self,
+        workload: WorkloadId,
+        slot: u32,
+    ) -> impl Iterator<Item = TaskId> + '_ {
+        let mut ended = self.ended_tasks_of_slot(workload, slot);
+        let is_touched = ended.any(TaskRef::is_ended_by_hand);
+        let tasks = is_touched.then(|| self.task_index.in_slot(workload, slot));
+        tasks.into_iter().flatten()
     }
 
     /// The tasks of a workload that its scheduler has done with.

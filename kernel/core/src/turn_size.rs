@@ -69,25 +69,31 @@ fn length(text: &str) -> u64 {
     u64::try_from(text.len()).unwrap_or(u64::MAX)
 }
 
-/// What a variable of a launch counts, beside the launch.
+/// What a variable of a launch counts, beside the launch; without a value, how much it takes of a
+/// resource.
 pub fn variable_bytes(name: &str, value: &str) -> u64 {
     u64::from(Price::Write.bytes())
         .saturating_add(length(name))
         .saturating_add(length(value))
 }
 
-/// What the variables of a launch count; nothing of any other operation.
-fn environment_bytes(operation: &Operation) -> u64 {
-    let Op::Launch { environment, .. } = &operation.op else {
+/// What is said before a launch counts; nothing of any other operation.
+fn bytes_before(operation: &Operation) -> u64 {
+    let Op::Launch {
+        environment,
+        resources,
+        ..
+    } = &operation.op
+    else {
         return 0;
     };
     let variables = environment.iter();
-    variables
-        .map(|(name, value)| variable_bytes(name, value))
-        .sum()
+    let variables = variables.map(|(name, value)| variable_bytes(name, value));
+    let sizes = resources.keys().map(|name| variable_bytes(name, ""));
+    variables.chain(sizes).sum()
 }
 
-/// What an operation counts; of a launch, without its variables, which are said before it.
+/// What an operation counts; of a launch, without what is said before it.
 pub fn operation_bytes(operation: &Operation) -> u64 {
     let (price, texts) = match &operation.op {
         Op::Launch { .. } => (Price::Launch, 0),
@@ -135,7 +141,7 @@ pub fn outcome_bytes(
 ) -> u64 {
     let said = operations
         .iter()
-        .map(|operation| operation_bytes(operation).saturating_add(environment_bytes(operation)))
+        .map(|operation| operation_bytes(operation).saturating_add(bytes_before(operation)))
         .sum::<u64>();
     let written = writes
         .iter()

@@ -111,9 +111,10 @@ impl<'a> Next<'a> {
         let new = wishes.filter(|wish| known.iter().all(|volume| volume.name != wish.name));
         let size = new.fold(0_u64, |sum, wish| sum.saturating_add(wish.size.0));
         let wanted = self.template.resources.plus(&Volume::disk(Bytes(size)));
+        let free = host.free_for(&self.object.key.namespace);
         let left = match self.held_by_last(slot, agent) {
-            Some(held) => host.free().plus(held),
-            None => host.free(),
+            Some(held) => free.plus(held),
+            None => free,
         };
         host.takes_tasks() && suits && left.fits(&wanted)
     }

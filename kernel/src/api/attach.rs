@@ -21,6 +21,10 @@ pub(super) struct Attached {
     pub(super) id: SessionId,
     /// Up to where it was told of its assignments.
     pub(super) told: Index,
+    /// Whether it is told once what tasks have in common.
+    pub(super) reads_kin: bool,
+    /// The cluster's version, where that does not know all that the agent has.
+    pub(super) short: Option<u32>,
 }
 
 /// Whom a connection may speak for.
@@ -92,8 +96,15 @@ pub(super) async fn attach_agent(kernel: &Kernel, attach: v1::Attach) -> Result<
         incarnation: attach.incarnation,
         description,
         cluster: attach.cluster,
+    };
+    if !command.is_known_since(kernel.state().cluster_version) {
+        // A member that is new or behind knows less than its cluster, which would lose what the
+        // agent has.
+        catch_up(kernel).await?;
     }
-    .known_since(kernel.state().cluster_version);
+    let version = kernel.state().cluster_version;
+    let short = (!command.is_known_since(version)).then_some(version);
+    let command = command.known_since(version);
     let (agent, since) = match standing(kernel, &command).await? {
         Some(known) => known,
         None => match carry_out(kernel, OfAgent::Register(command)).await? {
@@ -109,6 +120,8 @@ pub(super) async fn attach_agent(kernel: &Kernel, attach: v1::Attach) -> Result<
         agent,
         id: SessionId { since, number },
         told: Index(attach.index),
+        reads_kin: attach.reads_kin,
+        short,
     })
 }
 
@@ -120,10 +133,14 @@ async fn standing(
     if is_standing(&kernel.state(), command).is_none() {
         return Ok(None);
     }
-    // This member may be behind, or cut off.
-    let barrier = kernel.member().read_barrier().await;
-    barrier.map_err(|error| Ending::new(SessionEnd::Unavailable, error.to_string()))?;
+    catch_up(kernel).await?;
     Ok(is_standing(&kernel.state(), command))
+}
+
+/// Waits until this member knows what its cluster does: it may be behind, or cut off.
+async fn catch_up(kernel: &Kernel) -> Result<(), Ending> {
+    let barrier = kernel.member().read_barrier().await;
+    barrier.map_err(|error| Ending::new(SessionEnd::Unavailable, error.to_string()))
 }
 
 fn is_standing(state: &State, command: &RegisterAgent) -> Option<(AgentId, Index)> {

@@ -614,25 +614,7 @@ async fn watch_rows(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
     let cluster = json!(kernel.state().cluster).to_string();
     let batches = ReceiverStream::new(opened);
     let lines = batches.map(move |batch| {
-        let rows = batch.rows.iter().map(|row| {
-            let json = row.json.as_deref().unwrap_or("null");
-            format!(
-                r#"{{"kind":{},"key":{},"json":{json}}}"#,
-                json!(row.kind),
-                json!(row.key)
-            )
-        });
-        let rows = rows.collect::<Vec<_>>().join(",");
-        let watch::Batch {
-            index,
-            restart,
-            current,
-            ..
-        } = batch;
-        let line = format!(
-            r#"{{"index":{index},"cluster":{cluster},"restart":{restart},"current":{current},"rows":[{rows}]}}"#
-        );
-        Ok::<_, std::convert::Infallible>(Bytes::from(format!("{line}\n")))
+        Ok::<_, std::convert::Infallible>(Bytes::from(batch.into_line(&cluster)))
     });
     Ok((
         [(header::CONTENT_TYPE, "application/jsonl")],

@@ -14,6 +14,8 @@ use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http_body::{Body as _, Frame, SizeHint};
 use kelson_kernel_core::access::{Place, Who};
 use kelson_model::access::Role;
@@ -44,9 +46,11 @@ impl Permit {
             return answer;
         }
         answer.map(|inner| {
+            let over = Over::new();
+            over.push(Box::pin(self.lost()));
             Body::new(Lasting {
                 inner,
-                over: Some(Box::pin(self.lost())),
+                over,
                 is_grpc,
             })
         })
@@ -74,12 +78,13 @@ impl Permit {
     }
 }
 
-type Over = Pin<Box<dyn Future<Output = Refusal> + Send>>;
+/// One future, which is asked when something has woken it and not for each frame.
+type Over = FuturesUnordered<Pin<Box<dyn Future<Output = Refusal> + Send>>>;
 
 struct Lasting {
     inner: Body,
-    /// Completes when it has to end; absent once it has.
-    over: Option<Over>,
+    /// Completes when it has to end; empty once it has.
+    over: Over,
     is_grpc: bool,
 }
 
@@ -91,12 +96,11 @@ impl http_body::Body for Lasting {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Some(over) = &mut self.over else {
+        if self.over.is_empty() {
             return Poll::Ready(None);
-        };
-        if let Poll::Ready(refusal) = over.as_mut().poll(context) {
+        }
+        if let Poll::Ready(Some(refusal)) = self.over.poll_next_unpin(context) {
             tracing::info!(%refusal, "an answer ends early");
-            self.over = None;
             self.inner = Body::empty();
             let last = if self.is_grpc {
                 Ok(Frame::trailers(trailers(&refusal)))
@@ -109,7 +113,7 @@ impl http_body::Body for Lasting {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.over.is_none() || self.inner.is_end_stream()
+        self.over.is_empty() || self.inner.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -46,6 +46,8 @@ const BULK: usize = 4;
 const WAITING: usize = 8;
 /// Bytes of the updates of one entry, about half of what an entry takes.
 const BATCH_BYTES: usize = 120 << 10;
+/// Most bytes that all numbers of an update beside its ports take.
+const NUMBER_BYTES: usize = 100;
 /// Most bytes that a port takes in an entry.
 const PORT_BYTES: usize = 3;
 /// How long an agent waits before it tells once more what had no room.
@@ -94,7 +96,7 @@ impl v1::agents_server::Agents for AgentService {
         };
         speaker.check(&kernel.state(), AgentId(attach.agent))?;
         let incarnation = attach.incarnation;
-        let Attached { agent, id, told } = match attach_agent(&kernel, attach).await {
+        let attached = match attach_agent(&kernel, attach).await {
             Ok(attached) => attached,
             Err(ending) => {
                 info!(end = ?ending.end, message = ending.message, "an agent was not attached");
@@ -102,12 +104,22 @@ impl v1::agents_server::Agents for AgentService {
                 return Ok(Response::new(Box::pin(goodbye)));
             }
         };
+        let Attached {
+            agent,
+            id,
+            told,
+            reads_kin,
+            short,
+        } = attached;
         let (control, controls) = mpsc::channel(CONTROL);
         let (bulk, pages) = mpsc::channel(BULK);
-        let session = Arc::new(Session::new(agent, incarnation, id, control.clone()));
+        let session = Session::new(agent, incarnation, id, short, control.clone());
+        let session = Arc::new(session);
         kernel.sessions().begin(&session);
         // What the log said before it began, nobody has told it.
-        if let Some(agent) = kernel.state().agents.get(&agent) {
+        let state = kernel.state();
+        session.outgrow(state.cluster_version);
+        if let Some(agent) = state.agents.get(&agent) {
             session.judge(agent);
         }
         debug!(%agent, ?id, "a session begins");
@@ -122,7 +134,13 @@ impl v1::agents_server::Agents for AgentService {
         let ending = session.endings();
         let templates = kernel.sessions().templates(kernel.blobs());
         let view = kernel.watch();
-        let writer = run_writer(Arc::clone(&session), view, templates, bulk, told);
+        let writer = run_writer(
+            Arc::clone(&session),
+            view,
+            templates,
+            bulk,
+            (told, reads_kin),
+        );
         // Both end with the session, which ends with the connection at the latest.
         let work = async move {
             let reader = Reader {
@@ -383,7 +401,8 @@ fn cut(text: String) -> String {
 fn into_batches(statuses: Vec<TaskStatus>) -> Vec<Vec<TaskStatus>> {
     let mut batches: Vec<Vec<TaskStatus>> = Vec::new();
     let mut bytes = 0;
-    for mut status in statuses {
+    let mut statuses = statuses.into_iter();
+    while let Some(mut status) = statuses.next() {
         status.message = cut(status.message);
         status.isolation = cut(status.isolation);
         if let Some(exit) = &mut status.exit {
@@ -393,14 +412,16 @@ fn into_batches(statuses: Vec<TaskStatus>) -> Vec<Vec<TaskStatus>> {
         let exit = status.exit.as_ref().map_or(0, |exit| {
             exit.reason.len() + PORT_BYTES * exit.taken_ports.len()
         });
-        // All numbers of an update beside the ports take less than this.
-        let size = 100 + status.message.len() + status.isolation.len() + exit;
+        let size = NUMBER_BYTES + status.message.len() + status.isolation.len() + exit;
         bytes += size;
         match batches.last_mut() {
             Some(batch) if bytes <= BATCH_BYTES => batch.push(status),
             Some(_) | None => {
                 bytes = size;
-                batches.push(vec![status]);
+                let most = BATCH_BYTES / NUMBER_BYTES;
+                let mut batch = Vec::with_capacity(most.min(1 + statuses.len()));
+                batch.push(status);
+                batches.push(batch);
             }
         }
     }

@@ -95,6 +95,7 @@ pub(crate) fn agent_view(state: &State, agent: &Agent) -> AgentView {
         version: description.version,
         resources: description.resources,
         used: agent.used.clone(),
+        reservations: agent.reservations.clone(),
         devices: device_views(agent),
         ports: description.ports,
         attributes: description.attributes,

@@ -1,13 +1,15 @@
 //! The watch: rows of the state as JSON, all of them at first, then each change, with a token to go
 //! on from.
 
+use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kelson_kernel_core::object::Object;
 use kelson_kernel_core::{RowKey, State, report};
 use kelson_model::drift::DriftItem;
-use kelson_model::id::Index;
+use kelson_model::id::{Index, TaskId};
 use kelson_model::object::Namespace;
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
@@ -21,6 +23,10 @@ const BATCH: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
 /// Batches that may wait for a slow watcher; the newest states are skipped meanwhile, never a row.
 const WAITING: usize = 16;
+/// A watch that has told so many rows rests for a millisecond. Where thousands change in a second,
+/// each changes several times on its way, and comes once.
+const ROWS_A_MILLI: usize = 10;
+const LONGEST_REST: Duration = Duration::from_millis(100);
 
 /// Rows that changed.
 #[derive(Debug, Clone)]
@@ -33,6 +39,41 @@ pub(crate) struct Batch {
     pub(crate) current: bool,
     /// The rows.
     pub(crate) rows: Vec<Line>,
+}
+
+impl Batch {
+    /// All of it as a line of JSON; `cluster` is JSON text. Each row is copied once: there may be a
+    /// million.
+    pub(crate) fn into_line(self, cluster: &str) -> String {
+        let Self {
+            index,
+            restart,
+            current,
+            rows,
+        } = self;
+        let mut line = format!(
+            r#"{{"index":{index},"cluster":{cluster},"restart":{restart},"current":{current},"rows":["#
+        );
+        for (place, row) in rows.into_iter().enumerate() {
+            let comma = if place == 0 { "" } else { "," };
+            let (kind, key) = (row.kind, text(&row.key));
+            let json = row.json.as_deref().unwrap_or("null");
+            for part in [
+                comma,
+                r#"{"kind":""#,
+                kind,
+                r#"","key":"#,
+                &key,
+                r#","json":"#,
+                json,
+                "}",
+            ] {
+                line.push_str(part);
+            }
+        }
+        line.push_str("]}\n");
+        line
+    }
 }
 
 /// One row as it is sent. Many wait at a time, and text takes a tenth of what its values take.
@@ -64,7 +105,8 @@ pub(crate) struct Wanted {
     pub(crate) kinds: Vec<String>,
     /// Only what is of this namespace, and the sources.
     pub(crate) namespace: Option<Namespace>,
-    /// Whether a row that is known is left out where it says the same but for counts and words.
+    /// Whether only what drift looks at is told: of tasks those of slots in which somebody has
+    /// ended one, and of an object that is known nothing where only counts and words have changed.
     pub(crate) is_brief: bool,
 }
 
@@ -162,6 +204,9 @@ async fn run_watch(
         if let Some(before) = before.as_ref().filter(|_| !restart) {
             keys.retain(|key| !says_the_same(before, &state, key));
         }
+        if wanted.is_brief {
+            leave_out_untouched(&state, &mut keys, restart);
+        }
         let mut rows = Lines {
             state: state.clone(),
             keys: keys.into_iter(),
@@ -173,7 +218,9 @@ async fn run_watch(
         if next.is_none() && (is_first || restart || has_news) {
             next = Some(Vec::new());
         }
+        let mut told = 0;
         while let Some(batch) = next {
+            told += batch.len();
             next = next_batch(&mut rows);
             let current = next.is_none();
             let batch = Batch {
@@ -190,11 +237,43 @@ async fn run_watch(
         is_first = false;
         seen = state.index;
         before = wanted.is_brief.then_some(state);
+        let rest = u64::try_from(told / ROWS_A_MILLI).unwrap_or(u64::MAX);
+        let rest = Duration::from_millis(rest).min(LONGEST_REST);
+        let changed = async {
+            // To sleep for no time takes some.
+            if !rest.is_zero() {
+                tokio::time::sleep(rest).await;
+            }
+            view.changed().await
+        };
         tokio::select! {
-            changed = view.changed() => if changed.is_err() { return },
+            changed = changed => if changed.is_err() { return },
             () = sender.closed() => return,
         }
     }
+}
+
+/// Leaves out the tasks of slots in which nobody has ended one by hand: nearly all. Where somebody
+/// has, all tasks of the slot are told, since nobody may have been told of the others before.
+/// `is_whole`: the keys are those of all tasks.
+fn leave_out_untouched(state: &State, keys: &mut Vec<RowKey>, is_whole: bool) {
+    let mut touched: BTreeSet<TaskId> = BTreeSet::new();
+    keys.retain(|key| {
+        let RowKey::Task(id) = key else {
+            return true;
+        };
+        // One that is gone is told, whosesoever it was.
+        let Some(task) = state.tasks.get(*id) else {
+            return true;
+        };
+        // Of a million tasks it is quicker to look at each than at its slot, and whoever was ended
+        // leads to the others.
+        if !is_whole || task.is_ended_by_hand() {
+            touched.extend(state.tasks_of_touched_slot(task.workload(), task.slot()));
+        }
+        false
+    });
+    keys.extend(touched.into_iter().map(RowKey::Task));
 }
 
 /// Whether a row says what it said before, but for counts and words.
@@ -204,13 +283,8 @@ fn says_the_same(before: &State, state: &State, key: &RowKey) -> bool {
             let known = before.objects.get(&**name).zip(state.objects.get(&**name));
             known.is_some_and(|(known, object)| is_same_but_words(known, object))
         }
-        RowKey::Task(id) => {
-            let known = before.tasks.get(*id).zip(state.tasks.get(*id));
-            known.is_some_and(|(known, task)| {
-                (known.state(), known.stop()) == (task.state(), task.stop())
-            })
-        }
-        RowKey::Agent(_)
+        RowKey::Task(_)
+        | RowKey::Agent(_)
         | RowKey::Framework(_)
         | RowKey::Source(_)
         | RowKey::Drift
@@ -347,7 +421,80 @@ fn text(row: &impl Serialize) -> String {
 
 #[cfg(test)]
 mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_kernel_core::{Entry, apply};
+    use kelson_model::principal::Principal;
+    use kelson_model::request::{Request, SetNamespace};
+    use kelson_model::time::{ClusterTime, WallTime};
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// Applies so many entries, of each of which an event tells.
+    fn write(state: &mut State, entries: u32) {
+        for weight in 1..=entries {
+            let namespace = Namespace::default_namespace();
+            let entry = Entry {
+                principal: Principal::kernel(),
+                at: ClusterTime(0),
+                wall: WallTime(0),
+                term: 1,
+                client: None,
+                since: None,
+                asked: None,
+                command: Request::SetNamespace(SetNamespace { namespace, weight }).into(),
+            };
+            let index = Index(state.index.0 + 1);
+            apply(state, index, &entry);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_changes_right_after_much_was_told_comes_as_one() {
+        let mut state = State::default();
+        write(&mut state, 400);
+        let (shown, view) = watch::channel(state.clone());
+        let (sender, mut batches) = mpsc::channel(WAITING);
+        let wanted = Wanted {
+            kinds: vec!["event".to_owned()],
+            ..Wanted::default()
+        };
+        tokio::spawn(run_watch(view, wanted, 0, sender));
+        assert_eq!(batches.recv().await.unwrap().rows.len(), 400);
+        for _ in 0..3 {
+            write(&mut state, 1);
+            shown.send_replace(state.clone());
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(batches.recv().await.unwrap().rows.len(), 3);
+    }
+
+    #[test]
+    fn a_batch_is_a_line_of_json() {
+        let name = r#"a "source""#;
+        let row = |json: Option<&str>| Line {
+            kind: "source",
+            key: name.to_owned(),
+            json: json.map(str::to_owned),
+        };
+        let batch = Batch {
+            index: 7,
+            restart: true,
+            current: false,
+            rows: vec![row(Some(r#"{"branch":"main"}"#)), row(None)],
+        };
+        let line = batch.into_line(r#""3f2c""#);
+        assert_eq!(line.find('\n'), Some(line.len() - 1));
+        let said: Value = serde_json::from_str(&line).unwrap();
+        let rows = json!([
+            {"kind": "source", "key": name, "json": {"branch": "main"}},
+            {"kind": "source", "key": name, "json": null},
+        ]);
+        assert_eq!(
+            said,
+            json!({"index": 7, "cluster": "3f2c", "restart": true, "current": false, "rows": rows})
+        );
+    }
 
     #[test]
     fn batches_are_cut_by_rows_and_by_bytes_and_lose_nothing() {

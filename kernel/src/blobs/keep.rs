@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
+use crate::calm::Calm;
 use crate::kernel::Kernel;
 use crate::leader::{DutyEnd, Tenure};
 
@@ -34,12 +35,12 @@ const SIDE_BY_SIDE: usize = 2;
 /// the log.
 pub async fn run_blobs(kernel: Kernel) {
     let heart = kernel.hearts().start("blobs");
-    let mut view = kernel.watch();
+    let mut view = Calm::new(kernel.watch());
     let mut known = State::default().blobs.clone();
     let mut missing: BTreeSet<Digest> = BTreeSet::new();
     let mut sweep_at = Instant::now() + LOOK;
     loop {
-        let records = view.borrow_and_update().blobs.clone();
+        let records = view.newest().blobs.clone();
         if !records.ptr_eq(&known) {
             let new = records.keys().filter(|digest| !known.contains_key(*digest));
             missing.extend(new.filter(|digest| !kernel.blobs().has(digest)).cloned());
@@ -63,7 +64,7 @@ pub async fn run_blobs(kernel: Kernel) {
             }
         } else {
             sleep(AGAIN).await;
-            if view.has_changed().is_err() {
+            if view.has_stopped() {
                 return;
             }
         }

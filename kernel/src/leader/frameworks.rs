@@ -9,6 +9,7 @@
 //! be said is said again a second later.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_kernel_core::State;
@@ -21,6 +22,7 @@ use serde::Deserialize;
 use tracing::{info, warn};
 
 use crate::blobs::BlobError;
+use crate::calm::Calm;
 use crate::kernel::BuiltIn;
 use crate::leader::Tenure;
 use crate::proposing::SubmitError;
@@ -47,7 +49,7 @@ enum Looked {
 
 /// Puts frameworks in force while this member leads; returns when the log has stopped.
 pub async fn run_frameworks(kernel: Tenure) {
-    let mut view = kernel.watch();
+    let mut view = Calm::new(kernel.watch());
     let mut components = kernel.watch_components();
     let heart = kernel.hearts().start("frameworks");
     let mut built_in: Vec<(BuiltIn, Option<Box<InstallFramework>>)> = (kernel.config().built_in)
@@ -56,7 +58,7 @@ pub async fn run_frameworks(kernel: Tenure) {
         .collect();
     let mut looked: BTreeMap<ObjectKey, (u64, Looked)> = BTreeMap::new();
     loop {
-        let state = view.borrow_and_update().clone();
+        let state = view.newest();
         let mut is_late = false;
         let mut left = Vec::new();
         for (boxed, waiting) in built_in {
@@ -144,11 +146,10 @@ async fn install_built_in(kernel: &Tenure, built_in: BuiltIn) -> Result<Looked, 
         generation: None,
         is_built_in: true,
     };
-    let digest = Digest::of(&built_in.component);
-    if !kernel.components().contains(&digest) {
+    if !kernel.components().contains(&built_in.digest) {
         return Ok(Looked::Loading);
     }
-    install(kernel, key, digest, built_in.component, asked).await
+    install(kernel, key, built_in.digest, built_in.component, asked).await
 }
 
 /// What a framework asks for beside its component.
@@ -200,7 +201,7 @@ async fn install_object(
                 generation,
                 is_built_in: false,
             };
-            return install(kernel, key.clone(), digest, component, asked).await;
+            return install(kernel, key.clone(), digest, component.into(), asked).await;
         }
         Err(error @ (BlobError::Io { .. } | BlobError::Away { .. })) => {
             warn!(framework = %key, %error, "the component cannot be read, and is tried again");
@@ -216,7 +217,7 @@ async fn install(
     kernel: &Tenure,
     key: ObjectKey,
     digest: Digest,
-    component: Vec<u8>,
+    component: Arc<[u8]>,
     asked: Asked,
 ) -> Result<Looked, SubmitError> {
     let host = kernel.host().clone();

@@ -84,11 +84,11 @@ fn expect_ready(roll: &mut Roll, state: &State, seen: Option<Index>, now: Instan
             roll.expect(id, agent.session, now);
         }
     };
-    match seen.and_then(|seen| state.changed_since(seen)) {
-        Some(changed) => {
-            for key in changed {
+    match seen.and_then(|seen| state.noted_since(seen)) {
+        Some(noted) => {
+            for key in noted {
                 if let RowKey::Agent(id) = key {
-                    expect(id);
+                    expect(*id);
                 }
             }
         }

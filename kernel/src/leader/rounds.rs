@@ -234,7 +234,12 @@ async fn settle(
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(fault) => {
-            void(ground, turn, &fault);
+            if ground.components().contains(&turn.request.component) {
+                void(ground, turn, &fault);
+            } else {
+                // Its framework has another one by now, and this one was let go of.
+                lost(ground, turn);
+            }
             return Ok(());
         }
     };

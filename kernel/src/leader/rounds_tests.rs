@@ -38,6 +38,7 @@ impl SchedulerHost for Host {
     fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, LoadFault> {
         Err(LoadFault::NotAComponent("there is none".to_owned()))
     }
+    fn unload(&self, _: &Digest) {}
     fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
         Ok(Vec::new())
     }
@@ -76,6 +77,7 @@ struct Inner {
     view: watch::Sender<State>,
     pokes: watch::Sender<u64>,
     memory: Mutex<RoundMemory>,
+    components: Mutex<BTreeSet<Digest>>,
     turns: Arc<Host>,
     host: Arc<dyn SchedulerHost>,
     began: Instant,
@@ -103,7 +105,7 @@ impl Ground for World {
         &self.inner.host
     }
     fn components(&self) -> Arc<BTreeSet<Digest>> {
-        Arc::new(BTreeSet::from([Digest::of(b"birds")]))
+        Arc::new(self.inner.components.lock().unwrap().clone())
     }
     fn metrics(&self) -> &Metrics {
         &self.inner.metrics
@@ -133,6 +135,7 @@ impl World {
             view: watch::Sender::new(State::default()),
             pokes: watch::Sender::new(0),
             memory: Mutex::default(),
+            components: Mutex::new(BTreeSet::from([Digest::of(b"birds")])),
             turns: host.clone(),
             host,
             began: Instant::now(),
@@ -480,6 +483,41 @@ async fn a_sandbox_that_fails_itself_pauses_the_seat_and_nobody_else() {
         .await;
     world.rest().await;
     assert!(world.memory().pauses().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_whose_component_was_let_go_of_pauses_nobody() {
+    let (let_go, hold) = held("default");
+    let world = World::begin(move |request, before| {
+        hold(request);
+        match before {
+            0 => Err(TurnFault::Failed {
+                call: "turn",
+                message: "the component is not loaded".to_owned(),
+            }),
+            _ => Ok(TurnOutcome::default()),
+        }
+    });
+    world.serve("default");
+    while world.turns("default") < 1 {
+        tokio::task::yield_now().await;
+    }
+    world.inner.components.lock().unwrap().clear();
+    let_go.send(()).unwrap();
+    world
+        .until("its end", |world| {
+            world.memory().under_way().next().is_none()
+        })
+        .await;
+    assert!(world.memory().pauses().is_empty());
+    let_go.send(()).unwrap();
+    let again = Digest::of(b"birds");
+    world.inner.components.lock().unwrap().insert(again);
+    world.inner.pokes.send_modify(|pokes| *pokes += 1);
+    world
+        .until("its next turn", |world| world.turns("default") == 2)
+        .await;
+    world.rest().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -233,6 +233,12 @@ impl Member {
         self.inner.log.durable()
     }
 
+    /// Whether this member may speak as a leader, or is silent.
+    #[cfg(test)]
+    pub(crate) fn may_speak(&self) -> bool {
+        self.inner.peers.may_speak()
+    }
+
     /// Who votes, as of what is applied here; `None` while that changes.
     #[cfg(test)]
     pub(crate) fn voters(&self) -> Option<std::collections::BTreeSet<u64>> {

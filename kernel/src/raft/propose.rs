@@ -1,7 +1,6 @@
 //! Proposing: into the log, through the machine, and back with its answer.
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -88,62 +87,6 @@ impl Member {
                     None => self.retry(deadline).await?,
                 },
             }
-        }
-    }
-
-    /// Proposes payloads together: they take consecutive places in the log, in this order, each
-    /// with its own answer.
-    ///
-    /// # Errors
-    /// The whole is refused when one of them is too large, or when none of them reached the log.
-    pub async fn propose_many(
-        &self,
-        payloads: Vec<Bytes>,
-    ) -> Result<Vec<Result<Committed, ProposeError>>, ProposeError> {
-        for payload in &payloads {
-            self.check_payload(payload)?;
-        }
-        if payloads.is_empty() {
-            return Ok(Vec::new());
-        }
-        let deadline = Instant::now() + self.inner.config.patience;
-        loop {
-            let batch = payloads.iter().cloned().map(Payload);
-            let mut answers = self
-                .inner
-                .raft
-                .client_write_many(batch)
-                .await
-                .map_err(|error| self.inner.stopped(&error))?;
-            let mut outcomes = Vec::with_capacity(payloads.len());
-            let mut is_refused = false;
-            while outcomes.len() < payloads.len() && !is_refused {
-                let outcome = match timeout_at(deadline, answers.next()).await {
-                    Err(_) => Err(ProposeError::Unknown {
-                        reason: "no answer came in time".to_owned(),
-                    }),
-                    Ok(None) => Err(self.inner.stopped(&"the answers ended early")),
-                    Ok(Some(Err(error))) => Err(self.inner.stopped(&error)),
-                    Ok(Some(Ok(Ok(written)))) => Ok(Committed {
-                        at: position(&written.log_id),
-                        reply: written.response.0,
-                    }),
-                    Ok(Some(Ok(Err(error)))) => match self.refusal(error, None) {
-                        Some(refusal) => Err(refusal),
-                        // They stand or fall together before they are in the log, so the first
-                        // refusal speaks for all.
-                        None => {
-                            is_refused = true;
-                            continue;
-                        }
-                    },
-                };
-                outcomes.push(outcome);
-            }
-            if !is_refused {
-                return Ok(outcomes);
-            }
-            self.retry(deadline).await?;
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_kernel_core::record::Agent;
-use kelson_kernel_core::{RowKey, State};
+use kelson_kernel_core::{RowKey, State, TaskRef};
 use kelson_model::id::{AgentId, TaskId};
 use tokio::sync::watch;
 
@@ -23,9 +23,10 @@ type TasksByAgent = BTreeMap<AgentId, BTreeSet<TaskId>>;
 /// the log has stopped.
 ///
 /// *Flow:* on every new state, the tasks with newer assignments than in the last one are grouped by
-/// agent, and the sessions of changed agents are ended where they count no more. *Guarantees:* what
-/// an agent has said itself is not told back to it; where the changes are not known any more, every
-/// session is told everything. *Caveats:* cost follows change, not the number of agents.
+/// agent, and the sessions of changed agents are ended where they count no more. So are those of
+/// agents that have what the cluster knows only now. *Guarantees:* what an agent has said itself is
+/// not told back to it; where the changes are not known any more, every session is told everything.
+/// *Caveats:* cost follows change, not the number of agents.
 pub(crate) async fn run_dispatch(
     sessions: &Sessions,
     mut view: watch::Receiver<State>,
@@ -39,6 +40,11 @@ pub(crate) async fn run_dispatch(
         }
         heart.works("finds out what is news for whom", BEAT);
         let state = view.borrow_and_update().clone();
+        if state.cluster_version > before.cluster_version {
+            for session in sessions.all() {
+                session.outgrow(state.cluster_version);
+            }
+        }
         match changes(&state, &before) {
             Some((agents, by_agent)) => {
                 for agent in agents {
@@ -69,23 +75,26 @@ pub(crate) async fn run_dispatch(
 /// or to which something was said, dropped ones included; `None` where that is not known any more.
 fn changes(state: &State, before: &State) -> Option<(Vec<Arc<Agent>>, TasksByAgent)> {
     let since = before.index;
-    let assigned = |state: &State, id| state.tasks.get(id).map(|task| task.assignment());
+    let is_known = |task: TaskRef<'_>| {
+        // A newer one was not there.
+        let known = Some(task.id()).filter(|id| *id <= before.last_task);
+        let known = known.and_then(|id| before.tasks.get(id));
+        known.is_some_and(|known| known.assignment() == task.assignment())
+    };
     let mut agents = Vec::new();
     let mut by_agent = TasksByAgent::new();
-    for key in state.changed_since(since)? {
+    for key in state.noted_since(since)? {
         match key {
             RowKey::Agent(id) => {
-                agents.extend(state.agents.get(&id).cloned());
-                let ending: BTreeSet<TaskId> = ending_strangers(state, id).collect();
-                if !ending.is_empty() || given_up(state, id).next().is_some() {
-                    by_agent.entry(id).or_default().extend(ending);
+                agents.extend(state.agents.get(id).cloned());
+                let ending: BTreeSet<TaskId> = ending_strangers(state, *id).collect();
+                if !ending.is_empty() || given_up(state, *id).next().is_some() {
+                    by_agent.entry(*id).or_default().extend(ending);
                 }
             }
             RowKey::Task(id) => {
-                if let Some(task) = state.tasks.get(id)
-                    && assigned(before, id) != Some(task.assignment())
-                {
-                    by_agent.entry(task.agent()).or_default().insert(id);
+                if let Some(task) = state.tasks.get(*id).filter(|task| !is_known(*task)) {
+                    by_agent.entry(task.agent()).or_default().insert(*id);
                 }
             }
             _ => {}
@@ -99,4 +108,55 @@ fn changes(state: &State, before: &State) -> Option<(Vec<Arc<Agent>>, TasksByAge
         by_agent.entry(agent).or_default().insert(task);
     }
     Some((agents, by_agent))
+}
+
+#[cfg(test)]
+mod tests {
+    use kelson_kernel_core::command::{Command, SetClusterVersion};
+    use kelson_kernel_core::{Entry, apply};
+    use kelson_model::id::Index;
+    use kelson_model::principal::Principal;
+    use kelson_model::session::SessionEnd;
+    use kelson_model::time::{ClusterTime, WallTime};
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::heart::Hearts;
+    use crate::sessions::registry::{Session, SessionId};
+
+    #[tokio::test]
+    async fn an_agent_attaches_again_when_the_cluster_knows_what_else_it_has() {
+        let sessions = Sessions::default();
+        let begin = |agent: u64, short: Option<u32>| {
+            let (control, _) = mpsc::channel(1);
+            let since = Index(1);
+            let id = SessionId { since, number: 1 };
+            let session = Arc::new(Session::new(AgentId(agent), 1, id, short, control));
+            sessions.begin(&session);
+            session
+        };
+        let (with_gpus, other) = (begin(1, Some(1)), begin(2, None));
+        let mut state = State::default();
+        let (told, view) = watch::channel(state.clone());
+        let raise = Entry {
+            principal: Principal::kernel(),
+            at: ClusterTime(0),
+            wall: WallTime(0),
+            term: 1,
+            client: None,
+            since: None,
+            asked: None,
+            command: Command::SetClusterVersion(SetClusterVersion { version: 2 }),
+        };
+        apply(&mut state, Index(1), &raise);
+        let heart = Hearts::default().start("dispatch");
+        let tell = async {
+            told.send_replace(state);
+            drop(told);
+        };
+        tokio::join!(biased; run_dispatch(&sessions, view, &heart), tell);
+        let end = with_gpus.ending().map(|ending| ending.end);
+        assert_eq!(end, Some(SessionEnd::Unavailable));
+        assert_eq!(other.ending(), None);
+    }
 }

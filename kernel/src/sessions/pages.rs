@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kelson_kernel_core::assignment::{Assignment, Order, RunOrder, assignment};
+use kelson_kernel_core::assignment::{Order, RunOrder, assignment};
 use kelson_kernel_core::{State, TaskRef};
-use kelson_model::id::{AgentId, Index, TaskId};
+use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::task::StopReason;
+use kelson_proto::v1::assignment::Order as Wire;
 use kelson_proto::{PAGE, v1};
 use prost::Message as _;
 
@@ -16,6 +17,9 @@ use crate::sessions::templates::Templates;
 const ID_BYTES: usize = 10;
 /// Most tasks that may be written without a thread of their own: it takes microseconds for each.
 const FEW: usize = 100;
+
+/// The tasks of one template of one generation of a workload.
+type Kin = (WorkloadId, u64, u32);
 
 /// Assignments that are to be told, page by page.
 ///
@@ -31,9 +35,10 @@ pub(crate) struct Pages {
     since: Index,
     /// Up to where everything is told with the last page.
     complete: Index,
-    held_over: Option<(v1::Assignment, Option<v1::Told>)>,
     /// The texts of templates that were needed so far, by what they run.
     texts: BTreeMap<u64, Arc<str>>,
+    /// Whether what tasks have in common is said once.
+    is_of_kin: bool,
 }
 
 impl Pages {
@@ -56,9 +61,15 @@ impl Pages {
             unchanged: Vec::new(),
             since,
             complete,
-            held_over: None,
             texts: BTreeMap::new(),
+            is_of_kin: false,
         }
+    }
+
+    /// The same, where what tasks have in common is said once for all that follow each other.
+    pub(crate) fn of_kin(mut self, is_of_kin: bool) -> Self {
+        self.is_of_kin = is_of_kin;
+        self
     }
 
     /// Everything that an agent must run; of what it was told up to an index, or has spoken of, the
@@ -91,11 +102,6 @@ impl Pages {
         left.len() <= FEW && self.templates.are_light(ids)
     }
 
-    /// Whether nothing but names is left.
-    fn is_over(&self) -> bool {
-        self.held_over.is_none() && self.tasks.len() == 0
-    }
-
     /// The next page; `None` at the end.
     pub(crate) fn next_page(&mut self) -> Option<v1::Assignments> {
         let mut tasks: Vec<v1::Assignment> = Vec::new();
@@ -104,18 +110,21 @@ impl Pages {
         let more = self.unchanged.split_off(more);
         let unchanged = std::mem::replace(&mut self.unchanged, more);
         let mut bytes = ID_BYTES * unchanged.len();
-        while let Some((next, told)) = self.held_over.take().or_else(|| self.next_assignment()) {
+        let mut said = None;
+        while let Some(id) = self.tasks.as_slice().first().copied() {
+            let (next, told) = self.assign(id, &mut said);
             // The fields' tags and lengths come on top.
             let size = next.encoded_len() + told.as_ref().map_or(0, v1::Told::encoded_len) + 16;
             if !tasks.is_empty() && bytes + size > PAGE {
-                self.held_over = Some((next, told));
+                // The next page begins with it, and with all that is said here.
                 break;
             }
+            self.tasks.next();
             bytes += size;
             tasks.push(next);
             messages.extend(told);
         }
-        let is_last = self.is_over();
+        let is_last = self.tasks.len() == 0;
         (!tasks.is_empty() || !unchanged.is_empty()).then_some(v1::Assignments {
             tasks,
             unchanged,
@@ -124,89 +133,98 @@ impl Pages {
         })
     }
 
-    fn next_assignment(&mut self) -> Option<(v1::Assignment, Option<v1::Told>)> {
-        let id = self.tasks.next()?;
+    /// The assignment of a task, with what its scheduler has said to it. Where the run order before
+    /// it in the message was of its kin, as `said` notes, what they have in common is left out.
+    fn assign(&mut self, id: TaskId, said: &mut Option<Kin>) -> (v1::Assignment, Option<v1::Told>) {
         let task = self.state.tasks.get(id);
-        let over = match task.filter(|task| task.agent() == self.agent) {
-            Some(task) => {
-                let template_id = task.template_id();
-                let (assignment, told) = (assignment(&self.state, task), told(&self.state, task));
-                if told.is_some() && task.changed() <= self.since {
-                    let as_it_was = v1::Assignment {
-                        task: id.0,
-                        generation: assignment.generation,
-                        order: None,
-                    };
-                    return Some((as_it_was, told));
-                }
-                return Some((self.wire(assignment, template_id), told));
-            }
-            // Its end is ordered once, and is all that it is ever told.
-            None if ending_strangers(&self.state, self.agent).any(|it| it == id) => {
-                v1::Assignment {
-                    task: id.0,
-                    generation: u64::MAX - 1,
-                    order: Some(v1::assignment::Order::Stop(v1::StopOrder {
-                        reason: StopReason::word(StopReason::ByHand).to_owned(),
-                    })),
-                }
-            }
-            None => v1::Assignment {
-                task: id.0,
-                generation: u64::MAX,
-                order: Some(v1::assignment::Order::Forget(v1::Forget {})),
-            },
+        let Some(task) = task.filter(|task| task.agent() == self.agent) else {
+            return (self.end(id), None);
         };
-        Some((over, None))
+        let told = told(&self.state, task);
+        let order = if told.is_some() && task.changed() <= self.since {
+            // It is as it was.
+            None
+        } else {
+            Some(match assignment(&self.state, task).order {
+                Order::Run(run) => {
+                    let kin = (task.workload(), task.generation(), task.template());
+                    let common = if said.replace(kin) == Some(kin) && self.is_of_kin {
+                        v1::TaskSpec::default()
+                    } else {
+                        let id = task.template_id();
+                        let text = || self.templates.text(id, &run.template);
+                        common(task, self.texts.entry(id).or_insert_with(text))
+                    };
+                    Wire::Run(spec(task, run, common))
+                }
+                Order::Stop(reason) => Wire::Stop(stop(reason)),
+                Order::Forget => Wire::Forget(v1::Forget {}),
+            })
+        };
+        let assignment = v1::Assignment {
+            task: id.0,
+            generation: task.assignment(),
+            order,
+        };
+        (assignment, told)
     }
 
-    fn wire(&mut self, assignment: Assignment, template_id: u64) -> v1::Assignment {
-        use v1::assignment::Order as Wire;
-        let order = match assignment.order {
-            Order::Run(run) => Wire::Run(self.spec(*run, template_id)),
-            Order::Stop(reason) => Wire::Stop(v1::StopOrder {
-                reason: StopReason::word(reason).to_owned(),
-            }),
-            Order::Forget => Wire::Forget(v1::Forget {}),
+    /// The end of a task that is not on the agent by the state.
+    fn end(&self, id: TaskId) -> v1::Assignment {
+        let mut ending = ending_strangers(&self.state, self.agent);
+        let (generation, order) = if ending.any(|it| it == id) {
+            // It is ordered once, and is all that the task is ever told.
+            (u64::MAX - 1, Wire::Stop(stop(StopReason::ByHand)))
+        } else {
+            (u64::MAX, Wire::Forget(v1::Forget {}))
         };
         v1::Assignment {
-            task: assignment.task.0,
-            generation: assignment.generation,
+            task: id.0,
+            generation,
             order: Some(order),
         }
     }
+}
 
-    fn spec(&mut self, run: RunOrder, template_id: u64) -> v1::TaskSpec {
-        let templates = &self.templates;
-        let text = self.texts.entry(template_id);
-        let text = text.or_insert_with(|| templates.text(template_id, &run.template));
-        let volumes = run.volumes.iter().map(|order| v1::TaskVolume {
-            volume: Some(v1::Volume::from(&order.label)),
-            new: order.is_new,
-        });
-        let volumes = volumes.collect();
-        v1::TaskSpec {
-            name: run.name,
-            namespace: run.object.namespace.to_string(),
-            kind: run.object.kind,
-            workload: run.object.name,
-            slot: run.slot,
-            workload_generation: run.generation,
-            template_json: (**text).to_owned(),
-            ports: run
-                .ports
-                .into_iter()
-                .map(|(name, port)| (name, u32::from(port)))
-                .collect(),
-            enforce_drift: run.is_drift_enforced,
-            environment: run.environment.into_iter().collect(),
-            devices: run
-                .devices
-                .into_iter()
-                .map(|(resource, ids)| (resource, v1::Devices { ids }))
-                .collect(),
-            volumes,
-        }
+fn stop(reason: StopReason) -> v1::StopOrder {
+    v1::StopOrder {
+        reason: StopReason::word(reason).to_owned(),
+    }
+}
+
+/// What a run order says for all of its kin.
+fn common(task: TaskRef<'_>, template_json: &str) -> v1::TaskSpec {
+    let object = task.object();
+    v1::TaskSpec {
+        namespace: object.namespace.as_str().to_owned(),
+        kind: object.kind.clone(),
+        workload: object.name.clone(),
+        workload_generation: task.generation(),
+        template_json: template_json.to_owned(),
+        ..v1::TaskSpec::default()
+    }
+}
+
+/// Adds what it says of one task.
+fn spec(task: TaskRef<'_>, run: RunOrder, common: v1::TaskSpec) -> v1::TaskSpec {
+    let ports = task.named_ports();
+    let ports = ports.map(|(name, port)| (name.clone(), u32::from(port)));
+    let devices = run.devices.into_iter();
+    let devices = devices.map(|(resource, ids)| (resource, v1::Devices { ids }));
+    let volumes = run.volumes.iter().map(|order| v1::TaskVolume {
+        volume: Some(v1::Volume::from(&order.label)),
+        new: order.is_new,
+    });
+    v1::TaskSpec {
+        name: task.name(),
+        slot: task.slot(),
+        ports: ports.collect(),
+        enforce_drift: run.is_drift_enforced,
+        environment: task.environment().into_iter().collect(),
+        resources: run.resources.into_iter().collect(),
+        devices: devices.collect(),
+        volumes: volumes.collect(),
+        ..common
     }
 }
 

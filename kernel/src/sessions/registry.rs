@@ -103,6 +103,8 @@ pub(crate) struct Session {
     pub(crate) id: SessionId,
     /// What it has not been told.
     pub(crate) unsaid: Unsaid,
+    /// The cluster's version when it began, where that does not know all that the agent has.
+    short: Option<u32>,
     control: Outbox,
     ending: watch::Sender<Option<Ending>>,
     /// Which of the lists of members it was told.
@@ -113,7 +115,13 @@ pub(crate) struct Session {
 
 impl Session {
     /// Makes a session that has been told nothing.
-    pub(crate) fn new(agent: AgentId, incarnation: u64, id: SessionId, control: Outbox) -> Self {
+    pub(crate) fn new(
+        agent: AgentId,
+        incarnation: u64,
+        id: SessionId,
+        short: Option<u32>,
+        control: Outbox,
+    ) -> Self {
         let unsaid = Unsaid::default();
         unsaid.add_everything();
         Self {
@@ -121,6 +129,7 @@ impl Session {
             incarnation,
             id,
             unsaid,
+            short,
             control,
             ending: watch::Sender::new(None),
             roll: AtomicU64::new(0),
@@ -165,6 +174,14 @@ impl Session {
             let message = "the agent was taken for unreachable: attach again";
             Ending::new(SessionEnd::Silent, message)
         });
+    }
+
+    /// Ends it where the cluster has come to know more of what the agent has.
+    pub(crate) fn outgrow(&self, cluster_version: u32) {
+        if self.short.is_some_and(|short| short < cluster_version) {
+            let message = "the cluster knows by now what else the agent has: attach again";
+            self.cut(Ending::new(SessionEnd::Unavailable, message));
+        }
     }
 
     /// Answers a heartbeat. Where the agent takes nothing more for now, the next one is answered.
@@ -285,7 +302,7 @@ mod tests {
         let (control, _) = mpsc::channel(1);
         let since = Index(since);
         let id = SessionId { since, number };
-        let session = Session::new(AgentId(1), incarnation, id, control);
+        let session = Session::new(AgentId(1), incarnation, id, None, control);
         Arc::new(session)
     }
 

@@ -24,7 +24,7 @@ pub(crate) fn say(message: Down) -> v1::KernelMessage {
 }
 
 /// Tells a session its news until it ends or nobody reads any more; what the agent was told up to
-/// `told`, by whichever member, is not told again.
+/// `told`, by whichever member, is not told again. `reads_kin` is what the agent says of itself.
 ///
 /// *Flow:* whatever has become news since the last time is told as the newest state has it; the
 /// list of everything, between a begin and an end. *Guarantees:* what was news is told, or the
@@ -35,11 +35,11 @@ pub(crate) async fn run_writer(
     view: watch::Receiver<State>,
     templates: Templates,
     outbox: Outbox,
-    told: Index,
+    (told, reads_kin): (Index, bool),
 ) {
     tokio::select! {
         () = session.ended() => {}
-        () = write(&session, &view, &templates, &outbox, told) => {}
+        () = write(&session, &view, &templates, &outbox, (told, reads_kin)) => {}
     }
 }
 
@@ -48,7 +48,7 @@ async fn write(
     view: &watch::Receiver<State>,
     templates: &Templates,
     outbox: &Outbox,
-    mut told: Index,
+    (mut told, reads_kin): (Index, bool),
 ) {
     let send = async |down: Down| outbox.send(Ok(say(down))).await.is_ok();
     loop {
@@ -59,13 +59,14 @@ async fn write(
         match news {
             News::Tasks(tasks, complete) => {
                 let pages = Pages::new(state, agent, tasks, (told, complete), templates);
+                let pages = pages.of_kin(reads_kin);
                 if !write_pages(session, pages, outbox).await {
                     return;
                 }
                 told = told.max(complete);
             }
             News::Everything => {
-                let pages = Pages::all(state, agent, told, templates);
+                let pages = Pages::all(state, agent, told, templates).of_kin(reads_kin);
                 let is_told = send(Down::ListBegin(v1::ListBegin { index: index.0 })).await
                     && write_pages(session, pages, outbox).await
                     && send(Down::ListEnd(v1::ListEnd {})).await;

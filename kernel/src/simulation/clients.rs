@@ -90,7 +90,9 @@ pub(super) async fn run_client(market: Arc<Market>, number: u64) {
         }
         let register = below(REGISTERS);
         if below(2) == 0 {
-            read(&market, register).await;
+            let is_leased = below(2) == 0;
+            let ask = market.ask(async |kernel| held(&kernel, register, is_leased).await);
+            read(&market, register, ask).await;
         } else if !write(&market, register, &client, sequence).await {
             return;
         }
@@ -98,22 +100,33 @@ pub(super) async fn run_client(market: Arc<Market>, number: u64) {
     }
 }
 
-async fn read(market: &Market, number: u64) {
+/// What a register holds at a machine, once that knows that it shows nothing old.
+async fn held(kernel: &Kernel, number: u64, is_leased: bool) -> Option<u32> {
+    let barrier = if is_leased {
+        kernel.member().lease_barrier().await
+    } else {
+        kernel.member().read_barrier().await
+    };
+    barrier.ok()?;
+    let state = kernel.state();
+    let found = state.namespaces.get(&register(number)).cloned();
+    Some(found.map_or(0, |record| record.weight))
+}
+
+/// Reads all registers by the lease of this machine, which leads as far as it knows.
+pub(super) async fn read_by_lease(market: &Market, kernel: &Kernel) {
+    for number in 0..REGISTERS {
+        let ask = async {
+            let held = timeout(PATIENCE, held(kernel, number, true)).await;
+            held.ok().flatten()
+        };
+        read(market, number, ask).await;
+    }
+}
+
+async fn read(market: &Market, number: u64, ask: impl Future<Output = Option<u32>>) {
     let asked = market.registers.read(&number.to_string());
-    let is_leased = below(2) == 0;
-    let held = market
-        .ask(async |kernel| {
-            let barrier = if is_leased {
-                kernel.member().lease_barrier().await
-            } else {
-                kernel.member().read_barrier().await
-            };
-            barrier.ok()?;
-            let state = kernel.state();
-            let found = state.namespaces.get(&register(number)).cloned();
-            Some(found.map_or(0, |record| record.weight))
-        })
-        .await;
+    let held = ask.await;
     market.wires.note(("read", number, held));
     match held {
         Some(held) => asked.holds(held.into()),

@@ -6,11 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream;
-use kelson_kernel_core::port::{
-    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
-};
-use kelson_model::framework::{Ceiling, Description, Limits};
-use kelson_model::id::{Digest, MemberId};
+use kelson_model::framework::Ceiling;
+use kelson_model::id::MemberId;
 use kelson_proto::v1::relay_server::RelayServer;
 use tempfile::TempDir;
 use tokio::io::DuplexStream;
@@ -24,6 +21,7 @@ use crate::kernel::{Kernel, KernelConfig, Place};
 use crate::leader::{Duty, run_leader};
 use crate::raft::{Beginning, ClusterId};
 use crate::relay::RelayService;
+use crate::support::NoHost;
 use crate::{run_attendance, run_record};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
@@ -125,35 +123,5 @@ async fn serve(kernel: Kernel, mut connections: mpsc::UnboundedReceiver<DuplexSt
             let _ = server.serve_with_incoming(connections).await;
         });
         while served.try_join_next().is_some() {}
-    }
-}
-
-/// A sandbox without any scheduler.
-struct NoHost;
-
-impl SchedulerHost for NoHost {
-    fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, LoadFault> {
-        Err(LoadFault::NotAComponent("there is none".to_owned()))
-    }
-    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
-        Ok(Vec::new())
-    }
-    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
-        Ok(TurnOutcome::default())
-    }
-    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnFault> {
-        Ok(String::new())
-    }
-    fn drop_instance(&self, _: &SeatId) {}
-    fn fork(&self) -> Box<dyn ForkTurns + '_> {
-        Box::new(NoFork)
-    }
-}
-
-struct NoFork;
-
-impl ForkTurns for NoFork {
-    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
-        Ok(TurnOutcome::default())
     }
 }

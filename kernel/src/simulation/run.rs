@@ -15,7 +15,7 @@ use tokio::runtime::Builder;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::clients::{Market, run_client};
+use super::clients::{Market, read_by_lease, run_client};
 use super::here::{self, below, one_of};
 use super::machine::Machine;
 use super::wires::{Wire, Wires, address, moment};
@@ -29,6 +29,8 @@ const STORM: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How many writes they answer before it is back.
 const WITHOUT: u64 = 12;
+/// After how many of them a leader of the past hears late answers.
+const LATE: u64 = 4;
 /// How long it takes until nothing is on its way any more.
 const ARRIVAL: Duration = Duration::from_millis(300);
 /// How long everything may take to be well again.
@@ -67,7 +69,7 @@ pub(super) fn run(seed: u64) -> Outcome {
             cluster.storm().await;
             cluster.mend().await;
             cluster.hand_over().await;
-            cluster.lose_one().await;
+            cluster.lose_one(seed).await;
             cluster.mend().await;
             cluster.judge().await
         };
@@ -355,20 +357,55 @@ impl Cluster {
     }
 
     /// Takes one away from a cluster that is well, the leader if it can be: the two others must be
-    /// enough.
-    async fn lose_one(&mut self) {
+    /// enough. Each way to lose it has its turn among seeds that follow one another.
+    async fn lose_one(&mut self, seed: u64) {
         let victim = self.leader().unwrap_or_default();
-        let what = below(4);
+        let what = seed % 6;
         self.wires.note((victim, what));
         match what {
             0 => self.kill(victim),
             1 => self.spoil(victim, [Wire::Held; 2]),
             2 => self.spoil(victim, [Wire::Held, Wire::Good]),
-            _ => self.spoil(victim, [Wire::Good, Wire::Held]),
+            3 => self.spoil(victim, [Wire::Good, Wire::Held]),
+            // It is heard and answered, and nothing that it decides arrives.
+            4 => self.spoil(victim, [Wire::Narrow, Wire::Good]),
+            _ => self.answer_late(victim).await,
         }
         sleep(ARRIVAL).await;
+        self.go_on(WITHOUT).await;
+    }
+
+    /// Lets a leader hear nothing until another one has led for a while, and then the answers that
+    /// it had been given before, and nothing else: they say nothing of who leads now.
+    async fn answer_late(&self, victim: usize) {
+        let Some(running) = &self.machines[victim].running else {
+            return;
+        };
+        let kernel = &running.kernel;
+        self.spoil(victim, [Wire::Good, Wire::Held]);
+        for weight in 1..=3 {
+            let set = SetNamespace {
+                namespace: "late".parse().unwrap(),
+                weight,
+            };
+            let own = kernel.clone();
+            tokio::spawn(async move { drop(own.propose(Command::SetNamespace(set)).await) });
+            sleep(Duration::from_millis(5)).await;
+        }
+        sleep(ARRIVAL).await;
+        self.go_on(LATE).await;
+        // What it hears counts while it speaks: only then does it ask anything.
+        while !kernel.member().may_speak() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        self.spoil(victim, [Wire::Held, Wire::Answers]);
+        read_by_lease(&self.market, kernel).await;
+    }
+
+    /// Waits until so many more writes are answered.
+    async fn go_on(&self, writes: u64) {
         let mut answered = self.market.answered.subscribe();
-        let enough = *answered.borrow_and_update() + WITHOUT;
+        let enough = *answered.borrow_and_update() + writes;
         let goes_on = answered.wait_for(|answered| *answered >= enough);
         let goes_on = timeout(PATIENCE, goes_on).await;
         drop(goes_on.expect("two machines that live and hear each other are enough"));

@@ -139,7 +139,7 @@ fn a_seed_gives_the_same_run_again_step_by_step() {
 }
 
 /// What must be found, and the first of the seeds among which one finds it.
-const BUGS: [(&str, u64); 9] = [
+const BUGS: [(&str, u64); 11] = [
     ("answer-before-sync", 1),
     ("vote-not-saved", 2),
     ("read-without-barrier", 1),
@@ -149,6 +149,8 @@ const BUGS: [(&str, u64); 9] = [
     ("answer-of-another", 1),
     ("answer-before-applied", 1),
     ("snapshot-not-restored", 2),
+    ("never-silent", 4),
+    ("early-reply", 5),
 ];
 /// How many seeds may be needed.
 const ENOUGH: u64 = 20;

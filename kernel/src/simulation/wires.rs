@@ -43,6 +43,21 @@ pub(super) enum Wire {
     Slow,
     /// Some of it is lost, and sent again.
     Lossy,
+    /// What carries entries waits, as where only short messages get through.
+    Narrow,
+    /// What is no answer waits, as behind a firewall that lets nobody else begin.
+    Answers,
+}
+
+/// What goes over a connection one way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Speech {
+    /// Of whoever has dialed.
+    Call,
+    /// The same, with entries.
+    Entries,
+    /// Of whoever was dialed.
+    Answer,
 }
 
 /// Which life of which machine: one that died is never reached again.
@@ -155,10 +170,10 @@ impl Wires {
         self.shared.lives.borrow().get(&machine) == Some(&life)
     }
 
-    async fn connect(self, from: Life, to: u8) -> io::Result<DuplexStream> {
+    async fn connect(self, from: Life, to: u8, lane: Lane) -> io::Result<DuplexStream> {
         // A connection is made by a message and its answer.
-        self.pass(from.0, to).await;
-        self.pass(to, from.0).await;
+        self.pass(from.0, to, Speech::Call).await;
+        self.pass(to, from.0, Speech::Answer).await;
         let door = lock(&self.shared.doors).get(&to).cloned();
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let (life, door) = door.filter(|_| self.is_alive(from)).ok_or_else(refused)?;
@@ -166,12 +181,22 @@ impl Wires {
         let (far, far_wire) = duplex(BUFFER);
         door.send(far).map_err(|_| refused())?;
         let ends = (from, (to, life));
-        tokio::spawn(self.carry(ends, near_wire, far_wire));
+        let call = match lane {
+            Lane::Bulk => Speech::Entries,
+            Lane::Urgent | Lane::Api => Speech::Call,
+        };
+        tokio::spawn(self.carry(ends, call, near_wire, far_wire));
         Ok(near)
     }
 
     /// Carries bytes both ways until either end is dead.
-    async fn carry(self, (near, far): (Life, Life), one: DuplexStream, other: DuplexStream) {
+    async fn carry(
+        self,
+        (near, far): (Life, Life),
+        call: Speech,
+        one: DuplexStream,
+        other: DuplexStream,
+    ) {
         let (one_out, one_in) = split(one);
         let (other_out, other_in) = split(other);
         let mut lives = self.shared.lives.subscribe();
@@ -182,8 +207,8 @@ impl Wires {
             biased;
             _ = lives.wait_for(is_cut) => {}
             ((), ()) = async { tokio::join!(
-                self.pump((near.0, far.0), one_out, other_in),
-                self.pump((far.0, near.0), other_out, one_in),
+                self.pump((near.0, far.0), call, one_out, other_in),
+                self.pump((far.0, near.0), Speech::Answer, other_out, one_in),
             ) } => {}
         }
     }
@@ -191,12 +216,13 @@ impl Wires {
     async fn pump(
         &self,
         (from, to): (u8, u8),
+        speech: Speech,
         mut source: ReadHalf<DuplexStream>,
         mut sink: WriteHalf<DuplexStream>,
     ) {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(length @ 1..) = source.read(&mut buffer).await {
-            self.pass(from, to).await;
+            self.pass(from, to, speech).await;
             self.note((from, to));
             let bytes = buffer.get(..length).unwrap_or_default();
             if sink.write_all(bytes).await.is_err() {
@@ -206,15 +232,20 @@ impl Wires {
         let _ = sink.shutdown().await;
     }
 
-    async fn pass(&self, from: u8, to: u8) {
+    async fn pass(&self, from: u8, to: u8, speech: Speech) {
         take_time(LATENCY).await;
         match self.at(from, to) {
             Wire::Slow => sleep(moment(SLOWNESS)).await,
             Wire::Lossy if below(LOSS) == 0 => sleep(AGAIN).await,
-            Wire::Good | Wire::Held | Wire::Lossy => {}
+            Wire::Good | Wire::Held | Wire::Lossy | Wire::Narrow | Wire::Answers => {}
         }
         let mut spoiled = self.shared.spoiled.subscribe();
-        let is_good = |ways: &BTreeMap<(u8, u8), Wire>| ways.get(&(from, to)) != Some(&Wire::Held);
+        let is_good = |ways: &BTreeMap<(u8, u8), Wire>| match ways.get(&(from, to)) {
+            Some(Wire::Held) => false,
+            Some(Wire::Narrow) => speech != Speech::Entries,
+            Some(Wire::Answers) => speech == Speech::Answer,
+            Some(Wire::Good | Wire::Slow | Wire::Lossy) | None => true,
+        };
         // The sender lives as long as this.
         let _ = spoiled.wait_for(is_good).await;
     }
@@ -233,7 +264,7 @@ impl fmt::Debug for Dials {
 }
 
 impl Dialer for Dials {
-    fn dial(&self, _member: u64, address: &str, _lane: Lane) -> Result<Channel, DialError> {
+    fn dial(&self, _member: u64, address: &str, lane: Lane) -> Result<Channel, DialError> {
         let error = |reason: &str| DialError {
             address: address.to_owned(),
             reason: reason.to_owned(),
@@ -245,6 +276,7 @@ impl Dialer for Dials {
             wires: self.wires.clone(),
             from: self.life,
             to,
+            lane,
         };
         Ok(endpoint.connect_with_connector_lazy(connector))
     }
@@ -254,6 +286,7 @@ struct Connector {
     wires: Wires,
     from: Life,
     to: u8,
+    lane: Lane,
 }
 
 impl Service<Uri> for Connector {
@@ -266,7 +299,7 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, _address: Uri) -> Self::Future {
-        let connecting = self.wires.clone().connect(self.from, self.to);
+        let connecting = self.wires.clone().connect(self.from, self.to, self.lane);
         Box::pin(async move { Ok(TokioIo::new(connecting.await?)) })
     }
 }

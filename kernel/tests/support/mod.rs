@@ -37,6 +37,7 @@ impl SchedulerHost for NoHost {
     fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, LoadFault> {
         Err(LoadFault::NotAComponent("there is none".to_owned()))
     }
+    fn unload(&self, _: &Digest) {}
     fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
         Ok(Vec::new())
     }

@@ -16,6 +16,7 @@ pub(crate) fn attach(agent: u64) -> v1::Attach {
         agent,
         incarnation: 1,
         token: "directory".to_owned(),
+        reads_kin: true,
         description: Some(v1::AgentDescription {
             name: "machine".to_owned(),
             address: "10.0.0.9".to_owned(),

@@ -28,7 +28,7 @@ use super::NoFork;
 #[derive(Default)]
 pub(crate) struct Talker {
     pub(crate) hanging: Mutex<Option<Receiver<()>>>,
-    /// The components that were loaded.
+    /// The components that are loaded.
     pub(crate) loaded: Mutex<BTreeSet<Digest>>,
     /// Whether all turns are void.
     pub(crate) is_broken: AtomicBool,
@@ -62,6 +62,9 @@ impl SchedulerHost for Talker {
             config_schema: None,
         })
     }
+    fn unload(&self, component: &Digest) {
+        self.loaded.lock().unwrap().remove(component);
+    }
     fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
         Ok(Vec::new())
     }
@@ -86,6 +89,7 @@ impl SchedulerHost for Talker {
                 slot: 0,
                 agent: offer.agent,
                 environment: BTreeMap::new(),
+                resources: BTreeMap::new(),
             },
         };
         let offered = request.offers.iter().map(|offer| offer.workload);
@@ -106,6 +110,7 @@ impl SchedulerHost for Talker {
             agent: None,
             choices: 0,
             together: None,
+            spares_others: false,
         });
         Ok(TurnOutcome {
             operations: request.offers.iter().map(launch).collect(),

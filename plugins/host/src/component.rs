@@ -1,6 +1,8 @@
 //! A component that is ready to be instantiated: compiled, its imports looked at, its exports
 //! found.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use kelson_kernel_core::port::LoadFault;
 use kelson_model::framework::{Description, Limits};
 use wasmtime::Engine;
@@ -8,6 +10,7 @@ use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, HasSelf, Linker};
 
 use crate::bindings::{Framework, FrameworkPre};
+use crate::instance::Instance;
 use crate::limits;
 use crate::sandbox::Sandbox;
 use crate::text;
@@ -28,6 +31,15 @@ pub(crate) struct Loaded {
     /// What it may use where no turn's limits are at hand.
     pub(crate) limits: Limits,
     pub(crate) description: Description,
+    /// Instances that have judged specifications and wait for the next one.
+    pub(crate) judges: Mutex<Vec<Instance>>,
+}
+
+impl Loaded {
+    /// The judges that nobody asks now.
+    pub(crate) fn judges(&self) -> MutexGuard<'_, Vec<Instance>> {
+        self.judges.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Looks at how a component begins, before anybody spends time on it.

@@ -78,9 +78,14 @@ pub(crate) fn unreadable_templates(
     kind: &str,
     spec: &str,
 ) -> Vec<Problem> {
-    let spec: Value = serde_json::from_str(spec).unwrap_or_default();
     let described = description.kinds.iter().filter(|it| it.kind == kind);
     let pointers = described.flat_map(|it| &it.templates);
+    let is_readable = |pointer: &String| pointer.is_empty() && TaskTemplate::is_whole(spec);
+    let mut pointers = pointers.filter(|pointer| !is_readable(pointer)).peekable();
+    if pointers.peek().is_none() {
+        return Vec::new();
+    }
+    let spec: Value = serde_json::from_str(spec).unwrap_or_default();
     let problem = |pointer: &String| {
         let reason = TaskTemplate::from_spec(&spec, pointer).err()?;
         let message = format!("no task can be made of this: {reason}");
@@ -147,9 +152,20 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::question::Question;
+    use crate::question::tests::is_published;
 
-    fn with_kind(kind: serde_json::Value) -> Result<Description, String> {
-        parse(&json!({"name": "birds", "version": "1", "kinds": [kind]}).to_string())
+    /// Reads a description, of which the schema beside the treaty must say the same.
+    fn read(description: &Value) -> Result<Description, String> {
+        let text = description.to_string();
+        let read = parse(&text);
+        let is_published = is_published(Question::Describe, "{}", &text);
+        assert_eq!(read.is_ok(), is_published, "{text}: {read:?}");
+        read
+    }
+
+    fn with_kind(kind: Value) -> Result<Description, String> {
+        read(&json!({"name": "birds", "version": "1", "kinds": [kind]}))
     }
 
     #[test]
@@ -188,10 +204,27 @@ mod tests {
         assert!(flock("count", json!("/a~2")).contains("not a JSON pointer"));
         assert!(flock("colour", json!("red")).contains("colour"));
         assert!(parse(&"x".repeat(300_000)).unwrap_err().contains("bytes"));
-        assert!(
-            parse(r#"{"name":"B","version":"1"}"#)
-                .unwrap_err()
-                .contains("'B'")
-        );
+        let named = |name: &str| read(&json!({"name": name, "version": "1"}));
+        assert!(named("B").unwrap_err().contains("'B'"));
+    }
+
+    #[test]
+    fn there_is_as_much_of_everything_as_the_schema_says_and_no_more() {
+        let described = |kinds: usize, templates: usize, pointer: usize, version: usize| {
+            let pointer = format!("/{}", "a".repeat(pointer - 1));
+            let kind = |number: usize| {
+                let templates = vec![&pointer; templates];
+                json!({"kind": format!("Kind{number}"), "schema": {}, "templates": templates})
+            };
+            let kinds: Vec<Value> = (0..kinds).map(kind).collect();
+            read(&json!({"name": "birds", "version": "1".repeat(version), "kinds": kinds})).is_ok()
+        };
+        assert!(described(KINDS, TEMPLATES, 8, VERSION_BYTES));
+        assert!(described(1, 1, POINTER_BYTES, 1));
+        assert!(!described(KINDS + 1, 1, 1, 1));
+        assert!(!described(1, TEMPLATES + 1, 1, 1));
+        assert!(!described(1, 1, POINTER_BYTES + 1, 1));
+        assert!(!described(1, 1, 1, VERSION_BYTES + 1));
+        assert!(!described(1, 1, 1, 0));
     }
 }

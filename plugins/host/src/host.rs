@@ -36,9 +36,9 @@ pub struct HostConfig {
     pub turn_fuel: u64,
     /// Fuel of `restore`, of `describe`, and of what a component runs when it is instantiated.
     pub restore_fuel: u64,
-    /// How much time of a processor a turn may take.
+    /// How much time of a processor a turn may take; each row shown adds to it.
     pub turn_guard: Duration,
-    /// How much time of a processor `restore` may take.
+    /// The same for `restore`.
     pub restore_guard: Duration,
     /// How often it is looked whether a guard is over.
     pub tick: Duration,
@@ -126,12 +126,6 @@ impl WasmHost {
         })
     }
 
-    /// Lets go of a component that no framework uses any more. Its compiled form stays on disk.
-    pub fn unload(&self, component: &Digest) {
-        let unloaded = self.components().remove(component);
-        drop(unloaded);
-    }
-
     fn components(&self) -> MutexGuard<'_, BTreeMap<Digest, Arc<Place>>> {
         self.components
             .lock()
@@ -169,7 +163,27 @@ impl WasmHost {
             pre,
             limits: limits.clone(),
             description,
+            judges: Mutex::default(),
         })
+    }
+
+    /// Asks about one specification. An instance that answers is kept for others; where it fails at
+    /// one of those, the last word is that of an instance which was asked nothing before.
+    fn judge(&self, loaded: &Loaded, kind: &str, spec: &str) -> Result<Vec<Problem>, TurnFault> {
+        let ask = |mut judge: Instance| -> Result<Vec<Problem>, TurnFault> {
+            let problems = judge.validate(kind, spec, self.turn)?;
+            let mut judges = loaded.judges();
+            if judges.len() < limits::JUDGES {
+                judges.push(judge);
+            }
+            Ok(problems)
+        };
+        let warm = loaded.judges().pop();
+        if let Some(Ok(problems)) = warm.map(ask) {
+            return Ok(problems);
+        }
+        let fresh = Instance::start(&self.engine, &loaded.pre, &loaded.limits, self.restore)?;
+        ask(fresh)
     }
 
     /// Carries out one turn with an instance of `seats`. What the scheduler writes is kept for its
@@ -301,6 +315,13 @@ impl SchedulerHost for WasmHost {
         }
     }
 
+    /// The compiled form stays on disk.
+    fn unload(&self, component: &Digest) {
+        let unloaded = self.components().remove(component);
+        drop(unloaded);
+        self.seats.drop_component(component);
+    }
+
     fn validate(
         &self,
         component: &Digest,
@@ -308,8 +329,7 @@ impl SchedulerHost for WasmHost {
         spec: &str,
     ) -> Result<Vec<Problem>, TurnFault> {
         let loaded = self.loaded(component, "validate")?;
-        let problems = Instance::start(&self.engine, &loaded.pre, &loaded.limits, self.restore)?
-            .validate(kind, spec, self.turn)?;
+        let problems = self.judge(&loaded, kind, spec)?;
         // What the scheduler takes must be of use to the kernel too.
         Ok(match problems.is_empty() {
             true => description::unreadable_templates(&loaded.description, kind, spec),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kelson_kernel_core::port::{Op, Problem, SeatRows, TurnFault, TurnOutcome, TurnRequest};
 use kelson_model::framework::{Limits, LogLevel};
 use kelson_model::id::Digest;
+use kelson_model::quantity::Bytes;
 use kelson_model::time::ClusterTime;
 use wasmtime::{Engine, Store, Trap, UpdateDeadline};
 
@@ -15,6 +16,7 @@ use crate::cpu_limit::CpuLimit;
 use crate::fault::{self, Ended};
 use crate::limits;
 use crate::outcome::Outcome;
+use crate::question::{Question, UNKNOWN, about_spec, about_verb, problems};
 use crate::sandbox::{Call, Said, Sandbox};
 use crate::state::State;
 use crate::tables::Tables;
@@ -36,7 +38,9 @@ impl Budget {
             fuel: self
                 .fuel
                 .saturating_add(rows.saturating_mul(limits::FUEL_PER_ROW)),
-            ..self
+            cpu: self.cpu.saturating_add(
+                limits::GUARD_PER_ROW.saturating_mul(u32::try_from(rows).unwrap_or(u32::MAX)),
+            ),
         }
     }
 }
@@ -46,6 +50,8 @@ pub(crate) struct Instance {
     store: Store<Sandbox>,
     exports: Framework,
     limits: Limits,
+    /// Rows that it was restored from and has taken no turn on: all of them are news to that one.
+    news: usize,
     /// Whether its last turn said more than was noted: what it believes then is not so.
     pub(crate) is_full: bool,
 }
@@ -66,7 +72,7 @@ impl Instance {
             false => Ok(UpdateDeadline::Continue(1)),
         });
         store.set_hostcall_fuel(crate::limits::HANDED_OVER_BYTES);
-        let exports = run(&mut store, Call::Start, budget, limits, |store| {
+        let exports = run(&mut store, Call::Start, budget, |store| {
             pre.instantiate(store)
         })?
         .0;
@@ -74,6 +80,7 @@ impl Instance {
             store,
             exports,
             limits: limits.clone(),
+            news: 0,
             is_full: false,
         })
     }
@@ -86,17 +93,34 @@ impl Instance {
         body: impl FnOnce(&Framework, &mut Store<Sandbox>) -> wasmtime::Result<R>,
     ) -> Result<(R, u64), TurnFault> {
         let exports = &self.exports;
-        run(&mut self.store, call, budget, &self.limits, |store| {
-            body(exports, store)
-        })
+        run(&mut self.store, call, budget, |store| body(exports, store))
+    }
+
+    /// Asks a question about the framework.
+    fn ask(
+        &mut self,
+        question: Question,
+        arguments: &str,
+        budget: Budget,
+    ) -> Result<String, TurnFault> {
+        let call = Call::Ask(question);
+        let (answer, _) = self.call(call, budget, |exports, store| {
+            exports
+                .kelson_scheduler_scheduler()
+                .call_ask(store, question.name(), arguments)
+        })?;
+        let answer = answer.map_err(|message| failed(call, &message))?;
+        let (bytes, most) = (answer.len(), limits::ANSWER_BYTES);
+        if bytes > most {
+            let reason = format!("has {bytes} bytes, more than {most}");
+            return Err(unreadable(question, &reason));
+        }
+        Ok(answer)
     }
 
     /// Asks what it is.
     pub(crate) fn describe(&mut self, budget: Budget) -> Result<String, TurnFault> {
-        let answer = self.call(Call::Describe, budget, |exports, store| {
-            exports.kelson_scheduler_scheduler().call_describe(store)
-        })?;
-        Ok(answer.0)
+        self.ask(Question::Describe, "{}", budget)
     }
 
     /// Asks about one specification.
@@ -106,20 +130,17 @@ impl Instance {
         spec: &str,
         budget: Budget,
     ) -> Result<Vec<Problem>, TurnFault> {
-        let (problems, _) = self.call(Call::Validate, budget, |exports, store| {
-            exports
-                .kelson_scheduler_scheduler()
-                .call_validate(store, kind, spec)
-        })?;
-        let cut = |text: &str| text::message(text, limits::MESSAGE_BYTES);
-        Ok(problems
-            .iter()
-            .take(limits::PROBLEMS)
-            .map(|problem| Problem {
-                pointer: cut(&problem.pointer),
-                message: cut(&problem.message),
-            })
-            .collect())
+        let answer = self.ask(Question::Validate, &about_spec(kind, spec), budget);
+        // Nobody reads what it writes here, and it explains no fault at the next specification.
+        self.take_lines();
+        match answer {
+            Ok(answer) => problems(&answer).map_err(|reason| {
+                unreadable(Question::Validate, &format!("cannot be read: {reason}"))
+            }),
+            // It has nothing to say beyond the schema.
+            Err(TurnFault::Failed { message, .. }) if message == UNKNOWN => Ok(Vec::new()),
+            Err(fault) => Err(fault),
+        }
     }
 
     /// Fills its cache from all rows as of the request.
@@ -135,6 +156,7 @@ impl Instance {
                 exports.kelson_scheduler_scheduler().call_restore(store)
             })?;
         self.clear();
+        self.news = rows;
         tracing::debug!(seat = %request.seat, rows, fuel, "restored a scheduler's instance");
         answer.map_err(|message| failed(Call::Restore, &message))
     }
@@ -153,7 +175,7 @@ impl Instance {
         sandbox.tables.messages = request.messages.clone();
         sandbox.outcome = Outcome::new(&request.offers, request.limits.operations);
         sandbox.said = Said::default();
-        let rows = sandbox.tables.row_count();
+        let rows = sandbox.tables.row_count() + std::mem::take(&mut self.news);
         let (answer, fuel) = self.call(Call::Turn, budget.with_rows(rows), |exports, store| {
             exports.kelson_scheduler_scheduler().call_turn(
                 store,
@@ -202,28 +224,16 @@ impl Instance {
         budget: Budget,
     ) -> Result<String, TurnFault> {
         self.lay_out(request, request.view.all_rows());
-        let rows = self.store.data().tables.row_count();
-        let (answer, _) = self.call(Call::Query, budget.with_rows(rows), |exports, store| {
-            exports
-                .kelson_scheduler_scheduler()
-                .call_query(store, verb, arguments)
-        })?;
-        let answer = answer.map_err(|message| failed(Call::Query, &message))?;
-        let malformed = |message: String| TurnFault::Malformed { message };
-        if answer.len() > limits::ANSWER_BYTES {
-            return Err(malformed(format!(
-                "the answer of the query has {} bytes, more than {}",
-                answer.len(),
-                limits::ANSWER_BYTES
-            )));
-        }
+        let budget = budget.with_rows(self.store.data().tables.row_count());
+        let answer = self.ask(Question::Query, &about_verb(verb, arguments), budget)?;
         serde_json::from_str::<serde::de::IgnoredAny>(&answer)
-            .map_err(|error| malformed(format!("the answer of the query is not JSON: {error}")))?;
+            .map_err(|error| unreadable(Question::Query, &format!("is not JSON: {error}")))?;
         Ok(answer)
     }
 
     fn lay_out(&mut self, request: &TurnRequest, rows: SeatRows) {
         let sandbox = self.store.data_mut();
+        sandbox.memory.set_view(Some(Arc::clone(&request.view)));
         sandbox.tables = Tables {
             rows,
             view: Some(Arc::clone(&request.view)),
@@ -237,6 +247,7 @@ impl Instance {
     /// Leaves nothing of the call behind, so that an idle instance holds no rows.
     fn clear(&mut self) {
         let sandbox = self.store.data_mut();
+        sandbox.memory.set_view(None);
         sandbox.tables = Tables::default();
         sandbox.state = State::default();
         sandbox.clock = Clock::default();
@@ -274,6 +285,14 @@ fn cut(
     Ok(())
 }
 
+/// Says what is wrong with an answer.
+fn unreadable(question: Question, reason: &str) -> TurnFault {
+    let message = format!("the answer to {} {reason}", question.name());
+    TurnFault::Malformed {
+        message: text::message(&message, limits::MESSAGE_BYTES),
+    }
+}
+
 fn failed(call: Call, message: &str) -> TurnFault {
     TurnFault::Failed {
         call: call.name(),
@@ -286,7 +305,6 @@ fn run<R>(
     store: &mut Store<Sandbox>,
     call: Call,
     budget: Budget,
-    limits: &Limits,
     body: impl FnOnce(&mut Store<Sandbox>) -> wasmtime::Result<R>,
 ) -> Result<(R, u64), TurnFault> {
     let sandbox = store.data_mut();
@@ -305,10 +323,11 @@ fn run<R>(
             Ok((answer, fuel.saturating_add(store.data().meter.used())))
         }
         Err(error) => {
-            let sandbox = store.data();
+            let sandbox = store.data_mut();
+            let memory = u64::try_from(sandbox.memory.allowed()).unwrap_or(u64::MAX);
             let ended = Ended {
                 call: call.name(),
-                memory: limits.memory,
+                memory: Bytes(memory),
                 is_denied: sandbox.memory.is_denied(),
                 last_words: sandbox.log.last_words(),
             };
@@ -338,6 +357,11 @@ impl Warm {
             last_turn: request.turn_no,
             was_idle: outcome.writes.is_empty() && outcome.operations.iter().all(is_note),
         }
+    }
+
+    /// Whether it is an instance of this component.
+    pub(crate) fn is_of(&self, component: &Digest) -> bool {
+        self.component == *component
     }
 
     /// Whether what it knows is what a restored instance would know before `request`.
@@ -371,6 +395,25 @@ mod tests {
             group,
             key: format!("k{group}"),
             value: None,
+        }
+    }
+
+    #[test]
+    fn the_guard_stands_above_the_fuel_however_many_rows_are_shown() {
+        let turn = Budget {
+            fuel: limits::TURN_FUEL,
+            cpu: limits::TURN_GUARD,
+        };
+        let restore = Budget {
+            fuel: limits::RESTORE_FUEL,
+            cpu: limits::RESTORE_GUARD,
+        };
+        for rows in [0, 1_000_000] {
+            for budget in [turn, restore].map(|budget| budget.with_rows(rows)) {
+                // A core gets through two thousand units in a microsecond.
+                let fuel = Duration::from_micros(budget.fuel / 2000);
+                assert!(budget.cpu > fuel * 3, "{rows}: {budget:?}");
+            }
         }
     }
 

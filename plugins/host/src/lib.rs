@@ -38,6 +38,7 @@ mod log;
 mod memory;
 mod meter;
 mod outcome;
+mod question;
 mod sandbox;
 mod seats;
 mod state;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kelson_kernel_core::demand::{MOST_CHOICES, MOST_DEMANDS};
+use kelson_kernel_core::demand::{MOST_CHOICES, MOST_DEMANDS, MOST_TOGETHER};
 use kelson_kernel_core::port;
 use kelson_kernel_core::turn_size::TURN_BYTES;
 
@@ -21,6 +21,10 @@ pub(crate) const TURN_FUEL: u64 = 150_000_000;
 pub(crate) const RESTORE_FUEL: u64 = 2_000_000_000;
 /// Fuel that each row shown adds to a call's budget: a few microseconds.
 pub(crate) const FUEL_PER_ROW: u64 = 10_000;
+/// Time of a processor that each row shown adds to the guard on a call.
+pub(crate) const GUARD_PER_ROW: Duration = Duration::from_micros(20);
+/// Bytes that an instance may hold beside its limit for each workload and each task of its seat.
+pub(crate) const MEMORY_PER_ROW: usize = 512;
 /// Guard on the time of a processor that a turn takes: an order of magnitude above its fuel.
 pub(crate) const TURN_GUARD: Duration = Duration::from_secs(1);
 /// Guard on the time of a processor that `restore` takes.
@@ -31,6 +35,9 @@ pub(crate) const TICK: Duration = Duration::from_millis(10);
 pub(crate) const FORK_INSTANCES: usize = 64;
 /// Warm instances kept; the one unused for longest goes first.
 pub(crate) const WARM_INSTANCES: usize = 4_096;
+/// Instances of one component that are kept for judging specifications; as many are judged side by
+/// side without a new one.
+pub(crate) const JUDGES: usize = 16;
 
 /// Rows of one page of a table.
 pub(crate) const PAGE_ROWS: usize = 4_096;
@@ -52,11 +59,11 @@ pub(crate) const KEY_BYTES: usize = port::MOST_KEY_BYTES;
 pub(crate) const KEYS_LISTED: usize = 1_024;
 /// Bytes of a component; the largest guests known (CPython) have 20 MB.
 pub(crate) const COMPONENT_BYTES: usize = 128 << 20;
-/// Bytes of what `describe` returns.
-pub(crate) const DESCRIPTION_BYTES: usize = 128 << 10;
-/// Bytes of the answer of a query.
+/// Bytes of an answer of `ask`.
 pub(crate) const ANSWER_BYTES: usize = 1 << 20;
-/// Problems taken from one `validate`.
+/// Bytes of the one to `describe`.
+pub(crate) const DESCRIPTION_BYTES: usize = 128 << 10;
+/// Problems that are told of one to `validate`.
 pub(crate) const PROBLEMS: usize = 100;
 /// Bytes that one call of the guest into the host may hand over.
 pub(crate) const HANDED_OVER_BYTES: usize = 32 << 20;
@@ -82,9 +89,10 @@ const LARGEST: u64 = (1 << 53) - 1;
 impl bindings::limits::Host for Sandbox {
     fn all(&mut self) -> wasmtime::Result<Vec<(String, u64)>> {
         let number = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+        let memory = number(self.memory.allowed());
         let limits = &self.limits;
         let all = [
-            ("memory", limits.memory.0),
+            ("memory", memory),
             ("fuel", self.meter.budget()),
             ("operations", limits.operations.into()),
             ("turn-bytes", TURN_BYTES),
@@ -93,14 +101,26 @@ impl bindings::limits::Host for Sandbox {
             ("key-bytes", number(KEY_BYTES)),
             ("keys", number(KEYS_LISTED)),
             ("page-rows", number(PAGE_ROWS)),
+            ("resources", number(RESOURCES)),
+            ("generations", number(port::KEPT_GENERATIONS)),
+            ("ended-tasks", number(port::KEPT_ENDED_OF_SLOT)),
+            ("refusals", number(port::MOST_REFUSALS)),
+            ("calls", number(port::MOST_CALLS)),
+            ("call-bytes", number(port::MOST_CALL_BYTES)),
+            ("messages", number(port::MOST_MESSAGES)),
+            ("message-bytes", number(port::MOST_MESSAGE_BYTES)),
+            ("waiting-bytes", port::MOST_WAITING_BYTES),
             ("slot", port::MAX_SLOT.into()),
             ("variables", number(port::MOST_VARIABLES)),
             ("variable-bytes", number(port::MOST_VARIABLE_BYTES)),
             ("demand-rows", number(MOST_DEMANDS)),
             ("demand-choices", MOST_CHOICES.into()),
-            ("call-bytes", number(port::MOST_CALL_BYTES)),
-            ("message-bytes", number(port::MOST_MESSAGE_BYTES)),
+            ("demand-together", MOST_TOGETHER.into()),
+            ("answer-bytes", number(ANSWER_BYTES)),
+            ("description-bytes", number(DESCRIPTION_BYTES)),
+            ("problems", number(PROBLEMS)),
             ("text-bytes", number(MESSAGE_BYTES)),
+            ("reason-bytes", number(REASON_BYTES)),
             ("log-lines", number(LOG_LINES)),
         ];
         self.meter.charge(all.len() * 100)?;

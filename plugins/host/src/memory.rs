@@ -1,13 +1,20 @@
-//! The limit of memory: what all linear memories and tables of one instance may hold together.
+//! The limit of memory: what all linear memories and tables of one instance may hold together. Who
+//! schedules more tasks may hold more.
 
+use std::sync::Arc;
+
+use kelson_kernel_core::port::SeatView;
 use wasmtime::ResourceLimiter;
 
 use crate::limits;
 
 /// Counts what an instance holds and says no at the limit.
-#[derive(Debug)]
 pub(crate) struct MemoryLimit {
     bytes: usize,
+    /// The rows that allow more, while a call can see them.
+    view: Option<Arc<dyn SeatView>>,
+    /// How much more, where the call came to need it.
+    for_rows: Option<usize>,
     held: usize,
     elements: usize,
     is_denied: bool,
@@ -18,6 +25,8 @@ impl MemoryLimit {
     pub(crate) fn new(bytes: u64) -> Self {
         Self {
             bytes: usize::try_from(bytes).unwrap_or(usize::MAX),
+            view: None,
+            for_rows: None,
             held: 0,
             elements: 0,
             is_denied: false,
@@ -29,9 +38,24 @@ impl MemoryLimit {
         self.is_denied
     }
 
+    /// Says whose rows count, for the calls that follow.
+    pub(crate) fn set_view(&mut self, view: Option<Arc<dyn SeatView>>) {
+        self.view = view;
+    }
+
     /// Begins a new call.
     pub(crate) fn forgive(&mut self) {
         self.is_denied = false;
+        self.for_rows = None;
+    }
+
+    /// How many bytes may be held now.
+    pub(crate) fn allowed(&mut self) -> usize {
+        let rows = || self.view.as_ref().map_or(0, |view| view.row_count());
+        let for_rows = self
+            .for_rows
+            .get_or_insert_with(|| rows().saturating_mul(limits::MEMORY_PER_ROW));
+        self.bytes.saturating_add(*for_rows)
     }
 }
 
@@ -48,7 +72,9 @@ impl ResourceLimiter for MemoryLimit {
         desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        let held = grown(self.held, current, desired, self.bytes);
+        // Rows are counted only where they matter.
+        let held = grown(self.held, current, desired, self.bytes)
+            .or_else(|| grown(self.held, current, desired, self.allowed()));
         self.is_denied |= held.is_none();
         self.held = held.unwrap_or(self.held);
         Ok(held.is_some())

@@ -23,7 +23,7 @@ use crate::limits;
 use crate::sandbox::Sandbox;
 use crate::text;
 
-use self::demand::DemandColumns;
+use self::demand::{DemandColumns, check_count};
 
 /// What a turn has wished for so far.
 #[derive(Debug, Default)]
@@ -41,8 +41,12 @@ pub(crate) struct Outcome {
     choices: BTreeMap<u64, u32>,
     /// Of which rows of that call the tasks start together.
     together: BTreeMap<u64, Together>,
+    /// To which rows of that call nobody is to give way.
+    sparing: BTreeSet<u64>,
     /// The variables that the next call of `launch` gives, by their places in its lists.
     environments: BTreeMap<u32, BTreeMap<String, String>>,
+    /// How much of which resources the tasks of that call take, by the same places.
+    sizes: BTreeMap<u32, BTreeMap<String, u64>>,
     /// Of which workloads it has said how they do.
     told: BTreeSet<u64>,
     limit: usize,
@@ -73,6 +77,16 @@ fn check_columns(function: &str, rows: usize, columns: &[usize]) -> Result<(), B
     Err(Breach::malformed(format!(
         "{function}: columns of unequal length"
     )))
+}
+
+/// Checks that nothing is left of what was said before a call of `launch` for its rows.
+fn check_rows<T>(function: &str, left: &BTreeMap<u32, T>) -> Result<(), Breach> {
+    match left.first_key_value() {
+        Some((row, _)) => Err(Breach::malformed(format!(
+            "{function}: the launch after it has no row {row}"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn stop_reason(number: u32) -> Result<StopReason, Breach> {
@@ -213,6 +227,7 @@ impl bindings::outcome::Host for Sandbox {
         ];
         check_columns("launch", group.len(), &columns)?;
         let mut environments = std::mem::take(&mut self.outcome.environments);
+        let mut sizes = std::mem::take(&mut self.outcome.sizes);
         let rows = (0_u32..).zip(group).zip(workload).zip(generation);
         let rest = template.into_iter().zip(slot).zip(offer);
         for ((((row, group), workload), generation), ((template, slot), offer)) in rows.zip(rest) {
@@ -227,16 +242,13 @@ impl bindings::outcome::Host for Sandbox {
                     slot,
                     agent,
                     environment: environments.remove(&row).unwrap_or_default(),
+                    resources: sizes.remove(&row).unwrap_or_default(),
                 },
             );
         }
-        match environments.first_key_value() {
-            Some((row, _)) => Err(Breach::malformed(format!(
-                "launch-environment: the launch after it has no row {row}"
-            ))
-            .into()),
-            None => Ok(()),
-        }
+        check_rows("launch-environment", &environments)?;
+        check_rows("launch-resources", &sizes)?;
+        Ok(())
     }
 
     fn launch_environment(
@@ -256,6 +268,30 @@ impl bindings::outcome::Host for Sandbox {
             }
             let environment = self.outcome.environments.entry(row).or_default();
             environment.insert(name, value);
+        }
+        Ok(())
+    }
+
+    fn launch_resources(
+        &mut self,
+        row: Vec<u32>,
+        name: Vec<String>,
+        amount: Vec<u64>,
+    ) -> wasmtime::Result<()> {
+        self.require_turn("outcome.launch-resources")?;
+        let texts = name.iter().map(String::len);
+        self.meter.charge(row.len() * 100 + texts.sum::<usize>())?;
+        check_columns("launch-resources", row.len(), &[name.len(), amount.len()])?;
+        for ((row, name), amount) in row.into_iter().zip(name).zip(amount) {
+            // As with variables: where it has no room, its launch has none.
+            if !self.said.takes(0, variable_bytes(&name, "")) {
+                break;
+            }
+            self.outcome
+                .sizes
+                .entry(row)
+                .or_default()
+                .insert(name, amount);
         }
         Ok(())
     }
@@ -453,6 +489,7 @@ impl bindings::outcome::Host for Sandbox {
         self.require_turn("outcome.demand-agent")?;
         self.meter.charge(key.len() * 12)?;
         check_columns("demand-agent", key.len(), &[agent.len()])?;
+        check_count("demand-agent", self.outcome.agents.len() + key.len())?;
         let agents = agent.into_iter().map(|agent| AgentId(agent.into()));
         self.outcome.agents.extend(key.into_iter().zip(agents));
         Ok(())
@@ -462,6 +499,7 @@ impl bindings::outcome::Host for Sandbox {
         self.require_turn("outcome.demand-choices")?;
         self.meter.charge(key.len() * 12)?;
         check_columns("demand-choices", key.len(), &[most.len()])?;
+        check_count("demand-choices", self.outcome.choices.len() + key.len())?;
         if let Some(most) = most.iter().find(|most| **most > MOST_CHOICES) {
             let message = format!("demand-choices: {most} agents are more than {MOST_CHOICES}");
             return Err(Breach::malformed(message).into());
@@ -479,10 +517,19 @@ impl bindings::outcome::Host for Sandbox {
         self.require_turn("outcome.demand-together")?;
         self.meter.charge(key.len() * 20)?;
         check_columns("demand-together", key.len(), &[min.len(), until.len()])?;
+        check_count("demand-together", self.outcome.together.len() + key.len())?;
         let until = until.into_iter().map(ClusterTime);
         let together = min.into_iter().zip(until);
         let together = together.map(|(min, until)| Together { min, until });
         self.outcome.together.extend(key.into_iter().zip(together));
+        Ok(())
+    }
+
+    fn demand_sparing(&mut self, key: Vec<u64>) -> wasmtime::Result<()> {
+        self.require_turn("outcome.demand-sparing")?;
+        self.meter.charge(key.len() * 8)?;
+        check_count("demand-sparing", self.outcome.sparing.len() + key.len())?;
+        self.outcome.sparing.extend(key);
         Ok(())
     }
 
@@ -576,6 +623,16 @@ mod tests {
         let noted = u64::try_from(sandbox.outcome.demand_changes.len()).unwrap();
         assert_eq!(noted, rows);
         assert!(sandbox.said.full().is_some());
+    }
+
+    #[test]
+    fn no_more_is_kept_of_what_is_said_before_a_demand_than_that_can_have() {
+        let mut sandbox = in_a_turn();
+        let keys = |first: u64| (first..first + 60_000).collect::<Vec<u64>>();
+        sandbox.demand_sparing(keys(0)).unwrap();
+        sandbox.demand_agent(keys(0), vec![1; 60_000]).unwrap();
+        assert!(sandbox.demand_sparing(keys(60_000)).is_err());
+        assert_eq!(sandbox.outcome.sparing.len(), 60_000);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use crate::log::Log;
 use crate::memory::MemoryLimit;
 use crate::meter::Meter;
 use crate::outcome::Outcome;
+use crate::question::Question;
 use crate::state::State;
 use crate::tables::Tables;
 
@@ -21,28 +22,22 @@ use crate::tables::Tables;
 pub(crate) enum Call {
     /// Code of the component that runs before any export.
     Start,
-    /// `describe`.
-    Describe,
-    /// `validate`.
-    Validate,
+    /// `ask`.
+    Ask(Question),
     /// `restore`.
     Restore,
     /// `turn`.
     Turn,
-    /// `query`.
-    Query,
 }
 
 impl Call {
-    /// The name, for faults.
+    /// The name, for faults; that of a question is its own.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Start => "start",
-            Self::Describe => "describe",
-            Self::Validate => "validate",
+            Self::Ask(question) => question.name(),
             Self::Restore => "restore",
             Self::Turn => "turn",
-            Self::Query => "query",
         }
     }
 }
@@ -144,9 +139,7 @@ impl Sandbox {
     pub(crate) fn require_turn(&self, function: &'static str) -> Result<(), Breach> {
         match self.call {
             Call::Turn => Ok(()),
-            Call::Start | Call::Describe | Call::Validate | Call::Restore | Call::Query => {
-                Err(Breach::Misplaced { function })
-            }
+            Call::Start | Call::Ask(_) | Call::Restore => Err(Breach::Misplaced { function }),
         }
     }
 }

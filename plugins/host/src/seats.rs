@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kelson_kernel_core::port::SeatId;
+use kelson_model::id::Digest;
 
 use crate::instance::Warm;
 
@@ -73,6 +74,18 @@ impl Seats {
             None => None,
         };
         // Unmapping a guest's memory takes a while; not under the lock.
+        drop(slots);
+        drop(dropped);
+    }
+
+    /// Drops the instances of a component that nobody calls.
+    pub(crate) fn drop_component(&self, component: &Digest) {
+        let is_of_it =
+            |slot: &Slot| matches!(slot, Slot::Idle { warm, .. } if warm.is_of(component));
+        let mut slots = self.slots();
+        let all = std::mem::take(&mut slots.by_seat).into_iter();
+        let (dropped, left): (BTreeMap<_, _>, _) = all.partition(|(_, slot)| is_of_it(slot));
+        slots.by_seat = left;
         drop(slots);
         drop(dropped);
     }

@@ -99,7 +99,11 @@ fn update() -> Value {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_sdk::Runner;
+    use kelson_sdk::testing::Stage;
+
     use super::*;
+    use crate::Service;
     use crate::spec::Spec;
 
     /// Fills defaults in as the reconciler does.
@@ -137,6 +141,31 @@ mod tests {
             text == golden,
             "the manifest of Service has changed; if that is meant, run this test with KELSON_BLESS=1"
         );
+    }
+
+    #[test]
+    fn what_it_answers_is_what_the_schemas_beside_the_treaty_say() {
+        let (runner, stage) = (Runner::<Service>::default(), Stage::default());
+        let mut spec = json!({"run": {"command": "true"}, "ports": [{"name": "a"}, {"name": "a"}]});
+        fill(&service(), &mut spec);
+        for (question, arguments, part) in [
+            ("describe", json!({}), "/kinds/0"),
+            (
+                "validate",
+                json!({"kind": "Service", "spec": spec}),
+                "/problems/0",
+            ),
+        ] {
+            let answer = runner.ask(&stage, question, &arguments.to_string());
+            let answer: Value = kelson_sdk::serde_json::from_str(&answer.unwrap()).unwrap();
+            assert!(answer.pointer(part).is_some(), "{answer}");
+            let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../wit/schemas");
+            let schema = std::fs::read_to_string(format!("{folder}/{question}.json")).unwrap();
+            let schema: Value = kelson_sdk::serde_json::from_str(&schema).unwrap();
+            let exchange = json!({"arguments": arguments, "answer": answer});
+            let wrong = jsonschema::validate(&schema, &exchange).map_err(|it| it.to_string());
+            assert_eq!(wrong, Ok(()), "{question}");
+        }
     }
 
     fn walk(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {

@@ -299,6 +299,7 @@ impl Service {
                     agent,
                     choices: 0,
                     together: None,
+                    spares_others: false,
                 });
             }
             unmet.extend(open);

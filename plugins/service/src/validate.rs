@@ -17,6 +17,7 @@ pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
     for check in ["health", "readiness"] {
         check_probe(spec, check, &names, &mut problems);
     }
+    check_memory(spec, &mut problems);
     check_paths(spec, &mut problems);
     check_volumes(spec, &mut problems);
     check_variables(spec, &names, &mut problems);
@@ -83,6 +84,17 @@ fn check_probe(spec: &Value, check: &str, names: &BTreeSet<&str>, problems: &mut
         if text(spec, &pointer).and_then(duration_ms) == Some(0) {
             problems.push(Problem::new(pointer, "must be longer than nothing: 1s"));
         }
+    }
+}
+
+/// Checks that a task has a page of memory at least: a limit below that is 0.
+fn check_memory(spec: &Value, problems: &mut Vec<Problem>) {
+    let pointer = "/resources/memory";
+    if matches!(text(spec, pointer), Some("0" | "1Ki" | "2Ki" | "3Ki")) {
+        problems.push(Problem::new(
+            pointer,
+            "must be more than nothing, or each task would be ended as it begins: 64Mi",
+        ));
     }
 }
 
@@ -361,6 +373,13 @@ mod tests {
             "/ports/1/port",
             "twice",
         );
+    }
+
+    #[test]
+    fn a_task_has_some_memory_and_may_do_without_a_share_of_cpus() {
+        let with = |memory: &str| json!({"resources": {"cpus": "0", "memory": memory}});
+        only(with("0"), "/resources/memory", "more than nothing");
+        assert_eq!(of(with("4Ki")), []);
     }
 
     #[test]

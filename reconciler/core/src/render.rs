@@ -109,33 +109,6 @@ pub fn summary(plan: &Plan) -> String {
     }
 }
 
-/// A fault as people read it: place, sentence, source line with a mark, cure, what to write, other
-/// places.
-pub fn fault_lines(fault: &Fault) -> Vec<String> {
-    let mut lines = vec![format!(
-        "{}{} {}",
-        fault_place(&fault.file, fault.line, fault.column),
-        fault.code,
-        fault.message
-    )];
-    if !fault.source_line.is_empty() {
-        let number = fault.line.to_string();
-        let gap = " ".repeat(number.len());
-        let shown = shown_source(fault);
-        lines.push(format!("  {number} | {}", shown.line));
-        lines.push(format!("  {gap} | {}{}", shown.before, shown.mark));
-    }
-    if !fault.hint.is_empty() {
-        lines.push(format!("  {}", fault.hint));
-    }
-    lines.extend(replacement_line(fault).map(|line| format!("  {line}")));
-    for related in &fault.related {
-        let place = fault_place(&related.file, related.line, related.column);
-        lines.push(format!("  {place}{}", related.message));
-    }
-    lines
-}
-
 /// A place as the beginning of a line: `web.yaml:9:3: `; empty where no file is at fault.
 pub fn fault_place(file: &str, line: u32, column: u32) -> String {
     match (file.is_empty(), line) {

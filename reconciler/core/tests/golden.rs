@@ -11,8 +11,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use kelson_model::code::{Area, Code, ToldCode};
+use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::fix;
-use kelson_reconciler_core::render::fault_lines;
+use kelson_reconciler_core::render::{fault_place, replacement_line, shown_source};
 use support::{kinds, load_commit, resolved};
 
 fn folder() -> PathBuf {
@@ -31,6 +32,32 @@ fn cases() -> Vec<PathBuf> {
         "the golden files are not where they should be"
     );
     cases
+}
+
+/// A fault as it stands in a golden file.
+fn fault_lines(fault: &Fault) -> Vec<String> {
+    let mut lines = vec![format!(
+        "{}{} {}",
+        fault_place(&fault.file, fault.line, fault.column),
+        fault.code,
+        fault.message
+    )];
+    if !fault.source_line.is_empty() {
+        let number = fault.line.to_string();
+        let gap = " ".repeat(number.len());
+        let shown = shown_source(fault);
+        lines.push(format!("  {number} | {}", shown.line));
+        lines.push(format!("  {gap} | {}{}", shown.before, shown.mark));
+    }
+    if !fault.hint.is_empty() {
+        lines.push(format!("  {}", fault.hint));
+    }
+    lines.extend(replacement_line(fault).map(|line| format!("  {line}")));
+    for related in &fault.related {
+        let place = fault_place(&related.file, related.line, related.column);
+        lines.push(format!("  {place}{}", related.message));
+    }
+    lines
 }
 
 /// The faults of one file, as text, and their codes.

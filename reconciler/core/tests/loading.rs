@@ -279,16 +279,17 @@ fn a_file_that_cannot_be_read_is_bad_and_is_asked_for_again() {
     }];
     let kinds = kinds();
     let mut cache = ParseCache::default();
-    let loaded = load(&files, &kinds, &mut cache, |_| {
-        Err(Unreadable {
+    let loaded = load(&files, &kinds, &mut cache, |unknown, checker| {
+        let unreadable = Unreadable {
             message: "the file is a symbolic link".to_owned(),
             hint: "commit the file itself".to_owned(),
-        })
+        };
+        vec![checker.check(unknown[0], Err(unreadable))]
     });
     assert_eq!(places(&loaded.faults), ["K0125 web.yaml:0:0"]);
     let text = service("web");
-    let loaded = load(&files, &kinds, &mut cache, |_| {
-        Ok(Arc::from(text.as_bytes()))
+    let loaded = load(&files, &kinds, &mut cache, |unknown, checker| {
+        vec![checker.check(unknown[0], Ok(text.as_bytes()))]
     });
     assert_eq!(loaded.objects.len(), 1);
 }

@@ -9,6 +9,7 @@ use kelson_reconciler_core::manifest::{
     Kinds, Loaded, ParseCache, check_namespaces, check_priorities,
 };
 use serde_json::json;
+use support::plans::{deletions, plan_in};
 use support::*;
 
 fn namespace(around: &str, name: &str, spec: &str) -> String {
@@ -87,6 +88,68 @@ fn what_is_guaranteed_beyond_what_there_is_to_give_is_told_with_the_numbers() {
     );
     // The others go ahead.
     assert_eq!(loaded.objects.len(), 2);
+}
+
+#[test]
+fn a_namespace_that_has_something_reserved_goes_only_once_a_person_has_confirmed() {
+    let reserving = "{reservations: [{name: db, agents: 3, constraints: [{attribute: disk, is: ssd}], resources: {cpus: 4.0}}]}";
+    let loaded = checked(&[
+        ("default", "data", "{weight: 2}"),
+        ("default", "lake", "{}"),
+        ("default", "shop", reserving),
+    ]);
+    assert_eq!(places(&loaded.faults), Vec::<String>::new());
+    let spec = loaded.objects[2].desired.spec.value();
+    assert_eq!(spec["reservations"][0]["resources"]["cpus"], "4", "{spec}");
+    let left = checked(&[("default", "lake", "{}")]);
+    let plan = plan_in(&left, &accepted_all(&loaded), &[], false);
+    assert_eq!(
+        deletions(&plan),
+        [("data", None), ("shop", Some("PruneConfirm"))]
+    );
+}
+
+#[test]
+fn a_reservation_that_could_not_be_kept_is_a_fault() {
+    let codes_of = |reservations: &str| {
+        let spec = format!("{{reservations: [{reservations}]}}");
+        codes(&checked(&[("default", "shop", &spec)]).faults)
+    };
+    let good = "{name: db, resources: {cpus: 4}}";
+    assert!(codes_of(good).is_empty());
+    assert_eq!(codes_of(&format!("{good}, {good}")), [Code::BadValue]);
+    let nothing = "{name: db, resources: {cpus: 0}}";
+    assert_eq!(codes_of(nothing), [Code::BadValue]);
+    assert_eq!(codes_of("{name: db}"), [Code::MissingField]);
+}
+
+#[test]
+fn no_amount_gets_through_that_is_negative_or_more_than_there_can_be() {
+    for amount in [
+        "cpus: -1",
+        "cpus: 1000001",
+        "cpus: \"18446744073709552\"",
+        "memory: -1Gi",
+        "memory: 8388608Ti",
+        "disk: 16777216Ti",
+        "gpus: -0.5",
+        "gpus: 1000001",
+    ] {
+        for (kind, fields) in [
+            ("Service", "run: {command: web}\n  resources"),
+            ("Namespace", "weight: 1\n  limit"),
+        ] {
+            let text = format!(
+                "apiVersion: kelson/v1\nkind: {kind}\nmetadata: {{name: shop}}\nspec:\n  {fields}: {{{amount}}}\n"
+            );
+            let faults = load_commit(&[("a.yaml", text.as_bytes())]).faults;
+            let is_there = faults.iter().all(|fault| fault.line == 6);
+            assert!(
+                is_there && !faults.is_empty(),
+                "{kind} {amount}: {faults:?}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -538,6 +538,21 @@ fn another_spelling_by_hand_is_no_change_and_git_s_spelling_is_recorded_anew() {
 }
 
 #[test]
+fn a_plan_that_nobody_reads_has_the_same_steps_without_the_fields_of_what_is_new() {
+    let loaded = services(&["web"]);
+    let steps = |is_unread| {
+        let context = Context {
+            is_unread,
+            ..Context::default()
+        };
+        plan(&loaded, &Observed::new(), context).steps
+    };
+    let mut read = steps(false);
+    assert!(!std::mem::take(&mut read[0].fields).is_empty());
+    assert_eq!(steps(true), read);
+}
+
+#[test]
 fn git_saying_what_was_set_by_hand_settles_it() {
     let text = service("web").replace("spec:\n", "spec:\n  instances: 7\n");
     let mut observed = accepted_all(&services(&["web"]));

@@ -1,5 +1,5 @@
-//! What is written from the schemas: the one for editors, and the reference; and what the kind in
-//! the box says by its own.
+//! What is written from the schemas: the one for editors, and the reference; what the kind in the
+//! box says by its own; and what those beside the treaty tell authors of others.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 mod support;
@@ -367,5 +367,64 @@ fn words_of_other_programs_for_where_tasks_go_are_answered_with_those_of_here() 
         ),
     ] {
         assert_eq!(kinds.normalise("Service", &spec).unwrap_err().hint, hint);
+    }
+}
+
+/// A schema that stands beside the treaty.
+fn published(name: &str) -> Value {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../wit/schemas");
+    let text = std::fs::read_to_string(format!("{folder}/{name}.json"));
+    serde_json::from_str(&text.unwrap()).unwrap()
+}
+
+#[test]
+fn each_published_format_takes_what_manifests_may_say_and_schedulers_see() {
+    let texts = "|0|00|2|2.0|0.500|0.0005|1.5|1.|.5|-1|1e3|256Mi|1GiB|1024Mi|256MB|1.5Gi|0B|1024|\
+        30s|1m30s|30s1m|5ms|1m1m|1m 30s|1d|tapes|seats.cad|Tapes|9-tapes|web_1|shop/checkout|shop//x|\
+        /shop|a/b/c/d/e/f/g/h|a/b/c/d/e/f/g/h/i|Service/db|service/db|Service/|Service/db/x|sha256:ab";
+    let long = "a".repeat(64);
+    let texts = format!("{texts}|{long}|sha256:{long}");
+    let formats = published("formats");
+    for (format, schema) in formats["$defs"].as_object().unwrap() {
+        let validator = jsonschema::validator_for(schema).unwrap();
+        let of = json!({"type": "string", "format": format});
+        let herd = framework("Herd", json!({"type": "object", "properties": {"of": of}}));
+        let (kinds, _) = Kinds::new([("e", &herd)]);
+        let mut taken = 0;
+        for text in texts.split('|') {
+            let seen = kinds.normalise("Herd", &json!({"of": text}));
+            let is_published = validator.is_valid(&json!(text));
+            assert_eq!(seen.is_ok(), is_published, "{format}: '{text}'");
+            if let Ok(seen) = seen {
+                assert!(validator.is_valid(&seen["of"]), "{format}: {seen}");
+                taken += 1;
+            }
+        }
+        assert!(taken > 0, "{format}");
+    }
+}
+
+#[test]
+fn the_kernel_reads_all_that_the_published_template_has() {
+    let schema = published("template");
+    let (kinds, errors) = Kinds::new([("e", &framework("Herd", schema.clone()))]);
+    assert_eq!(errors, []);
+    let spec = json!({
+        "run": {"command": "web", "files": [{"path": "index.html", "content": "hello"}]},
+        "resources": {"cpus": 0.5, "gpus": 1},
+        "ports": [{"name": "http"}],
+        "health": {"tcp": {"port": "http"}},
+        "readiness": {"http": {"port": "http"}},
+        "stop": {"signal": "SIGINT"},
+        "unreachable": {"replaceAfter": "5m"},
+        "placement": {"strategy": "pack"},
+        "volumes": [{"name": "data", "size": "1Gi", "path": "data"}],
+        "priority": 5,
+    });
+    let spec = kinds.normalise("Herd", &spec).unwrap();
+    let template = TaskTemplate::from_spec(&spec, "").unwrap();
+    let read = serde_json::to_value(template).unwrap();
+    for name in schema["properties"].as_object().unwrap().keys() {
+        assert!(read.get(name).is_some(), "{name}");
     }
 }

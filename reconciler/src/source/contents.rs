@@ -3,28 +3,26 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use git2::{ErrorCode, ObjectType, Oid, Repository};
+use git2::{ErrorCode, ObjectType, Odb, Oid, Repository};
 use kelson_model::id::Revision;
 
 use super::commits::tree_of;
 use super::error::{SourceError, commit_place};
 use super::git::GitSource;
-use super::listing::{Artifact, is_lfs_pointer};
+use super::listing::{Artifact, TreeFile, is_lfs_pointer};
 use super::object_id::BlobId;
 use super::path::normalised;
 use super::tree::{file_mode, not_a_file};
 
 impl GitSource {
-    /// Reads a content by its name, up to the limit of artifacts.
+    /// Reads a manifest of a listing, which has held its size to the limit.
     ///
     /// # Errors
-    /// `NoSuchBlob`, `TooLarge`, `Damaged`, `Gone`.
-    pub fn blob(&self, id: BlobId) -> Result<Bytes, SourceError> {
-        self.read(|repository| {
-            let oid = id.oid().map_err(|_| SourceError::NoSuchBlob { id })?;
-            self.content(repository, oid, &id.to_string())
-                .map(Bytes::from)
-        })
+    /// `NoSuchBlob`, `Damaged`, `Gone`.
+    pub fn blob(&self, file: &TreeFile) -> Result<Bytes, SourceError> {
+        let id = file.blob;
+        let oid = id.oid().map_err(|_| SourceError::NoSuchBlob { id })?;
+        self.read(|repository| content(repository, oid, &file.path))
     }
 
     /// Reads any file of a commit, by its path from the top of the repository.
@@ -59,7 +57,8 @@ impl GitSource {
                     found,
                 });
             }
-            let bytes = self.content(repository, entry.id(), &path)?;
+            self.check_size(repository, entry.id(), &path)?;
+            let bytes = content(repository, entry.id(), &path)?;
             if is_lfs_pointer(&bytes) {
                 return Err(SourceError::LfsPointer { path: path.clone() });
             }
@@ -67,7 +66,7 @@ impl GitSource {
             Ok(Artifact {
                 blob: BlobId::from_oid(entry.id()),
                 mode,
-                bytes: Bytes::from(bytes),
+                bytes,
             })
         })
     }
@@ -93,27 +92,10 @@ impl GitSource {
         })
     }
 
-    fn content(
-        &self,
-        repository: &Repository,
-        oid: Oid,
-        name: &str,
-    ) -> Result<Vec<u8>, SourceError> {
-        let odb = repository
-            .odb()
-            .map_err(SourceError::git("to open the object database"))?;
-        let missing = |cause: git2::Error| match cause.code() {
-            ErrorCode::NotFound => SourceError::NoSuchBlob {
-                id: BlobId::from_oid(oid),
-            },
-            _ => SourceError::damaged(format!("the file `{name}` ({oid})"))(cause),
-        };
-        let (size, kind) = odb.read_header(oid).map_err(missing)?;
-        if kind != ObjectType::Blob {
-            return Err(SourceError::NoSuchBlob {
-                id: BlobId::from_oid(oid),
-            });
-        }
+    /// Holds a content to the limit of artifacts before it is read.
+    fn check_size(&self, repository: &Repository, oid: Oid, name: &str) -> Result<(), SourceError> {
+        let header = store(repository)?.read_header(oid);
+        let (size, _) = header.map_err(|cause| unreadable(oid, name, cause))?;
         let (size, limit) = (size as u64, self.limits().artifact_bytes);
         if size > limit {
             return Err(SourceError::TooLarge {
@@ -122,6 +104,32 @@ impl GitSource {
                 limit,
             });
         }
-        Ok(odb.read(oid).map_err(missing)?.data().to_vec())
+        Ok(())
+    }
+}
+
+fn store(repository: &Repository) -> Result<Odb<'_>, SourceError> {
+    let store = repository.odb();
+    store.map_err(SourceError::git("to open the object database"))
+}
+
+fn content(repository: &Repository, oid: Oid, name: &str) -> Result<Bytes, SourceError> {
+    let store = store(repository)?;
+    let object = store.read(oid);
+    let object = object.map_err(|cause| unreadable(oid, name, cause))?;
+    if object.kind() != ObjectType::Blob {
+        return Err(SourceError::NoSuchBlob {
+            id: BlobId::from_oid(oid),
+        });
+    }
+    Ok(Bytes::copy_from_slice(object.data()))
+}
+
+fn unreadable(oid: Oid, name: &str, cause: git2::Error) -> SourceError {
+    match cause.code() {
+        ErrorCode::NotFound => SourceError::NoSuchBlob {
+            id: BlobId::from_oid(oid),
+        },
+        _ => SourceError::damaged(format!("the file `{name}` ({oid})"))(cause),
     }
 }

@@ -326,7 +326,7 @@ impl ManifestSource for CommitFiles {
     }
 
     fn read(&self, file: &TreeFile) -> Result<Bytes, SourceError> {
-        self.source.blob(file.blob)
+        self.source.blob(file)
     }
 
     fn read_at(&self, path: &str) -> Result<Artifact, SourceError> {

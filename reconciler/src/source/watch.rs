@@ -92,11 +92,6 @@ impl RefWatcher {
         self.beats.changed().await.is_ok()
     }
 
-    /// Returns the latest beat.
-    pub fn latest(&self) -> Beat {
-        *self.beats.borrow()
-    }
-
     /// Returns a receiver of its own for somebody else who waits.
     pub fn subscribe(&self) -> watch::Receiver<Beat> {
         self.beats.clone()
@@ -461,7 +456,7 @@ mod tests {
                     .unwrap()
             );
         }
-        assert_eq!(watcher.latest().mode, WatchMode::Polling);
+        assert_eq!(watcher.beats.borrow().mode, WatchMode::Polling);
         watcher.stop();
     }
 }

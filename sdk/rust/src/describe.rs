@@ -38,7 +38,7 @@ pub struct Kind {
 }
 
 /// Something wrong with a specification, beyond its schema.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Problem {
     /// A JSON pointer into the specification: `/ports/0/name`.
     pub pointer: String,

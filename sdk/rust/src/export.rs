@@ -19,19 +19,9 @@ macro_rules! export_scheduler {
             struct Component;
 
             impl exported::Guest for Component {
-                fn describe() -> String {
+                fn ask(question: String, arguments: String) -> Result<String, String> {
                     $crate::__report_panics();
-                    $crate::Runner::<$scheduler>::describe()
-                }
-                fn validate(kind: String, spec: String) -> Vec<exported::Problem> {
-                    $crate::__report_panics();
-                    $crate::Runner::<$scheduler>::validate(&kind, &spec)
-                        .into_iter()
-                        .map(|problem| exported::Problem {
-                            pointer: problem.pointer,
-                            message: problem.message,
-                        })
-                        .collect()
+                    RUNNER.with_borrow(|runner| runner.ask(&$crate::Imports, &question, &arguments))
                 }
                 fn restore() -> Result<(), String> {
                     $crate::__report_panics();
@@ -39,9 +29,6 @@ macro_rules! export_scheduler {
                 }
                 fn turn(now: u64, seed: u64, turn_no: u64) -> Result<(), String> {
                     RUNNER.with_borrow_mut(|runner| runner.turn(&$crate::Imports, now, seed, turn_no))
-                }
-                fn query(verb: String, arguments: String) -> Result<String, String> {
-                    RUNNER.with_borrow(|runner| runner.query(&$crate::Imports, &verb, &arguments))
                 }
             }
 

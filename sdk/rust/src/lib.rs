@@ -47,7 +47,7 @@ pub use scheduler::Scheduler;
 pub use serde_json;
 pub use treaty::{Imports, Reads, Treaty};
 pub use turn::{Demand, Health, KillReason, Level, Placement, Rollout, Status, Together, Turn};
-pub use wishes::{DemandColumns, EnvironmentColumns, LaunchColumns};
+pub use wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 
 /// The guide's examples, compiled and run.
 #[cfg(doctest)]

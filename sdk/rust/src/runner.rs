@@ -1,9 +1,11 @@
 //! From the exported functions to a scheduler: restores, reads the tables, takes the turn, hands
 //! over what it wants.
 
+use serde::Deserialize;
+use serde_json::{Value, json};
+
 use crate::cluster::Cluster;
 use crate::columns;
-use crate::describe::Problem;
 use crate::scheduler::Scheduler;
 use crate::stated::Stated;
 use crate::treaty::{Reads, Treaty};
@@ -21,19 +23,51 @@ pub struct Runner<S> {
     stated: Stated,
 }
 
-impl<S: Scheduler> Runner<S> {
-    /// The description as JSON text.
-    pub fn describe() -> String {
-        // A description holds strings and values only: it can always be written.
-        serde_json::to_string(&S::describe()).unwrap_or_default()
-    }
+/// What is asked of `validate`. Fields that came later are left alone.
+#[derive(Deserialize)]
+struct AboutSpec {
+    kind: String,
+    spec: Value,
+}
 
-    /// Checks one specification, given as JSON text.
-    pub fn validate(kind: &str, spec: &str) -> Vec<Problem> {
-        match serde_json::from_str(spec) {
-            Ok(spec) => S::validate(kind, &spec),
-            Err(error) => vec![Problem::new("", format!("is not JSON: {error}"))],
-        }
+/// What is asked of `query`, in the same way.
+#[derive(Deserialize)]
+struct AboutVerb {
+    verb: String,
+    arguments: Value,
+}
+
+impl<S: Scheduler> Runner<S> {
+    /// Answers a question of the treaty with what the scheduler says, JSON text in and out.
+    ///
+    /// # Errors
+    /// The question is not known, its arguments are not those of the treaty, or the scheduler says
+    /// what is wrong.
+    pub fn ask(
+        &self,
+        treaty: &dyn Treaty,
+        question: &str,
+        arguments: &str,
+    ) -> Result<String, String> {
+        let unreadable = |error: serde_json::Error| {
+            format!("the arguments of {question} cannot be read: {error}")
+        };
+        let answer = match question {
+            "describe" => json!(S::describe()),
+            "validate" => {
+                let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
+                json!({"problems": S::validate(&about.kind, &about.spec)})
+            }
+            "query" => {
+                let about: AboutVerb = serde_json::from_str(arguments).map_err(unreadable)?;
+                let read = Reads::new(treaty);
+                self.scheduler
+                    .query(&self.cluster, read, &about.verb, &about.arguments)?
+            }
+            // The kernel goes by these words.
+            _ => return Err("unknown question".to_owned()),
+        };
+        Ok(answer.to_string())
     }
 
     /// Reads all tables anew.
@@ -106,23 +140,6 @@ impl<S: Scheduler> Runner<S> {
         turn.flush(&mut self.stated)?;
         self.cluster.settle();
         Ok(())
-    }
-
-    /// Answers a verb, JSON text in and out.
-    ///
-    /// # Errors
-    /// The arguments are no JSON, or the scheduler says what is wrong.
-    pub fn query(
-        &self,
-        treaty: &dyn Treaty,
-        verb: &str,
-        arguments: &str,
-    ) -> Result<String, String> {
-        let arguments = serde_json::from_str(arguments)
-            .map_err(|error| format!("the arguments are not JSON: {error}"))?;
-        self.scheduler
-            .query(&self.cluster, Reads::new(treaty), verb, &arguments)
-            .map(|answer| answer.to_string())
     }
 
     /// The rows as the last call left them.

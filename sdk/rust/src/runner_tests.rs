@@ -1,4 +1,4 @@
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "tests")]
+#![expect(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
 use crate::describe::Description;
@@ -41,6 +41,7 @@ impl Scheduler for Simple {
                 min: 3,
                 until: 9000,
             }),
+            spares_others: row.id == 77,
         });
         turn.set_demand(demand.collect());
         for offer in turn.offers() {
@@ -252,11 +253,11 @@ fn demand_says_what_else_is_asked_of_agents_and_tasks_however_it_is_stated() {
         let of_two = rows.filter(|row| row.key < 100);
         let told = of_two.map(|row| {
             let least = row.together.map(|together| together.min);
-            (row.key, row.agent, row.choices, least)
+            (row.key, row.agent, row.choices, least, row.spares_others)
         });
         told.collect::<Vec<_>>()
     };
-    let both = [(1, None, 8, None), (77, Some(2), 0, Some(3))];
+    let both = [(1, None, 8, None, false), (77, Some(2), 0, Some(3), true)];
     stage.workloads = vec![workload(1), workload(77)];
     assert_eq!(said(turn(&mut runner, &mut stage)), both);
     // Of a demand as large as this, only what has changed is sent.
@@ -357,6 +358,33 @@ fn a_task_gets_the_variables_that_it_is_launched_with_and_no_others() {
 }
 
 #[test]
+fn the_task_that_is_launched_next_takes_less_and_the_others_all_that_their_template_asks_for() {
+    let mut stage = Stage::default();
+    let mut turn = Turn::new(&stage, 0, 0, 1, Vec::new(), Vec::new());
+    let offer = crate::rows::Offer::default();
+    let before = turn.bytes_left();
+    turn.launch(1, 1, 0, 0, &offer);
+    turn.take_less(&[("memory", 64 << 20), ("gpus", 500)]);
+    turn.launch(1, 1, 0, 1, &offer);
+    turn.launch(1, 1, 0, 2, &offer);
+    let said = before - turn.bytes_left();
+    assert_eq!(said, turn.bytes_of_launches(3) + 2 * 16 + 6 + 4);
+    turn.flush(&mut Stated::default()).unwrap();
+    assert_eq!(
+        stage.bytes_left(),
+        before - said,
+        "the kernel counts the same"
+    );
+    let launches = stage.take().launches;
+    let sizes: Vec<String> = launches
+        .iter()
+        .map(|launch| format!("{:?}", launch.resources))
+        .collect();
+    let less = r#"{"gpus": 500, "memory": 67108864}"#;
+    assert_eq!(sizes, ["{}", less, "{}"]);
+}
+
+#[test]
 fn where_tasks_are_is_told_of_any_number_of_them() {
     let endpoint = |task: u64| crate::rows::Endpoint {
         task,
@@ -385,30 +413,26 @@ fn what_a_task_says_is_heard_once_and_can_be_answered() {
 }
 
 #[test]
-fn a_query_answers_in_json_and_a_bad_one_says_why() {
+fn a_question_is_answered_in_json_and_one_that_cannot_be_read_or_is_not_known_says_so() {
     let stage = Stage::default();
     let runner = Runner::<Simple>::default();
-    let answer = runner.query(&stage, "count", "[1]").unwrap();
+    let ask = |question, arguments| runner.ask(&stage, question, arguments);
+    let answer = ask("describe", "{}").unwrap();
+    assert_eq!(answer, r#"{"kinds":[],"name":"simple","version":"1"}"#);
+    // A later kernel may say more than this SDK knows.
+    let about = r#"{"kind":"Simple","spec":{},"since":7}"#;
+    assert_eq!(ask("validate", about).unwrap(), r#"{"problems":[]}"#);
+    let answer = ask("query", r#"{"verb":"count","arguments":[1]}"#).unwrap();
     assert_eq!(answer, r#"{"asked":[1],"name":"wkl_1","tasks":0}"#);
-    assert!(
-        runner
-            .query(&stage, "count", "{")
-            .unwrap_err()
-            .contains("JSON")
-    );
-    assert!(
-        runner
-            .query(&stage, "fly", "null")
-            .unwrap_err()
-            .contains("fly")
-    );
-}
-
-#[test]
-fn a_specification_that_is_no_json_is_a_problem_not_a_trap() {
-    let problems = Runner::<Simple>::validate("Simple", "{");
-    assert_eq!(problems.first().expect("one").pointer, "");
-    assert_eq!(Runner::<Simple>::validate("Simple", "{}"), []);
+    for (question, arguments, why) in [
+        ("query", r#"{"verb":"fly","arguments":null}"#, "no verb fly"),
+        ("query", "{", "the arguments of query cannot be read"),
+        ("validate", "{}", "the arguments of validate cannot be read"),
+        ("dream", "{}", "unknown question"),
+    ] {
+        let error = ask(question, arguments).unwrap_err();
+        assert!(error.starts_with(why), "{error}");
+    }
 }
 
 #[test]

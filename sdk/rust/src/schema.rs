@@ -338,3 +338,33 @@ fn rule(one_of: &[&str]) -> Value {
         "properties": fields
     })
 }
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn the_template_beside_the_treaty_is_this_one() {
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../wit/schemas/template.json"
+        );
+        let schema = json!({
+            "$schema": "https://json-schema.org/draft/2020-12/schema",
+            "title": "A task template",
+            "description": "What a specification says of its tasks, whatever its kind, and what the kernel makes a task from. A kind's schema has these properties where a template stands, each or only some of them, beside its own; `run` is required.",
+            "type": "object",
+            "required": ["run"],
+            "properties": template(json!({}))
+        });
+        let text = format!("{}\n", serde_json::to_string_pretty(&schema).unwrap());
+        if std::env::var_os("KELSON_BLESS").is_some() {
+            std::fs::write(path, &text).unwrap();
+        }
+        assert!(
+            text == std::fs::read_to_string(path).unwrap(),
+            "what manifests say of a task has changed; if that is meant, run this test with KELSON_BLESS=1"
+        );
+    }
+}

@@ -96,7 +96,7 @@ fn differences(held: &BTreeMap<u64, Demand>, wanted: &BTreeMap<u64, Demand>) -> 
 }
 
 /// Says of rows that are stated next which agents alone will do for them, among how many to choose,
-/// and which tasks start together.
+/// which tasks start together, and to which nobody is to give way.
 fn say_beforehand(treaty: &dyn Treaty, rows: &[Demand]) {
     let named = rows.iter().filter_map(|row| Some((row.key, row.agent?)));
     let (keys, agents): (Vec<u64>, Vec<u32>) = named.unzip();
@@ -114,6 +114,11 @@ fn say_beforehand(treaty: &dyn Treaty, rows: &[Demand]) {
         let min: Vec<u32> = together.iter().map(|gang| gang.min).collect();
         let until: Vec<u64> = together.iter().map(|gang| gang.until).collect();
         treaty.demand_together(&keys, &min, &until);
+    }
+    let sparing = rows.iter().filter(|row| row.spares_others);
+    let keys: Vec<u64> = sparing.map(|row| row.key).collect();
+    if !keys.is_empty() {
+        treaty.demand_sparing(&keys);
     }
 }
 

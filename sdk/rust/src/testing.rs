@@ -17,7 +17,7 @@ use crate::columns::{
 use crate::rows::{Agent, Call, Endpoint, Message, Offer, Refusal, Task, Workload};
 use crate::treaty::Treaty;
 use crate::turn::Together;
-use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns};
+use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 
 pub use self::limits::TurnBytes;
 use self::limits::{OPERATIONS, PRICES, STATE};
@@ -39,6 +39,8 @@ pub struct Launched {
     pub offer: u32,
     /// Variables for its task.
     pub environment: BTreeMap<String, String>,
+    /// What its task takes of resources of which that is less than the template says.
+    pub resources: BTreeMap<String, u64>,
 }
 
 /// One row of the stated demand.
@@ -62,6 +64,8 @@ pub struct Stated {
     pub choices: u32,
     /// Whether its tasks start together or not at all.
     pub together: Option<Together>,
+    /// Whether nobody is to give way to its tasks.
+    pub spares_others: bool,
 }
 
 /// One status that was said.
@@ -244,10 +248,14 @@ pub struct Stage {
     choosing: RefCell<BTreeMap<u64, u32>>,
     /// Of which of these rows the tasks start together.
     together: RefCell<BTreeMap<u64, Together>>,
+    /// To which of these rows nobody is to give way.
+    sparing: RefCell<BTreeSet<u64>>,
     asked: RefCell<Asked>,
     noted: RefCell<Noted>,
     /// The variables that the next launches give, by their places.
     environments: RefCell<BTreeMap<u32, BTreeMap<String, String>>>,
+    /// What their tasks take, by the same places.
+    sizes: RefCell<BTreeMap<u32, BTreeMap<String, u64>>>,
     /// What was said last of each workload: to say it again counts nothing.
     told: RefCell<BTreeMap<u64, Said>>,
 }
@@ -327,7 +335,7 @@ impl Stage {
     /// The rows of these columns, with what was said of them before.
     fn rows_of(&self, columns: &DemandColumns) -> Vec<Stated> {
         let (mut agents, mut choices) = (self.named.take(), self.choosing.take());
-        let mut together = self.together.take();
+        let (mut together, mut sparing) = (self.together.take(), self.sparing.take());
         let names = columns.key.iter().zip(&columns.workload);
         let what = columns.generation.iter().zip(&columns.template);
         let wish = columns.count.iter().zip(&columns.placement);
@@ -343,6 +351,7 @@ impl Stage {
                 agent: agents.remove(key),
                 choices: choices.remove(key).unwrap_or(0),
                 together: together.remove(key),
+                spares_others: sparing.remove(key),
             },
         )
         .collect()
@@ -488,7 +497,7 @@ impl Treaty for Stage {
         let names = columns.group.iter().zip(&columns.workload);
         let what = columns.generation.iter().zip(&columns.template);
         let rest = columns.slot.iter().zip(&columns.offer);
-        let mut environments = self.environments.take();
+        let (mut environments, mut sizes) = (self.environments.take(), self.sizes.take());
         for (row, (((group, workload), (generation, template)), (slot, offer))) in
             (0_u32..).zip(names.zip(what).zip(rest))
         {
@@ -500,6 +509,7 @@ impl Treaty for Stage {
                 slot: *slot,
                 offer: *offer,
                 environment: environments.remove(&row).unwrap_or_default(),
+                resources: sizes.remove(&row).unwrap_or_default(),
             };
             self.note_wish(*group, Wish::Launch(launched));
         }
@@ -515,6 +525,18 @@ impl Treaty for Stage {
             let mut environments = self.environments.borrow_mut();
             let environment = environments.entry(*row).or_default();
             environment.insert(name.clone(), value.clone());
+        }
+    }
+    fn launch_resources(&self, columns: &SizeColumns) {
+        let amounts = columns.name.iter().zip(&columns.amount);
+        for (row, (name, amount)) in columns.row.iter().zip(amounts) {
+            let bytes = bytes_of(Row::Write, name.len());
+            let mut noted = self.noted.borrow_mut();
+            if !noted.takes(0, bytes, 0, self.turn_bytes.0) {
+                break;
+            }
+            let mut sizes = self.sizes.borrow_mut();
+            sizes.entry(*row).or_default().insert(name.clone(), *amount);
         }
     }
     fn kill(&self, group: &[u32], task: &[u64], reason: &[u32]) {
@@ -587,6 +609,9 @@ impl Treaty for Stage {
         });
         let together = key.iter().copied().zip(together);
         self.together.borrow_mut().extend(together);
+    }
+    fn demand_sparing(&self, key: &[u64]) {
+        self.sparing.borrow_mut().extend(key);
     }
     fn bytes_left(&self) -> u64 {
         let noted = self.noted.borrow();

@@ -12,7 +12,7 @@ use crate::columns::{
     VolumeColumns, WorkloadColumns,
 };
 use crate::rows::Endpoint;
-use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns};
+use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 
 /// Of as many tasks or agents something is told at once.
 const MOST_AT_ONCE: usize = 4096;
@@ -45,6 +45,7 @@ pub trait Treaty {
 
     fn launch(&self, columns: &LaunchColumns);
     fn launch_environment(&self, columns: &EnvironmentColumns);
+    fn launch_resources(&self, columns: &SizeColumns);
     fn kill(&self, group: &[u32], task: &[u64], reason: &[u32]);
     fn forget(&self, group: &[u32], task: &[u64]);
     #[expect(clippy::too_many_arguments, reason = "the treaty's own shape")]
@@ -67,6 +68,7 @@ pub trait Treaty {
     fn demand_agent(&self, key: &[u64], agent: &[u32]);
     fn demand_choices(&self, key: &[u64], most: &[u32]);
     fn demand_together(&self, key: &[u64], min: &[u32], until: &[u64]);
+    fn demand_sparing(&self, key: &[u64]);
     fn bytes_left(&self) -> u64;
     fn operations_left(&self) -> u32;
     fn prices(&self) -> Vec<u32>;
@@ -167,6 +169,9 @@ impl Treaty for Imports {
     fn launch_environment(&self, columns: &EnvironmentColumns) {
         outcome::launch_environment(&columns.row, &columns.name, &columns.value);
     }
+    fn launch_resources(&self, columns: &SizeColumns) {
+        outcome::launch_resources(&columns.row, &columns.name, &columns.amount);
+    }
     fn kill(&self, group: &[u32], task: &[u64], reason: &[u32]) {
         outcome::kill(group, task, reason);
     }
@@ -229,6 +234,9 @@ impl Treaty for Imports {
     }
     fn demand_together(&self, key: &[u64], min: &[u32], until: &[u64]) {
         outcome::demand_together(key, min, until);
+    }
+    fn demand_sparing(&self, key: &[u64]) {
+        outcome::demand_sparing(key);
     }
     fn bytes_left(&self) -> u64 {
         outcome::bytes_left()

@@ -6,7 +6,7 @@ use crate::budget::{Budget, Row};
 use crate::rows::{Message, Offer, Refusal};
 use crate::stated::Stated;
 use crate::treaty::{Reads, Treaty};
-use crate::wishes::{EnvironmentColumns, LaunchColumns};
+use crate::wishes::{EnvironmentColumns, LaunchColumns, SizeColumns};
 
 /// Why a task is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,6 +96,8 @@ pub struct Demand {
     pub choices: u32,
     /// Whether its tasks start together or not at all; absent: each starts when it has a place.
     pub together: Option<Together>,
+    /// Whether nobody is to give way to its tasks, though their priority is higher.
+    pub spares_others: bool,
 }
 
 /// Tasks that start together or not at all: offers for them come in one turn, for as many as must,
@@ -153,6 +155,7 @@ pub struct Turn<'a> {
     groups: u32,
     launches: LaunchColumns,
     environments: EnvironmentColumns,
+    sizes: SizeColumns,
     kills: Kills,
     forgets: Forgets,
     good: Vec<(u32, u64, u64)>,
@@ -199,6 +202,7 @@ impl<'a> Turn<'a> {
             groups: 0,
             launches: LaunchColumns::default(),
             environments: EnvironmentColumns::default(),
+            sizes: SizeColumns::default(),
             kills: Kills::default(),
             forgets: Forgets::default(),
             good: Vec::new(),
@@ -309,6 +313,19 @@ impl<'a> Turn<'a> {
             self.environments.value.push((*value).to_owned());
         }
         self.launch(workload, generation, template, slot, offer);
+    }
+
+    /// Has the task that is launched next take less than its template asks for: of each resource by
+    /// its name so much, in bytes of memory and disk and thousandths of all others. More than the
+    /// template says is refused, and what is not named is as there.
+    pub fn take_less(&mut self, resources: &[(&str, u64)]) {
+        let row = u32::try_from(self.launches.offer.len()).unwrap_or(u32::MAX);
+        for (name, amount) in resources {
+            self.budget.row(Row::Write, name.len());
+            self.sizes.row.push(row);
+            self.sizes.name.push((*name).to_owned());
+            self.sizes.amount.push(*amount);
+        }
     }
 
     /// Ends a task.
@@ -448,6 +465,9 @@ impl<'a> Turn<'a> {
         }
         if !self.environments.row.is_empty() {
             treaty.launch_environment(&self.environments);
+        }
+        if !self.sizes.row.is_empty() {
+            treaty.launch_resources(&self.sizes);
         }
         if !self.launches.offer.is_empty() {
             treaty.launch(&self.launches);

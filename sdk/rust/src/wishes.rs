@@ -21,6 +21,15 @@ pub struct EnvironmentColumns {
     pub value: Vec<String>,
 }
 
+/// The columns of `launch-resources`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[expect(missing_docs, reason = "each column is documented in wit/")]
+pub struct SizeColumns {
+    pub row: Vec<u32>,
+    pub name: Vec<String>,
+    pub amount: Vec<u64>,
+}
+
 /// The columns of `demand` and `change-demand`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[expect(missing_docs, reason = "each column is documented in wit/")]

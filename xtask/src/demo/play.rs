@@ -4,22 +4,24 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+use kelson_testkit::programs;
 
 use super::stage::Stage;
 use super::{acts, stay};
 use crate::setup;
 
 /// Plays the acts. `--check` ends after the last one; `--act NAME` plays the first and that one
-/// only, and may be repeated.
+/// only, and may be repeated; `--built` builds nothing that is there.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
-    let mut is_check = false;
+    let (mut is_check, mut is_built) = (false, false);
     let mut wanted: Vec<&str> = Vec::new();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         match *arg {
             "--check" => is_check = true,
+            "--built" => is_built = true,
             "--act" => wanted.push(rest.next().context("--act needs a name")?),
-            _ => bail!("demo takes --check and --act NAME, not {arg}"),
+            _ => bail!("demo takes --check, --act NAME and --built, not {arg}"),
         }
     }
     if let Some(unknown) = wanted
@@ -30,7 +32,11 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         bail!("no act {unknown}; there are: {}", names.join(", "));
     }
     setup::ensure_tools(root)?;
-    setup::build_programs(root)?;
+    if is_built {
+        programs::example_http()?;
+    } else {
+        setup::build_programs(root)?;
+    }
 
     let started = Instant::now();
     let mut stage = Stage::raise(root)?;

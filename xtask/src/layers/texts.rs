@@ -1,5 +1,5 @@
 //! What stands in files as they are, tests and comments included: how wide comments are, and where
-//! codes are written.
+//! codes and examples are written.
 
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,8 @@ const MAX_COMMENT: usize = 100;
 const READ: [&str; 3] = ["rs", "wit", "proto"];
 /// The one place where codes are written; all others use its enum.
 const REGISTRY: &str = "model/src/code.rs";
+/// The one room whose documentation has examples in Rust: `cargo xtask test` runs these alone.
+const TAUGHT: &str = "sdk/rust/";
 
 /// What is wrong with the texts below `root`.
 pub(crate) fn violations(root: &Path) -> Result<Vec<Violation>> {
@@ -31,6 +33,7 @@ pub(crate) fn violations(root: &Path) -> Result<Vec<Violation>> {
 fn of_text(name: &str, text: &str) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut is_test = is_of_tests(name);
+    let mut is_in_block = false;
     for (index, line) in text.lines().enumerate() {
         is_test |= line.trim() == "#[cfg(test)]";
         let place = || format!("{name}:{}", index + 1);
@@ -46,8 +49,28 @@ fn of_text(name: &str, text: &str) -> Vec<Violation> {
                 problem: format!("a code as text; the enum in {REGISTRY} has them all"),
             });
         }
+        if let Some(language) = fence(line) {
+            if !is_in_block && language != "text" && !name.starts_with(TAUGHT) {
+                found.push(Violation {
+                    place: place(),
+                    problem: format!(
+                        "an example that is not run, as those of {TAUGHT} are; or say ```text"
+                    ),
+                });
+            }
+            is_in_block = !is_in_block;
+        }
     }
     found
+}
+
+/// What stands behind the mark with which a block in the documentation begins or ends.
+fn fence(line: &str) -> Option<&str> {
+    let line = line.trim_start();
+    let words = line
+        .strip_prefix("///")
+        .or_else(|| line.strip_prefix("//!"));
+    words?.trim().strip_prefix("```")
 }
 
 /// The width of a comment line that is too wide. A word that is wide by itself, such as an address,
@@ -150,6 +173,18 @@ mod tests {
         ] {
             assert_eq!(problems(name, text).len(), count, "{name}");
         }
+    }
+
+    #[test]
+    fn an_example_stands_where_it_is_run() {
+        let example = "    /// ```\n    /// launch();\n    /// ```\n";
+        let picture = "//! ```text\n//! a → b\n//! ```\n";
+        let text = format!("{picture}{example}{picture}");
+        assert_eq!(
+            problems("a.rs", &text),
+            ["a.rs:4: an example that is not run, as those of sdk/rust/ are; or say ```text"]
+        );
+        assert_eq!(problems("sdk/rust/src/a.rs", &text), Vec::<String>::new());
     }
 
     #[test]

@@ -164,6 +164,7 @@ fn demand_of(row: &Workload) -> Demand {
         agent: None,
         choices: CHOICES,
         together: None,
+        spares_others: false,
     }
 }
 

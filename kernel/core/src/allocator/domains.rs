@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::id::AgentId;
+use kelson_model::object::Namespace;
 use kelson_model::placement::Rule;
 use kelson_model::template::TaskTemplate;
 
@@ -74,6 +75,8 @@ impl Domains {
             return Self::default();
         }
         let on_agents = tasks_by_agent(state, demand, template);
+        let key = state.workloads.get(&demand.workload);
+        let namespace = key.map(|key| &key.namespace);
         for domain in &mut domains {
             for (agent, count) in &on_agents {
                 let agent = state.agents.get(agent);
@@ -81,7 +84,7 @@ impl Domains {
                     *domain.counts.entry(value.to_owned()).or_default() += count;
                 }
             }
-            domain.settle(demand, template, suiting.clone());
+            domain.settle(demand, template, namespace, suiting.clone());
         }
         Self { domains }
     }
@@ -168,8 +171,14 @@ impl Domain {
         &mut self,
         demand: &Demand,
         template: &TaskTemplate,
+        namespace: Option<&Namespace>,
         suiting: impl Iterator<Item = &'a Room>,
     ) {
+        let count_on = |room: &Room| {
+            namespace.map_or(0, |namespace| {
+                room.count_of(template, demand.count, namespace)
+            })
+        };
         match &mut self.bound {
             Bound::Most(_) => {}
             Bound::Even(_) => {
@@ -192,7 +201,7 @@ impl Domain {
                 for room in suiting {
                     if let Some(value) = room.attribute(&self.attribute) {
                         let sum = sums.entry(value).or_default();
-                        *sum = sum.saturating_add(room.count_of(template, demand.count));
+                        *sum = sum.saturating_add(count_on(room));
                     }
                 }
                 // The smallest that has room for all, else the largest.

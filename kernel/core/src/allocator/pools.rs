@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kelson_model::id::AgentId;
 use kelson_model::object::{Namespace, ObjectKey};
-use kelson_model::placement::{Constraint, Rule, Rules, is_like};
+use kelson_model::placement::{Constraint, MACHINE, Rule, Rules, is_like};
 
 use super::rooms::{Place, Room, Rooms, attribute};
 use crate::record::Agent;
@@ -63,7 +63,14 @@ impl Pools {
             return PoolId::Some(Arc::clone(id));
         }
         let matchers = Matchers::of(state, namespace.as_ref(), rules);
-        let suiting = rooms.all().filter(|room| {
+        // Thousands may be for one machine each: these cost no look at all others.
+        let is_machine =
+            |one: &&Constraint| one.attribute == MACHINE && matches!(one.rule(), Some(Rule::Is(_)));
+        let machine = rules.constraints.iter().find(is_machine);
+        let machine = machine.and_then(|one| one.is.as_deref());
+        let there = machine.into_iter().flat_map(|name| rooms.on_machine(name));
+        let all = machine.is_none().then(|| rooms.all());
+        let suiting = there.chain(all.into_iter().flatten()).filter(|room| {
             #[cfg(test)]
             crate::state::steps::count();
             matchers.suits(&room.agent)
@@ -108,14 +115,19 @@ impl Pools {
 
     /// Whether an agent is in a pool.
     pub(super) fn has(&self, id: &PoolId, room: &Room) -> bool {
+        self.score(id, room).is_some()
+    }
+
+    /// How many preferences an agent meets, where it is in a pool.
+    pub(super) fn score(&self, id: &PoolId, room: &Room) -> Option<u32> {
         let PoolId::Some(id) = id else {
-            return true;
+            return Some(0);
         };
         let (_, amount, agent) = room.place();
-        self.pools.get(id).is_some_and(|pool| {
-            let score = pool.scores.get(&agent.0).copied().unwrap_or(0);
-            pool.order.contains(&(score, amount, agent))
-        })
+        let pool = self.pools.get(id)?;
+        let score = pool.scores.get(&agent.0).copied().unwrap_or(0);
+        let is_in_it = pool.order.contains(&(score, amount, agent));
+        is_in_it.then_some(score)
     }
 
     /// Follows an agent that has less left than before.

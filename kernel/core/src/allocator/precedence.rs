@@ -340,7 +340,8 @@ impl Precedence {
 /// Whether agents would have as many places for the tasks of a demand as it must have at once, if
 /// they had no others. A single task is helped only where tasks end by themselves.
 fn could_have_places(state: &State, demand: &Demand, churning: &BTreeMap<AgentId, u64>) -> bool {
-    let Some(template) = demanded_template(state, demand) else {
+    let key = state.workloads.get(&demand.workload);
+    let Some((template, key)) = demanded_template(state, demand).zip(key) else {
         return false;
     };
     let least = u64::from(demand.least());
@@ -350,7 +351,7 @@ fn could_have_places(state: &State, demand: &Demand, churning: &BTreeMap<AgentId
         will_do && is_helped && agent.takes_tasks()
     });
     let places = agents.map(|agent| {
-        let all = &agent.description.resources;
+        let all = agent.most_for(&key.namespace);
         all.count_of(&template.resources, least)
     });
     places.fold(0, u64::saturating_add) >= least

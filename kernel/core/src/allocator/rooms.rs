@@ -4,9 +4,11 @@
 //! *Flow:* each round first takes over what has changed on agents, whoever changed it. Room that is
 //! offered is taken at once, and stays taken until the turn that it was offered to has ended; then
 //! the state says what became of it. *Guarantees:* a room is what the state calls free, without
-//! what is kept for turns under way. *Caveats:* whoever looks for room sees how scarce the scarcer
-//! one of cpus and memory is; anything else is looked at where an agent is met.
+//! what is kept for turns under way, nor, for all others, what a namespace has reserved. *Caveats:*
+//! whoever looks for room sees how scarce the scarcer one of cpus and memory is; anything else is
+//! looked at where an agent is met, and so is what is reserved.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +17,8 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use kelson_model::agent::PortRange;
 use kelson_model::id::AgentId;
+use kelson_model::namespace::Reservation;
+use kelson_model::object::Namespace;
 use kelson_model::placement::MACHINE;
 use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
@@ -23,6 +27,7 @@ use kelson_model::time::ClusterTime;
 use crate::devices::FreeDevices;
 use crate::port::{Demand, Offer, SeatId};
 use crate::record::{Agent, HeldDevice};
+use crate::state::{State, kept_from, note_use};
 
 /// So many bytes of memory are as much as a thousandth of a cpu: 4 GiB go with one.
 const MEMORY_OF_A_MILLI_CPU: u64 = (4 << 30) / 1000;
@@ -40,6 +45,8 @@ pub(crate) struct Rooms {
     /// Those of agents that make room for somebody: nobody else goes there.
     claimed: BTreeMap<AgentId, Room>,
     order: BTreeSet<Place>,
+    /// Agents that have a room, by their machine.
+    machines: BTreeMap<String, BTreeSet<AgentId>>,
     /// What is kept for turns under way, by agent.
     kept: BTreeMap<AgentId, Vec<Kept>>,
     /// Where something is kept for a seat.
@@ -51,7 +58,7 @@ pub(crate) struct Rooms {
 }
 
 /// Room for so many tasks of a shape, for a seat.
-type Kept = (SeatId, Arc<TaskTemplate>, u32);
+type Kept = (Arc<SeatId>, Arc<TaskTemplate>, u32);
 
 /// What one agent has left.
 #[derive(Debug, Clone)]
@@ -63,6 +70,8 @@ pub(crate) struct Room {
     kept_ports: BTreeSet<u16>,
     /// Devices that are kept for others.
     kept_devices: Vec<HeldDevice>,
+    /// What is reserved there, with what of that is taken.
+    reservations: Vec<Reservation>,
 }
 
 /// How much there is, by whichever of cpus and memory is scarcer. Whatever fits into something has
@@ -87,24 +96,58 @@ impl Rooms {
     }
 
     fn renew(&mut self, id: AgentId) {
-        self.claimed.remove(&id);
-        if let Some(room) = self.rooms.remove(&id) {
-            self.order.remove(&room.place());
-        }
         let agent = self.agents.get(&id).filter(|agent| agent.takes_tasks());
-        let Some(agent) = agent else {
-            return;
+        let room = agent.map(|agent| {
+            let mut room = Room::of(Arc::clone(agent));
+            for (seat, template, count) in self.kept.get(&id).into_iter().flatten() {
+                room.take(template, *count, &seat.namespace);
+            }
+            room
+        });
+        let is_claimed = |room: &Room| room.agent.claim.is_some();
+        let (claimed, room) = match room {
+            Some(room) if is_claimed(&room) => (Some(room), None),
+            room => (None, room),
         };
-        let mut room = Room::of(Arc::clone(agent));
-        for (_, template, count) in self.kept.get(&id).into_iter().flatten() {
-            room.take(template, *count);
+        set(&mut self.claimed, id, claimed);
+        let after = room.as_ref().map(Room::place);
+        let agent = room.as_ref().map(|room| Arc::clone(&room.agent));
+        let before = set(&mut self.rooms, id, room);
+        self.note_machine(before.as_ref().map(|room| &*room.agent), agent.as_deref());
+        let before = before.map(|room| room.place());
+        // A turn that has launched what it was offered leaves what was expected of it.
+        if before != after {
+            if let Some(before) = before {
+                self.order.remove(&before);
+            }
+            self.order.extend(after);
         }
-        if room.agent.claim.is_some() {
-            self.claimed.insert(id, room);
+    }
+
+    /// Notes where an agent is that was known as `before`.
+    fn note_machine(&mut self, before: Option<&Agent>, after: Option<&Agent>) {
+        let place = |agent: &Agent| Some((attribute(agent, MACHINE)?.to_owned(), agent.id));
+        let is_same = |before: &Agent, after: &Agent| {
+            Arc::ptr_eq(&before.description, &after.description)
+                && Arc::ptr_eq(&before.attributes, &after.attributes)
+        };
+        if before
+            .zip(after)
+            .is_some_and(|(before, after)| is_same(before, after))
+        {
             return;
         }
-        self.order.insert(room.place());
-        self.rooms.insert(id, room);
+        if let Some((machine, id)) = before.and_then(place)
+            && let Some(there) = self.machines.get_mut(&machine)
+        {
+            there.remove(&id);
+            if there.is_empty() {
+                self.machines.remove(&machine);
+            }
+        }
+        if let Some((machine, id)) = after.and_then(place) {
+            self.machines.entry(machine).or_default().insert(id);
+        }
     }
 
     /// The agents that take tasks, the one with most room last.
@@ -117,8 +160,28 @@ impl Rooms {
         self.rooms.values()
     }
 
+    /// The rooms of the agents on a machine.
+    pub(super) fn on_machine<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Room> + use<'a> {
+        let there = self.machines.get(name).into_iter().flatten();
+        there.filter_map(|agent| self.rooms.get(agent))
+    }
+
     pub(crate) fn of(&self, agent: AgentId) -> Option<&Room> {
         self.rooms.get(&agent)
+    }
+
+    /// The agents that have room which is reserved for tasks of a namespace.
+    pub(super) fn keepers(&self, state: &State, namespace: &Namespace) -> BTreeSet<AgentId> {
+        let keepers = namespace.around().flat_map(|path| state.keepers_of(path));
+        let rooms = keepers.filter_map(|agent| self.rooms.get(&agent.id));
+        let rooms = rooms.filter(|room| room.keeps_for(namespace));
+        rooms.map(|room| room.agent.id).collect()
+    }
+
+    /// What an agent has left, whether it makes room for somebody or not.
+    pub(super) fn as_it_is(&self, agent: AgentId) -> Option<&Room> {
+        let room = self.rooms.get(&agent);
+        room.or_else(|| self.claimed.get(&agent))
     }
 
     /// The rooms of agents that make room for a demand.
@@ -166,11 +229,12 @@ impl Rooms {
         if offers.is_empty() {
             return;
         }
+        let holder = Arc::new(seat.clone());
         let places = self.places.entry(seat.clone()).or_default();
         for (offer, template) in offers {
             places.insert(offer.agent);
             let kept = self.kept.entry(offer.agent).or_default();
-            kept.push((seat.clone(), Arc::clone(template), offer.count));
+            kept.push((Arc::clone(&holder), Arc::clone(template), offer.count));
         }
     }
 
@@ -178,7 +242,7 @@ impl Rooms {
     pub(crate) fn release(&mut self, seat: &SeatId) {
         for agent in self.places.remove(seat).unwrap_or_default() {
             if let Some(kept) = self.kept.get_mut(&agent) {
-                kept.retain(|(holder, ..)| holder != seat);
+                kept.retain(|(holder, ..)| **holder != *seat);
                 if kept.is_empty() {
                     self.kept.remove(&agent);
                 }
@@ -196,12 +260,43 @@ impl Room {
             free_ports: agent.free_ports(),
             kept_ports: BTreeSet::new(),
             kept_devices: Vec::new(),
+            reservations: agent.reservations.clone(),
             agent,
         }
     }
 
     pub(super) fn place(&self) -> Place {
-        (0, amount(&self.free), Reverse(self.agent.id))
+        (0, amount(&self.open_to(None)), Reverse(self.agent.id))
+    }
+
+    /// What tasks of a namespace may take; where none is named, what those of any may.
+    fn open_to(&self, namespace: Option<&Namespace>) -> Cow<'_, Resources> {
+        if self.reservations.is_empty() {
+            return Cow::Borrowed(&self.free);
+        }
+        let kept = kept_from(&self.reservations, &self.free, namespace);
+        Cow::Owned(self.free.minus(&kept))
+    }
+
+    /// How much is left for tasks of a namespace.
+    pub(super) fn left_for(&self, namespace: &Namespace) -> u32 {
+        u32::try_from(amount(&self.open_to(Some(namespace)))).unwrap_or(u32::MAX)
+    }
+
+    /// Whether there is more for tasks of a namespace than for those of any.
+    pub(super) fn keeps_for(&self, namespace: &Namespace) -> bool {
+        self.open_to(Some(namespace)) != self.open_to(None)
+    }
+
+    /// How many tasks of this size in a namespace take some of what is kept for them.
+    pub(super) fn count_kept(&self, wanted: &Resources, namespace: &Namespace) -> u32 {
+        if self.reservations.is_empty() {
+            return 0;
+        }
+        let kept = self.open_to(Some(namespace)).minus(&self.open_to(None));
+        let parts = kept.parts_of(wanted).filter(|(_, wanted)| *wanted > 0);
+        let counts = parts.map(|(kept, wanted)| kept.div_ceil(wanted));
+        u32::try_from(counts.max().unwrap_or(0)).unwrap_or(u32::MAX)
     }
 
     /// The value of an attribute of the agent.
@@ -209,18 +304,18 @@ impl Room {
         attribute(&self.agent, name)
     }
 
-    /// Whether there is room for these, whatever else is asked for.
-    pub(super) fn has_resources(&self, wanted: &Resources) -> bool {
-        self.free.fits(wanted)
+    /// Whether there is room for these in a namespace, whatever else is asked for.
+    pub(super) fn has_resources(&self, wanted: &Resources, namespace: &Namespace) -> bool {
+        self.open_to(Some(namespace)).fits(wanted)
     }
 
-    /// For how many tasks of this size there would be room without any others, up to `most`; none
-    /// where there is room for one as it is.
-    pub(super) fn could_have(&self, wanted: &Resources, most: u32) -> u32 {
-        if self.has_resources(wanted) {
+    /// For how many tasks of this size in a namespace there would be room without any others, up to
+    /// `most`; none where there is room for one as it is.
+    pub(super) fn could_have(&self, wanted: &Resources, most: u32, namespace: &Namespace) -> u32 {
+        if self.has_resources(wanted, namespace) {
             return 0;
         }
-        let all = &self.agent.description.resources;
+        let all = self.agent.most_for(namespace);
         u32::try_from(all.count_of(wanted, most.into())).unwrap_or(most)
     }
 
@@ -229,9 +324,15 @@ impl Room {
         self.free = Resources::default();
     }
 
-    /// For how many tasks of this shape there is room, up to `most`.
-    pub(super) fn count_of(&self, template: &TaskTemplate, most: u32) -> u32 {
-        let by_amount = self.free.count_of(&template.resources, most.into());
+    /// For how many tasks of this shape in a namespace there is room, up to `most`.
+    pub(super) fn count_of(
+        &self,
+        template: &TaskTemplate,
+        most: u32,
+        namespace: &Namespace,
+    ) -> u32 {
+        let open = self.open_to(Some(namespace));
+        let by_amount = open.count_of(&template.resources, most.into());
         let most = u32::try_from(by_amount).unwrap_or(most);
         let given = self.pick_devices(&template.resources, most);
         let most = most.min(given.map_or(u32::MAX, |(count, _)| count));
@@ -279,8 +380,8 @@ impl Room {
     /// The devices that tasks of this shape would be given, and for how many of `most` there are
     /// some; nothing where they need none.
     fn pick_devices(&self, wanted: &Resources, most: u32) -> Option<(u32, Vec<HeldDevice>)> {
-        let has_devices = !self.agent.description.devices.is_empty();
-        if wanted.others.is_empty() || !has_devices {
+        // In this order: few tasks need devices, and the agent's record lies elsewhere.
+        if wanted.others.is_empty() || self.agent.description.devices.is_empty() {
             return None;
         }
         let mut free = FreeDevices::of(&self.agent);
@@ -296,12 +397,14 @@ impl Room {
         Some((most, given))
     }
 
-    /// Takes what so many tasks of this shape take.
-    pub(super) fn take(&mut self, template: &TaskTemplate, count: u32) {
+    /// Takes what so many tasks of this shape in a namespace take.
+    pub(super) fn take(&mut self, template: &TaskTemplate, count: u32, namespace: &Namespace) {
         let given = self.pick_devices(&template.resources, count);
         self.kept_devices
             .extend(given.into_iter().flat_map(|(_, given)| given));
-        self.free = self.free.minus(&template.resources.times(count.into()));
+        let taken = template.resources.times(count.into());
+        self.free = self.free.minus(&taken);
+        note_use(&mut self.reservations, namespace, |used| used.plus(&taken));
         let range = self.agent.description.ports;
         for port in &template.ports {
             self.kept_ports.extend(port.port);
@@ -309,6 +412,14 @@ impl Room {
                 self.free_ports = self.free_ports.saturating_sub(count);
             }
         }
+    }
+}
+
+/// Writes the room of an agent, or that it has none; gives the one before.
+fn set(rooms: &mut BTreeMap<AgentId, Room>, agent: AgentId, room: Option<Room>) -> Option<Room> {
+    match room {
+        Some(room) => rooms.insert(agent, room),
+        None => rooms.remove(&agent),
     }
 }
 

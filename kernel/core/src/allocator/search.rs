@@ -2,16 +2,19 @@
 //!
 //! *Flow:* the agents of a pool are gone through once: for `spread` from the one with most room
 //! down, for `pack` from the fullest that may have room up. Spread tasks go to agents that have
-//! none of their workload first, then to those that have the fewest. Where tasks are to be even
-//! over the values of an attribute, the agents of each value wait in a lane of their own, and the
-//! lane with the fewest tasks is next. *Guarantees:* who was passed over is not looked at again, so
-//! that a demand costs its tasks and one look at each agent at the most.
+//! less than a fiftieth of their workload first, each of which takes that much at once, then to
+//! those that have the fewest. Before all of them come those that keep room for the namespace, in
+//! the same way among themselves, until it is taken. Where tasks are to be even over the values of
+//! an attribute, the agents of each value wait in a lane of their own, where those that keep room
+//! are first, too, and the lane with the fewest tasks is next. *Guarantees:* who was passed over is
+//! not looked at again, so that a demand costs its tasks and one look at each agent at the most.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use kelson_model::id::AgentId;
+use kelson_model::object::Namespace;
 use kelson_model::template::TaskTemplate;
 
 use super::domains::Domains;
@@ -20,10 +23,15 @@ use super::rooms::{Place, Rooms, amount};
 use crate::port::{Demand, Placement};
 use crate::state::State;
 
+/// Over how many agents spread tasks of a workload go at the least, where they can. A task each
+/// would cost the kernel, the network and every agent a message for each.
+const SPREAD: u64 = 50;
+
 /// What a search looks at.
 pub(super) struct Ground<'a> {
     pub(super) state: &'a State,
     pub(super) demand: &'a Demand,
+    pub(super) namespace: &'a Namespace,
     pub(super) template: &'a TaskTemplate,
     pub(super) rooms: &'a Rooms,
     pub(super) pools: &'a Pools,
@@ -41,6 +49,10 @@ pub(super) struct Search {
     at: Option<Place>,
     /// How much an agent with room has left at the least.
     least: u64,
+    /// Agents that keep room for the namespace, each with how many tasks of the workload it has.
+    /// For `spread` they stand by up to how many it takes before the next one is looked for, and by
+    /// its place among equal ones; for `pack` by that place, and by what is left there.
+    keepers: BTreeSet<(u32, u32, AgentId, u32)>,
     met: BTreeSet<AgentId>,
     /// Agents that were met and have tasks of the workload.
     again: Line,
@@ -48,6 +60,10 @@ pub(super) struct Search {
     came: u32,
     /// The agent that was packed last.
     current: Option<AgentId>,
+    /// How many tasks of the workload an agent takes before the next one is looked for.
+    share: u32,
+    /// An agent that has less than that, and how much.
+    begun: Option<(u32, AgentId)>,
     /// How often rooms had changed when it last began to go through the pool.
     changes: u64,
     lanes: Option<Lanes>,
@@ -60,7 +76,7 @@ pub(super) struct Search {
 
 /// Agents by the value of an attribute over which tasks are to be even.
 struct Lanes {
-    lanes: Vec<Line>,
+    lanes: Vec<Lane>,
     /// Those with agents, by how many tasks they have.
     open: BTreeSet<(u32, usize)>,
     skew: u32,
@@ -68,9 +84,34 @@ struct Lanes {
     ceiling: u32,
 }
 
+/// The agents of one value.
+#[derive(Default)]
+struct Lane {
+    /// Those that keep room for the namespace.
+    keepers: Line,
+    others: Line,
+}
+
 /// The last of the places that meet as many preferences.
 fn last_of(score: u32) -> Place {
     (score, 0, Reverse(AgentId(u64::MAX)))
+}
+
+/// How many tasks of a workload an agent that has `count` comes to have before the next one is
+/// looked for.
+fn next_stop(count: u32, share: u32) -> u32 {
+    if count < share {
+        share
+    } else {
+        count.saturating_add(share)
+    }
+}
+
+/// How many tasks take some of what an agent keeps for the namespace.
+fn kept_on(ground: &Ground<'_>, agent: AgentId) -> u32 {
+    let wanted = &ground.template.resources;
+    let room = ground.rooms.of(agent);
+    room.map_or(0, |room| room.count_kept(wanted, ground.namespace))
 }
 
 impl Search {
@@ -80,10 +121,11 @@ impl Search {
         let best_first = order.flat_map(|order| order.iter().rev());
         let suiting = best_first.filter_map(|(.., agent)| ground.rooms.of(agent.0));
         let (state, demand, template) = (ground.state, ground.demand, ground.template);
+        let keepers = ground.rooms.keepers(state, ground.namespace);
         let mut domains = Domains::of(state, demand, template, suiting.clone());
         let lanes = domains.take_even().map(|(domain, skew)| {
-            let mut lanes: BTreeMap<&str, Line> = BTreeMap::new();
-            for (place, room) in (0..).zip(suiting) {
+            let mut lanes: BTreeMap<&str, Lane> = BTreeMap::new();
+            for (place, room) in (1..).zip(suiting) {
                 let Some(value) = room.attribute(&domain.attribute) else {
                     continue;
                 };
@@ -92,14 +134,31 @@ impl Search {
                     Placement::Pack => (0, u32::MAX - place),
                 };
                 let lane = lanes.entry(value).or_default();
-                lane.insert((count, place, room.agent.id));
+                let line = lane.line(keepers.contains(&room.agent.id));
+                line.insert((count, place, room.agent.id));
             }
             Lanes::new(&domain.counts, &mut lanes, skew)
         });
+        let whole = state.counts_of(demand.workload).live + u64::from(demand.count);
+        let share = u32::try_from((whole / SPREAD).max(1)).unwrap_or(u32::MAX);
+        let keepers = keepers.into_iter().filter_map(|agent| {
+            let room = ground.rooms.of(agent)?;
+            let place = u32::MAX - ground.pools.score(&pool, room)?;
+            let count = state.live_at(demand.workload, agent);
+            let (first, then) = match demand.placement {
+                Placement::Spread => (next_stop(count, share), place),
+                Placement::Pack => (place, room.left_for(ground.namespace)),
+            };
+            Some((first, then, agent, count))
+        });
+        let keepers = keepers.collect();
         Self {
             pool,
+            share,
+            begun: None,
             at: None,
             least: amount(&template.resources),
+            keepers,
             met: BTreeSet::new(),
             again: Line::new(),
             came: u32::MAX / 2,
@@ -113,11 +172,11 @@ impl Search {
         }
     }
 
-    /// Finds an agent for one task, or for several where they are packed: `most` at the most.
+    /// Finds an agent for one task, or for several: `most` at the most.
     pub(super) fn next(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
         let found = match (&self.lanes, ground.demand.placement) {
             (Some(_), _) => self.next_of_lanes(ground),
-            (None, Placement::Spread) => self.next_spread(ground),
+            (None, Placement::Spread) => self.next_spread(ground, most),
             (None, Placement::Pack) => self.next_packed(ground, most),
         };
         let found = found.or_else(|| {
@@ -153,11 +212,11 @@ impl Search {
         let Some(room) = ground.rooms.of(agent) else {
             return 0;
         };
-        if !room.has_resources(&ground.template.resources) {
+        if !room.has_resources(&ground.template.resources, ground.namespace) {
             return 0;
         }
         self.lacks_more_than_room = true;
-        let count = room.count_of(ground.template, most);
+        let count = room.count_of(ground.template, most, ground.namespace);
         if count == 0 || (ground.is_declined)(agent) || !self.domains.allow(room) {
             return 0;
         }
@@ -174,27 +233,72 @@ impl Search {
         self.again.insert((count, self.came, agent));
     }
 
-    fn next_spread(&mut self, ground: &Ground<'_>) -> Option<(AgentId, u32)> {
+    /// The next agent that keeps room for the namespace, with as many tasks as it takes at once and
+    /// as take some of that. One that keeps none any more is one among others.
+    fn next_keeper(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
+        while let Some((stop, place, agent, count)) = self.keepers.pop_first() {
+            let kept = kept_on(ground, agent);
+            if kept > 0 {
+                let given = self.count_on(ground, agent, most.min(stop - count).min(kept));
+                if given > 0 {
+                    let has = count.saturating_add(given);
+                    let stop = next_stop(has, self.share);
+                    self.keepers.insert((stop, place, agent, has));
+                    return Some((agent, given));
+                }
+                self.met.insert(agent);
+            } else if count > 0 {
+                self.met.insert(agent);
+                self.line_up(count, agent);
+            }
+        }
+        None
+    }
+
+    fn next_spread(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
+        if let Some(found) = self.next_keeper(ground, most) {
+            return Some(found);
+        }
+        if let Some((count, agent)) = self.begun.take() {
+            let given = self.count_on(ground, agent, most.min(self.share - count));
+            if given > 0 {
+                return Some(self.give(agent, count, given));
+            }
+        }
         while let Some(agent) = self.step_down(ground) {
-            // Whoever has taken one stands further down now.
+            // Whoever has taken some stands further down now.
             if !self.met.insert(agent) {
                 continue;
             }
             let count = ground.state.live_at(ground.demand.workload, agent);
-            if count > 0 {
+            if count >= self.share {
                 self.line_up(count, agent);
-            } else if self.count_on(ground, agent, 1) > 0 {
-                self.line_up(1, agent);
-                return Some((agent, 1));
+                continue;
+            }
+            let given = self.count_on(ground, agent, most.min(self.share - count));
+            if given > 0 {
+                return Some(self.give(agent, count, given));
             }
         }
         while let Some((count, _, agent)) = self.again.pop_first() {
-            if self.count_on(ground, agent, 1) > 0 {
-                self.line_up(count.saturating_add(1), agent);
-                return Some((agent, 1));
+            let given = self.count_on(ground, agent, most.min(self.share));
+            if given > 0 {
+                self.line_up(count.saturating_add(given), agent);
+                return Some((agent, given));
             }
         }
         None
+    }
+
+    /// Notes what an agent takes that had less than its share.
+    fn give(&mut self, agent: AgentId, had: u32, given: u32) -> (AgentId, u32) {
+        let has = had + given;
+        if has < self.share {
+            self.begun = Some((has, agent));
+        } else {
+            self.line_up(has, agent);
+        }
+        (agent, given)
     }
 
     /// The next agent of the pool with less room, as long as there may be enough.
@@ -216,7 +320,7 @@ impl Search {
 
     fn next_packed(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
         loop {
-            while let Some(agent) = self.current.take().or_else(|| self.step_up(ground)) {
+            while let Some(agent) = self.next_to_pack(ground) {
                 let count = self.count_on(ground, agent, most);
                 if count > 0 {
                     self.current = Some(agent);
@@ -230,6 +334,14 @@ impl Search {
             }
             (self.changes, self.at) = (changes, None);
         }
+    }
+
+    /// The agent that was packed last, as long as it has room, then those that keep some for the
+    /// namespace, then all others.
+    fn next_to_pack(&mut self, ground: &Ground<'_>) -> Option<AgentId> {
+        let current = self.current.take();
+        let keeper = || self.keepers.pop_first().map(|(_, _, agent, _)| agent);
+        current.or_else(keeper).or_else(|| self.step_up(ground))
     }
 
     /// The next agent of the pool with more room, from the least that may do on.
@@ -257,8 +369,8 @@ impl Search {
     fn next_of_lanes(&mut self, ground: &Ground<'_>) -> Option<(AgentId, u32)> {
         let mut lanes = self.lanes.take()?;
         let mut found = None;
-        while let Some(line) = lanes.next() {
-            found = self.first_in(ground, line);
+        while let Some(lane) = lanes.next() {
+            found = self.first_in(ground, lane);
             if found.is_some() {
                 lanes.took();
                 break;
@@ -269,10 +381,15 @@ impl Search {
         found.map(|agent| (agent, 1))
     }
 
-    /// The first in a line that has room; it goes to where it then belongs.
-    fn first_in(&mut self, ground: &Ground<'_>, line: &mut Line) -> Option<AgentId> {
-        while let Some((count, came, agent)) = line.pop_first() {
-            if self.count_on(ground, agent, 1) > 0 {
+    /// The first in a lane that has room; it goes to where it then belongs.
+    fn first_in(&mut self, ground: &Ground<'_>, lane: &mut Lane) -> Option<AgentId> {
+        loop {
+            let keeper = lane.keepers.pop_first();
+            let is_keeper = keeper.is_some();
+            let (count, came, agent) = keeper.or_else(|| lane.others.pop_first())?;
+            if is_keeper && kept_on(ground, agent) == 0 {
+                lane.others.insert((count, came, agent));
+            } else if self.count_on(ground, agent, 1) > 0 {
                 let place = match ground.demand.placement {
                     Placement::Spread => {
                         self.came = self.came.saturating_add(1);
@@ -280,17 +397,26 @@ impl Search {
                     }
                     Placement::Pack => (count, came, agent),
                 };
-                line.insert(place);
+                lane.line(is_keeper).insert(place);
                 return Some(agent);
             }
         }
-        None
+    }
+}
+
+impl Lane {
+    fn line(&mut self, is_of_keepers: bool) -> &mut Line {
+        if is_of_keepers {
+            &mut self.keepers
+        } else {
+            &mut self.others
+        }
     }
 }
 
 impl Lanes {
     /// A lane for each value, with the tasks that it has.
-    fn new(counts: &BTreeMap<String, u32>, lines: &mut BTreeMap<&str, Line>, skew: u32) -> Self {
+    fn new(counts: &BTreeMap<String, u32>, known: &mut BTreeMap<&str, Lane>, skew: u32) -> Self {
         let mut lanes = Self {
             lanes: Vec::new(),
             open: BTreeSet::new(),
@@ -299,14 +425,14 @@ impl Lanes {
         };
         for (at, (value, count)) in counts.iter().enumerate() {
             lanes.open.insert((*count, at));
-            let line = lines.remove(value.as_str()).unwrap_or_default();
-            lanes.lanes.push(line);
+            let lane = known.remove(value.as_str()).unwrap_or_default();
+            lanes.lanes.push(lane);
         }
         lanes
     }
 
     /// The agents of the lane with the fewest tasks, where it may have more.
-    fn next(&mut self) -> Option<&mut Line> {
+    fn next(&mut self) -> Option<&mut Lane> {
         let (count, lane) = *self.open.first()?;
         if count >= self.ceiling {
             return None;

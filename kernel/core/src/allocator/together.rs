@@ -63,7 +63,7 @@ impl Cut<'_> {
             return wish.search.as_ref().is_some_and(Search::lacks_room);
         };
         let room = self.rooms.of(agent);
-        room.is_some_and(|room| !room.has_resources(&wish.template.resources))
+        room.is_some_and(|room| !room.has_resources(&wish.template.resources, &wish.namespace))
     }
 
     /// Keeps everybody else off agents that are large enough for tasks without a place, beside
@@ -79,7 +79,7 @@ impl Cut<'_> {
                 return 0;
             }
             let has = found.get(&room.agent.id).copied().unwrap_or(0);
-            let all = room.could_have(wanted, missing.saturating_add(has));
+            let all = room.could_have(wanted, missing.saturating_add(has), &wish.namespace);
             all.saturating_sub(has)
         };
         let mut agents = BTreeSet::new();

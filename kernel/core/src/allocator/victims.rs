@@ -3,22 +3,25 @@
 //! *Guarantees:* those of the lowest priority go first, then as few as may be, then the youngest;
 //! none that the demand could spare, and none of the demand's own priority or a higher one. With
 //! them gone the demand finds there what it asks for: resources, ports and devices, where its
-//! constraints hold. Nobody goes for tasks that the limit of a namespace keeps from starting. Of a
-//! workload that says how many of its tasks may be away (`update.maxUnavailable`) no more than that
-//! go, unless they are revocable.
+//! constraints hold; for tasks that start together there is room for all of them, or nobody goes.
+//! Nobody goes for tasks that the limit of a namespace keeps from starting, nor where the demand
+//! wants nobody to. Of a workload that says how many of its tasks may be away
+//! (`update.maxUnavailable`) no more than that go, unless they are revocable.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
+use kelson_model::object::Namespace;
 use kelson_model::priority::Priority;
 use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 
 use super::pools::Matchers;
 use super::rooms::{Room, Rooms, amount};
-use super::{Domains, demanded_template, may_launch};
+use super::{Domains, MAX_TASKS_PER_SEAT, demanded_template, may_launch};
+use crate::command::Preempt;
 use crate::lifecycle::next_try;
 use crate::object::Object;
 use crate::port::{Demand, SeatId};
@@ -35,15 +38,16 @@ const LOOP: u32 = 3;
 /// A demand for which others may have to give way.
 pub(crate) struct Claimant {
     pub(crate) demand: Demand,
+    namespace: Namespace,
     template: Arc<TaskTemplate>,
     rank: Priority,
     /// Whether tasks give way that are not revocable.
     preempts: bool,
-    /// For how many tasks nobody makes room yet.
+    /// For how many tasks nobody makes room yet; of those that start together, for all that must.
     pub(crate) left: u32,
 }
 
-/// Who gives way on one agent.
+/// Who gives way on one agent; nobody where it has room that is only to be kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Victims {
     pub(crate) agent: AgentId,
@@ -68,9 +72,9 @@ impl Claimant {
     /// A demand of a seat; nothing where nobody gives way to it, whatever there is.
     pub(crate) fn of(state: &State, seat: &SeatId, demand: &Demand) -> Option<Self> {
         let rank = state.priority_of(demand.workload, demand.template);
-        // Nobody goes for a part of those that start together.
-        let is_gang = demand.least() > 1;
-        if rank.is_revocable() || is_gang || !may_launch(state, seat, demand) {
+        let least = demand.least();
+        let is_in_vain = least > MAX_TASKS_PER_SEAT || !may_launch(state, seat, demand);
+        if rank.is_revocable() || demand.spares_others || is_in_vain {
             return None;
         }
         let claims = state.claims().filter(|(_, claim)| claim.is_for(demand));
@@ -79,17 +83,20 @@ impl Claimant {
         if awaited_for(state, demand, &template).is_some() {
             return None;
         }
-        let left = demand.count.saturating_sub(claimed);
+        let wanted = if least > 1 { least } else { demand.count };
+        let left = wanted.saturating_sub(claimed);
         let mut left = state.count_below_limits(&seat.namespace, &template.resources, left);
         if is_apart(&template) {
             // Where one task goes decides where the next one may.
             left = left.min(u32::from(claimed == 0));
         }
-        if left == 0 || is_looping(state, demand) {
+        // Nobody goes for a part of those that start together.
+        if left == 0 || least > 1 && left < least || is_looping(state, demand) {
             return None;
         }
         Some(Self {
             demand: demand.clone(),
+            namespace: seat.namespace.clone(),
             template,
             rank,
             preempts: state.allowance(&seat.namespace).preempts,
@@ -111,42 +118,125 @@ impl Claimant {
         Domains::of(state, &self.demand, &self.template, suiting)
     }
 
-    /// Whether an agent has room for a task as things are.
+    /// Whether its tasks start together.
+    pub(crate) fn is_gang(&self) -> bool {
+        self.demand.least() > 1
+    }
+
+    /// Whether agents have room for a task as things are, or for all that start together.
     pub(crate) fn finds_room(
         &self,
+        state: &State,
         rooms: &Rooms,
         matchers: &Matchers<'_>,
         domains: &Domains,
     ) -> bool {
         let will_do = |room: &Room| {
             let is_home = self.demand.agent.is_none_or(|only| only == room.agent.id);
-            is_home
-                && room.count_of(&self.template, 1) > 0
-                && matchers.suits(&room.agent)
-                && domains.allow(room)
+            is_home && matchers.suits(&room.agent) && domains.allow(room)
         };
         let least = amount(&self.template.resources);
         let best_first = rooms.order().iter().rev();
-        best_first
-            .take_while(|(_, free, _)| *free >= least)
-            .filter_map(|(.., agent)| rooms.of(agent.0))
-            .any(will_do)
+        let enough = best_first.take_while(|(_, free, _)| *free >= least);
+        let keepers = rooms.keepers(state, &self.namespace);
+        let others = enough.map(|(.., agent)| agent.0);
+        let others = others.filter(|agent| !keepers.contains(agent));
+        let mut with_room = keepers
+            .iter()
+            .copied()
+            .chain(others)
+            .filter_map(|agent| rooms.of(agent));
+        let mut left = self.demand.least();
+        with_room.any(|room| {
+            let count = room.count_of(&self.template, left, &self.namespace);
+            if count > 0 && will_do(room) {
+                left = left.saturating_sub(count);
+            }
+            left == 0
+        })
     }
 
-    /// What an agent that meets the constraints would have for `most` tasks if others went.
+    /// Who gives way to tasks that start together, and where: these agents have room for all of
+    /// them then, unless a turn that is under way takes what it was offered. Nobody does where they
+    /// would not.
+    pub(crate) fn gather(
+        &self,
+        state: &State,
+        agents: &[Arc<Agent>],
+        budgets: &mut Budgets,
+    ) -> Vec<Victims> {
+        // Others than those of the lowest priority of each agent go only where these are too few.
+        for enough in [1, self.left] {
+            let mut spent = budgets.clone();
+            let all = agents.iter();
+            let all = all
+                .filter_map(|agent| self.victims_on(state, agent, (self.left, enough), &mut spent));
+            let mut all: Vec<Victims> = all.collect();
+            all.sort_by_key(Victims::harm);
+            let mut left = self.left;
+            let mut gathered = Vec::new();
+            for known in all.into_iter().take(Preempt::MOST) {
+                let agent = state.agents.get(&known.agent).filter(|_| left > 0);
+                let victims = agent.and_then(|agent| {
+                    self.victims_on(state, agent, (left, enough.min(left)), &mut spent)
+                });
+                if let Some(victims) = victims {
+                    left = left.saturating_sub(victims.count);
+                    spent.spend(state, &victims.tasks);
+                    gathered.push(victims);
+                }
+            }
+            if left > 0 {
+                continue;
+            }
+            // Where enough is ending anyway nobody has to go.
+            if gathered.iter().all(|victims| victims.tasks.is_empty()) {
+                break;
+            }
+            *budgets = spent;
+            return gathered;
+        }
+        Vec::new()
+    }
+
+    /// Who gives way on an agent so that it has room for `enough` of `most` tasks; nobody where it
+    /// has some as it is.
+    fn victims_on(
+        &self,
+        state: &State,
+        agent: &Agent,
+        (most, enough): (u32, u32),
+        budgets: &mut Budgets,
+    ) -> Option<Victims> {
+        match self.look_at(state, agent, (most, enough), budgets) {
+            Outlook::Room(count) => Some(Victims {
+                agent: agent.id,
+                tasks: Vec::new(),
+                count,
+                rank: self.rank,
+            }),
+            Outlook::Victims(victims) => Some(victims),
+            Outlook::Nothing => None,
+        }
+    }
+
+    /// What an agent that meets the constraints would have for `most` tasks if others went, as soon
+    /// as that is `enough`.
     pub(crate) fn look_at(
         &self,
         state: &State,
         agent: &Agent,
-        most: u32,
+        (most, enough): (u32, u32),
         budgets: &mut Budgets,
     ) -> Outlook {
         let is_home = self.demand.agent.is_none_or(|only| only == agent.id);
         if !is_home || !agent.takes_tasks() || agent.claim.is_some() {
             return Outlook::Nothing;
         }
-        let count_on =
-            |host: &Agent| Room::of(Arc::new(host.clone())).count_of(&self.template, most);
+        let count_on = |host: &Agent| {
+            let room = Room::of(Arc::new(host.clone()));
+            room.count_of(&self.template, most, &self.namespace)
+        };
         let live = state.tasks_on(agent.id);
         let live = live.filter(|task| !task.state().is_terminal());
         let (ending, staying): (Vec<TaskRef<'_>>, Vec<TaskRef<'_>>) =
@@ -154,22 +244,25 @@ impl Claimant {
         let mut host = Agent::clone(agent);
         ending.iter().for_each(|task| host.lose(*task));
         let room = count_on(&host);
-        if room > 0 {
+        if room >= enough {
             return Outlook::Room(room);
         }
         let mut lower = self.lower(state, staying, budgets);
         // The lowest priority up to which enough can go.
-        let (mut count, mut gone) = (0, 0);
+        let (mut count, mut gone) = (room, 0);
         for alike in lower.chunk_by(|one, next| one.0 == next.0) {
             alike.iter().for_each(|(_, task)| host.lose(*task));
             gone += alike.len();
             count = count_on(&host);
-            if count > 0 {
+            if count >= enough {
                 break;
             }
         }
-        if count == 0 {
-            return Outlook::Nothing;
+        if count == room {
+            return match room {
+                0 => Outlook::Nothing,
+                _ => Outlook::Room(room),
+            };
         }
         lower.truncate(gone);
         // Whoever can stay does: those of the highest priority first, the small ones, the old ones.
@@ -179,7 +272,7 @@ impl Claimant {
         });
         lower.retain(|(_, task)| {
             let mut with = host.clone();
-            with.used = with.used.plus(task.resources());
+            with.account(&task.object().namespace, |used| used.plus(task.resources()));
             with.hold(*task, agent.used_devices.get(&task.id()).cloned());
             let is_needed = count_on(&with) < count;
             if !is_needed {
@@ -224,19 +317,22 @@ impl Claimant {
 impl Agent {
     /// Leaves out what a task holds.
     fn lose(&mut self, task: TaskRef<'_>) {
-        self.used = self.used.minus(task.resources());
+        let namespace = &task.object().namespace;
+        self.account(namespace, |used| used.minus(task.resources()));
         self.let_go(task);
     }
 }
 
 impl Victims {
     /// How much harm it does that they go: the least comes first.
-    pub(crate) fn harm(&self) -> (Priority, usize, Reverse<Option<TaskId>>) {
+    pub(crate) fn harm(&self) -> (bool, Priority, usize, Reverse<Option<TaskId>>) {
         let each = self
             .tasks
             .len()
             .div_ceil(usize::try_from(self.count).unwrap_or(1).max(1));
-        (self.rank, each, Reverse(self.tasks.iter().min().copied()))
+        let is_harm = !self.tasks.is_empty();
+        let youngest = self.tasks.iter().min().copied();
+        (is_harm, self.rank, each, Reverse(youngest))
     }
 }
 
@@ -276,7 +372,7 @@ pub(crate) fn stated_part(object: &Object, pointer: &str, wanted: u64) -> Option
 }
 
 /// How many tasks of workloads may go that say how many may be away.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Budgets {
     /// Tasks that give way already.
     leaving: BTreeSet<TaskId>,

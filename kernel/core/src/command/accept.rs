@@ -15,7 +15,7 @@ use kelson_model::time::WallTime;
 
 use crate::context::Context;
 use crate::leaving;
-use crate::lifecycle::{grow_volumes, order_stop, orphan_volumes};
+use crate::lifecycle::{grow_volumes, order_stop, orphan_volumes, settle_reservations};
 use crate::object::{Object, Status};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -235,6 +235,7 @@ fn accept_object(state: &mut State, context: &Context, command: &Accept, desired
     state.put_object(object);
     if is_changed {
         grow_volumes(state, context, &desired.key);
+        settle_reservations(state, context, &desired.key);
     }
 }
 
@@ -316,6 +317,7 @@ fn remove_object(state: &mut State, context: &Context, key: &ObjectKey) -> Optio
     };
     if running.is_empty() {
         state.drop_object(key);
+        settle_reservations(state, context, key);
         return Some(policy);
     }
     let mut object = Arc::unwrap_or_clone(object);

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::command::declare_gone::give_up;
 use crate::command::session::unknown;
 use crate::context::Context;
-use crate::lifecycle::live_on;
+use crate::lifecycle::{fill_reservations, live_on};
 use crate::reply::Reply;
 use crate::state::State;
 
@@ -70,6 +70,7 @@ pub(super) fn apply(state: &mut State, context: &Context, command: &SetAgentStat
     };
     state.push_event(context.event(reason, None, message));
     state.put_agent(agent);
+    fill_reservations(state, context, Some(id));
     for task in live_on(state, id) {
         state.touch_task(task);
     }

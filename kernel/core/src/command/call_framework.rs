@@ -13,14 +13,12 @@ use kelson_model::object::Namespace;
 use kelson_model::request::{self, Refusal};
 
 use crate::context::Context;
-use crate::port::{CallAnswer, MOST_CALL_BYTES, SeatId};
+use crate::port::{CallAnswer, MOST_CALL_BYTES, MOST_CALLS, SeatId};
 use crate::record::{Call, Seat};
 use crate::refusal::{Objection, RefusalCode};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Calls of one seat that may wait for an answer, and answers of one that are kept.
-const MOST_CALLS: usize = 64;
 /// Longest verb, in bytes.
 const MOST_VERB_BYTES: usize = 128;
 

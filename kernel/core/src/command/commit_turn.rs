@@ -18,14 +18,14 @@ use crate::context::Context;
 use crate::demand::demand_after;
 use crate::lifecycle::{Launch, Step, forget, launch, order_stop, tell_of};
 use crate::object::{Object, Quarantine, Status};
-use crate::port::{Demand, MOST_KEY_BYTES, Op, Operation, RefusalRow, SeatId, StateWrite};
+use crate::port::{
+    Demand, MOST_KEY_BYTES, MOST_REFUSALS, Op, Operation, RefusalRow, SeatId, StateWrite,
+};
 use crate::record::Seat;
 use crate::refusal::{Objection, RefusalCode, RefusalDetails, RefusedWish};
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Refusals of one turn that are kept; of more, the last row says how many.
-const KEPT_REFUSALS: usize = 1000;
 /// Since which cluster version refusals are kept with their details.
 const DETAILS_SINCE: u32 = 2;
 /// Since which cluster version a state above its limit, which was lowered, may shrink bit by bit.
@@ -173,9 +173,9 @@ pub(super) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
 
 /// The first refusals, and a row that counts the rest.
 fn kept_refusals(mut refusals: Vec<RefusalRow>) -> Vec<RefusalRow> {
-    let more = refusals.len().saturating_sub(KEPT_REFUSALS);
+    let more = refusals.len().saturating_sub(MOST_REFUSALS);
     if more > 0 {
-        refusals.truncate(KEPT_REFUSALS);
+        refusals.truncate(MOST_REFUSALS);
         let rest = RefusalCode::Other.because(format!("{more} more were refused"));
         refusals.push(rest.row(0, RefusedWish::Several));
     }
@@ -213,6 +213,7 @@ fn carry_out(
             slot,
             agent,
             environment,
+            resources,
         } => {
             let wanted = Launch {
                 workload: *workload,
@@ -221,6 +222,7 @@ fn carry_out(
                 slot: *slot,
                 agent: *agent,
                 environment,
+                resources,
             };
             launched.extend(launch(state, context, seat, wanted)?);
             Ok(())

@@ -10,7 +10,7 @@ use kelson_model::request::{DeclareGone, Refusal};
 use kelson_model::text::number;
 
 use crate::context::Context;
-use crate::lifecycle::{live_on, lose};
+use crate::lifecycle::{live_on, lose, move_reservations};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
@@ -77,4 +77,5 @@ pub(super) fn give_up(state: &mut State, context: &Context, id: AgentId) {
     for task in tasks {
         lose(state, context, task, "its agent is gone");
     }
+    move_reservations(state, context, id);
 }

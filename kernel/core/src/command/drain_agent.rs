@@ -8,6 +8,7 @@ use kelson_model::text;
 
 use crate::command::declare_gone::known;
 use crate::context::Context;
+use crate::lifecycle::fill_reservations;
 use crate::record::{Agent, Drain};
 use crate::reply::Reply;
 use crate::state::State;
@@ -51,6 +52,7 @@ pub(super) fn apply_resume(
         put(state, &agent, None);
         let message = format!("{} takes tasks again", command.agent);
         state.push_event(context.event("AgentResumed", None, message));
+        fill_reservations(state, context, Some(command.agent));
     }
     Ok(context.done(None))
 }

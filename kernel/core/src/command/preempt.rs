@@ -1,5 +1,7 @@
 //! Preempt: agents make room for a demand of higher priority that finds none. Who gives way is
-//! found out here, whatever the leader thought.
+//! found out here, whatever the leader thought; of tasks that start together for all, or nobody.
+
+use std::sync::Arc;
 
 use kelson_model::id::AgentId;
 
@@ -7,6 +9,7 @@ use crate::allocator::{Budgets, Claimant, Outlook};
 use crate::context::Context;
 use crate::lifecycle::claim_room;
 use crate::port::SeatId;
+use crate::record::Agent;
 use crate::reply::Reply;
 use crate::state::State;
 
@@ -38,19 +41,26 @@ pub(super) fn apply(state: &mut State, context: &Context, command: &Preempt) -> 
     };
     let matchers = claimant.matchers(state, &command.seat);
     let mut budgets = Budgets::of(state);
+    if claimant.is_gang() {
+        let agents = command.agents.iter().take(Preempt::MOST);
+        let agents = agents.filter_map(|id| state.agents.get(id).cloned());
+        let agents: Vec<Arc<Agent>> = agents.filter(|agent| matchers.suits(agent)).collect();
+        let victims = claimant.gather(state, &agents, &mut budgets);
+        claim_room(state, context, &claimant.demand, &victims);
+        return context.done(None);
+    }
     let mut left = claimant.left;
     for id in command.agents.iter().take(Preempt::MOST) {
         let agent = state.agents.get(id).cloned();
         let Some(agent) = agent.filter(|agent| left > 0 && matchers.suits(agent)) else {
             continue;
         };
-        match claimant.look_at(state, &agent, left, &mut budgets) {
+        match claimant.look_at(state, &agent, (left, 1), &mut budgets) {
             Outlook::Room(count) => left = left.saturating_sub(count),
             Outlook::Victims(victims) => {
                 left = left.saturating_sub(victims.count);
                 budgets.spend(state, &victims.tasks);
-                let (demand, count) = (&claimant.demand, victims.count);
-                claim_room(state, context, agent.id, demand, count, victims.tasks);
+                claim_room(state, context, &claimant.demand, &[victims]);
             }
             Outlook::Nothing => {}
         }

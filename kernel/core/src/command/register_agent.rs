@@ -12,6 +12,7 @@ use serde::Deserialize;
 
 use crate::command::session::{over, unknown};
 use crate::context::Context;
+use crate::lifecycle::fill_reservations;
 use crate::record::Agent;
 use crate::reply::Reply;
 use crate::state::State;
@@ -34,11 +35,17 @@ pub struct RegisterAgent {
 }
 
 impl RegisterAgent {
+    /// Whether a cluster of this version knows all that the agent has.
+    pub fn is_known_since(&self, cluster_version: u32) -> bool {
+        let has = &self.description;
+        cluster_version >= 2 || (has.devices.is_empty() && has.resources.others.is_empty())
+    }
+
     /// The same as far as a cluster of this version knows what an agent may have. One that has more
-    /// says so when it attaches again.
+    /// attaches again when that is known.
     #[must_use]
     pub fn known_since(mut self, cluster_version: u32) -> Self {
-        if cluster_version < 2 {
+        if !self.is_known_since(cluster_version) {
             self.description.devices = Devices::new();
             self.description.resources.others = Others::default();
         }
@@ -124,6 +131,7 @@ pub(super) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
             taken_ports: OrdMap::new(),
             unfit_until: ClusterTime(0),
             used_devices: OrdMap::new(),
+            reservations: Vec::new(),
             description,
             room_version: state.next_room_version(),
         },
@@ -146,6 +154,7 @@ pub(super) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
     };
     state.push_event(event);
     state.put_agent(agent);
+    fill_reservations(state, context, Some(id));
     Reply::Attached {
         agent: id,
         session: context.index,

@@ -4,6 +4,7 @@ use kelson_model::code::Code;
 use kelson_model::request::Refusal;
 
 use crate::context::Context;
+use crate::lifecycle::fill_reservations;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
@@ -35,5 +36,7 @@ pub(super) fn apply(
         let message = format!("the cluster's version is {version}, and was {present}");
         state.push_event(context.event("ClusterVersionRaised", None, message));
     }
+    // What manifests said before is in force from here on.
+    fill_reservations(state, context, None);
     Ok(context.done(None))
 }

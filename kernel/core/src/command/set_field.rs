@@ -9,7 +9,7 @@ use kelson_model::template::TaskTemplate;
 use serde_json::Value;
 
 use crate::context::Context;
-use crate::lifecycle::grow_volumes;
+use crate::lifecycle::{grow_volumes, settle_reservations};
 use crate::object::Object;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -124,6 +124,7 @@ pub(super) fn apply(
     let generation = object.generation;
     state.put_object(object);
     grow_volumes(state, context, &command.object);
+    settle_reservations(state, context, &command.object);
     Ok(context.done(Some(generation)))
 }
 

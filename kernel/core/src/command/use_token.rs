@@ -142,6 +142,7 @@ fn admit_agent(
         taken_ports: OrdMap::new(),
         unfit_until: ClusterTime(0),
         used_devices: OrdMap::new(),
+        reservations: Vec::new(),
         room_version,
     });
     Ok(id)

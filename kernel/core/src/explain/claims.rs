@@ -65,7 +65,7 @@ pub(super) fn explain_claims(state: &State, demand: &Demand) -> Option<Explanati
 }
 
 /// `a, b, c and 4 more`; nothing where there is none.
-fn few(names: &[String]) -> Option<String> {
+pub(super) fn few(names: &[String]) -> Option<String> {
     let told = names.get(..TOLD).unwrap_or(names).join(", ");
     match names.len() {
         0 => None,

@@ -9,6 +9,7 @@ use kelson_model::template::TaskTemplate;
 use kelson_model::text::number;
 
 use super::claims::explain_claims;
+use super::reservations::explain_kept;
 use super::together::explain_gang;
 use super::volumes::{explain_awaited, explain_home};
 use super::{Explanation, explain_limits, line};
@@ -141,6 +142,17 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
             format!("{tasks} of {wanted} {wait}: {message}{others}{stay}"),
         );
     }
+    let with_room = sieve.left.clone();
+    if let Some(namespace) = namespace
+        && sieve.is_empty_without(
+            |agents| format!("{agents} with reserved room"),
+            |agent| agent.free_for(namespace).fits(wanted),
+        )
+    {
+        let (others, kept) = (sieve.others(), explain_kept(&with_room, namespace));
+        let message = format!("{tasks} of {wanted} {wait}: {kept}{others}");
+        return line("Reserved", message);
+    }
     let lacks = |agent: &Agent| FreeDevices::of(agent).pick(wanted).err();
     let first = sieve.left.first().and_then(|agent| lacks(agent));
     if sieve.is_empty_without(
@@ -250,14 +262,13 @@ fn who_stays(state: &State, demand: &Demand, agents: &[&Arc<Agent>]) -> String {
         let own = state.priority_of(task.workload(), task.template());
         !task.state().is_terminal() && own < rank
     };
-    let is_gang = demand.least() > 1;
-    if rank.is_revocable() || rank.is_default() && !is_gang || !tasks.any(is_lower) {
+    let is_usual = rank.is_default() && !demand.spares_others;
+    if rank.is_revocable() || is_usual || !tasks.any(is_lower) {
         return String::new();
     }
-    if is_gang {
-        return "; those of a lower priority there stay, since nobody gives way to tasks that start \
-                together"
-            .to_owned();
+    if demand.spares_others {
+        let why = "; those of a lower priority there stay, since the scheduler wants nobody to go";
+        return why.to_owned();
     }
     let namespace = state.workloads.get(&demand.workload);
     let preempts = namespace.is_some_and(|key| state.allowance(&key.namespace).preempts);

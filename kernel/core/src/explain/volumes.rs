@@ -40,7 +40,7 @@ pub(super) fn explain_volumes(state: &State, object: &Object) -> Vec<Explanation
         }
         (wish.size > volume.size && volume.orphaned.is_none()).then(|| {
             let (has, wanted) = (volume.size.for_people(), wish.size.for_people());
-            let left = left_on(state, agent).for_people();
+            let left = left_on(state, agent, &object.key.namespace).for_people();
             let message =
                 format!("{which} has {has} where {wanted} are asked for: {agent} has {left} left");
             line("VolumeSmall", message)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kelson_model::agent::{AgentDescription, AgentState, PortRange};
 use kelson_model::framework::{Ceiling, Description, FaultCause, KindDescription, Limits};
 use kelson_model::member::{MemberDescription, Supports};
+use kelson_model::namespace::Reservation;
 use kelson_model::request::{DeclareGone, DrainAgent, MoveTasks, ResumeAgent, SetLossLimit};
 use kelson_model::session::SessionEnd;
 
@@ -137,7 +138,7 @@ form!(AgentDescription {
 form!(Agent {
     id, token, speaker, incarnation, session, description, attributes as Name, state, state_since, state_at,
     is_written_off, is_awaited, drain, used, used_ports, used_in_range, last_port, taken_ports, room_version,
-    used_devices since 2, claim since 2, unfit_until since 2,
+    used_devices since 2, claim since 2, unfit_until since 2, reservations since 2,
 });
 form!(Claim {
     workload,
@@ -148,6 +149,7 @@ form!(Claim {
     until
 });
 form!(HeldDevice { resource as Name, id as Name, share });
+form!(Reservation { namespace, name as Name, resources, used });
 form!(Drain {
     by,
     reason as Name,

@@ -99,6 +99,7 @@ fn row(key: u64) -> Demand {
             min: near,
             until: ClusterTime(far),
         }),
+        spares_others: is_odd,
     }
 }
 
@@ -112,6 +113,7 @@ fn strange(op: Op, count: usize) -> Vec<Operation> {
             slot: 0,
             agent: AgentId(u64::MAX / 2),
             environment: BTreeMap::new(),
+            resources: BTreeMap::new(),
         },
         other => other.clone(),
     };
@@ -141,18 +143,22 @@ fn turns(count: usize) -> Vec<CommitTurn> {
         RolloutState::RolledBack,
         RolloutState::Paused,
     ];
-    let launch = |variables: u32| Op::Launch {
+    let size = |number: u32| (format!("{number:065}"), u64::MAX);
+    let launch = |variables: u32, sizes: u32| Op::Launch {
         workload,
         generation,
         template: u32::MAX,
         slot: u32::MAX,
         agent: AgentId(u64::MAX),
         environment: (0..variables).map(variable).collect(),
+        resources: (0..sizes).map(size).collect(),
     };
     let mut ops = vec![
-        launch(0),
-        launch(1),
-        launch(32),
+        launch(0, 0),
+        launch(1, 0),
+        launch(32, 0),
+        launch(0, 1),
+        launch(32, 19),
         Op::Forget {
             task: TaskId(u64::MAX),
         },
@@ -270,6 +276,7 @@ fn a_launch_takes_six_to_ten_bytes() {
             slot: u32::try_from(n % 500).unwrap(),
             agent: AgentId(1 + (n * 7919) % 2000),
             environment: BTreeMap::new(),
+            resources: BTreeMap::new(),
         },
     };
     let turn = CommitTurn {

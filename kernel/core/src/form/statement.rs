@@ -112,18 +112,23 @@ impl Way<BTreeMap<String, Vec<String>>> for Name {
     }
 }
 
-impl Way<BTreeMap<String, u16>> for Name {
-    fn put(value: &BTreeMap<String, u16>, to: &mut Writer) {
-        to.count(value.len());
-        for (name, value) in value {
-            to.name(name);
-            value.put(to);
-        }
-    }
-    fn take(from: &mut Reader<'_>) -> Result<BTreeMap<String, u16>, FormError> {
-        take_pairs(from, |from| Ok((from.name()?.to_owned(), u16::take(from)?)))
-    }
+macro_rules! named_numbers {
+    ($($type:ident)*) => {
+        $(impl Way<BTreeMap<String, $type>> for Name {
+            fn put(value: &BTreeMap<String, $type>, to: &mut Writer) {
+                to.count(value.len());
+                for (name, value) in value {
+                    to.name(name);
+                    value.put(to);
+                }
+            }
+            fn take(from: &mut Reader<'_>) -> Result<BTreeMap<String, $type>, FormError> {
+                take_pairs(from, |from| Ok((from.name()?.to_owned(), $type::take(from)?)))
+            }
+        })*
+    };
 }
+named_numbers!(u16 u64);
 
 /// Whether a field that a level does not have says nothing.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

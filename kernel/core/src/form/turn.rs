@@ -34,8 +34,8 @@ numbers!(RefusalCode, "code of a refusal" {
     6 = NamespaceLimit, 7 = Beyond,
 });
 
-/// Since which cluster version a launch may have an environment.
-const ENVIRONMENTS: u32 = 2;
+/// Since which cluster version a launch may have more than its row says.
+const MORE_OF_LAUNCHES: u32 = 2;
 
 /// The kinds of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,6 +118,7 @@ impl<'a> Row<'a> {
                 slot,
                 agent,
                 environment: _,
+                resources: _,
             } => {
                 let (template, slot) = (u64::from(*template), u64::from(*slot));
                 let numbers = [group, workload.0, *generation, template, slot, agent.0];
@@ -187,6 +188,7 @@ impl<'a> Row<'a> {
                 slot: small(fourth)?,
                 agent: AgentId(fifth),
                 environment: BTreeMap::new(),
+                resources: BTreeMap::new(),
             },
             Kind::Kill => Op::Kill {
                 task,
@@ -214,11 +216,7 @@ impl<'a> Row<'a> {
             Kind::Reply => Op::Reply {
                 call: Index(first),
                 answer: CallAnswer {
-                    is_done: match second {
-                        0 => false,
-                        1 => true,
-                        _ => return Err(FormError::Value("yes or no")),
-                    },
+                    is_done: yes_or_no(second)?,
                     text,
                 },
             },
@@ -231,8 +229,16 @@ impl<'a> Row<'a> {
     }
 }
 
+fn yes_or_no(number: u64) -> Result<bool, FormError> {
+    match number {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(FormError::Value("yes or no")),
+    }
+}
+
 /// How many come, then kind and length of each run of one kind, then the rows of each kind, then
-/// the environments of launches.
+/// what more launches say.
 impl Way<Vec<Operation>> for Columns {
     fn put(value: &Vec<Operation>, to: &mut Writer) {
         let rows: Vec<Row<'_>> = value.iter().map(Row::of).collect();
@@ -259,7 +265,7 @@ impl Way<Vec<Operation>> for Columns {
                 row.texts.iter().take(texts).for_each(|text| to.name(text));
             }
         }
-        put_environments(value, to);
+        put_more_of_launches(value, to);
     }
 
     fn take(from: &mut Reader<'_>) -> Result<Vec<Operation>, FormError> {
@@ -290,31 +296,35 @@ impl Way<Vec<Operation>> for Columns {
                 operations.push(row.operation()?);
             }
         }
-        if from.level() >= ENVIRONMENTS {
-            take_environments(&mut operations, from)?;
+        if from.level() >= MORE_OF_LAUNCHES {
+            take_more_of_launches(&mut operations, from)?;
         }
         Ok(operations)
     }
 }
 
-/// How many launches have an environment; then, for each, how many operations lie between it and
-/// the one before, and its variables.
-fn put_environments(operations: &[Operation], to: &mut Writer) {
-    let launches = operations
-        .iter()
-        .enumerate()
-        .filter_map(|(place, operation)| {
-            let Op::Launch { environment, .. } = &operation.op else {
-                return None;
-            };
-            (!environment.is_empty()).then_some((place, environment))
-        });
-    let launches: Vec<(usize, &BTreeMap<String, String>)> = launches.collect();
-    if to.level() < ENVIRONMENTS {
+/// How many launches have an environment or sizes of their own; then, for each, how many operations
+/// lie between it and the one before, its variables, and how much it takes of which resources.
+fn put_more_of_launches(operations: &[Operation], to: &mut Writer) {
+    let places = operations.iter().enumerate();
+    let launches = places.filter_map(|(place, operation)| {
+        let Op::Launch {
+            environment,
+            resources,
+            ..
+        } = &operation.op
+        else {
+            return None;
+        };
+        let says_more = !environment.is_empty() || !resources.is_empty();
+        says_more.then_some((place, environment, resources))
+    });
+    let launches: Vec<_> = launches.collect();
+    if to.level() < MORE_OF_LAUNCHES {
         if !launches.is_empty() {
             to.refuse(FormError::NotYet {
-                what: "the environment of a launch",
-                since: ENVIRONMENTS,
+                what: "the environment or size of a launch",
+                since: MORE_OF_LAUNCHES,
                 version: to.level(),
             });
         }
@@ -322,24 +332,34 @@ fn put_environments(operations: &[Operation], to: &mut Writer) {
     }
     to.count(launches.len());
     let mut next = 0;
-    for (place, environment) in launches {
+    for (place, environment, resources) in launches {
         to.count(place - next);
         Name::put(environment, to);
+        Name::put(resources, to);
         next = place + 1;
     }
 }
 
-fn take_environments(operations: &mut [Operation], from: &mut Reader<'_>) -> Result<(), FormError> {
+fn take_more_of_launches(
+    operations: &mut [Operation],
+    from: &mut Reader<'_>,
+) -> Result<(), FormError> {
     let mut rest = operations.iter_mut();
-    for _ in 0..from.count(4)? {
+    for _ in 0..from.count(5)? {
         let between = from.small()?;
         let launch = rest.nth(between).map(|operation| &mut operation.op);
-        let Some(Op::Launch { environment, .. }) = launch else {
-            return Err(FormError::Value("a launch with an environment"));
+        let Some(Op::Launch {
+            environment,
+            resources,
+            ..
+        }) = launch
+        else {
+            return Err(FormError::Value("a launch that says more"));
         };
         *environment = Name::take(from)?;
-        if environment.is_empty() {
-            return Err(FormError::Value("an environment"));
+        *resources = Name::take(from)?;
+        if environment.is_empty() && resources.is_empty() {
+            return Err(FormError::Value("what more a launch says"));
         }
     }
     Ok(())
@@ -411,7 +431,8 @@ impl Way<Vec<StateWrite>> for Columns {
     }
 }
 
-/// The level since which a row of demand may name its agent, or among how many to choose.
+/// The level since which a row of demand may name its agent, or among how many to choose, and may
+/// spare others.
 const PINNED: u32 = 2;
 
 /// The level since which a row of demand may be of tasks that start together.
@@ -419,22 +440,23 @@ const TOGETHER: u32 = 2;
 
 /// How many numbers a row of demand has on a level.
 fn demand_width(level: u32) -> usize {
-    if level >= PINNED { 9 } else { 7 }
+    if level >= PINNED { 10 } else { 7 }
 }
 
 impl Way<Vec<Demand>> for Columns {
     fn put(value: &Vec<Demand>, to: &mut Writer) {
         let level = to.level();
-        let is_new = |demand: &Demand| demand.agent.is_some() || demand.choices > 0;
+        let is_new =
+            |demand: &Demand| demand.agent.is_some() || demand.choices > 0 || demand.spares_others;
         if level < PINNED && value.iter().any(is_new) {
             to.refuse(FormError::NotYet {
-                what: "the agents of a demand",
+                what: "what a demand asks of agents",
                 since: PINNED,
                 version: level,
             });
         }
         to.count(value.len());
-        let rows: Vec<[u64; 9]> = value.iter().map(demand_row).collect();
+        let rows: Vec<[u64; 10]> = value.iter().map(demand_row).collect();
         put_columns(&rows, demand_width(level), to);
         put_together(value, to);
     }
@@ -513,7 +535,7 @@ impl Way<Arc<Vec<Demand>>> for Columns {
     }
 }
 
-fn demand_row(demand: &Demand) -> [u64; 9] {
+fn demand_row(demand: &Demand) -> [u64; 10] {
     let Demand {
         key,
         workload,
@@ -525,6 +547,7 @@ fn demand_row(demand: &Demand) -> [u64; 9] {
         agent,
         choices,
         together: _,
+        spares_others,
     } = demand;
     [
         *key,
@@ -536,10 +559,11 @@ fn demand_row(demand: &Demand) -> [u64; 9] {
         i64::from(*priority).cast_unsigned(),
         agent.map_or(0, |agent| agent.0),
         u64::from(*choices),
+        u64::from(*spares_others),
     ]
 }
 
-fn demand_of(row: [u64; 9]) -> Result<Demand, FormError> {
+fn demand_of(row: [u64; 10]) -> Result<Demand, FormError> {
     let [
         key,
         workload,
@@ -550,6 +574,7 @@ fn demand_of(row: [u64; 9]) -> Result<Demand, FormError> {
         priority,
         agent,
         choices,
+        spares_others,
     ] = row;
     Ok(Demand {
         key,
@@ -562,5 +587,6 @@ fn demand_of(row: [u64; 9]) -> Result<Demand, FormError> {
         agent: (agent > 0).then_some(AgentId(agent)),
         choices: small(choices)?,
         together: None,
+        spares_others: yes_or_no(spares_others)?,
     })
 }

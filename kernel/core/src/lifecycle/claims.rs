@@ -4,7 +4,8 @@
 //! others in their place before. What is left then is ended, and the room is kept for whoever asked
 //! for it. In the same way an agent lets tasks go that would stand better elsewhere: the room is
 //! for nobody then, so that none of them comes back. *Guarantees:* where it is not wanted any more,
-//! those that have not gone stay; and whoever might stay is never ended.
+//! or would not be enough for tasks that start together, those that have not gone stay; and whoever
+//! might stay is never ended.
 
 use std::sync::Arc;
 
@@ -14,33 +15,49 @@ use kelson_model::task::StopReason;
 use kelson_model::text::number;
 
 use super::order_stop;
+use crate::allocator::Victims;
 use crate::assignment::template_of;
 use crate::context::Context;
 use crate::port::Demand;
 use crate::record::Agent;
 use crate::state::{Claim, KEPT, MOVING, NOTICE, State};
 
-/// Has an agent make room for so many tasks of a demand: these give way.
+/// Has agents make room for tasks of a demand: these give way there. What one of them has is kept
+/// until all have had the time to make theirs.
 pub(crate) fn claim_room(
     state: &mut State,
     context: &Context,
-    id: AgentId,
     demand: &Demand,
-    count: u32,
-    leaving: Vec<TaskId>,
+    victims: &[Victims],
 ) {
+    let all = victims.iter().flat_map(|victims| &victims.tasks);
+    let known = all.filter_map(|task| state.tasks.get(*task));
+    let grace = known.filter_map(|task| Some(template_of(state, task)?.stop.grace));
+    let grace = grace.max().unwrap_or(Millis(0));
+    for victims in victims {
+        claim_one(state, context, demand, victims, grace);
+    }
+}
+
+/// Has one agent make room, which is kept for a while after the time that the others take.
+fn claim_one(
+    state: &mut State,
+    context: &Context,
+    demand: &Demand,
+    victims: &Victims,
+    grace: Millis,
+) {
+    let (id, leaving) = (victims.agent, victims.tasks.clone());
     let Some(agent) = state.agents.get(&id).cloned() else {
         return;
     };
     let Some(key) = state.workloads.get(&demand.workload).cloned() else {
         return;
     };
-    let known = || leaving.iter().filter_map(|task| state.tasks.get(*task));
-    let grace = known().filter_map(|task| Some(template_of(state, task)?.stop.grace));
-    let grace = grace.max().unwrap_or(Millis(0));
     let deadline = context.now.after(NOTICE);
     let priority = state.priority_of(demand.workload, demand.template);
-    let told: Vec<_> = known()
+    let known = leaving.iter().filter_map(|task| state.tasks.get(*task));
+    let told: Vec<_> = known
         .map(|task| {
             let message = format!(
                 "{} gives way to {key}, which has priority {priority}: what is left of it on {id} in {NOTICE} is ended",
@@ -49,17 +66,21 @@ pub(crate) fn claim_room(
             context.event("GivesWay", Some(task.object()), message)
         })
         .collect();
-    let others = number(u64::try_from(leaving.len()).unwrap_or(u64::MAX), "task");
-    let message = format!(
-        "{id} makes room for {} of {key}: {others} of lower priority there to give way",
-        number(count, "task")
-    );
+    let tasks = number(victims.count, "task");
+    let message = if leaving.is_empty() {
+        format!("{id} keeps room for {tasks} of {key}")
+    } else {
+        let others = number(u64::try_from(leaving.len()).unwrap_or(u64::MAX), "task");
+        format!(
+            "{id} makes room for {tasks} of {key}: {others} of lower priority there to give way"
+        )
+    };
     state.push_event(context.event("MakesRoom", Some(&key), message));
     told.into_iter().for_each(|event| state.push_event(event));
     let claim = Claim {
         workload: Some(demand.workload),
         template: demand.template,
-        count,
+        count: victims.count,
         leaving,
         deadline,
         until: deadline.after(grace).after(KEPT),
@@ -107,7 +128,8 @@ fn begin(state: &mut State, agent: &Agent, claim: Claim) {
 
 /// Notes that a task was launched, maybe in room that was made for it.
 pub(super) fn fill_claim(state: &mut State, id: AgentId, task: TaskId) {
-    let Some(agent) = state.agents.get(&id).cloned() else {
+    let agent = state.agents.get(&id);
+    let Some(agent) = agent.filter(|agent| agent.claim.is_some()).cloned() else {
         return;
     };
     let (Some(claim), Some(task)) = (&agent.claim, state.tasks.get(task)) else {

@@ -173,6 +173,7 @@ fn launch(workload: u32, slot: u32) -> Op {
         slot,
         agent: AgentId(1),
         environment: BTreeMap::new(),
+        resources: BTreeMap::new(),
     }
 }
 
@@ -295,6 +296,7 @@ fn demand(generation: u64, count: u32) -> Demand {
         agent: None,
         choices: 0,
         together: None,
+        spares_others: false,
     }
 }
 
@@ -315,6 +317,7 @@ fn offered(state: &State, demand: Demand) -> u32 {
         &mut precedence,
         &seats,
         &held,
+        None,
         is_declined,
     );
     let offers = offers.values().flatten();
@@ -341,6 +344,37 @@ fn whoever_wants_more_than_any_agent_has_costs_no_look_at_each() {
     assert_eq!(steps::take(), 1);
     assert_eq!(offered(&state, demand(3, 1)), 0);
     assert_eq!(steps::take(), 0);
+}
+
+#[test]
+fn a_task_for_one_machine_costs_no_look_at_the_others() {
+    let mut state = cluster(1);
+    let known = state.agents.get(&AgentId(1)).unwrap().description.clone();
+    for number in 0..20 {
+        let register = RegisterAgent {
+            agent: None,
+            token: format!("token-{number}"),
+            incarnation: 1,
+            description: AgentDescription {
+                name: format!("machine-{}", number / 2),
+                ..AgentDescription::clone(&known)
+            },
+            cluster: String::new(),
+        };
+        put(&mut state, Command::RegisterAgent(register));
+    }
+    for (generation, machine, count) in [(2, "machine", 1), (3, "machine-7", 2), (4, "none", 0)] {
+        let constraint = json!({"attribute": "machine", "is": machine});
+        let set = SetField {
+            object: key("Service", "s0"),
+            path: "/spec/placement".to_owned(),
+            value: json!({"constraints": [constraint]}),
+        };
+        put(&mut state, Command::SetField(set));
+        steps::take();
+        let offered = offered(&state, demand(generation, 1));
+        assert_eq!((offered, steps::take()), (u32::from(count > 0), count));
+    }
 }
 
 #[test]

@@ -32,6 +32,8 @@ pub(crate) struct Launch<'a> {
     pub(crate) agent: AgentId,
     /// Variables that go over those of the template.
     pub(crate) environment: &'a BTreeMap<String, String>,
+    /// How much it takes of these resources, where that is less than the template asks for.
+    pub(crate) resources: &'a BTreeMap<String, u64>,
 }
 
 /// Starts a task of a seat: checks that it may, gives it an id, ports and devices, and takes what
@@ -52,6 +54,7 @@ pub(crate) fn launch(
         slot,
         agent,
         environment,
+        resources,
     } = wanted;
     let object = state.own_object(seat, workload)?;
     if object.is_removed {
@@ -73,6 +76,12 @@ pub(crate) fn launch(
         return Err(RefusalCode::Unknown.because("the generation has no such template"));
     };
     let spec = Arc::clone(spec);
+    let is_more = |(name, amount): &(&String, &u64)| **amount > spec.resources.amount_of(name);
+    if let Some((name, _)) = resources.iter().find(is_more) {
+        let reason = format!("the task would take more {name} than its template asks for");
+        return Err(RefusalCode::Beyond.because(reason));
+    }
+    let taken = spec.resources.at_most(resources);
     if agent == NOT_OFFERED && state.cluster_version >= OFFERS_SINCE {
         return Err(RefusalCode::NotOffered.because(format!(
             "slot {slot}: its offer is for another generation or template, or for fewer tasks"
@@ -100,15 +109,15 @@ pub(crate) fn launch(
         agent,
     };
     let disk = find_volumes(state, place, &spec.volumes).map_err(no_place)?;
-    let needed = spec.resources.plus(&disk);
-    if !host.free().fits(&needed) {
+    let needed = taken.plus(&disk);
+    if !host.free_for(&object.key.namespace).fits(&needed) {
         return Err(no_place("no room on the agent".to_owned()));
     }
     if let Some(reached) = state.limit_reached(&object.key.namespace, &needed) {
         return Err(RefusalCode::NamespaceLimit.because(reached.to_string()));
     }
     let (ports, last_port) = give_ports(host, &spec, context.now).map_err(no_place)?;
-    let devices = FreeDevices::of(host).pick(&spec.resources);
+    let devices = FreeDevices::of(host).pick(&taken);
     let devices = devices.map_err(no_place)?;
     let template_id = *template_id;
     let (attempts, refusals) = next_try(state, workload, slot, template_id);
@@ -116,7 +125,7 @@ pub(crate) fn launch(
         (shape.generation, shape.template, shape.template_id) == (generation, template, template_id)
             && *shape.seat == *seat
             && *shape.object == object.key
-            && shape.resources == spec.resources
+            && shape.resources == taken
             && shape.ports.iter().eq(ports.keys().copied())
     });
     let shape = known.ok_or_else(|| Shape {
@@ -126,7 +135,7 @@ pub(crate) fn launch(
         generation,
         template,
         template_id,
-        resources: spec.resources.clone(),
+        resources: taken,
         ports: ports.keys().map(|name| (*name).to_owned()).collect(),
     });
     let shape = shape.unwrap_or_else(|new| state.share_shape(new));

@@ -71,7 +71,10 @@ impl Step {
 
     fn of_many(self, first: TaskRef<'_>, tasks: &[TaskRef<'_>]) -> String {
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-        let agents: BTreeSet<AgentId> = tasks.iter().map(|task| task.agent()).collect();
+        let mut agents: Vec<AgentId> = tasks.iter().map(|task| task.agent()).collect();
+        // Many on one agent follow each other: few are left to be sorted.
+        agents.dedup();
+        let agents: BTreeSet<AgentId> = agents.into_iter().collect();
         let agents = number(count(agents.len()), "agent");
         let tasks = number(count(tasks.len()), "task");
         let (name, generation) = (first.name(), first.generation());

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, VolumeId};
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Bytes;
 use kelson_model::resources::Resources;
 use kelson_model::template::{TaskTemplate, VolumeWish};
@@ -13,7 +13,7 @@ use kelson_model::volume::{KEEPS_VOLUMES, VolumeState};
 use crate::allocator::attribute;
 use crate::context::Context;
 use crate::record::Volume;
-use crate::state::{State, VOLUMES_SINCE};
+use crate::state::{State, VOLUMES_SINCE, kept_from};
 use crate::tasks::TaskRef;
 
 /// A slot that a task is launched in.
@@ -158,7 +158,8 @@ fn grow(state: &mut State, context: &Context, id: VolumeId, wanted: Bytes) -> bo
         let limit = state.limit_reached(&volume.object.namespace, &Volume::disk(Bytes(more)));
         limit.is_some()
     };
-    if more == 0 || more > left_on(state, volume.agent).0 || is_limited() {
+    let left = left_on(state, volume.agent, &volume.object.namespace);
+    if more == 0 || more > left.0 || is_limited() {
         return false;
     }
     let (from, to) = (volume.size.for_people(), wanted.for_people());
@@ -171,11 +172,14 @@ fn grow(state: &mut State, context: &Context, id: VolumeId, wanted: Bytes) -> bo
     true
 }
 
-/// The disk of an agent that nothing holds.
-pub(crate) fn left_on(state: &State, agent: AgentId) -> Bytes {
-    let agent = state.agents.get(&agent);
-    let left = agent.map(|agent| agent.description.resources.minus(&agent.used));
-    left.unwrap_or_default().disk
+/// The disk of an agent that nothing holds, and that is not kept from a namespace.
+pub(crate) fn left_on(state: &State, agent: AgentId, namespace: &Namespace) -> Bytes {
+    let Some(agent) = state.agents.get(&agent) else {
+        return Bytes(0);
+    };
+    let left = agent.description.resources.minus(&agent.used);
+    let kept = kept_from(&agent.reservations, &left, Some(namespace));
+    left.minus(&kept).disk
 }
 
 /// Says of the volumes that are made with a task what its agent says of its program: where that has

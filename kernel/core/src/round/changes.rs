@@ -41,7 +41,7 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
             seats
         }
     };
-    let Some(keys) = state.changed_since(since) else {
+    let Some(keys) = state.noted_since(since) else {
         for key in state.objects.keys() {
             note_object(state, memory, key);
         }
@@ -50,29 +50,30 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
         }
         return unsure;
     };
+    let keys: Vec<&RowKey> = keys.collect();
     if keys.iter().any(|key| matches!(key, RowKey::Framework(_))) {
         note_owners(state, memory);
     }
     let mut tasks: BTreeMap<&SeatId, Vec<TaskId>> = BTreeMap::new();
     for key in keys {
         match key {
-            RowKey::Object(object) => note_object(state, memory, &object),
+            RowKey::Object(object) => note_object(state, memory, object),
             RowKey::Task(id) => {
-                if let Some(task) = state.tasks.get(id) {
-                    tasks.entry(task.seat()).or_default().push(id);
+                if let Some(task) = state.tasks.get(*id) {
+                    tasks.entry(task.seat()).or_default().push(*id);
                     if task.state() == TaskState::Finished {
                         memory.precedence.note_end(task.agent());
                     }
                 }
             }
             RowKey::Agent(id) => {
-                for seat in seats_on(state, id) {
-                    memory.news(seat).agents.insert(id);
+                for seat in seats_on(state, *id) {
+                    memory.news(seat).agents.insert(*id);
                 }
             }
             RowKey::Framework(framework) => {
-                let from = state.seats.range(SeatId::first_of(&framework)..);
-                for (seat, _) in from.take_while(|(seat, _)| seat.framework == *framework) {
+                let from = state.seats.range(SeatId::first_of(framework)..);
+                for (seat, _) in from.take_while(|(seat, _)| seat.framework == **framework) {
                     // There is nothing to show of it, and a turn all the same.
                     memory.news(seat).is_framework_new = true;
                 }

@@ -12,8 +12,8 @@ use kelson_model::time::ClusterTime;
 use super::PlannedTurn;
 use super::pace::{Full, Pace};
 use super::patience::Patience;
-use crate::allocator::{Precedence, Rooms};
-use crate::port::{Demand, SeatId, TurnFault, TurnOutcome, WorkloadRow};
+use crate::allocator::{Precedence, Progress, Rooms};
+use crate::port::{Demand, Op, SeatId, TurnFault, TurnOutcome, WorkloadRow};
 use crate::reply::Reply;
 use crate::rows::Changes;
 use crate::state::State;
@@ -21,6 +21,8 @@ use crate::state::State;
 /// First and longest pause of a seat whose turn was void; it doubles in between.
 const FIRST_PAUSE: Millis = Millis(1000);
 const LONGEST_PAUSE: Millis = Millis(60_000);
+/// How long until the next part is looked at of a demand that is too long for one round.
+const NEXT_PART: Millis = Millis(50);
 /// How many turns in a row may be void that were told something.
 const MOST_HEARINGS: u32 = 8;
 
@@ -38,10 +40,14 @@ pub struct RoundMemory {
     pub(super) rooms: Rooms,
     /// For which demand room is held back.
     pub(super) precedence: Precedence,
+    /// How far the demands of seats were looked at that are too long for one round.
+    pub(super) progress: Progress,
     /// Who is offered nothing for the sake of others that are about to say what they want.
     pub(super) patience: Patience,
+    /// What turns under way may come to hold together.
+    pub(super) offered: Resources,
     /// Seats that have not seen all that has changed.
-    behind: BTreeSet<SeatId>,
+    behind: Behind,
     /// Seats that are to be looked at in the next round.
     stirred: BTreeSet<SeatId>,
     /// When a seat is to be looked at although nothing has stirred it.
@@ -58,6 +64,52 @@ pub struct RoundMemory {
     pub(super) is_unpaced: bool,
 }
 
+/// Seats by up to which entry they have seen all that has changed.
+#[derive(Debug, Clone, Default)]
+struct Behind {
+    seats: BTreeMap<SeatId, Index>,
+    order: BTreeMap<Index, usize>,
+}
+
+impl Behind {
+    fn has(&self, seat: &SeatId) -> bool {
+        self.seats.contains_key(seat)
+    }
+
+    fn insert(&mut self, seat: &SeatId, seen: Index) {
+        if self.seats.get(seat) != Some(&seen) {
+            self.remove(seat);
+            self.seats.insert(seat.clone(), seen);
+            *self.order.entry(seen).or_default() += 1;
+        }
+    }
+
+    fn remove(&mut self, seat: &SeatId) {
+        if let Some(seen) = self.seats.remove(seat)
+            && let Some(count) = self.order.get_mut(&seen)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.order.remove(&seen);
+            }
+        }
+    }
+
+    fn retain(&mut self, is_there: impl Fn(&SeatId) -> bool) {
+        let gone = self.seats.keys().filter(|seat| !is_there(seat));
+        let gone: Vec<SeatId> = gone.cloned().collect();
+        gone.iter().for_each(|seat| self.remove(seat));
+    }
+
+    /// What the one of the others has seen that has seen least.
+    fn first_but(&self, seat: &SeatId) -> Option<Index> {
+        let own = self.seats.get(seat);
+        let mut order = self.order.iter();
+        let others = order.find(|(seen, count)| own != Some(*seen) || **count > 1);
+        others.map(|(seen, _)| *seen)
+    }
+}
+
 /// What is remembered of one seat.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SeatMemory {
@@ -70,6 +122,8 @@ pub(super) struct SeatMemory {
     pub(super) declined: Declined,
     /// As of when offers were last cut for its demand.
     pub(super) cut: Option<Cut>,
+    /// The same of the beginning of a demand that is looked at in parts.
+    first_cut: Option<Cut>,
     /// The turn whose wish to be woken was answered.
     pub(super) woken: Option<u64>,
     pub(super) refused: Option<Refused>,
@@ -93,6 +147,8 @@ pub(super) struct Flight {
     /// What it may come to hold: all that it was offered, and where it chooses among agents as much
     /// as it asks for.
     pub(super) held: Resources,
+    /// Whether it has launched tasks that take less than it was offered for them.
+    pub(super) takes_less: bool,
 }
 
 /// What a cut of offers depends on beside the agents' room itself.
@@ -203,13 +259,14 @@ impl RoundMemory {
     /// What a seat has not been shown, to be added to: what has changed since the last round.
     pub(super) fn news(&mut self, seat: &SeatId) -> &mut Changes {
         self.stir(seat);
-        if !self.behind.contains(seat) {
-            self.behind.insert(seat.clone());
+        if !self.behind.has(seat) {
             let scanned = self.scanned.unwrap_or_default();
             let known = self.seat(seat);
             if known.flight.is_none() {
                 known.seen = known.seen.max(scanned);
             }
+            let seen = known.seen;
+            self.behind.insert(seat, seen);
         }
         self.seat(seat).pending.get_or_insert_default()
     }
@@ -228,20 +285,19 @@ impl RoundMemory {
 
     /// Up to which entry every seat has seen all that has changed, once this turn counts.
     pub fn common_cursor(&self, turn: &PlannedTurn) -> Index {
-        let seen = self.behind.iter().filter_map(|seat| {
-            let known = self.seats.get(seat)?;
-            if *seat != turn.request.seat {
-                return Some(known.seen);
-            }
-            known.pending.as_ref().map(|_| turn.cursor)
-        });
-        seen.chain(self.scanned).min().unwrap_or_default()
+        let seat = &turn.request.seat;
+        let known = self.seats.get(seat).filter(|_| self.behind.has(seat));
+        let own = known.and_then(|known| known.pending.as_ref().map(|_| turn.cursor));
+        let others = self.behind.first_but(seat);
+        let seen = others.into_iter().chain(own).chain(self.scanned);
+        seen.min().unwrap_or_default()
     }
 
     /// The seats that may be due: those that something has stirred, whose moment has come, or for
     /// whose demand there may be room.
     pub(super) fn take_stirred(&mut self, state: &State, now: ClusterTime) -> BTreeSet<SeatId> {
         let mut seats = std::mem::take(&mut self.stirred);
+        seats.extend(self.patience.renew(now));
         let room = Some((state.room_version, self.times_left));
         if self.room != room {
             self.room = room;
@@ -263,6 +319,7 @@ impl RoundMemory {
     /// Notes when a seat is to be looked at next at the latest, and whether it wants offers.
     pub(super) fn set_alarm(&mut self, seat: &SeatId, alarm: Option<ClusterTime>, wants: bool) {
         let known = self.seats.entry(seat.clone()).or_default();
+        let is_under_way = known.flight.is_some();
         let before = std::mem::replace(&mut known.alarm, alarm);
         if before != alarm {
             if let Some(before) = before {
@@ -274,17 +331,39 @@ impl RoundMemory {
         }
         if !wants {
             self.wanting.remove(seat);
-            self.patience.note(seat, None);
+            if !is_under_way {
+                self.patience.forget(seat);
+            }
         } else if !self.wanting.contains(seat) {
             self.wanting.insert(seat.clone());
         }
+    }
+
+    /// Has a seat looked at soon of whose demand only a part was; and once more from its beginning,
+    /// where room or the demand has changed since that was looked at.
+    pub(super) fn go_on(&mut self, seat: &SeatId, now: ClusterTime) {
+        let is_cut_short = self.progress.contains_key(seat);
+        let Some(known) = self.seats.get_mut(seat) else {
+            return;
+        };
+        let first = known.first_cut.take().or(known.cut);
+        if !is_cut_short && first == known.cut {
+            return;
+        }
+        known.first_cut = first.filter(|_| is_cut_short);
+        known.cut = None;
+        let until = now.after(NEXT_PART);
+        let alarm = known.alarm.map_or(until, |alarm| alarm.min(until));
+        self.patience.put_off(seat, until);
+        self.set_alarm(seat, Some(alarm), true);
     }
 
     /// When the next seat is to be looked at although nothing stirs it, or room comes free that is
     /// held back.
     pub(super) fn first_alarm(&self) -> Option<ClusterTime> {
         let alarm = self.alarms.first().map(|(at, _)| *at);
-        alarm.into_iter().chain(self.precedence.next()).min()
+        let others = [self.precedence.next(), self.patience.next()];
+        alarm.into_iter().chain(others.into_iter().flatten()).min()
     }
 
     /// Ends what is over of the room that is held back: that is news for all who wait for some.
@@ -393,22 +472,40 @@ impl RoundMemory {
         known.cut = None;
         known.declined = Declined::default();
         known.pending.get_or_insert_default().add(&turn.changes);
-        self.behind.insert(seat.clone());
+        let seen = known.seen;
+        self.behind.insert(seat, seen);
         self.stir(seat);
     }
 
-    /// Notes that the turn of a seat is over: the room that was kept for it is free, and whoever
-    /// waited for what it wants is looked at again.
+    /// Notes that a turn of a seat begins that may come to hold so much.
+    pub(super) fn begin_flight(&mut self, seat: &SeatId, held: Resources, since: ClusterTime) {
+        self.offered = self.offered.plus(&held);
+        self.seat(seat).flight = Some(Flight {
+            since,
+            held,
+            takes_less: false,
+        });
+    }
+
+    /// Notes that the turn of a seat is over: the room that was kept for it is free.
     fn end_flight(&mut self, seat: &SeatId) {
         self.rooms.release(seat);
         if let Some(flight) = self.seat(seat).flight.take() {
-            self.stirred.extend(self.patience.end(seat, flight.since));
+            self.offered = self.offered.minus(&flight.held);
+            self.patience.end(seat, flight.since);
         }
     }
 
     /// Notes what a turn wishes that ended well, before it becomes true.
     pub fn turn_wishes(&mut self, turn: &PlannedTurn, outcome: &TurnOutcome) {
-        self.seat(&turn.request.seat).wish = outcome.wake_at;
+        let known = self.seat(&turn.request.seat);
+        known.wish = outcome.wake_at;
+        if let Some(flight) = &mut known.flight {
+            let mut operations = outcome.operations.iter();
+            flight.takes_less = operations.any(|operation| {
+                matches!(&operation.op, Op::Launch { resources, .. } if !resources.is_empty())
+            });
+        }
     }
 
     /// Says that a turn counts: agents of which it has left something that it was offered are
@@ -435,7 +532,10 @@ impl RoundMemory {
             if has_launched {
                 self.stir_neighbours(seat, after);
             }
-            self.times_left += u64::from(left.values().any(|left| *left > 0));
+            let flight = self.seats.get(seat).and_then(|known| known.flight.as_ref());
+            let takes_less = flight.is_some_and(|flight| flight.takes_less);
+            let leaves_some = takes_less || left.values().any(|left| *left > 0);
+            self.times_left += u64::from(leaves_some);
         }
         self.stir(seat);
         self.end_flight(seat);
@@ -462,6 +562,8 @@ impl RoundMemory {
         }
         if !is_behind {
             self.behind.remove(seat);
+        } else if self.behind.has(seat) {
+            self.behind.insert(seat, turn.cursor);
         }
     }
 
@@ -490,6 +592,7 @@ impl RoundMemory {
             self.without_component.retain(is_there);
             self.alarms.retain(|(_, seat)| is_there(seat));
             self.precedence.retain(is_there);
+            self.progress.retain(|seat, _| is_there(seat));
             self.patience.retain(is_there);
         }
     }

@@ -109,7 +109,15 @@ fn unmet(state: &State, memory: &RoundMemory, id: &SeatId, seat: &Seat) -> Optio
     }
     let alone = BTreeMap::from([(id.clone(), Arc::clone(&seat.demand))]);
     let (mut rooms, mut precedence) = (memory.rooms.clone(), memory.precedence.clone());
-    let offers = cut_for(state, memory, &mut rooms, &mut precedence, &alone);
+    let mut progress = memory.progress.clone();
+    let offers = cut_for(
+        state,
+        memory,
+        &mut rooms,
+        &mut precedence,
+        &mut progress,
+        &alone,
+    );
     let offer = offers.values().flatten().next()?;
     Some(format!(
         "{} has room for its demand {}",

@@ -42,7 +42,8 @@ pub struct Claim {
 impl Claim {
     /// Whether it is for the tasks of a demand.
     pub(crate) fn is_for(&self, demand: &Demand) -> bool {
-        (self.workload, self.template) == (Some(demand.workload), demand.template)
+        let is_its = (self.workload, self.template) == (Some(demand.workload), demand.template);
+        is_its && !demand.spares_others
     }
 }
 
@@ -50,6 +51,10 @@ impl State {
     /// Until when a task is to go that gives way to others, or would stand better elsewhere;
     /// `None`: it need not go.
     pub fn leaves_by(&self, task: TaskRef<'_>) -> Option<ClusterTime> {
+        // Asked of every task that is shown, and few agents make room for anybody.
+        if !self.directory.unsettled().contains(&task.agent()) {
+            return None;
+        }
         let claim = self.agents.get(&task.agent())?.claim.as_ref()?;
         let is_leaving = !task.state().is_terminal() && claim.leaving.contains(&task.id());
         is_leaving.then_some(claim.deadline)
@@ -105,7 +110,8 @@ impl State {
     }
 
     /// Whether nobody would take the room any more: no task may go there, or none is wanted, or a
-    /// limit keeps it from starting; or all have gone that were to.
+    /// limit keeps it from starting, or others that must start with it have none; or all have gone
+    /// that were to.
     pub(crate) fn is_pointless(&self, agent: &Agent, claim: &Claim) -> bool {
         if claim.workload.is_none() {
             let known = claim.leaving.iter();
@@ -115,8 +121,17 @@ impl State {
         let may_start = self.demand_of(claim).is_some_and(|(namespace, row)| {
             let template = demanded_template(self, row);
             let limit = template.and_then(|it| self.limit_reached(namespace, &it.resources));
-            limit.is_none()
+            limit.is_none() && self.has_claims_for_all(row)
         });
         !agent.takes_tasks() || !may_start
+    }
+
+    /// Whether agents make room for all tasks of a demand that start together; any other is helped
+    /// by one.
+    fn has_claims_for_all(&self, row: &Demand) -> bool {
+        let least = row.least();
+        let claims = self.claims();
+        let claims = claims.filter(|(agent, claim)| agent.takes_tasks() && claim.is_for(row));
+        least == 1 || claims.map(|(_, claim)| claim.count).sum::<u32>() >= least
     }
 }

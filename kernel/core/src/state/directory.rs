@@ -1,18 +1,19 @@
-//! The directory: who is meant by a kind, a token or a task, kept beside the records so that
-//! nobody looks through all of them.
+//! The directory: who is meant by a kind, a token, a workload or a task, kept beside the records so
+//! that nobody looks through all of them.
 
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use kelson_model::agent::AgentState;
 use kelson_model::drift::{DriftState, Plane};
-use kelson_model::id::{AgentId, TaskId};
+use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::{Amount, Resources};
 
 use super::Records;
 use super::fleet::Fleet;
+use crate::object::Object;
 use crate::record::{Agent, Framework};
 
 /// A framework among those that handle a kind: those from git come before those in the box.
@@ -46,7 +47,11 @@ pub(super) struct Directory {
     unsettled: OrdSet<AgentId>,
     /// Agents that may have volumes of which nobody knows here yet.
     awaited: OrdSet<AgentId>,
+    /// Agents that keep room for a namespace.
+    keepers: OrdMap<Namespace, OrdSet<AgentId>>,
     tokens: OrdMap<Arc<str>, AgentId>,
+    /// The objects of workloads, which are asked for with each task.
+    workloads: OrdMap<WorkloadId, Arc<Object>>,
     handlers: OrdMap<String, Handlers>,
     leaving: OrdSet<ObjectKey>,
     /// Tasks of which an agent sees something differ.
@@ -58,6 +63,9 @@ impl Directory {
         let mut directory = Self::default();
         for agent in records.agents.values() {
             directory.put_agent(None, agent);
+        }
+        for object in records.objects.values() {
+            directory.put_object(object);
         }
         for framework in records.frameworks.values() {
             directory.put_framework(None, Some(framework));
@@ -75,6 +83,17 @@ impl Directory {
             if before.token != agent.token && self.tokens.get(&before.token) == Some(&agent.id) {
                 self.tokens.remove(&before.token);
             }
+            for one in &before.reservations {
+                let keepers = self.keepers.entry(one.namespace.clone()).or_default();
+                keepers.remove(&agent.id);
+                if keepers.is_empty() {
+                    self.keepers.remove(&one.namespace);
+                }
+            }
+        }
+        for one in &agent.reservations {
+            let keepers = self.keepers.entry(one.namespace.clone()).or_default();
+            keepers.insert(agent.id);
         }
         self.capacity.change(agent, u128::saturating_add);
         self.fleet.change(agent, u64::saturating_add);
@@ -105,6 +124,23 @@ impl Directory {
         self.tokens.get(token).copied()
     }
 
+    /// Takes an object in, where it has a workload.
+    pub(super) fn put_object(&mut self, object: &Arc<Object>) {
+        if let Some(workload) = object.workload {
+            self.workloads.insert(workload, Arc::clone(object));
+        }
+    }
+
+    /// Forgets the object of a workload.
+    pub(super) fn forget(&mut self, workload: WorkloadId) {
+        self.workloads.remove(&workload);
+    }
+
+    /// The object of a workload.
+    pub(super) fn object_of(&self, workload: WorkloadId) -> Option<&Arc<Object>> {
+        self.workloads.get(&workload)
+    }
+
     /// What all agents that are ready have, used or not.
     pub(super) fn capacity(&self) -> Resources {
         let bounded = |sum: u128| u64::try_from(sum).unwrap_or(u64::MAX);
@@ -126,6 +162,11 @@ impl Directory {
     /// The agents that belong to another cluster still, or have not said which volumes they have.
     pub(super) fn awaited(&self) -> &OrdSet<AgentId> {
         &self.awaited
+    }
+
+    /// The agents that keep room for the namespace with this path.
+    pub(super) fn keepers_of(&self, path: &str) -> Option<&OrdSet<AgentId>> {
+        self.keepers.get(path)
     }
 
     /// The agents on which time alone may change something.

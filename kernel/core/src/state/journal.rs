@@ -344,6 +344,23 @@ impl State {
         Some(found.into_iter().map(|(_, key)| key).collect())
     }
 
+    /// The same rows, events excepted, in no order and some of them more than once: for whoever
+    /// looks at each of them anyway. This looks at none.
+    pub fn noted_since(&self, since: Index) -> Option<impl Iterator<Item = &RowKey> + '_> {
+        let journal = &self.journal;
+        if since < journal.floor.max(journal.tombstone_floor) {
+            return None;
+        }
+        let rings = [&journal.changes, &journal.tombstones];
+        let noted = rings.into_iter().flat_map(move |ring| {
+            let newest_first = ring.iter().rev();
+            newest_first
+                .take_while(move |(index, _)| *index > since)
+                .map(|(_, key)| key)
+        });
+        Some(noted)
+    }
+
     /// The tasks that were dropped after `since`, with the agents that they were on: those agents
     /// may forget them. `None` where that is not known any more: then an agent is told the whole.
     pub fn dropped_tasks_since(

@@ -18,9 +18,9 @@ use crate::tasks::{Draft, Shape, TaskRef};
 impl State {
     /// Takes what a new task needs, ports and devices included, from its agent, namespace and seat.
     pub(crate) fn take(&mut self, task: TaskRef<'_>, last_port: u16, devices: Vec<HeldDevice>) {
-        self.account(task, |used| used.plus(task.resources()));
-        if let Some(agent) = self.records.agents.get_mut(&task.agent()) {
-            let agent = Arc::make_mut(agent);
+        let more = |used: &Resources| used.plus(task.resources());
+        self.charge(task.seat(), more);
+        if let Some(agent) = self.account(&task.object().namespace, task.agent(), more) {
             agent.last_port = last_port;
             agent.hold(task, (!devices.is_empty()).then(|| Arc::new(devices)));
         }
@@ -28,10 +28,10 @@ impl State {
 
     /// Gives back what an ended task has held: room is made on its agent.
     pub(crate) fn give_back(&mut self, task: TaskRef<'_>) {
-        self.account(task, |used| used.minus(task.resources()));
+        let less = |used: &Resources| used.minus(task.resources());
+        self.charge(task.seat(), less);
         let room_version = self.next_room_version();
-        if let Some(agent) = self.records.agents.get_mut(&task.agent()) {
-            let agent = Arc::make_mut(agent);
+        if let Some(agent) = self.account(&task.object().namespace, task.agent(), less) {
             agent.room_version = room_version;
             agent.let_go(task);
         }
@@ -51,18 +51,13 @@ impl State {
         }
     }
 
-    fn account(&mut self, task: TaskRef<'_>, change: impl Fn(&Resources) -> Resources) {
-        self.account_place(&task.object().namespace, task.agent(), &change);
-        self.charge(task.seat(), &change);
-    }
-
-    /// Changes what a namespace holds on an agent.
-    pub(super) fn account_place(
+    /// Changes what a namespace holds on an agent; gives the record of that agent.
+    pub(super) fn account(
         &mut self,
         namespace: &Namespace,
         agent: AgentId,
         change: impl Fn(&Resources) -> Resources,
-    ) {
+    ) -> Option<&mut Agent> {
         let namespaces = &mut self.records.namespaces;
         if let Some(record) = namespaces.get_mut(namespace) {
             record.used = change(&record.used);
@@ -74,10 +69,9 @@ impl State {
             namespaces.insert(namespace.clone(), record);
         }
         self.spaces.account(namespace, &change);
-        if let Some(agent) = self.records.agents.get_mut(&agent) {
-            let agent = Arc::make_mut(agent);
-            agent.used = change(&agent.used);
-        }
+        let agent = Arc::make_mut(self.records.agents.get_mut(&agent)?);
+        agent.account(namespace, change);
+        Some(agent)
     }
 
     fn charge(&mut self, seat: &SeatId, change: impl Fn(&Resources) -> Resources) {

@@ -33,6 +33,8 @@ pub(super) struct Spaces {
     /// What the tasks in all namespaces below one hold, by its path; where that is nothing, nothing
     /// stands here.
     below: OrdMap<Arc<str>, Resources>,
+    /// What all tasks hold.
+    held: Resources,
 }
 
 impl Spaces {
@@ -58,12 +60,13 @@ impl Spaces {
         };
     }
 
-    /// Changes what is held below each namespace around this one.
+    /// Changes what is held in all, and below each namespace around this one.
     pub(super) fn account(
         &mut self,
         namespace: &Namespace,
         change: impl Fn(&Resources) -> Resources,
     ) {
+        self.held = change(&self.held);
         let nothing = Resources::default();
         let around = namespace.around();
         for path in around.filter(|path| *path != namespace.as_str()) {
@@ -121,6 +124,13 @@ impl State {
         spec.filter(|_| self.cluster_version >= KNOWN_SINCE)
     }
 
+    /// The namespaces whose manifests have something reserved for them.
+    pub(crate) fn reserving(&self) -> impl Iterator<Item = &Namespace> {
+        let declared = self.spaces.declared.iter();
+        let reserving = declared.filter(|(_, spec)| !spec.reservations.is_empty());
+        reserving.map(|(namespace, _)| namespace)
+    }
+
     /// The weight of a namespace among its neighbours.
     pub fn weight_of(&self, path: &str) -> u32 {
         match self.declared(path) {
@@ -133,6 +143,11 @@ impl State {
     pub fn held_in(&self, path: &str) -> Resources {
         let own = self.namespaces.get(path).map(|record| &record.used);
         own.into_iter().chain(self.spaces.below.get(path)).sum()
+    }
+
+    /// What is free on all agents together, wherever that is and whoever may have it.
+    pub(crate) fn free(&self) -> Resources {
+        self.capacity().minus(&self.spaces.held)
     }
 
     /// The paths of all namespaces that are declared, or in which objects stand or something is

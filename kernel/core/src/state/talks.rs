@@ -12,14 +12,10 @@ use kelson_model::id::{AgentId, Index, TaskId};
 
 use super::State;
 use crate::command::TaskWords;
-use crate::port::{Message, SeatId};
+use crate::port::{MOST_MESSAGES, MOST_WAITING_BYTES, Message, SeatId};
 use crate::record::{Seat, Talk};
 use crate::refusal::{Objection, RefusalCode};
 
-/// Messages of one task that may wait, and messages for one.
-const MOST_OF_TASK: usize = 64;
-/// What tasks of one seat may have said, and what may wait for them, in bytes.
-const MOST_OF_SEAT: u64 = 1 << 20;
 /// What a message counts beside its text.
 const MESSAGE_BYTES: u64 = 256;
 
@@ -77,7 +73,7 @@ impl Seat {
         let has_room = |body: &&String| {
             count += 1;
             bytes += size(body);
-            count <= MOST_OF_TASK && bytes <= MOST_OF_SEAT
+            count <= MOST_MESSAGES && bytes <= MOST_WAITING_BYTES
         };
         let counting = new.iter().take_while(has_room).count();
         new.get(..counting).unwrap_or_default()
@@ -169,12 +165,12 @@ impl State {
             return Err(RefusalCode::Over.because("the task has ended"));
         }
         let waiting = self.talk_of(task).map_or(0, |talk| talk.waiting.len());
-        if waiting >= MOST_OF_TASK {
+        if waiting >= MOST_MESSAGES {
             let reason = format!("the task has not taken the last {waiting} messages");
             return Err(RefusalCode::Beyond.because(reason));
         }
         let waiting = self.seats.get(seat).map_or(0, |seat| seat.waiting_size);
-        if waiting.saturating_add(size(body)) > MOST_OF_SEAT {
+        if waiting.saturating_add(size(body)) > MOST_WAITING_BYTES {
             let reason = "too much waits for the tasks of this seat";
             return Err(RefusalCode::Beyond.because(reason));
         }

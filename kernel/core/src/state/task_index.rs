@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use kelson_model::id::{AgentId, TaskId, WorkloadId};
+use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::ObjectKey;
 use kelson_model::task::{CheckState, TaskState};
 
@@ -89,7 +89,9 @@ struct OfWorkload {
     /// How many live ones an agent has, where it has some.
     agents: OrdMap<AgentId, u32>,
     counts: Counts,
-    /// Shapes that new tasks may share; not part of what is compared.
+    /// The last entry that has made its object's row news; not part of what is compared.
+    told: Index,
+    /// Shapes that new tasks may share; nor is this.
     shapes: Shapes,
     /// The cold part that was made last, which others may share; nor is this.
     cold: Option<Arc<Cold>>,
@@ -128,7 +130,7 @@ impl OfWorkload {
     fn enter(&mut self, stage: Stage, task: TaskRef<'_>) {
         self.stage(stage).insert((task.slot(), task.id()));
         if stage == Stage::Live {
-            *self.agents.entry(task.agent()).or_default() += 1;
+            change_at(&mut self.agents, &task.agent(), |live| *live += 1);
         }
     }
 
@@ -170,7 +172,7 @@ impl TaskIndex {
     pub(super) fn of(tasks: &Tasks) -> Self {
         let mut index = Self::default();
         for task in tasks.iter() {
-            index.put(None, task);
+            index.put(None, task, Index(0));
             if let Some(own) = index.workloads.get_mut(&task.workload()) {
                 let own = Arc::make_mut(own);
                 own.shapes.share(Shape::clone(task.shape()));
@@ -179,42 +181,58 @@ impl TaskIndex {
         index
     }
 
-    /// Takes a task in, which was known as `before`.
-    pub(super) fn put(&mut self, before: Option<TaskRef<'_>>, task: TaskRef<'_>) {
+    /// Takes a task in, which was known as `before`. Its object's row tells how many tasks run and
+    /// are healthy: says whether that is news, and was not yet in the entry `at`.
+    pub(super) fn put(
+        &mut self,
+        before: Option<TaskRef<'_>>,
+        task: TaskRef<'_>,
+        at: Index,
+    ) -> bool {
         let is_live = |task: TaskRef<'_>| !task.state().is_terminal();
-        let (stage, counts) = (Stage::of(task), Counts::of(task));
-        let stage_before = before.map(Stage::of);
-        let counts_before = before.map(Counts::of).unwrap_or_default();
-        if stage_before != Some(stage) || counts_before != counts {
-            let own = self.workloads.entry(task.workload()).or_default();
-            let own = Arc::make_mut(own);
-            if let Some(before) = stage_before.filter(|before| *before != stage) {
-                own.leave(before, task);
-            }
-            if stage_before != Some(stage) {
-                own.enter(stage, task);
-            }
-            own.counts = own.counts.minus(counts_before).plus(counts);
+        let counted = |task: TaskRef<'_>| (task.state(), task.health());
+        let (stage, stage_before) = (Stage::of(task), before.map(Stage::of));
+        let is_counted_anew = before.map(counted) != Some(counted(task));
+        let mut is_news = false;
+        if is_counted_anew || stage_before != Some(stage) {
+            change_at(&mut self.workloads, &task.workload(), |own| {
+                let own = Arc::make_mut(own);
+                if let Some(before) = stage_before.filter(|before| *before != stage) {
+                    own.leave(before, task);
+                }
+                if stage_before != Some(stage) {
+                    own.enter(stage, task);
+                }
+                let counts_before = before.map(Counts::of).unwrap_or_default();
+                own.counts = own.counts.minus(counts_before).plus(Counts::of(task));
+                if is_counted_anew {
+                    is_news = own.told != at;
+                    own.told = at;
+                }
+            });
         }
         let was_live = before.is_some_and(is_live);
         if before.is_none() || was_live != is_live(task) {
-            let own = Arc::make_mut(self.agents.entry(task.agent()).or_default());
-            if before.is_none() {
-                own.tasks.insert(task.id());
-            }
-            own.live = own.live.saturating_sub(u64::from(was_live)) + u64::from(is_live(task));
+            change_at(&mut self.agents, &task.agent(), |own| {
+                let own = Arc::make_mut(own);
+                if before.is_none() {
+                    own.tasks.insert(task.id());
+                }
+                own.live = own.live.saturating_sub(u64::from(was_live)) + u64::from(is_live(task));
+            });
         }
-        let seat_before = before.filter(|before| is_live(*before)).map(TaskRef::seat);
-        let seat = Some(task).filter(|task| is_live(*task)).map(TaskRef::seat);
-        if seat_before != seat {
-            if let Some(before) = seat_before {
-                self.uncount(before);
+        let shape_before = before.filter(|_| was_live).map(TaskRef::shape);
+        let shape = Some(task).filter(|task| is_live(*task)).map(TaskRef::shape);
+        // Mostly both are one.
+        if shape_before != shape {
+            if let Some(before) = shape_before {
+                self.uncount(&before.seat);
             }
-            if seat.is_some() {
-                let shared = &task.shape().seat;
-                *self.seats.entry(Arc::clone(shared)).or_default() += 1;
+            if let Some(shape) = shape {
+                change_at(&mut self.seats, &shape.seat, |live| *live += 1);
             }
         }
+        is_news
     }
 
     pub(super) fn remove(&mut self, task: TaskRef<'_>) {
@@ -282,6 +300,12 @@ impl TaskIndex {
         }
     }
 
+    /// How many tasks of a workload are shown to its scheduler.
+    pub(super) fn shown(&self, workload: WorkloadId) -> usize {
+        let own = self.workloads.get(&workload);
+        own.map_or(0, |own| own.live.len() + own.ended.len())
+    }
+
     pub(super) fn counts(&self, workload: WorkloadId) -> Counts {
         let own = self.workloads.get(&workload);
         own.map(|own| own.counts).unwrap_or_default()
@@ -346,12 +370,27 @@ impl TaskIndex {
             .map(looked_at)
     }
 
+    /// The tasks of a slot: those that live, then those that have ended.
+    pub(super) fn in_slot(
+        &self,
+        workload: WorkloadId,
+        slot: u32,
+    ) -> impl Iterator<Item = TaskId> + '_ {
+        let own = self.workloads.get(&workload).into_iter();
+        own.flat_map(|own| [&own.live, &own.ended, &own.forgotten])
+            .flat_map(move |places| places.range(of_slot(slot)))
+            .map(looked_at)
+    }
+
     /// The youngest task of a slot, whatever became of it.
     pub(super) fn newest_of_slot(&self, workload: WorkloadId, slot: u32) -> Option<TaskId> {
         let own = self.workloads.get(&workload)?;
         [&own.live, &own.ended, &own.forgotten]
             .into_iter()
-            .filter_map(|places| places.range(of_slot(slot)).next_back())
+            // Mostly a slot is new and beyond all others, and to look back from it costs more.
+            .filter(|places| places.get_max().is_some_and(|last| last.0 >= slot))
+            .filter_map(|places| places.get_prev(&(slot, LAST)))
+            .filter(|(of, _)| *of == slot)
             .map(looked_at)
             .max()
     }
@@ -360,6 +399,22 @@ impl TaskIndex {
         let own = self.agents.get(&agent).into_iter();
         own.flat_map(|own| own.tasks.iter().copied())
     }
+}
+
+/// Changes what stands at a key, or the default where nothing does. Where something does, that is
+/// one look; an entry of the map takes two.
+fn change_at<K: Ord + Clone, V: Clone + Default>(
+    map: &mut OrdMap<K, V>,
+    key: &K,
+    change: impl FnOnce(&mut V),
+) {
+    if let Some(known) = map.get_mut(key) {
+        change(known);
+        return;
+    }
+    let mut new = V::default();
+    change(&mut new);
+    map.insert(key.clone(), new);
 }
 
 fn of_slot(slot: u32) -> std::ops::RangeInclusive<Place> {

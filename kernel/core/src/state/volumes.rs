@@ -198,7 +198,7 @@ impl State {
     pub(crate) fn put_volume(&mut self, volume: Volume) {
         self.take_out(volume.id);
         self.volume_index.add(&volume);
-        self.account_place(&volume.object.namespace, volume.agent, |used| {
+        self.account(&volume.object.namespace, volume.agent, |used| {
             used.plus(&volume.takes())
         });
         self.records.volumes.insert(volume.id, Arc::new(volume));
@@ -219,7 +219,7 @@ impl State {
         let volume = self.records.volumes.remove(&id)?;
         self.volume_index.remove(&volume);
         let takes = volume.takes();
-        self.account_place(&volume.object.namespace, volume.agent, |used| {
+        self.account(&volume.object.namespace, volume.agent, |used| {
             used.minus(&takes)
         });
         Some(volume.agent)

@@ -97,7 +97,9 @@ impl State {
         let workload = object.workload.filter(|_| is_order_new);
         let key = object.key.clone();
         self.ranks.put(&object);
-        self.records.objects.insert(key.clone(), Arc::new(object));
+        let object = Arc::new(object);
+        self.directory.put_object(&object);
+        self.records.objects.insert(key.clone(), object);
         self.note_leaving(&key);
         self.note_declared(&key);
         if let Some(workload) = workload {
@@ -134,6 +136,7 @@ impl State {
         self.note_declared(key);
         let workload = object.workload?;
         self.ranks.forget(workload);
+        self.directory.forget(workload);
         self.records.workloads.remove(&workload);
         self.note_leaving(key);
         let mut seats: BTreeSet<Arc<SeatId>> = BTreeSet::new();
@@ -167,20 +170,14 @@ impl State {
         if known.is_none_or(|known| !known.has_cold_of(task.as_ref())) {
             self.task_index.share_cold(&mut task);
         }
-        let counts = |task: TaskRef<'_>| (task.state(), task.health());
-        let is_news = known.is_none_or(|known| counts(known) != counts(task.as_ref()));
-        self.task_index.put(known, task.as_ref());
-        let shape = Arc::clone(task.as_ref().shape());
+        let is_news = self.task_index.put(known, task.as_ref(), at);
+        // Its object may have gone before it.
+        if is_news && self.workloads.contains_key(&task.as_ref().workload()) {
+            self.journal.touch_object(at, task.as_ref().object());
+        }
         self.records.tasks.put(task);
         if !is_noted {
             self.journal.note(at, RowKey::Task(id));
-        }
-        let is_current = || {
-            let object = self.records.objects.get(&*shape.object);
-            object.is_some_and(|object| object.workload == Some(shape.workload))
-        };
-        if is_news && is_current() {
-            self.journal.touch_object(at, &shape.object);
         }
     }
 

@@ -109,8 +109,14 @@ impl<'a> TaskRef<'a> {
 
     /// The ports it was given, by name.
     pub fn ports(self) -> BTreeMap<String, u16> {
-        let names = self.packed.shape.ports.iter().cloned();
-        names.zip(self.port_numbers().iter().copied()).collect()
+        let ports = self.named_ports();
+        ports.map(|(name, port)| (name.clone(), port)).collect()
+    }
+
+    /// The same, one after the other.
+    pub fn named_ports(self) -> impl Iterator<Item = (&'a String, u16)> {
+        let names = self.packed.shape.ports.iter();
+        names.zip(self.port_numbers().iter().copied())
     }
 
     /// Whether, why and by whom it is asked to end.

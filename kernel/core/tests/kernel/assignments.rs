@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use kelson_kernel_core::RowKey;
 use kelson_kernel_core::assignment::{Order, assignment, full_assignment, needs_file};
 use kelson_kernel_core::port::Op;
-use kelson_model::id::Digest;
+use kelson_kernel_core::report::task_row;
+use kelson_model::id::{Digest, TaskId};
 use kelson_model::object::DriftPolicy;
 use kelson_model::task::TaskState;
 use serde_json::json;
 
-use crate::world::{World, desired, service, spec};
+use crate::world::{World, desired, ns, service, spec};
 
 #[test]
 fn a_task_is_told_what_to_run_then_to_end_then_to_be_forgotten_under_growing_generations() {
@@ -22,7 +23,6 @@ fn a_task_is_told_what_to_run_then_to_end_then_to_be_forgotten_under_growing_gen
     let Order::Run(order) = &run.order else {
         panic!("{run:?}");
     };
-    assert_eq!((order.name.as_str(), order.slot), ("web.2", 2));
     assert_eq!(order.template.run.command, "a");
     world.kill(task, kelson_model::task::StopReason::ScaledDown);
     let stop = assignment(&world.state, world.seen(task));
@@ -46,6 +46,7 @@ fn a_task_gets_the_variables_of_its_launch_and_one_that_has_too_many_is_refused(
         slot,
         agent,
         environment,
+        resources: BTreeMap::new(),
     };
     let variables = |count: u32, length: usize| -> BTreeMap<String, String> {
         let variable = |number: u32| (format!("V{number:02}"), "x".repeat(length));
@@ -64,15 +65,64 @@ fn a_task_gets_the_variables_of_its_launch_and_one_that_has_too_many_is_refused(
     let wrong = "'A=B' is no variable of an environment";
     assert_eq!(reasons, [too_many, too_many, wrong]);
     let task = world.state.last_task;
-    let Order::Run(order) = assignment(&world.state, world.seen(task)).order else {
-        panic!("it is not told to run");
-    };
-    assert_eq!((order.slot, order.environment), (3, most));
+    let seen = world.seen(task);
+    assert_eq!((seen.slot(), seen.environment()), (3, most));
     world.say(task, TaskState::Finished);
     assert!(
         world.task(task).environment.is_empty(),
         "nobody asks for it"
     );
+}
+
+#[test]
+fn a_task_takes_less_where_its_launch_says_so_and_never_more_than_its_template_asks_for() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let web = service("web");
+    let workload = world.serve(&web, spec("a", 9));
+    let launch = |slot, resources: &[(&str, u64)]| {
+        let resources = resources.iter();
+        let resources = resources.map(|(name, amount)| ((*name).to_owned(), *amount));
+        Op::Launch {
+            workload,
+            generation: 1,
+            template: 0,
+            slot,
+            agent,
+            environment: BTreeMap::new(),
+            resources: resources.collect(),
+        }
+    };
+    let launches = vec![
+        launch(0, &[("cpus", 1001)]),
+        launch(1, &[("gpus", 1)]),
+        launch(2, &[("cpus", 250), ("gpus", 0)]),
+        launch(3, &[]),
+    ];
+    let refusals = world.operate("default", launches);
+    let reasons: Vec<&str> = refusals.iter().map(|row| row.reason.as_str()).collect();
+    let more = |name| format!("the task would take more {name} than its template asks for");
+    assert_eq!(reasons, [more("cpus"), more("gpus")]);
+
+    let (whole, small) = (world.state.last_task, TaskId(world.state.last_task.0 - 1));
+    let taken = |task| world.seen(task).resources().cpus.0;
+    assert_eq!((taken(small), taken(whole)), (250, 1000));
+    assert_eq!(world.the_agent(agent).used.cpus.0, 1250);
+    assert_eq!(world.state.namespaces[&ns("default")].used.cpus.0, 1250);
+    // They run the same all the same: nobody replaces one for it.
+    assert_eq!(world.task(small).template_id, world.task(whole).template_id);
+
+    let told = |task| match assignment(&world.state, world.seen(task)).order {
+        Order::Run(order) => order.resources,
+        other => panic!("it is not told to run: {other:?}"),
+    };
+    assert_eq!(told(small), [("cpus".to_owned(), 250)].into());
+    assert!(told(whole).is_empty());
+    let shown = task_row(&world.state, world.seen(small)).resources.unwrap();
+    assert_eq!(shown.cpus.0, 250);
+
+    world.say(small, TaskState::Finished);
+    assert_eq!(world.the_agent(agent).used.cpus.0, 1000);
 }
 
 #[test]

@@ -150,6 +150,7 @@ fn an_agent_tells_a_cluster_of_an_older_version_what_that_knows() {
         description: with_gpus(&["a"]),
         cluster: String::new(),
     };
+    assert!(register.is_known_since(2) && !register.is_known_since(1));
     assert_eq!(register.clone().known_since(2), register);
     assert_eq!(register.known_since(1).description, machine(8, 1024));
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use kelson_kernel_core::command::{Command, CommitTurn};
 use kelson_kernel_core::port::Op;
 use kelson_kernel_core::{explain_demand, explain_object};
 use kelson_model::agent::AgentState;
@@ -12,7 +13,7 @@ use kelson_model::time::ClusterTime;
 use serde_json::json;
 
 use crate::leader::{Leader, trapped};
-use crate::world::{World, alone, component, demand, service, spec};
+use crate::world::{World, alone, component, counted, demand, seat, service, spec, template};
 
 /// The reasons that are given for the Service `web`.
 fn reasons(leader: &Leader) -> Vec<String> {
@@ -67,6 +68,67 @@ fn a_specification_that_says_nothing_of_its_tasks_is_blamed_for_what_it_lacks() 
     assert_eq!(why(1).reason, "NoTemplate");
     assert!(why(1).message.contains("`run`"), "{}", why(1).message);
     assert_eq!(why(2).reason, "Stale");
+}
+
+#[test]
+fn what_no_agent_could_ever_take_is_said_as_soon_as_it_is_wanted() {
+    let constraint = json!([{"attribute": "disk", "is": "ssd"}]);
+    for (field, value, reason, said) in [
+        (
+            "/resources/cpus",
+            json!("1000000"),
+            "NoRoom",
+            "no agent is that large; the largest has 4 cpus",
+        ),
+        (
+            "/resources/memory",
+            json!("8388607Ti"),
+            "NoRoom",
+            "no agent is that large; the largest has 4 cpus",
+        ),
+        (
+            "/placement/constraints",
+            constraint,
+            "Constraints",
+            "no agent has disk is ssd",
+        ),
+    ] {
+        let mut leader = Leader::new();
+        leader.world.agent(4, 1024);
+        let mut spec = template("a", 1000, 1);
+        spec["placement"] = json!({"constraints": []});
+        *spec.pointer_mut(field).unwrap() = value;
+        let workload = leader.world.serve(&service("web"), spec);
+        let turn = CommitTurn {
+            demand: Some(vec![demand(1, workload, 1, 1)]),
+            ..leader.world.turn(&seat("default"))
+        };
+        counted(leader.world.apply(Command::CommitTurn(turn)));
+        let (world, key) = (&leader.world, service("web"));
+        let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
+        assert_eq!(lines[0].reason, reason);
+        assert!(lines[0].message.contains(said), "{}", lines[0].message);
+        // While it waits, nobody looks again.
+        leader.settle();
+        assert_eq!(leader.plan().wake_at, None);
+    }
+}
+
+#[test]
+fn of_very_many_demands_of_an_object_the_first_are_told_and_the_rest_counted() {
+    let mut leader = Leader::new();
+    let workload = leader.world.serve(&service("web"), spec("a", 1));
+    let turn = leader.one();
+    leader.count(&turn, |wish| {
+        let rows = (0..5000).map(|key| demand(key, workload, 1, 1));
+        wish.demand = Some(rows.collect());
+    });
+    let (world, key) = (&leader.world, service("web"));
+    let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
+    let told = lines.iter().filter(|line| line.reason == "NoAgents");
+    assert_eq!(told.count(), 10);
+    let rest = "its scheduler has 4990 more demands for it";
+    assert!(lines.iter().any(|line| line.message == rest), "{lines:?}");
 }
 
 #[test]

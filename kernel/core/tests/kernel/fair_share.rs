@@ -2,12 +2,13 @@
 
 use kelson_kernel_core::command::{Command, CommitTurn};
 use kelson_kernel_core::port::{Demand, Op, Operation, Placement};
+use kelson_kernel_core::round::overlooked_seats;
 use kelson_model::id::WorkloadId;
 use kelson_model::request::SetNamespace;
 use kelson_model::task::TaskState;
 use serde_json::Value;
 
-use crate::leader::Leader;
+use crate::leader::{Leader, offered};
 use crate::world::{alone, counted, demand, launch, ns, seat, service_in, template};
 
 /// Gives a namespace a workload that wants this many tasks.
@@ -202,6 +203,64 @@ fn a_seat_that_takes_nothing_keeps_nobody_waiting() {
     }
     assert_eq!(leader.world.live_in("plain"), 2);
     assert!(leader.is_quiet());
+}
+
+#[test]
+fn whoever_wants_very_many_things_in_vain_keeps_nobody_waiting_and_gets_what_fits() {
+    let mut leader = Leader::new();
+    let agent = leader.world.agent(2, 65_536);
+    let (large, small) = (service_in("many", "large"), service_in("many", "small"));
+    let large = leader.world.serve(&large, template("a", 9000, 1));
+    let small = leader.world.serve(&small, one_cpu());
+    let rows = (1..20_000).map(|key| demand(key, large, 1, 1));
+    let last = demand(20_000, small, 1, 1);
+    let turn = CommitTurn {
+        demand: Some(rows.chain([last.clone()]).collect()),
+        ..leader.world.turn(&seat("many"))
+    };
+    counted(leader.world.apply(Command::CommitTurn(turn)));
+    want(&mut leader, "other", one_cpu(), 1);
+    let round = leader.plan();
+    assert_eq!(round.turns.len(), 2);
+    for turn in &round.turns {
+        let is_other = turn.request.seat == seat("other");
+        let expected = if is_other {
+            vec![(agent, 1)]
+        } else {
+            Vec::new()
+        };
+        assert_eq!(offered(turn), expected);
+        leader.nothing(turn);
+    }
+    let mut parts = 0;
+    let turn = loop {
+        let round = leader.plan();
+        let (world, memory) = (&leader.world, &leader.memory);
+        let overlooked = overlooked_seats(&world.state, memory, &round, world.now);
+        assert_eq!(overlooked, [] as [String; 0]);
+        if let Some(turn) = round.turns.into_iter().next() {
+            break turn;
+        }
+        parts += 1;
+        assert!(parts < 10, "what fits is not found");
+        leader.world.now = round.wake_at.unwrap();
+    };
+    assert!(parts > 1, "all was looked at together");
+    assert_eq!(offered(&turn), [(agent, 1)]);
+    leader.count(&turn, |wish| {
+        wish.operations = vec![alone(launch(small, 1, 0, agent))];
+        wish.demand_changes = vec![Demand { count: 0, ..last }];
+    });
+    for _ in 0..20 {
+        let round = leader.plan();
+        round.turns.iter().for_each(|turn| leader.nothing(turn));
+        match round.wake_at {
+            Some(at) => leader.world.now = at,
+            None if round.turns.is_empty() => return,
+            None => {}
+        }
+    }
+    panic!("it is looked at again and again");
 }
 
 #[test]

@@ -27,6 +27,7 @@ mod properties;
 mod rebalance;
 mod refusals;
 mod repeats;
+mod reservations;
 mod rounds;
 mod standing;
 mod under_way;

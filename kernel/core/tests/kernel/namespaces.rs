@@ -23,17 +23,17 @@ use crate::world::{
 };
 
 /// Lets all members know of namespaces.
-fn upgrade(world: &mut World) {
+pub(crate) fn upgrade(world: &mut World) {
     world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
 }
 
 /// The object that declares a namespace.
-fn declaring(path: &str) -> ObjectKey {
+pub(crate) fn declaring(path: &str) -> ObjectKey {
     let (around, name) = path.rsplit_once('/').unwrap_or(("default", path));
     ObjectKey::new(NAMESPACE, ns(around), name)
 }
 
-fn declare(world: &mut World, path: &str, spec: Value) {
+pub(crate) fn declare(world: &mut World, path: &str, spec: Value) {
     world.commit(vec![desired(&declaring(path), spec)], Vec::new());
 }
 
@@ -42,7 +42,12 @@ fn limit(cpus: u64) -> Value {
 }
 
 /// Launches a task of one cpu, or says why it is refused.
-fn try_launch(world: &mut World, key: &ObjectKey, slot: u32, agent: AgentId) -> Option<String> {
+pub(crate) fn try_launch(
+    world: &mut World,
+    key: &ObjectKey,
+    slot: u32,
+    agent: AgentId,
+) -> Option<String> {
     let object = world.object(key);
     let op = launch(object.workload.unwrap(), object.generation, slot, agent);
     let refusals = world.operate(key.namespace.as_str(), vec![op]);

@@ -380,6 +380,17 @@ fn however_many_ask_for_different_agents_each_gets_all_that_it_wants() {
 }
 
 #[test]
+fn a_large_workload_goes_to_fifty_agents_at_the_least_and_each_takes_its_share() {
+    let counts = |wanted| -> Vec<u32> {
+        let offers = offers_for(&["a"; 60], wanted, json!({})).into_iter();
+        offers.map(|(_, count)| count).collect()
+    };
+    assert_eq!(counts(51), [1; 51]);
+    assert_eq!(counts(100), [2; 50]);
+    assert_eq!(counts(120), [2; 60]);
+}
+
+#[test]
 fn packed_tasks_fill_one_agent_after_the_other() {
     let mut leader = with_zones(&["a", "a", "a"]);
     let wanted = Demand {

@@ -551,6 +551,7 @@ fn all_rows_of_a_seat_are_its_own() {
         (rows.workloads.len(), rows.tasks.len(), rows.agents.len()),
         (1, 1, 1)
     );
+    assert_eq!(view.row_count(), 2);
     let workload = rows.workloads[0].id;
     assert_eq!(view.name(workload).as_deref(), Some("web"));
     let text = view.spec(workload, 1).unwrap();

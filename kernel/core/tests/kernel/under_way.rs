@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use kelson_kernel_core::command::{Command, InstallFramework};
-use kelson_kernel_core::port::Op;
+use kelson_kernel_core::port::{Op, TurnOutcome};
 use kelson_kernel_core::round::{PlannedTurn, Standing, overlooked_seats};
 use kelson_model::framework::Description;
 use kelson_model::object::{Health, ObjectKey, RolloutState};
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
+use serde_json::json;
 
 use crate::leader::{Leader, offered, trapped, wake_up};
+use crate::namespaces::{declare, upgrade};
 use crate::world::{
-    alone, component, demand, install, kind, launch, ns, seat, service, service_in, spec,
+    alone, component, demand, desired, install, kind, launch, ns, seat, service, service_in, spec,
 };
 
 /// What the round that is planned now overlooks.
@@ -112,12 +114,50 @@ fn room_that_a_turn_under_way_was_shown_is_kept_for_it() {
 }
 
 #[test]
-fn whoever_says_first_what_it_wants_leaves_their_share_to_others_that_begin_with_it() {
-    let want = |leader: &mut Leader, turn: &PlannedTurn| {
-        let workload = turn.request.changed.workloads[0].id;
-        let wanted = demand(1, workload, 1, 20);
-        leader.count(turn, |wish| wish.demand = Some(vec![wanted]));
+fn what_tasks_leave_that_take_less_than_was_offered_is_shown_to_whoever_waits() {
+    let mut leader = Leader::new();
+    let agent = leader.world.agent(2, 1024);
+    leader.wanting("a", 2);
+    let first = leader.one();
+    assert_eq!(offered(&first), [(agent, 2)]);
+    leader.world.wait(200);
+    leader.wanting("b", 1);
+    let second = leader.one();
+    assert!(offered(&second).is_empty());
+    leader.nothing(&second);
+    let workload = leader.world.workload(&service_in("a", "web"));
+    let small = |slot| {
+        let mut op = launch(workload, 1, slot, agent);
+        if let Op::Launch { resources, .. } = &mut op {
+            resources.insert("cpus".to_owned(), 250);
+        }
+        alone(op)
     };
+    let outcome = TurnOutcome {
+        operations: vec![small(0), small(1)],
+        demand: Some(Vec::new()),
+        ..TurnOutcome::default()
+    };
+    leader.memory.turn_wishes(&first, &outcome);
+    leader.count(&first, |wish| {
+        wish.operations = outcome.operations;
+        wish.demand = outcome.demand;
+    });
+    let round = leader.plan();
+    let mut turns = round.turns.iter();
+    let waiting = turns.find(|turn| turn.request.seat == seat("b")).unwrap();
+    assert_eq!(offered(waiting), [(agent, 1)]);
+}
+
+/// Has a turn that is shown a new workload want so many tasks of it.
+fn want(leader: &mut Leader, turn: &PlannedTurn, count: u32) {
+    let workload = turn.request.changed.workloads[0].id;
+    let wanted = demand(1, workload, 1, count);
+    leader.count(turn, |wish| wish.demand = Some(vec![wanted]));
+}
+
+#[test]
+fn whoever_says_first_what_it_wants_leaves_their_share_to_others_that_begin_with_it() {
     for is_in_time in [true, false] {
         let mut leader = Leader::new();
         let agent = leader.world.agent(11, 4096);
@@ -129,12 +169,12 @@ fn whoever_says_first_what_it_wants_leaves_their_share_to_others_that_begin_with
         let [quick, slow] = &turns[..] else {
             panic!("not two turns");
         };
-        want(&mut leader, quick);
+        want(&mut leader, quick, 20);
         let until = ClusterTime(leader.world.now.0 + 200);
         assert_eq!(leader.plan().wake_at, Some(until));
         assert_eq!(overlooked(&mut leader), [] as [String; 0]);
         if is_in_time {
-            want(&mut leader, slow);
+            want(&mut leader, slow, 20);
             let turns = leader.plan().turns;
             let offers = turns.iter().flat_map(offered);
             let mut counts: Vec<u32> = offers.map(|(_, count)| count).collect();
@@ -144,6 +184,109 @@ fn whoever_says_first_what_it_wants_leaves_their_share_to_others_that_begin_with
             leader.world.now = until;
             assert_eq!(offered(&leader.one()), [(agent, 11)]);
         }
+    }
+}
+
+/// A leader with a hundred cpus, and the turns of a hundred seats that begin at the same moment.
+fn hundred() -> (Leader, Vec<PlannedTurn>) {
+    let mut leader = Leader::new();
+    leader.world.agent(100, 65_536);
+    let keys = (0..100).map(|number| service_in(&format!("n{number}"), "web"));
+    let objects = keys.map(|key| desired(&key, spec("a", 3))).collect();
+    leader.world.commit(objects, Vec::new());
+    let turns = leader.plan().turns;
+    assert_eq!(turns.len(), 100);
+    (leader, turns)
+}
+
+#[test]
+fn of_a_hundred_that_begin_together_the_last_to_speak_has_its_share_too() {
+    for hangs in [false, true] {
+        let (mut leader, mut turns) = hundred();
+        let hanging = hangs.then(|| turns.remove(0));
+        for turn in &turns {
+            assert!(leader.is_quiet());
+            leader.world.wait(20);
+            want(&mut leader, turn, 3);
+        }
+        if hanging.is_some() {
+            let until = ClusterTime(leader.world.now.0 + 200);
+            assert_eq!(leader.plan().wake_at, Some(until));
+            assert_eq!(overlooked(&mut leader), [] as [String; 0]);
+            leader.world.now = until;
+        }
+        let offers = leader
+            .plan()
+            .turns
+            .into_iter()
+            .flat_map(|turn| offered(&turn));
+        let counts: Vec<u32> = offers.map(|(_, count)| count).collect();
+        assert_eq!(counts.len(), turns.len());
+        assert_eq!(counts.iter().sum::<u32>(), 100);
+        assert!(counts.iter().all(|count| *count <= 2), "{counts:?}");
+    }
+}
+
+#[test]
+fn nobody_waits_longer_than_5_seconds_for_what_others_may_want() {
+    let (mut leader, turns) = hundred();
+    let since = leader.world.now;
+    for turn in &turns {
+        want(&mut leader, turn, 3);
+        if !leader.is_quiet() {
+            break;
+        }
+        leader.world.wait(100);
+    }
+    assert_eq!(leader.world.now.since(since).0, 5000);
+}
+
+#[test]
+fn whoever_wants_no_more_than_its_part_of_what_is_free_waits_for_nobody() {
+    let mut leader = Leader::new();
+    let agent = leader.world.agent(12, 4096);
+    for namespace in ["a", "b", "c"] {
+        let key = service_in(namespace, "web");
+        leader.world.serve(&key, spec("a", 5));
+    }
+    let turns = leader.plan().turns;
+    want(&mut leader, &turns[0], 4);
+    assert_eq!(offered(&leader.one()), [(agent, 4)]);
+    want(&mut leader, &turns[1], 5);
+    assert!(leader.is_quiet(), "eight are left for two");
+    want(&mut leader, &turns[2], 3);
+    let offers = leader
+        .plan()
+        .turns
+        .into_iter()
+        .flat_map(|turn| offered(&turn));
+    let mut counts: Vec<u32> = offers.map(|(_, count)| count).collect();
+    counts.sort_unstable();
+    assert_eq!(counts, [3, 5]);
+}
+
+#[test]
+fn a_part_of_what_is_free_is_smaller_beside_whoever_weighs_more_or_is_guaranteed_some() {
+    let beside = [
+        (json!({}), false),
+        (json!({"weight": 2}), true),
+        (json!({"guarantee": {"cpus": "8"}}), true),
+    ];
+    for (other, waits) in beside {
+        let mut leader = Leader::new();
+        upgrade(&mut leader.world);
+        leader.world.agent(12, 4096);
+        declare(&mut leader.world, "other", other);
+        for namespace in ["quick", "other"] {
+            let key = service_in(namespace, "web");
+            leader.world.serve(&key, spec("a", 5));
+        }
+        let turns = leader.plan().turns;
+        let mut quick = turns
+            .iter()
+            .filter(|turn| turn.request.seat == seat("quick"));
+        want(&mut leader, quick.next().unwrap(), 5);
+        assert_eq!(leader.is_quiet(), waits);
     }
 }
 

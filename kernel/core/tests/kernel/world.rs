@@ -215,6 +215,7 @@ pub(crate) fn launch(workload: WorkloadId, generation: u64, slot: u32, agent: Ag
         slot,
         agent,
         environment: BTreeMap::new(),
+        resources: BTreeMap::new(),
     }
 }
 
@@ -234,6 +235,7 @@ pub(crate) fn demand(key: u64, workload: WorkloadId, generation: u64, count: u32
         agent: None,
         choices: 0,
         together: None,
+        spares_others: false,
     }
 }
 

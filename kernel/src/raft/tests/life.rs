@@ -59,29 +59,6 @@ async fn many_proposers_at_once_each_get_the_answer_to_their_own_payload() {
 }
 
 #[tokio::test]
-async fn payloads_proposed_together_stand_together_in_their_order() {
-    let directory = tempfile::tempdir().unwrap();
-    let running = start(directory.path()).await;
-    let payloads = numbered(0..50).into_iter().map(Into::into).collect();
-    let outcomes = within(running.member.propose_many(payloads)).await.unwrap();
-    let places: Vec<_> = outcomes
-        .into_iter()
-        .map(|outcome| outcome.unwrap().at.index)
-        .collect();
-    assert!(places.is_sorted() && places.last().unwrap() - places.first().unwrap() == 49);
-    assert_eq!(running.lines(), numbered(0..50));
-    assert!(
-        running
-            .member
-            .propose_many(Vec::new())
-            .await
-            .unwrap()
-            .is_empty()
-    );
-    running.shutdown().await;
-}
-
-#[tokio::test]
 async fn a_barrier_waits_for_what_was_committed_before_it() {
     let directory = tempfile::tempdir().unwrap();
     let running = start(directory.path()).await;

@@ -2,14 +2,15 @@
 
 use std::fs;
 
+use futures_util::future::try_join_all;
+
 use super::*;
 use crate::raft::{RaftError, SnapshotError};
 
 async fn propose_numbers(running: &Running, range: std::ops::Range<usize>) {
-    let payloads = numbered(range).into_iter().map(Into::into).collect();
-    for outcome in within(running.member.propose_many(payloads)).await.unwrap() {
-        outcome.unwrap();
-    }
+    let lines = numbered(range).into_iter();
+    let proposals = lines.map(|line| running.member.propose(line));
+    within(try_join_all(proposals)).await.unwrap();
 }
 
 fn files(directory: &Path) -> Vec<std::path::PathBuf> {
@@ -30,6 +31,7 @@ async fn a_restart_across_a_snapshot_and_a_compaction_loses_nothing() {
     propose_numbers(&running, 300..600).await;
     within(running.member.snapshot_now()).await.unwrap();
     propose_numbers(&running, 600..650).await;
+    let lines = running.lines();
     running.shutdown().await;
     let first = files(&directory.path().join("log"))
         .first()
@@ -43,7 +45,7 @@ async fn a_restart_across_a_snapshot_and_a_compaction_loses_nothing() {
     assert_eq!(files(&directory.path().join("snapshots")).len(), 2);
 
     let running = start(directory.path()).await;
-    assert_eq!(running.lines(), numbered(0..650));
+    assert_eq!(running.lines(), lines);
     assert_eq!(running.propose("650").await, "line 651");
     running.shutdown().await;
 }
@@ -57,6 +59,7 @@ async fn a_damaged_newest_snapshot_costs_nothing() {
         within(running.member.snapshot_now()).await.unwrap();
     }
     propose_numbers(&running, 600..610).await;
+    let lines = running.lines();
     running.shutdown().await;
     let newest = files(&directory.path().join("snapshots")).pop().unwrap();
     let mut bytes = fs::read(&newest).unwrap();
@@ -65,7 +68,7 @@ async fn a_damaged_newest_snapshot_costs_nothing() {
     fs::write(&newest, bytes).unwrap();
 
     let running = start(directory.path()).await;
-    assert_eq!(running.lines(), numbered(0..610));
+    assert_eq!(running.lines(), lines);
     running.shutdown().await;
 }
 

@@ -36,11 +36,7 @@ impl DemandColumns {
         ];
         let rows = self.key.len();
         check_columns(function, rows, &columns)?;
-        if rows > MOST_DEMANDS {
-            return Err(Breach::malformed(format!(
-                "more rows of demand than {MOST_DEMANDS}, the limit of a seat"
-            )));
-        }
+        check_count(function, rows)?;
         if self.key.iter().collect::<BTreeSet<_>>().len() != rows {
             return Err(Breach::malformed(format!(
                 "{function}: two rows have one key"
@@ -69,11 +65,22 @@ impl DemandColumns {
                         agent: None,
                         choices: 0,
                         together: None,
+                        spares_others: false,
                     })
                 },
             )
             .collect()
     }
+}
+
+/// Checks that no more rows are stated, or spoken of before they are, than a seat may hold.
+pub(super) fn check_count(function: &str, rows: usize) -> Result<(), Breach> {
+    if rows > MOST_DEMANDS {
+        return Err(Breach::malformed(format!(
+            "{function}: more rows of demand than {MOST_DEMANDS}, the limit of a seat"
+        )));
+    }
+    Ok(())
 }
 
 fn placement(number: u32) -> Result<Placement, Breach> {
@@ -90,15 +97,18 @@ impl Sandbox {
         let mut agents = std::mem::take(&mut self.outcome.agents);
         let mut choices = std::mem::take(&mut self.outcome.choices);
         let mut together = std::mem::take(&mut self.outcome.together);
+        let mut sparing = std::mem::take(&mut self.outcome.sparing);
         for row in rows {
             row.agent = agents.remove(&row.key);
             row.choices = choices.remove(&row.key).unwrap_or(0);
             row.together = together.remove(&row.key);
+            row.spares_others = sparing.remove(&row.key);
         }
         let agents = agents.into_keys().map(|key| ("demand-agent", key));
         let choices = choices.into_keys().map(|key| ("demand-choices", key));
         let together = together.into_keys().map(|key| ("demand-together", key));
-        match agents.chain(choices).chain(together).next() {
+        let sparing = sparing.into_iter().map(|key| ("demand-sparing", key));
+        match agents.chain(choices).chain(together).chain(sparing).next() {
             Some((function, key)) => Err(Breach::malformed(format!(
                 "{function}: the demand after it has no key {key}"
             ))),

@@ -109,6 +109,10 @@ impl SeatView for View {
         self.rows.clone()
     }
 
+    fn row_count(&self) -> usize {
+        self.rows.workloads.len() + self.rows.tasks.len()
+    }
+
     fn spec(&self, workload: WorkloadId, generation: u64) -> Option<String> {
         self.specs.get(&(workload.0, generation)).cloned()
     }

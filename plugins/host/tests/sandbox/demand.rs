@@ -61,6 +61,19 @@ fn tasks_start_together_of_rows_of_the_next_demand_alone() {
 }
 
 #[test]
+fn nobody_gives_way_to_rows_of_the_next_demand_alone_that_say_so() {
+    let bench = Bench::new();
+    let twice = "turn demand-sparing 3\nturn demand 3 1 1 0 1 0\nturn change-demand 3 1 2";
+    let outcome = bench.host.turn(&request(twice)).unwrap();
+    let sparing = |rows: &[Demand]| rows.iter().map(|row| row.spares_others).collect::<Vec<_>>();
+    assert_eq!(sparing(&outcome.demand.unwrap()), [true]);
+    assert_eq!(sparing(&outcome.demand_changes), [false]);
+    let other = "turn demand-sparing 3\nturn demand 4 1 1 0 1 0";
+    let message = malformed(&bench, &request(other));
+    assert_eq!(message, "demand-sparing: the demand after it has no key 3");
+}
+
+#[test]
 fn demand_is_changed_row_by_row() {
     let bench = Bench::new();
     let script = "turn change-demand 1 7 3\nturn change-demand 2 7 0";

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bench::{Bench, View, notes, request, seat};
-use kelson_kernel_core::port::{SchedulerHost, TurnFault};
+use crate::bench::{Bench, View, notes, request, seat, workload};
+use kelson_kernel_core::port::{SchedulerHost, SeatRows, TurnFault};
 use kelson_model::quantity::Bytes;
 
 /// Runs a turn that must be void, between two turns of a neighbour that stays warm.
@@ -71,6 +71,24 @@ fn a_memory_hog_ends_at_its_limit() {
 }
 
 #[test]
+fn whoever_schedules_much_may_hold_more() {
+    let bench = Bench::new();
+    let mut turn = request("turn hold 80");
+    let limit = Bytes(64 << 20);
+    let fault = bench.host.turn(&turn).unwrap_err();
+    assert_eq!(fault, TurnFault::OutOfMemory { limit });
+    let workloads = (0..100_000).map(|id| workload(id, 1));
+    turn.view = Arc::new(View {
+        rows: SeatRows {
+            workloads: workloads.collect(),
+            ..SeatRows::default()
+        },
+        ..View::default()
+    });
+    assert_eq!(notes(&bench.host.turn(&turn).unwrap()), ["80"]);
+}
+
+#[test]
 fn a_component_that_does_not_fit_its_memory_says_so() {
     let bench = Bench::new();
     let mut turn = request("");
@@ -97,6 +115,22 @@ fn a_trap_names_its_call_and_what_was_said_last() {
             }
             other => assert!(matches!(other, TurnFault::Trapped { .. }), "{other}"),
         }
+    }
+}
+
+#[test]
+fn no_specification_costs_another_its_verdict() {
+    let bench = Bench::new();
+    let component = &crate::bench::probe().0;
+    let judge = |spec: &str| bench.host.validate(component, "Probe", spec);
+    let verdict = judge("{}").unwrap();
+    for bad in ["\"loop\"", "\"set\"", "\"garbage\""] {
+        judge(bad).unwrap_err();
+        assert_eq!(judge("{}").unwrap(), verdict, "after {bad}");
+    }
+    // The memory of one instance holds one of these.
+    for _ in 0..3 {
+        assert_eq!(judge("\"hoard\"").unwrap().len(), 1);
     }
 }
 
@@ -182,8 +216,20 @@ fn a_component_that_was_not_loaded_is_a_failure_of_the_turn() {
     turn.component = kelson_model::id::Digest::of(b"another");
     let message = bench.host.turn(&turn).unwrap_err().to_string();
     assert!(message.contains("is not loaded"), "{message}");
-    bench.host.unload(&crate::bench::probe().0);
-    assert!(bench.host.turn(&request("")).is_err());
+}
+
+#[test]
+fn a_component_that_is_let_go_of_takes_its_instances_along() {
+    let bench = Bench::new();
+    let (digest, content) = crate::bench::probe();
+    let mut turn = request("turn turns");
+    assert_eq!(notes(&bench.host.turn(&turn).unwrap()), ["1"]);
+    bench.host.unload(digest);
+    turn.turn_no = 2;
+    assert!(bench.host.turn(&turn).is_err());
+    let again = bench.host.load(digest, content, &turn.limits);
+    assert!(again.is_ok(), "{again:?}");
+    assert_eq!(notes(&bench.host.turn(&turn).unwrap()), ["1"]);
 }
 
 #[test]

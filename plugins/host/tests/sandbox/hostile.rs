@@ -80,8 +80,10 @@ fn endless_loop() {
 #[test]
 fn memory_hog() {
     let fault = beside_birds("kelson-test-memory-hog").unwrap_err();
-    let limit = Bytes(64 << 20);
+    // It has a workload, and may hold more for that.
+    let limit = Bytes((64 << 20) + 512);
     assert_eq!(fault, TurnFault::OutOfMemory { limit });
+    assert_eq!(fault.to_string(), "out of memory: the limit is 64Mi");
 }
 
 #[test]

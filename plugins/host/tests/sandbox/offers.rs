@@ -1,5 +1,7 @@
 //! Offers: what they are for, and what becomes of launches that they do not cover.
 
+use std::collections::BTreeMap;
+
 use kelson_kernel_core::port::{NOT_OFFERED, Offer, Op, SchedulerHost, TurnRequest};
 use kelson_model::id::AgentId;
 
@@ -54,4 +56,25 @@ fn a_launch_that_its_offer_does_not_cover_goes_nowhere_and_the_others_where_they
     assert_eq!(agents.collect::<Vec<_>>(), expected.map(Some));
     let message = malformed(&bench, &with_offer("turn launch 0 1 3 0 0 1"));
     assert_eq!(message, "launch: offer 1 is not of this turn");
+}
+
+#[test]
+fn what_a_task_takes_is_said_of_launches_of_the_next_call_alone() {
+    let bench = Bench::new();
+    let launch = "turn launch 0 1 3 0 0 0";
+    let script = format!("turn size 0 memory 1024\nturn size 0 gpus 500\n{launch}\n{launch}");
+    let outcome = bench.host.turn(&with_offer(&script)).unwrap();
+    let sizes = outcome
+        .operations
+        .into_iter()
+        .map(|operation| match operation.op {
+            Op::Launch { resources, .. } => Some(resources),
+            _ => None,
+        });
+    let less = BTreeMap::from([("gpus".to_owned(), 500), ("memory".to_owned(), 1024)]);
+    let expected = [Some(less), Some(BTreeMap::new())];
+    assert_eq!(sizes.collect::<Vec<_>>(), expected);
+    let script = format!("turn size 1 cpus 2\n{launch}");
+    let message = malformed(&bench, &with_offer(&script));
+    assert!(message.contains("has no row 1"), "{message}");
 }

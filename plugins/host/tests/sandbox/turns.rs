@@ -243,6 +243,7 @@ fn every_wish_arrives() {
                     slot: 2,
                     agent: AgentId(7),
                     environment: BTreeMap::new(),
+                    resources: BTreeMap::new(),
                 }
             ),
             (
@@ -292,6 +293,7 @@ fn every_wish_arrives() {
         agent: None,
         choices: 0,
         together: None,
+        spares_others: false,
     };
     assert_eq!(outcome.demand, Some(vec![demand]));
     assert_eq!(outcome.wake_at, Some(ClusterTime(800)));
@@ -525,6 +527,10 @@ impl SeatView for Interrupting {
         SeatRows::default()
     }
 
+    fn row_count(&self) -> usize {
+        0
+    }
+
     fn spec(&self, _workload: WorkloadId, _generation: u64) -> Option<String> {
         self.host.drop_instance(&seat("default"));
         // A second turn of the seat meanwhile has no instance to share, and leaves none.
@@ -546,6 +552,14 @@ impl SeatView for Interrupting {
 
     fn endpoint(&self, _task: TaskId) -> Option<Endpoint> {
         None
+    }
+
+    fn volumes(&self, _: WorkloadId, _: u64, _: u32) -> Vec<(u32, Option<AgentId>)> {
+        Vec::new()
+    }
+
+    fn devices(&self, _agent: AgentId, _resource: &str) -> Vec<Amount> {
+        Vec::new()
     }
 
     fn is_said(&self, _status: &Op) -> bool {
@@ -614,7 +628,8 @@ fn a_query_sees_all_rows_and_changes_nothing() {
         ..View::default()
     });
     let query = |verb: &str| bench.host.query(&turn, verb, "[1]");
-    assert_eq!(query("show").unwrap(), r#"{"arguments":[1],"workloads":1}"#);
+    let answer = r#"{"asked":{"verb":"show","arguments":[1]},"workloads":1}"#;
+    assert_eq!(query("show").unwrap(), answer);
     assert!(
         matches!(query("fail"), Err(TurnFault::Failed { call: "query", message }) if message == "no such verb")
     );
@@ -632,7 +647,8 @@ fn validation_sees_nothing_but_the_specification() {
     let bench = Bench::new();
     let digest = &crate::bench::probe().0;
     let problems = bench.host.validate(digest, "Probe", "{}").unwrap();
-    assert_eq!(problems[0].message, "Probe {} 0 null 0");
+    let asked = r#"{"kind":"Probe","spec":{}}"#;
+    assert_eq!(problems[0].message, format!("{asked} 0 null 0"));
     assert!(matches!(
         bench.host.validate(digest, "Probe", "\"set\""),
         Err(TurnFault::Trapped {
@@ -644,4 +660,19 @@ fn validation_sees_nothing_but_the_specification() {
         bench.host.validate(digest, "Probe", "\"loop\""),
         Err(TurnFault::OutOfFuel { call: "validate" })
     ));
+}
+
+#[test]
+fn who_does_not_know_how_to_validate_has_no_objection_and_no_answer_is_a_fault() {
+    let bench = Bench::new();
+    let validate = |spec| {
+        let digest = &crate::bench::probe().0;
+        bench.host.validate(digest, "Probe", spec)
+    };
+    // The kernel's own look at the specification follows.
+    let problems = validate("\"unknown\"").unwrap();
+    assert!(problems[0].message.starts_with("no task can be made"));
+    let garbage = validate("\"garbage\"").unwrap_err().to_string();
+    let why = "the answer to validate cannot be read";
+    assert!(garbage.contains(why), "{garbage}");
 }

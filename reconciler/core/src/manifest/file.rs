@@ -14,6 +14,7 @@ use super::foreign;
 use super::kinds::Kinds;
 use super::lines::Lines;
 use super::load::LoadedObject;
+use super::namespace::lifecycle_of;
 use super::normal::Respelt;
 use super::resolve;
 use super::schema::{Place, Schema};
@@ -23,7 +24,7 @@ use super::{written, yaml};
 
 /// What one file came to. Depends on nothing but its path, its bytes and the kinds.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     pub(crate) objects: Vec<Arc<LoadedObject>>,
     pub(crate) faults: Vec<Fault>,
     /// Documents that no framework takes as things stand.
@@ -186,7 +187,7 @@ impl File<'_> {
             desired: DesiredObject {
                 key: envelope.key,
                 labels: envelope.labels,
-                lifecycle: envelope.lifecycle,
+                lifecycle: lifecycle_of(&kind, envelope.lifecycle, &checked.value),
                 spec: checked.value.into(),
                 origin,
                 written: Some(written::digest(&spec.value)),

@@ -166,10 +166,28 @@ impl ParseCache {
     }
 }
 
+/// Checks single files; those of a commit may be checked side by side.
+#[derive(Debug, Clone, Copy)]
+pub struct Checker<'a> {
+    envelope: &'a Schema,
+    kinds: &'a Kinds,
+}
+
+impl Checker<'_> {
+    /// Checks a file by its bytes, or by why it has none to offer. At most
+    /// [`super::MAX_FILE_BYTES`] and one byte are needed to see that it is too big.
+    pub fn check(self, file: &ManifestFile, bytes: Result<&[u8], Unreadable>) -> Outcome {
+        match bytes {
+            Ok(bytes) => file::check(&file.path, bytes, self.envelope, self.kinds),
+            Err(error) => unreadable(&file.path, &error),
+        }
+    }
+}
+
 /// Loads the files of a commit; [`super::check_frameworks`] ends what begins here.
 ///
-/// `read` is asked for the bytes of files that `cache` does not know; at most
-/// [`super::MAX_FILE_BYTES`] and one byte are needed to see that a file is too big.
+/// `check` is given the files that `cache` does not know, and returns what each comes to, in their
+/// order.
 ///
 /// Pure but for the cache: the same files and kinds give the same result in whatever order the
 /// files come.
@@ -177,35 +195,32 @@ pub fn load(
     files: &[ManifestFile],
     kinds: &Kinds,
     cache: &mut ParseCache,
-    mut read: impl FnMut(&ManifestFile) -> Result<Arc<[u8]>, Unreadable>,
+    check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
 ) -> Loaded {
     let before = cache.kinds.replace(kinds.clone());
     if let Some(before) = before.filter(|before| before.fingerprint() != kinds.fingerprint()) {
         let is_same = |kind: &str| kinds.is_same(&before, kind);
         cache.outcomes.retain(|_, outcome| outcome.stands(is_same));
     }
-    let mut outcomes = BTreeMap::new();
-    for file in files {
-        let known = cache.outcomes.get(file).cloned();
-        let outcome = match (known, &cache.envelope) {
-            (Some(outcome), _) => outcome,
-            (None, None) => continue,
-            (None, Some(envelope)) => {
-                let bytes = match read(file) {
-                    Ok(bytes) => bytes,
-                    Err(error) => {
-                        // Not remembered: it may be readable the next time.
-                        outcomes.insert(file.clone(), Arc::new(unreadable(&file.path, &error)));
-                        continue;
-                    }
-                };
-                cache.parsed += 1;
-                Arc::new(file::check(&file.path, &bytes, envelope, kinds))
-            }
-        };
-        outcomes.insert(file.clone(), outcome);
-    }
+    let known = files.iter().map(|file| cache.outcomes.get(file).cloned());
+    let known: Vec<Option<Arc<Outcome>>> = known.collect();
+    let unknown = files.iter().zip(&known);
+    let unknown = unknown.filter_map(|(file, known)| known.is_none().then_some(file));
+    let unknown: Vec<&ManifestFile> = unknown.collect();
+    let checker = cache.envelope.as_ref();
+    let checker = checker.map(|envelope| Checker { envelope, kinds });
+    let checked = checker.map_or_else(Vec::new, |checker| check(&unknown, checker));
+    cache.parsed += u64::try_from(checked.len()).unwrap_or(u64::MAX);
+    let mut checked = checked.into_iter().map(Arc::new);
+    // To make a map of all that is in order costs little; to let one grow does not.
+    let outcomes = files.iter().zip(known);
+    let outcomes = outcomes.filter_map(|(file, known)| {
+        let outcome = known.or_else(|| checked.next())?;
+        Some((file.clone(), outcome))
+    });
+    let mut outcomes = outcomes.collect::<BTreeMap<_, _>>();
     let loaded = gather(&outcomes);
+    // What could not be read is not remembered: it may be readable the next time.
     outcomes.retain(|_, outcome| !outcome.is_unreadable());
     cache.outcomes = outcomes;
     loaded

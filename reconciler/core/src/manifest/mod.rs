@@ -45,11 +45,14 @@ mod yaml;
 
 pub use advice::advice;
 pub use editor::editor_schema;
+pub use file::Outcome;
 pub use fix::{Fixed, fix};
 pub use flaw::{MAX_FAULTS, tidy};
 pub use framework::{FRAMEWORK, check_frameworks, framework_schema};
 pub use kinds::{Kinds, KindsError, Standing};
-pub use load::{Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load};
+pub use load::{
+    Checker, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load,
+};
 pub use namespace::check_namespaces;
 pub use nearest::{Meant, nearest};
 pub(crate) use pointer::join as pointer_join;

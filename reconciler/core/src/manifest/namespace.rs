@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
-use kelson_model::namespace::{Amounts, NAMESPACE, NamespaceSpec, amount_of, declared};
-use kelson_model::object::Namespace;
+use kelson_model::namespace::{
+    Amounts, NAMESPACE, NamespaceSpec, ReservationWish, amount_of, declared,
+};
+use kelson_model::object::{Lifecycle, Namespace, PrunePolicy};
 use kelson_model::priority::Priority;
 use kelson_model::source::{Fault, Related};
 use serde_json::{Value, json};
@@ -33,8 +35,78 @@ pub(super) fn namespace_schema() -> Value {
                 "description": "Whether tasks of a lower priority give way where its own find no room; only where that is so around it, too. Without it: as around it, and at the top no. Revocable tasks, of a priority below 0, always give way.",
                 "type": "boolean",
             },
+            "reservations": {
+                "description": "Room on agents that nobody else gets, whether it is used or not: for the tasks in it and in all below it.",
+                "type": "array", "maxItems": ReservationWish::MOST,
+                "items": reservation(),
+            },
         },
     })
+}
+
+fn reservation() -> Value {
+    let mut resources = amounts("How much on each of them.");
+    if let Some(resources) = resources.as_object_mut() {
+        resources.remove("default");
+        resources.insert("minProperties".to_owned(), json!(1));
+    }
+    json!({
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["name", "resources"],
+        "properties": {
+            "name": {
+                "description": "Tells it from the others. With another name it is another one, and its agents are chosen anew.",
+                "type": "string", "format": "name",
+            },
+            "agents": {
+                "description": "On how many agents. They are chosen once, and stay until one is gone.",
+                "type": "integer", "minimum": 1, "maximum": ReservationWish::MOST_AGENTS, "default": 1,
+            },
+            "constraints": {
+                "description": "What must hold of them; each says one thing of an attribute.",
+                "type": "array", "maxItems": 32, "default": [],
+                "items": constraint(),
+            },
+            "resources": resources,
+        },
+    })
+}
+
+/// What placement says of one agent alone.
+fn constraint() -> Value {
+    json!({
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["attribute"],
+        "oneOf": [{"required": ["is"]}, {"required": ["like"]}, {"required": ["unlike"]}],
+        "properties": {
+            "attribute": {
+                "description": "The name of an attribute. Every agent has machine, the name of its machine.",
+                "type": "string", "minLength": 1, "maxLength": 256,
+            },
+            "is": {"description": "It has this value.", "type": "string", "maxLength": 1024},
+            "like": {
+                "description": "Its value is like this: * stands for any characters, | stands between alternatives.",
+                "type": "string", "minLength": 1, "maxLength": 1024,
+            },
+            "unlike": {
+                "description": "Its value is not like this, or the agent does not have it.",
+                "type": "string", "minLength": 1, "maxLength": 1024,
+            },
+        },
+    })
+}
+
+/// How an object is treated: a namespace that has something reserved goes only once a person has
+/// confirmed. By the time that a mistake is noticed, others would have the room.
+pub(super) fn lifecycle_of(kind: &str, lifecycle: Lifecycle, spec: &Value) -> Lifecycle {
+    let has_reserved = kind == NAMESPACE && spec.pointer("/reservations/0").is_some();
+    if has_reserved && lifecycle.prune == PrunePolicy::Auto {
+        let prune = PrunePolicy::Confirm;
+        return Lifecycle { prune, ..lifecycle };
+    }
+    lifecycle
 }
 
 fn amounts(description: &str) -> Value {

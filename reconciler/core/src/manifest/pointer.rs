@@ -21,7 +21,7 @@ pub(crate) fn join(pointer: &str, part: &str) -> String {
     if part.contains(['~', '/']) {
         format!("{pointer}/{}", part.replace('~', "~0").replace('/', "~1"))
     } else {
-        format!("{pointer}/{part}")
+        [pointer, "/", part].concat()
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct Surprise {
 
 /// Looks at a plain scalar (one without quotes); `None` where every reader agrees.
 pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
-    let quoted = format!("write \"{text}\" for the text");
+    let quoted = || format!("write \"{text}\" for the text");
     let surprise = |reading: &str, instead: &str| {
         Some(Surprise {
             truth: None,
@@ -30,9 +30,9 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
                 "{text} without quotes is read as {reading} by some readers and not by others"
             ),
             hint: if instead.is_empty() {
-                quoted.clone()
+                quoted()
             } else {
-                format!("{quoted}, {instead}")
+                format!("{}, {instead}", quoted())
             },
         })
     };
@@ -98,7 +98,10 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
                     "{text} without quotes is read as {octal}, an octal number, by some readers \
                      and as {decimal} by others"
                 ),
-                hint: format!("{quoted}, or {decimal} or {octal} for the number that is meant"),
+                hint: format!(
+                    "{}, or {decimal} or {octal} for the number that is meant",
+                    quoted()
+                ),
                 either: Some(format!("{decimal}, or {octal} if it was meant to be octal")),
             });
         }

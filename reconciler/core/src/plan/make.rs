@@ -87,7 +87,10 @@ fn want(
         held: None,
     };
     let Some(live) = live else {
-        let fields = changes(object, written(object));
+        let fields = match context.is_unread {
+            true => Vec::new(),
+            false => changes(object, written(object)),
+        };
         plan.steps.push(step(StepKind::Create, fields, false));
         return;
     };

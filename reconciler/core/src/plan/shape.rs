@@ -28,6 +28,8 @@ pub struct Context<'a> {
     /// How many objects recent revisions took away without a person's word, within the guard's
     /// window.
     pub recently_pruned: usize,
+    /// Whether it is only carried out: nobody reads the fields of what is new, which are left out.
+    pub is_unread: bool,
 }
 
 /// The kinds of steps.

@@ -15,9 +15,7 @@ use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::source::Fault;
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::manifest::{
-    Kinds, Loaded, ManifestFile, ParseCache, Unreadable, load, resolve,
-};
+use kelson_reconciler_core::manifest::{Kinds, Loaded, ManifestFile, ParseCache, load, resolve};
 use kelson_reconciler_core::observed::ObservedObject;
 use serde_json::Value;
 
@@ -48,22 +46,24 @@ fn compiled() -> Kinds {
 pub(crate) type Commit<'a> = &'a [(&'a str, &'a [u8])];
 
 pub(crate) fn load_with(commit: Commit<'_>, kinds: &Kinds, cache: &mut ParseCache) -> Loaded {
-    let bytes: BTreeMap<ManifestFile, Arc<[u8]>> = commit
+    let bytes: BTreeMap<ManifestFile, &[u8]> = commit
         .iter()
         .map(|(path, bytes)| {
             let file = ManifestFile {
                 path: Arc::from(*path),
                 blob: Arc::from(Digest::of(bytes).hex()),
             };
-            (file, Arc::from(*bytes))
+            (file, *bytes)
         })
         .collect();
     let files: Vec<ManifestFile> = bytes.keys().cloned().collect();
-    load(&files, kinds, cache, |file| {
-        bytes.get(file).cloned().ok_or(Unreadable {
-            message: "gone".to_owned(),
-            hint: String::new(),
-        })
+    load(&files, kinds, cache, |unknown, checker| {
+        let unknown = unknown.iter();
+        let checked = unknown.map(|file| {
+            let content = bytes.get(*file).copied().unwrap_or_default();
+            checker.check(file, Ok(content))
+        });
+        checked.collect()
     })
 }
 

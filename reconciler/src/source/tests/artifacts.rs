@@ -3,7 +3,7 @@
 use std::os::unix::fs::{PermissionsExt, symlink};
 
 use super::fixture::Repository;
-use crate::source::{FileMode, Limits, ManifestSource, SourceError, WorkTree};
+use crate::source::{FileMode, Limits, ManifestSource, SourceError, TreeFile, WorkTree};
 
 /// The same questions to a commit and to the working tree.
 fn both(repository: &Repository) -> [Box<dyn ManifestSource>; 2] {
@@ -113,13 +113,22 @@ fn what_cannot_be_read_says_why() {
 fn contents_are_read_by_name() {
     let repository = Repository::with(&[("a.yaml", "one")]);
     let source = repository.open();
-    let id = source.tree(&repository.head()).unwrap().files[0].blob;
-    assert_eq!(&source.blob(id).unwrap()[..], b"one");
+    let file = source.tree(&repository.head()).unwrap().files[0].clone();
+    assert_eq!(&source.blob(&file).unwrap()[..], b"one");
+    let named = |blob| TreeFile {
+        blob,
+        ..file.clone()
+    };
     let missing = "1".repeat(40).parse().unwrap();
-    assert!(matches!(source.blob(missing), Err(SourceError::NoSuchBlob { id }) if id == missing));
+    assert!(
+        matches!(source.blob(&named(missing)), Err(SourceError::NoSuchBlob { id }) if id == missing)
+    );
     let commit = repository.head().as_str().parse().unwrap();
     assert!(
-        matches!(source.blob(commit), Err(SourceError::NoSuchBlob { .. })),
+        matches!(
+            source.blob(&named(commit)),
+            Err(SourceError::NoSuchBlob { .. })
+        ),
         "a commit is no content"
     );
 }

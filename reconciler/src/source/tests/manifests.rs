@@ -473,7 +473,7 @@ fn many_may_ask_one_source_at_once() {
                 for _ in 0..50 {
                     let listing = source.tree(&revision).unwrap();
                     assert_eq!(paths(&listing), ["a.yaml", "b/c.yaml"]);
-                    assert_eq!(&source.blob(listing.files[1].blob).unwrap()[..], b"two");
+                    assert_eq!(&source.blob(&listing.files[1]).unwrap()[..], b"two");
                 }
             });
         }

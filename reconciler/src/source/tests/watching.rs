@@ -25,7 +25,7 @@ async fn armed(source: &GitSource, interval: Duration) -> RefWatcher {
     tokio::time::timeout(DEADLINE, watcher.look_again())
         .await
         .unwrap();
-    assert_eq!(watcher.latest().mode, WatchMode::Notify);
+    assert_eq!(watcher.subscribe().borrow().mode, WatchMode::Notify);
     watcher
 }
 
@@ -37,7 +37,7 @@ async fn a_commit_is_noticed_by_notification() {
     for number in 0..3 {
         let next = Tip::Commit(repository.commit(&[("a.yaml", &format!("{number}"))]));
         until(&mut watcher, &source, |tip| tip.as_ref() == Some(&next)).await;
-        assert_eq!(watcher.latest().cause, BeatCause::Change);
+        assert_eq!(watcher.subscribe().borrow().cause, BeatCause::Change);
     }
     watcher.stop();
 }
@@ -111,14 +111,14 @@ async fn a_repository_that_comes_back_is_watched_again() {
     std::fs::remove_dir_all(&repository.path).unwrap();
     until(&mut watcher, &source, |tip| tip.is_none()).await;
     let polling = async {
-        while watcher.latest().mode != WatchMode::Polling {
+        while watcher.subscribe().borrow().mode != WatchMode::Polling {
             assert!(watcher.look_again().await);
         }
     };
     tokio::time::timeout(DEADLINE, polling).await.unwrap();
     repository.init();
     let notified = async {
-        while watcher.latest().mode != WatchMode::Notify {
+        while watcher.subscribe().borrow().mode != WatchMode::Notify {
             assert!(watcher.look_again().await);
         }
     };

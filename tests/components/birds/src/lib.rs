@@ -114,6 +114,7 @@ impl Scheduler for Birds {
                     agent: None,
                     choices: 0,
                     together: None,
+                    spares_others: false,
                 });
             }
             self.report(flock, cluster, need.birds, turn);

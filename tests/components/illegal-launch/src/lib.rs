@@ -42,6 +42,7 @@ impl Scheduler for IllegalLaunch {
             agent: None,
             choices: 0,
             together: None,
+            spares_others: false,
         };
         turn.set_demand(vec![demand]);
         for offer in turn.offers() {

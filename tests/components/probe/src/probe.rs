@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use crate::bindings::exports::kelson::scheduler::scheduler::{Guest, Problem};
+use crate::bindings::exports::kelson::scheduler::scheduler::Guest;
 use crate::bindings::kelson::scheduler::{clock, limits, log, outcome, state, tables};
 
 pub(crate) struct Probe;
+
+const DESCRIPTION: &str = r#"{"name":"probe","version":"1.0.0","kinds":[{"kind":"Probe","schema":{"type":"object"},"templates":[""]}]}"#;
+const UNKNOWN: &str = "unknown question";
 
 /// What the instance remembers: it is a cache of the tables, and the count of turns gives a warm
 /// instance away.
@@ -24,26 +27,13 @@ struct Seen {
 }
 
 impl Guest for Probe {
-    fn describe() -> String {
-        r#"{"name":"probe","version":"1.0.0","kinds":[{"kind":"Probe","schema":{"type":"object"},"templates":[""]}]}"#.to_owned()
-    }
-
-    fn validate(kind: String, spec: String) -> Vec<Problem> {
-        if spec == "\"loop\"" {
-            spin();
+    fn ask(question: String, arguments: String) -> Result<String, String> {
+        match question.as_str() {
+            "describe" => Ok(DESCRIPTION.to_owned()),
+            "validate" => validate(&arguments),
+            "query" => query(&arguments),
+            _ => Err(UNKNOWN.to_owned()),
         }
-        if spec == "\"set\"" {
-            state::set(0, "key", b"value");
-        }
-        vec![Problem {
-            pointer: "/spec".to_owned(),
-            message: format!(
-                "{kind} {spec} {} {} {}",
-                tables::workloads(0).id.len(),
-                tables::config(),
-                clock::wall()
-            ),
-        }]
     }
 
     fn restore() -> Result<(), String> {
@@ -59,21 +49,53 @@ impl Guest for Probe {
         }
         obey("turn", now, seed)
     }
+}
 
-    fn query(verb: String, arguments: String) -> Result<String, String> {
-        match verb.as_str() {
-            "fail" => Err("no such verb".to_owned()),
-            "garbage" => Ok("{".to_owned()),
-            "set" => {
-                state::set(0, "key", b"value");
-                Ok("null".to_owned())
-            }
-            _ => Ok(format!(
-                r#"{{"arguments":{arguments},"workloads":{}}}"#,
-                seen().workloads.len()
-            )),
-        }
+/// Takes nothing; a specification that is a word says what else to do.
+fn validate(arguments: &str) -> Result<String, String> {
+    let says = |word: &str| arguments.ends_with(&format!(r#""spec":"{word}"}}"#));
+    if says("loop") {
+        spin();
     }
+    if says("set") {
+        state::set(0, "key", b"value");
+    }
+    if says("hoard") {
+        std::hint::black_box(vec![1_u8; 40 << 20].leak());
+    }
+    if says("unknown") {
+        return Err(UNKNOWN.to_owned());
+    }
+    if says("garbage") {
+        return Ok("[]".to_owned());
+    }
+    let told = format!(
+        "{arguments} {} {} {}",
+        tables::workloads(0).id.len(),
+        tables::config(),
+        clock::wall()
+    );
+    Ok(format!(
+        r#"{{"problems":[{{"pointer":"/spec","message":{told:?}}}]}}"#
+    ))
+}
+
+/// Says what was asked and how many workloads there are; a verb may say what else to do.
+fn query(arguments: &str) -> Result<String, String> {
+    let is_verb = |word: &str| arguments.starts_with(&format!(r#"{{"verb":"{word}","#));
+    if is_verb("fail") {
+        return Err("no such verb".to_owned());
+    }
+    if is_verb("garbage") {
+        return Ok("{".to_owned());
+    }
+    if is_verb("set") {
+        state::set(0, "key", b"value");
+    }
+    Ok(format!(
+        r#"{{"asked":{arguments},"workloads":{}}}"#,
+        seen().workloads.len()
+    ))
 }
 
 fn seen() -> std::sync::MutexGuard<'static, Seen> {
@@ -111,6 +133,7 @@ fn do_verb(verb: &str, arguments: &[&str], now: u64, seed: u64) -> Result<(), St
     match verb {
         "loop" => spin(),
         "grow" => grow(),
+        "hold" => note(&hold(number(0)).to_string()),
         "trap" => trap(),
         "fail" => return Err(arguments.join(" ")),
         "launch" => outcome::launch(
@@ -124,6 +147,7 @@ fn do_verb(verb: &str, arguments: &[&str], now: u64, seed: u64) -> Result<(), St
         "env" => {
             outcome::launch_environment(&[small(0)], &[text(1).to_owned()], &[text(2).to_owned()]);
         }
+        "size" => outcome::launch_resources(&[small(0)], &[text(1).to_owned()], &[number(2)]),
         "unequal" => outcome::kill(&[0, 0], &[1], &[0]),
         "kill" => outcome::kill(&[small(0)], &[number(1)], &[small(2)]),
         "forget" => outcome::forget(&[small(0)], &[number(1)]),
@@ -182,6 +206,7 @@ fn do_verb(verb: &str, arguments: &[&str], now: u64, seed: u64) -> Result<(), St
             ));
         }
         "demand-together" => outcome::demand_together(&[number(0)], &[small(1)], &[number(2)]),
+        "demand-sparing" => outcome::demand_sparing(&[number(0)]),
         "volumes" => {
             let columns = tables::volumes(number(0), 1, 0, small(1));
             note(&format!("{:?} {:?}", columns.slot, columns.agent));
@@ -279,6 +304,13 @@ fn grow() {
     loop {
         all.push(std::hint::black_box(vec![1; 1 << 20]));
     }
+}
+
+/// Holds so many MiB at once, and says how many that were.
+fn hold(count: u64) -> usize {
+    let one = |_| std::hint::black_box(vec![1; 1 << 20]);
+    let all: Vec<Vec<u8>> = (0..count).map(one).collect();
+    all.len()
 }
 
 #[expect(clippy::panic, reason = "that is the point")]

@@ -175,6 +175,7 @@ fn the_template_of_a_launch_is_named_by_its_place() {
         slot: template,
         agent,
         environment: BTreeMap::new(),
+        resources: BTreeMap::new(),
     };
     let refusals = world.operate("default", vec![place(0), place(1), place(2)]);
     assert_eq!(refusals.len(), 1);

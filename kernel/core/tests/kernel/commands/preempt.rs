@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kelson_kernel_core::command::{Command, CommitTurn, Preempt, SettleAgents};
 use kelson_kernel_core::explain_object;
-use kelson_kernel_core::port::Together;
+use kelson_kernel_core::port::{Demand, Together};
 use kelson_kernel_core::preemption::Lookout;
 use kelson_kernel_core::report::task_row;
 use kelson_kernel_core::round::RoundMemory;
@@ -362,14 +362,10 @@ fn nobody_gives_way_while_room_is_on_its_way_or_to_what_fails_again_and_again() 
     assert_eq!(look(&mut world), 1);
 }
 
-/// Has `shop` want two tasks that start together.
-fn want_two_together(world: &mut World) {
+/// Has `shop` state its demand otherwise.
+fn restate(world: &mut World, change: impl FnOnce(&mut Demand)) {
     let mut rows = world.state.seats[&seat("shop")].demand.to_vec();
-    rows[0].count = 2;
-    rows[0].together = Some(Together {
-        min: 2,
-        until: ClusterTime(u64::MAX),
-    });
+    change(&mut rows[0]);
     let turn = CommitTurn {
         demand: Some(rows),
         ..world.turn(&seat("shop"))
@@ -377,19 +373,119 @@ fn want_two_together(world: &mut World) {
     counted(world.apply(Command::CommitTurn(turn)));
 }
 
+/// Has `shop` want so many tasks that start together.
+fn want_together(world: &mut World, count: u32) {
+    restate(world, |row| {
+        row.count = count;
+        row.together = Some(Together {
+            min: count,
+            until: ClusterTime(u64::MAX),
+        });
+    });
+}
+
 #[test]
-fn nobody_gives_way_to_tasks_that_start_together() {
+fn nobody_gives_way_to_a_demand_that_spares_others_and_who_has_not_gone_stays() {
     let mut world = urgent_shop().world;
-    let agent = world.agent(2, 4096);
-    fill(&mut world, "rest", ranked(2, -1), agent, 2);
-    want(&mut world, "shop", 2, 100);
-    want_two_together(&mut world);
+    let agent = world.agent(1, 4096);
+    fill(&mut world, "rest", ranked(1, -1), agent, 1);
+    want(&mut world, "shop", 1, 100);
+    assert_eq!(look(&mut world), 1);
+    restate(&mut world, |row| row.spares_others = true);
+    settle(&mut world, agent);
+    assert_eq!(world.the_agent(agent).claim, None);
     assert_eq!(look(&mut world), 0);
+    world.done(Command::Preempt(Preempt {
+        seat: seat("shop"),
+        key: 1,
+        agents: vec![agent],
+    }));
+    assert_eq!(world.the_agent(agent).claim, None);
     let waits = why(&world, &service_in("shop", "web"), "NoRoom").unwrap();
     assert!(
-        waits.ends_with("since nobody gives way to tasks that start together"),
+        waits.ends_with("since the scheduler wants nobody to go"),
         "{waits}"
     );
+}
+
+#[test]
+fn others_give_way_to_all_that_start_together_and_what_is_free_is_kept_until_it_is_enough() {
+    let mut leader = urgent_shop();
+    let agents = [0; 2].map(|_| leader.world.agent(2, 4096));
+    let world = &mut leader.world;
+    let rest = fill(world, "rest", ranked(2, -1), agents[0], 2);
+    // One that can spare nothing, beside which there is room for one.
+    fill(world, "data", sparing(1, 0, json!(0)), agents[1], 1);
+    want(world, "shop", 4, 100);
+    want_together(world, 4);
+    assert_eq!(look(world), 0, "one of four would have no place");
+    want_together(world, 3);
+    assert_eq!(look(world), 1);
+    assert_eq!(leaving(world, agents[0]), rest);
+    let claims = agents.map(|agent| world.the_agent(agent).claim.clone().unwrap());
+    assert_eq!(claims.map(|claim| claim.count), [2, 1]);
+    assert_eq!(look(world), 0, "nobody is asked twice");
+    assert!(through_snapshot(&world.state) == world.state);
+
+    leader.wanting("other", 1);
+    for turn in &leader.plan().turns {
+        assert!(offered(turn).is_empty());
+        leader.nothing(turn);
+    }
+    for task in rest {
+        leader.world.say(task, TaskState::Killed);
+    }
+    leader.world.wait(200);
+    let turns = leader.plan().turns;
+    let offers = turns.iter().filter(|turn| !offered(turn).is_empty());
+    let [turn] = offers.collect::<Vec<_>>()[..] else {
+        panic!("not one seat is offered room");
+    };
+    assert_eq!(turn.request.seat, seat("shop"));
+    assert_eq!(offered(turn), [(agents[0], 2), (agents[1], 1)]);
+    for (slot, agent) in (0..).zip([agents[0], agents[0], agents[1]]) {
+        leader.world.launch(&service_in("shop", "web"), slot, agent);
+    }
+    let claims = agents.map(|agent| leader.world.the_agent(agent).claim.clone());
+    assert_eq!(claims, [None, None]);
+}
+
+#[test]
+fn an_agent_that_keeps_room_for_tasks_that_start_together_counts_once() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(2, 4096);
+    let rest = fill(&mut world, "rest", ranked(1, -1), agent, 1);
+    let reserved = json!([{"name": "db", "resources": {"memory": "1Gi"}}]);
+    let spec = json!({"maxPriority": 100, "reservations": reserved});
+    allow(&mut world, "shop", spec);
+    want(&mut world, "shop", 2, 100);
+    want_together(&mut world, 2);
+    assert_eq!(look(&mut world), 1);
+    assert_eq!(leaving(&world, agent), rest);
+}
+
+#[test]
+fn whoever_has_not_gone_stays_where_tasks_that_start_together_would_not_have_room_for_all() {
+    let mut world = urgent_shop().world;
+    let agents = [0; 2].map(|_| world.agent(1, 4096));
+    let tasks = ["rest", "more"].map(|namespace| {
+        let agent = agents[usize::from(namespace == "more")];
+        fill(&mut world, namespace, ranked(1, -1), agent, 1)[0]
+    });
+    want(&mut world, "shop", 2, 100);
+    want_together(&mut world, 2);
+    assert_eq!(look(&mut world), 1);
+    let gone = agents.map(|agent| leaving(&world, agent));
+    assert_eq!(gone, tasks.map(|task| vec![task]));
+    world.done(Command::DrainAgent(DrainAgent {
+        agent: agents[1],
+        reason: String::new(),
+        deadline: None,
+    }));
+    world.wait(10_000);
+    settle(&mut world, agents[0]);
+    assert_eq!(world.the_agent(agents[0]).claim, None);
+    assert_eq!(world.task(tasks[0]).stop, None);
 }
 
 #[test]
@@ -402,7 +498,7 @@ fn room_is_held_back_for_nobody_to_whom_others_give_way() {
         if is_made {
             assert_eq!(look(&mut leader.world), 1);
         }
-        want_two_together(&mut leader.world);
+        want_together(&mut leader.world, 2);
         leader.settle();
         leader.wanting("other", 1);
         leader.settle();

@@ -174,6 +174,30 @@ fn a_death_by_a_strange_signal_is_somebodys_hand() {
 }
 
 #[test]
+fn the_tasks_of_a_slot_matter_to_drift_once_somebody_has_ended_one() {
+    let (mut world, old) = with_task();
+    let agent = world.task(old).agent;
+    // It takes over while the old one still runs.
+    let new = world.launch(&service("web"), 0, agent);
+    let elsewhere = world.launch(&service("web"), 1, agent);
+    world.say(elsewhere, TaskState::Failed);
+    let workload = world.workload(&service("web"));
+    let matter = |world: &World, slot: u32| -> Vec<TaskId> {
+        let tasks = world.state.tasks_of_touched_slot(workload, slot);
+        tasks.collect()
+    };
+    assert!(matter(&world, 0).is_empty());
+    let mut killed = status(old, 1, TaskState::Failed);
+    killed.exit = Some(Exit {
+        signal: Some(9),
+        ..Exit::default()
+    });
+    world.report(killed);
+    assert_eq!(matter(&world, 0), [new, old]);
+    assert!(matter(&world, 1).is_empty());
+}
+
+#[test]
 fn a_signal_from_outside_does_not_begin_the_count_of_attempts_again() {
     let (mut world, task) = with_task();
     let agent = world.task(task).agent;

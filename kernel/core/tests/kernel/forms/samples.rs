@@ -21,6 +21,7 @@ use kelson_model::enrol::Joining;
 use kelson_model::framework::{Ceiling, Description, FaultCause, KindDescription, Limits};
 use kelson_model::id::{AgentId, Digest, Index, MemberId, TaskId, TokenId, VolumeId};
 use kelson_model::member::{MemberDescription, Supports};
+use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{
     DesiredObject, DriftPolicy, Health, Lifecycle, ObjectKey, Origin, PrunePolicy, RolloutState,
     Sync,
@@ -501,12 +502,16 @@ pub(crate) fn state() -> State {
         slot: 2,
         agent,
         environment: environment(),
+        resources: BTreeMap::new(),
     };
     assert!(world.operate("default", vec![launch]).is_empty());
     for (status, task) in statuses().statuses.into_iter().zip([stopped, failed]) {
         world.report(TaskStatus { task, ..status });
     }
     world.as_person("alice", Command::StopTask(StopTask { task: stopped }));
+    let lake = ObjectKey::new(NAMESPACE, ns("default"), "lake");
+    let reserved = json!({"reservations": [{"name": "db", "resources": {"cpus": "2"}}]});
+    world.commit(vec![crate::world::desired(&lake, reserved)], Vec::new());
     world.serve(&service("gone"), spec("a", 0));
     world.commit(Vec::new(), vec![service("gone")]);
     let generation = world.object(&web).generation;

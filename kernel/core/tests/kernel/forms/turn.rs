@@ -30,6 +30,7 @@ pub(super) fn turn() -> CommitTurn {
         slot,
         agent: AgentId(agent),
         environment: BTreeMap::new(),
+        resources: BTreeMap::new(),
     };
     let ops = [
         launch(0, 17),
@@ -41,6 +42,7 @@ pub(super) fn turn() -> CommitTurn {
             slot: 3,
             agent: AgentId(4),
             environment: environment(),
+            resources: [("cpus".to_owned(), 250), ("gpus".to_owned(), 0)].into(),
         },
         Op::Kill {
             task: TaskId(90_000),
@@ -95,6 +97,7 @@ pub(super) fn turn() -> CommitTurn {
             min: 8,
             until: ClusterTime(90_000),
         }),
+        spares_others: priority > 0,
     };
     CommitTurn {
         seat: seat("shop/checkout"),

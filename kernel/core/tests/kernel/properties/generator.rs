@@ -165,6 +165,11 @@ fn an_op(
             slot: u32::from(second % 4),
             agent: an_agent(state, second / 4),
             environment: BTreeMap::new(),
+            // Some take less than their template asks for, and some would take more.
+            resources: match second % 5 {
+                0 => [("cpus".to_owned(), u64::from(first % 1500))].into(),
+                _ => BTreeMap::new(),
+            },
         },
         4 => Op::Kill {
             task,

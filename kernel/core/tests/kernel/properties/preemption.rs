@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_kernel_core::command::{Command, SettleAgents};
-use kelson_kernel_core::port::Operation;
+use kelson_kernel_core::port::{Demand, Operation, SeatId, Together};
 use kelson_kernel_core::preemption::Lookout;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::task::TaskState;
+use kelson_model::time::ClusterTime;
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -24,6 +25,8 @@ struct Wish {
     /// How many of its tasks may be away, where it says so.
     most: Option<u32>,
     preempts: bool,
+    /// Whether its tasks start together.
+    is_gang: bool,
     /// In which second it comes.
     comes: u32,
 }
@@ -31,13 +34,15 @@ struct Wish {
 fn wishes() -> impl Strategy<Value = Vec<Wish>> {
     let priority = prop_oneof![Just(-5), Just(0), 1..4_i32];
     let most = prop_oneof![Just(None), (0..3_u32).prop_map(Some)];
-    let wish = (priority, 1..6_u32, 1..4_u32, most, any::<bool>(), 0..30_u32);
-    let wish = wish.prop_map(|(priority, count, cpus, most, preempts, comes)| Wish {
+    let how = (any::<bool>(), any::<bool>());
+    let wish = (priority, 1..6_u32, 1..4_u32, most, how, 0..30_u32);
+    let wish = wish.prop_map(|(priority, count, cpus, most, how, comes)| Wish {
         priority,
         count,
         cpus,
         most,
-        preempts,
+        preempts: how.0,
+        is_gang: how.1,
         comes,
     });
     prop::collection::vec(wish, 2..6)
@@ -86,9 +91,16 @@ impl Scene {
                 let state = &self.leader.world.state;
                 let live = state.live_tasks_of(workload);
                 let live = live.filter(|task| task.stop().is_none()).count() + operations.len();
-                let wanted = self.wishes[self.place_of(workload)].count;
-                let left = wanted.saturating_sub(u32::try_from(live).unwrap());
-                let rows = vec![demand(1, workload, 1, left)];
+                let wish = &self.wishes[self.place_of(workload)];
+                let left = wish.count.saturating_sub(u32::try_from(live).unwrap());
+                let together = Together {
+                    min: left,
+                    until: ClusterTime(0),
+                };
+                let rows = vec![Demand {
+                    together: wish.is_gang.then_some(together),
+                    ..demand(1, workload, 1, left)
+                }];
                 if operations.is_empty() && *state.seats[seat].demand == rows {
                     self.leader.nothing(turn);
                 } else {
@@ -110,7 +122,13 @@ impl Scene {
             *peak = (*peak).max(*count);
         }
         for preempt in self.lookout.look(&self.leader.world.state) {
+            let seat = preempt.seat.clone();
+            let least = self.leader.world.state.seats[&seat].demand[0].least();
+            let before = self.claimed_for(&seat);
             self.leader.world.done(Command::Preempt(preempt));
+            let after = self.claimed_for(&seat);
+            let is_whole = after == before || after >= least;
+            prop_assert!(is_whole, "others go for {after} of {least}");
         }
         let world = &self.leader.world;
         for agent in world.state.agents.values() {
@@ -138,6 +156,17 @@ impl Scene {
             );
         }
         Ok(())
+    }
+
+    /// For how many tasks of a seat agents make room.
+    fn claimed_for(&self, seat: &SeatId) -> u32 {
+        let state = &self.leader.world.state;
+        let claims = state.agents.values().filter_map(|it| it.claim.as_ref());
+        let own = claims.filter(|claim| {
+            let key = &state.workloads[&claim.workload.unwrap()];
+            key.namespace == seat.namespace
+        });
+        own.map(|claim| claim.count).sum()
     }
 
     /// How many tasks of each workload serve and need not go.

@@ -7,7 +7,7 @@ use kelson_kernel_core::command::{Command, CommitTurn};
 use kelson_kernel_core::form::{decode_entry, decode_reply, encode_entry, encode_reply};
 use kelson_kernel_core::port::{RefusalRow, SeatId};
 use kelson_kernel_core::record::Seat;
-use kelson_kernel_core::{Entry, Records, Reply, State, apply, broken_invariants};
+use kelson_kernel_core::{Entry, Records, Reply, RowKey, State, apply, broken_invariants};
 use kelson_model::id::TaskId;
 use kelson_model::task::TaskState;
 use proptest::prelude::*;
@@ -193,6 +193,11 @@ proptest! {
             assert_not_oversubscribed(&one);
             assert_tasks_go_forward(&one);
             assert_nothing_is_left_behind(&one.after);
+            let noted: BTreeSet<&RowKey> = one.after.noted_since(one.before.index).unwrap().collect();
+            for key in one.after.changed_since(one.before.index).unwrap() {
+                let is_noted = noted.contains(&key) || matches!(key, RowKey::Event(..));
+                prop_assert!(is_noted, "{:?} is not noted after {:?}", key, one.entry);
+            }
         }
     }
 

@@ -1,0 +1,61 @@
+//! `affinity`: on 5,000 agents in three zones as many tasks, all of one Service: one on each
+//! machine; then all in the zone where another task runs; then evenly over the zones.
+//!
+//! One member as a process, over TLS, with its log on disk, and agents that pretend in this one.
+//! The tasks of one trial stay for the next. The reference, in the same run: a model of the
+//! allocator of Mesos, with one framework, which launches a task from each offer, wherever that is.
+
+use anyhow::Result;
+use kelson_bench::{Cluster, Options, Tenant, Trial, service};
+use kelson_fleet::Plan;
+use serde_json::{Value, json};
+
+/// Agents that share a connection.
+const EACH: usize = 20;
+/// The time for each task that is aimed at, in ms: 15,000 a second.
+const GOAL: f64 = 0.067;
+
+/// A namespace, what its tasks have in common, and how that is asked for.
+type Rule = (&'static str, &'static str, fn(usize) -> Value);
+
+fn main() -> Result<()> {
+    let (options, [agents]) = Options::with_sizes([("agents", 5_000, 300)])?;
+    let plan = Plan {
+        zones: 3,
+        ..Plan::new(agents, EACH)
+    };
+    let mut cluster = Cluster::raise(options, plan)?;
+    cluster.place(&[service("together".parse()?, "first", 1)], 1)?;
+    let rules: [Rule; 3] = [
+        (
+            "apart",
+            "one on each machine",
+            |_| json!([{"attribute": "machine", "unique": true}]),
+        ),
+        (
+            "together",
+            "in the zone of another",
+            |_| json!([{"attribute": "zone", "with": "Service/first"}]),
+        ),
+        (
+            "even",
+            "evenly over three zones",
+            |_| json!([{"attribute": "zone", "groupBy": 1}]),
+        ),
+    ];
+    let mut trials = Vec::new();
+    for (namespace, name, constraints) in rules {
+        cluster.rest(options)?;
+        let tenant = Tenant {
+            constraints,
+            of_offer: 1,
+            ..Tenant::new(namespace, 1, agents as u64)?
+        };
+        let each = (agents, [8000, 30 << 10]);
+        trials.push(Trial::place(name, &mut cluster, &[tenant], each)?);
+    }
+    let what = format!(
+        "{agents} tasks of one Service on {agents} agents that pretend, {EACH} on a connection; one member as a process, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's"
+    );
+    Trial::publish("affinity", what, options, &trials, GOAL)
+}

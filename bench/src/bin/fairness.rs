@@ -1,0 +1,149 @@
+//! `fairness`: 554 namespaces that want three times their share, and one that wants everything.
+//!
+//! Tasks and agents are those of `mixed`; every second namespace weighs 2. One member as a process,
+//! over TLS, with its log on disk, and agents that pretend in this one. All is asked for at once,
+//! and tasks stay: once nothing more fits, Jain's index says how even the dominant shares are by
+//! weight, and how long a namespace has waited for its first task is known as well. The reference,
+//! in the same run: the shares in a model of the allocator of Mesos, with a role for each.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use kelson_bench::{
+    Amounts, Cluster, Measure, Options, Placed, Report, Series, Tenant, cpu_time_of, object,
+    peak_memory,
+};
+use kelson_fleet::{Class, Plan};
+use kelson_model::namespace::NAMESPACE;
+use kelson_model::object::{DesiredObject, Namespace};
+use kelson_model::quantity::{Bytes, MilliCpus};
+use kelson_model::resources::Resources;
+use kelson_model::view::NamespaceView;
+use serde_json::json;
+
+/// What an agent has.
+const AGENT: Amounts = [64_000, 488_000];
+/// What a task takes, and how many a framework of Mesos launches from one offer.
+const KINDS: [(Amounts, u64); 3] = [([70, 400], 100), ([100, 4000], 1), ([1000, 1000], 5)];
+/// Tasks of a Service of the one that wants everything.
+const TASKS: u64 = 1000;
+/// Between two looks at what namespaces hold.
+const LOOK: Duration = Duration::from_millis(50);
+/// After this long without a change nothing more fits.
+const QUIET: Duration = Duration::from_secs(5);
+/// The time for each task that is aimed at, in ms, as in `mixed`.
+const GOAL: f64 = 0.051;
+
+fn main() -> Result<()> {
+    let sizes = [("agents", 80, 16), ("namespaces", 554, 50)];
+    let (options, [agents, namespaces]) = Options::with_sizes(sizes)?;
+    let [cpus, memory] = AGENT;
+    let plan = Plan {
+        classes: vec![Class {
+            name: String::new(),
+            cpus: MilliCpus(cpus),
+            memory: Bytes(memory << 20),
+        }],
+        ..Plan::new(agents, 1)
+    };
+    let mut cluster = Cluster::raise(options, plan)?;
+    let (address, pid) = (cluster.address()?, cluster.pid()?);
+    let all = AGENT.map(|amount| amount * agents as u64);
+    let tenants = tenants(all, namespaces)?;
+    let mut objects: Vec<DesiredObject> = tenants.iter().flat_map(Tenant::objects).collect();
+    objects.extend(tenants.iter().map(|tenant| {
+        let weight = json!({"weight": tenant.weight});
+        let top = Namespace::default_namespace();
+        object(NAMESPACE, top, tenant.namespace.as_str(), weight)
+    }));
+
+    let cpu = || cpu_time_of(pid).unwrap_or_default();
+    let from = cpu();
+    cluster.fleet.board().time_tasks();
+    let since = cluster.client.accept(&address, &objects)?;
+    let (mut served, mut waits) = (BTreeSet::new(), Series::default());
+    let mut held: Vec<NamespaceView> = Vec::new();
+    let (mut at, mut used) = (Instant::now(), Duration::ZERO);
+    while at.elapsed() < QUIET {
+        std::thread::sleep(LOOK);
+        let way = cluster.client.way();
+        let answer = way.ask(&address, "GET", "/v1/namespaces", "")?;
+        let items = answer.get("items").cloned().unwrap_or_default();
+        let mut now: Vec<NamespaceView> = serde_json::from_value(items)?;
+        now.retain(|one| one.used != Resources::default());
+        for one in &now {
+            if served.insert(one.name.clone()) {
+                waits.push(since.elapsed());
+            }
+        }
+        if now != held {
+            (held, at, used) = (now, Instant::now(), cpu().saturating_sub(from));
+        }
+    }
+    let (some, wanting) = (held.len(), tenants.len());
+    ensure!(
+        some == wanting,
+        "{some} of {wanting} namespaces have a task"
+    );
+
+    let [all_cpus, all_memory] = all.map(|amount| amount as f64);
+    let share = |one: &NamespaceView| {
+        let cpus = one.used.cpus.0 as f64 / all_cpus;
+        let memory = (one.used.memory.0 >> 20) as f64 / all_memory;
+        cpus.max(memory) / f64::from(one.weight)
+    };
+    let shares: Series = held.iter().map(share).collect();
+    let mesos = Tenant::in_mesos(&tenants, agents, AGENT).shares;
+    let mesos: Series = mesos.into_iter().map(|share| share as f64).collect();
+    let lack = |name: &str, shares: &Series| {
+        let lack = 100.0 * (1.0 - shares.evenness());
+        Measure::of_unit(name, "%", &Series::from_iter([lack]))
+    };
+    let reference = lack("the same in the model of Mesos", &mesos);
+
+    let running = cluster.fleet.board().running(since);
+    let tasks = running.iter().map(|(_, tasks)| tasks).sum();
+    let placed = Placed::new(&running, tasks, used);
+    let what = format!(
+        "{wanting} namespaces that want more than their share of {agents} agents that pretend, and one of them everything; {tasks} tasks fit; one member as a process, over TLS; peak memory is the member's"
+    );
+    let mut report = Report::new("fairness", what, options);
+    report.measures = vec![
+        lack("what Jain's index of the shares lacks of 1", &shares)
+            .p50_at_most(1.0)
+            .against(&reference),
+        Measure::of("a namespace has its first task", &waits),
+    ];
+    report.breakdown = placed.measures("all", GOAL);
+    report.reference = vec![reference];
+    report.peak_memory = peak_memory(pid);
+    report.publish_times()
+}
+
+/// Whoever shares all that there is: first the one that wants everything, then so many others, of
+/// each kind and weight in turns.
+fn tenants([cpus, memory]: Amounts, others: usize) -> Result<Vec<Tenant>> {
+    let weights = others as u64 * 3 / 2 + 1;
+    let kinds = KINDS.into_iter().cycle().zip([1, 2].into_iter().cycle());
+    let tenants = (0..=others).zip(kinds).map(|(number, (kind, weight))| {
+        let ([own_cpus, own_memory], of_offer) = kind;
+        let fitting = (cpus / own_cpus).min(memory / own_memory);
+        let (name, services, tasks) = match number {
+            0 => ("hog".to_owned(), fitting.div_ceil(TASKS), TASKS),
+            _ => (
+                format!("team-{number}"),
+                1,
+                3 * weight * fitting / weights + 1,
+            ),
+        };
+        anyhow::Ok(Tenant {
+            weight,
+            cpus: MilliCpus(own_cpus),
+            memory: Bytes(own_memory << 20),
+            of_offer,
+            ..Tenant::new(&name, services as usize, tasks)?
+        })
+    });
+    tenants.collect()
+}

@@ -1,0 +1,124 @@
+//! `quota`: 3,000 agents, and 3,000 namespaces with a limit each, of which every sixth is large.
+//!
+//! One member as a process, over TLS, with its log on disk, and agents that pretend in this one. In
+//! each namespace a Service wants twice as much as its limit allows, and the namespace around all
+//! of them allows nothing at first. Meanwhile something else changes, again and again: rounds in
+//! which everybody wants something and nobody may have it. Then that limit is taken away: one round
+//! gives all of them what they may have. The member itself measures how long its rounds are
+//! planned. The reference, in the same run: the first cycles of the model of Mesos with the same
+//! amounts as guarantees, and a cycle in which all frameworks have refused all agents.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use kelson_bench::{
+    Cluster, Framework, Idle, Measure, Mesos, Options, Report, Series, Tenant, object, peak_memory,
+};
+use kelson_fleet::Plan;
+use kelson_model::namespace::NAMESPACE;
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::quantity::MilliCpus;
+use kelson_model::request::{Request, SetField};
+use serde_json::{Value, json};
+
+/// Agents that share a connection.
+const EACH: usize = 20;
+/// The namespace around all others.
+const TEAMS: &str = "teams";
+/// Whoever waits for longer than this says so, and nothing more after that.
+const MOMENT: Duration = Duration::from_secs(3);
+/// How long the first task may take until it runs.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The time for each task that is aimed at, in ms: 30,000 a second.
+const GOAL: f64 = 0.033;
+
+/// How many tasks of a cpu the limit of a namespace allows.
+fn limit(seat: usize) -> u64 {
+    if seat.is_multiple_of(6) { 10 } else { 1 }
+}
+
+fn main() -> Result<()> {
+    let sizes = [("agents", 3_000, 200), ("seats", 3_000, 60)];
+    let (options, [agents, seats]) = Options::with_sizes(sizes)?;
+    let changes = options.pick(500, 50);
+    let mut cluster = Cluster::raise(options, Plan::new(agents, EACH))?;
+    let address = cluster.address()?;
+    let declare = |around: Namespace, name: &str, cpus: u64| {
+        let limit = json!({"limit": {"cpus": cpus.to_string()}});
+        object(NAMESPACE, around, name, limit)
+    };
+    let mut objects = vec![declare(Namespace::default_namespace(), TEAMS, 0)];
+    for seat in 0..seats {
+        let name = format!("seat-{seat}");
+        objects.push(declare(TEAMS.parse()?, &name, limit(seat)));
+        let tenant = Tenant {
+            cpus: MilliCpus(1000),
+            ..Tenant::new(&format!("{TEAMS}/{name}"), 1, 2 * limit(seat))?
+        };
+        objects.extend(tenant.objects());
+    }
+    cluster.client.accept(&address, &objects)?;
+    std::thread::sleep(MOMENT);
+    cluster.rest(options)?;
+    let idle = Idle::take(&mut cluster, changes)?;
+
+    let allow = Request::SetField(SetField {
+        object: ObjectKey::new(NAMESPACE, Namespace::default_namespace(), TEAMS),
+        path: "/spec/limit".to_owned(),
+        value: Value::Null,
+    });
+    let (mut full, mut rounds) = (0.0, 0.0);
+    let tasks = (0..seats).map(limit).sum();
+    let placed = cluster.wait_for(tasks, |cluster| {
+        let [before, first] = cluster.planned()?;
+        let asked = Instant::now();
+        cluster.client.change(&address, allow)?;
+        // By then that round is over, and few have followed.
+        let board = cluster.fleet.board();
+        while board.tally(asked).started == 0 && asked.elapsed() < PATIENCE {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let [now, last] = cluster.planned()?;
+        (full, rounds) = (now - before, last - first);
+        Ok(asked)
+    })?;
+
+    let mesos = || {
+        let mut mesos = Mesos::default();
+        mesos.add_agents(agents, [8000, 30 << 10]);
+        for tasks in (0..seats).map(limit) {
+            let role = mesos.add_role(1, [1000 * tasks, 15 * tasks]);
+            mesos.add_framework(Framework {
+                role,
+                tasks,
+                shape: [1000, 15],
+                of_offer: tasks,
+            });
+        }
+        mesos
+    };
+    let one = |value: f64| Series::from_iter([value]);
+    let cycle = one(mesos().run().cycles.max());
+    let cycle = Measure::of("a full cycle of the model of Mesos", &cycle);
+    let empty = Series::take(1, |_| anyhow::Ok(mesos().idle()))?;
+    let empty = Measure::of("an empty one", &empty);
+
+    let what = format!(
+        "{agents} agents that pretend, {seats} namespaces that want twice their limits, {changes} changes that concern none of them; one member as a process, over TLS; peak memory is the member's"
+    );
+    let mut report = Report::new("quota", what, options);
+    report.measures = vec![
+        Measure::of("a round that gives all what they may have", &one(full))
+            .p50_at_most(50.0)
+            .against(&cycle),
+        Measure::of("planning for each change while nobody may", &idle.planning)
+            .p50_at_most(1.0)
+            .against(&empty),
+    ];
+    report.breakdown = placed.measures("once they may", GOAL);
+    report.reference = vec![cycle, empty];
+    report.peak_memory = peak_memory(cluster.pid()?);
+    report.details = json!({"roundsUntilTheFirstTaskRuns": rounds, "idle": idle.details});
+    report.note("the round that gives all what they may have is measured with those that follow until the first task runs");
+    report.publish_times()
+}

@@ -1,0 +1,91 @@
+//! Somebody who wants one task more, again and again, beside whatever else a cluster does.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use kelson_model::object::{DesiredObject, ObjectKey};
+use kelson_model::request::{Request, SetField};
+use kelson_testkit::http;
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::series::Series;
+use crate::service::service;
+use crate::watch::Watch;
+
+/// Where the tasks are that are waited for.
+const ELSEWHERE: &str = "elsewhere";
+/// How long one may take until it runs.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Between two of them.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Sets one Service after another from no task to one, in a namespace where nothing else is, and
+/// has a watch there tell when it runs.
+#[derive(Debug)]
+pub struct Newcomer {
+    /// Where it comes to.
+    pub cluster: Cluster,
+    watch: Watch,
+    /// How many Services have their task.
+    asked: usize,
+}
+
+impl Newcomer {
+    /// Makes so many Services without tasks.
+    ///
+    /// # Errors
+    /// They are refused.
+    pub fn new(mut cluster: Cluster, services: usize) -> Result<Newcomer> {
+        let address = cluster.address()?;
+        let objects = (0..services).map(|number| {
+            let namespace = ELSEWHERE.parse()?;
+            anyhow::Ok(service(namespace, &name(number), 0))
+        });
+        let objects: Vec<DesiredObject> = objects.collect::<Result<_>>()?;
+        cluster.client.accept(&address, &objects)?;
+        let http = http::Client::with_credentials(&cluster.members.credentials())?;
+        let query = format!("kinds=task&namespace={ELSEWHERE}");
+        Ok(Newcomer {
+            watch: Watch::open(&http, &format!("https://{address}"), &query)?,
+            cluster,
+            asked: 0,
+        })
+    }
+
+    /// Asks for one task more, again and again: how long each takes until it runs.
+    ///
+    /// # Errors
+    /// One does not come to run, or there is no Service left.
+    pub fn take(&mut self, samples: usize) -> Result<Series> {
+        Series::take(samples, |_| {
+            std::thread::sleep(PAUSE);
+            let name = name(self.asked);
+            self.asked += 1;
+            let one = Request::SetField(SetField {
+                object: ObjectKey::new("Service", ELSEWHERE.parse()?, &name),
+                path: "/spec/instances".to_owned(),
+                value: json!(1),
+            });
+            let address = self.cluster.address()?;
+            let begun = Instant::now();
+            self.cluster.client.change(&address, one)?;
+            let name = Value::from(name);
+            let runs = |task: &Value| {
+                let is_it = task.pointer("/workload/name") == Some(&name);
+                is_it && task.get("state").is_some_and(|state| state == "running")
+            };
+            loop {
+                let batch = self.watch.next(PATIENCE)?;
+                if batch.rows_of("task").any(runs) {
+                    return anyhow::Ok(batch.at.saturating_duration_since(begun));
+                }
+            }
+        })
+    }
+}
+
+/// The Service that gets a task.
+fn name(number: usize) -> String {
+    format!("newcomer-{number}")
+}

@@ -1,0 +1,11 @@
+//! Clusters on virtual time, with real schedulers in the real sandbox.
+//!
+//! One program, so that it is linked once. A file that is not named here is not tested, which
+//! `cargo xtask layers` refuses.
+
+mod choosing;
+mod fairness;
+mod hostile;
+mod many;
+mod priorities;
+mod turns;

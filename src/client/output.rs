@@ -1,0 +1,248 @@
+//! What a task writes, also where the member ends that hands it on.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::api::Client;
+use super::lines::ByteStream;
+use super::patience::{PAUSE, Patience};
+use crate::exit::Failure;
+
+/// How many bytes of the end are read again, to find there where the output was left.
+const AGAIN: usize = 64 << 10;
+/// How long more of them may come once that place is found: what comes later is new.
+const WHOLE: Duration = Duration::from_secs(1);
+/// How many bytes of what was given are looked for.
+const KNOWN: usize = 4 << 10;
+
+/// One stream of a task.
+///
+/// *Guarantees*: one that is followed goes on with another member, and nothing comes twice.
+/// *Caveats*: of lines that are all alike some may be missing then, and of more than [`AGAIN`] that
+/// were written meanwhile only the end comes.
+pub(crate) struct Output<'a> {
+    client: &'a Client,
+    task: &'a str,
+    stream: &'a str,
+    tail: Option<String>,
+    is_followed: bool,
+    reading: Option<ByteStream>,
+    /// Whether a member has handed it on before.
+    was_open: bool,
+    patience: Patience,
+    /// The end of what was given.
+    known: Vec<u8>,
+}
+
+impl<'a> Output<'a> {
+    /// Begins with at most so many bytes of the end.
+    pub(crate) fn new(
+        client: &'a Client,
+        task: &'a str,
+        stream: &'a str,
+        tail: Option<u64>,
+        is_followed: bool,
+    ) -> Self {
+        Self {
+            client,
+            task,
+            stream,
+            tail: tail.map(|tail| tail.to_string()),
+            is_followed,
+            reading: None,
+            was_open: false,
+            patience: Patience::default(),
+            known: Vec::new(),
+        }
+    }
+
+    /// The next bytes, or none of them yet; `None` at the end.
+    ///
+    /// # Errors
+    /// There is no such output, or nobody has it for too long.
+    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            let error = match self.read().await {
+                Ok(piece) => {
+                    self.note(piece.as_deref().unwrap_or_default());
+                    return Ok(piece);
+                }
+                Err(failure) => anyhow::Error::from(failure),
+            };
+            if !self.patience.bears(&error) {
+                return Err(error);
+            }
+            sleep(PAUSE).await;
+            self.reading = None;
+            if !self.known.is_empty() {
+                self.tail = Some(AGAIN.to_string());
+            }
+        }
+    }
+
+    async fn read(&mut self) -> Result<Option<Bytes>, Failure> {
+        if let Some(reading) = &mut self.reading {
+            return reading.chunk().await;
+        }
+        let mut reading = self.open().await?;
+        let new = if self.was_open {
+            self.go_on(&mut reading).await?
+        } else {
+            Bytes::new()
+        };
+        self.was_open = true;
+        if self.is_followed {
+            // Not before: it may break off at once each time.
+            self.patience.hear();
+        }
+        self.reading = Some(reading);
+        Ok(Some(new))
+    }
+
+    async fn open(&self) -> Result<ByteStream, Failure> {
+        let mut query = vec![("task", self.task), ("stream", self.stream)];
+        query.extend(self.tail.as_deref().map(|tail| ("tail", tail)));
+        if self.is_followed {
+            query.push(("follow", "true"));
+        }
+        self.client.stream("/v1/logs", &query).await
+    }
+
+    /// Reads again what is there, and gives what of it is new. It comes in pieces, and a line may
+    /// have been written many times: the last place counts at which the output may have been left.
+    async fn go_on(&self, reading: &mut ByteStream) -> Result<Bytes, Failure> {
+        let mut again = Vec::new();
+        let mut until = None;
+        while again.len() < AGAIN {
+            let piece = if self.left_at(&again).is_some() {
+                let until = *until.get_or_insert_with(|| Instant::now() + WHOLE);
+                let more = timeout_at(until, reading.chunk()).await;
+                more.unwrap_or(Ok(None))
+            } else {
+                reading.chunk().await
+            };
+            match piece? {
+                Some(piece) => again.extend_from_slice(&piece),
+                None => break,
+            }
+        }
+        let new = again.split_off(self.left_at(&again).unwrap_or(0));
+        Ok(new.into())
+    }
+
+    /// Behind the last place at which the end of what was given stands.
+    fn left_at(&self, again: &[u8]) -> Option<usize> {
+        let length = self.known.len();
+        if length == 0 {
+            return Some(0);
+        }
+        let mut places = again.windows(length);
+        let last = places.rposition(|place| place == self.known);
+        last.map(|at| at + length)
+    }
+
+    fn note(&mut self, piece: &[u8]) {
+        self.known.extend_from_slice(piece);
+        let old = self.known.len().saturating_sub(KNOWN);
+        self.known.drain(..old);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+
+    use kelson_model::code::Code;
+    use serde_json::json;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Answers so many requests, each on a connection that ends then; returns what was asked.
+    async fn answer(listener: &TcpListener, answers: &[String]) -> Vec<String> {
+        let mut asked = Vec::new();
+        for answer in answers {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap());
+            }
+            stream.write_all(answer.as_bytes()).await.unwrap();
+            asked.push(String::from_utf8(head).unwrap());
+        }
+        asked
+    }
+
+    #[tokio::test]
+    async fn an_output_goes_on_where_it_was_when_its_member_has_ended() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let place = listener.local_addr().unwrap().to_string();
+        let client = Client::new(place.parse().unwrap()).unwrap();
+        let begin = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
+        let away = json!({"error": {"code": Code::OutputAway, "message": "no", "hint": ""}});
+        let away = away.to_string();
+        let answers = [
+            // It breaks off.
+            format!("{begin}8\r\none\ntwo\n\r\n"),
+            // The agent has not come to another member yet.
+            format!(
+                "HTTP/1.1 409 Conflict\r\ncontent-length: {}\r\n\r\n{away}",
+                away.len()
+            ),
+            format!("{begin}4\r\none\n\r\na\r\ntwo\nthree\n\r\n0\r\n\r\n"),
+        ];
+        let read = async {
+            let mut output = Output::new(&client, "tsk_1", "stdout", Some(100), true);
+            let mut all = Vec::new();
+            while let Some(chunk) = output.chunk().await.unwrap() {
+                all.extend_from_slice(&chunk);
+            }
+            String::from_utf8(all).unwrap()
+        };
+        let (asked, read) = tokio::join!(answer(&listener, &answers), read);
+        assert_eq!(read, "one\ntwo\nthree\n");
+        assert!(asked.first().unwrap().contains("tail=100&follow=true"));
+    }
+
+    #[tokio::test]
+    async fn a_line_that_was_written_many_times_does_not_come_again() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let place = listener.local_addr().unwrap().to_string();
+        let client = Client::new(place.parse().unwrap()).unwrap();
+        let begin = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
+        let answers = [
+            // Of the last two lines it shows one.
+            format!("{begin}5\r\ntick\n\r\n"),
+            format!("{begin}5\r\ntick\n\r\na\r\ntick\ntock\n\r\n0\r\n\r\n"),
+        ];
+        let read = async {
+            let mut output = Output::new(&client, "tsk_1", "stdout", Some(5), true);
+            let mut all = Vec::new();
+            while let Some(chunk) = output.chunk().await.unwrap() {
+                all.extend_from_slice(&chunk);
+            }
+            String::from_utf8(all).unwrap()
+        };
+        let (_, read) = tokio::join!(answer(&listener, &answers), read);
+        assert_eq!(read, "tick\ntock\n");
+    }
+
+    #[tokio::test]
+    async fn an_output_that_is_not_followed_ends_with_its_member() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let place = listener.local_addr().unwrap().to_string();
+        let client = Client::new(place.parse().unwrap()).unwrap();
+        let answers = ["HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\none\n".to_owned()];
+        let read = async {
+            let mut output = Output::new(&client, "tsk_1", "stdout", None, false);
+            while output.chunk().await?.is_some() {}
+            anyhow::Ok(())
+        };
+        let (_, read) = tokio::join!(answer(&listener, &answers), read);
+        assert!(read.is_err(), "what is missing is no end");
+    }
+}
