@@ -350,7 +350,7 @@ impl Cluster {
     /// Does what a leader does beside rounds: has agents make room for higher priorities, and
     /// carries out what time has made due on agents.
     pub fn tend(&mut self) {
-        for preempt in self.lookout.look(&self.state) {
+        for preempt in self.lookout.look(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
         }
         let due = self.state.unsettled_agents().filter(|agent| {

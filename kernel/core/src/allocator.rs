@@ -6,7 +6,7 @@
 //! more fits or nobody wants more. What is left then goes to schedulers that want to choose: they
 //! are offered more agents than they need. *Guarantees:* offers of one round never overlap, so
 //! turns may run in parallel and none is refused for want of room; what a template's constraints
-//! say holds for all offers of a demand together; the result depends on the state, on what is kept
+//! say holds for all offers for it together; the result depends on the state, on what is kept
 //! for turns under way and on who has precedence alone. Tasks that start together are all given
 //! room, or none is. A demand that one agent alone will do for gets room there whatever its
 //! template says of all tasks together. *Caveats:* an agent that a demand was shown and that its
@@ -34,7 +34,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_model::id::AgentId;
+use kelson_model::id::{AgentId, WorkloadId};
 use kelson_model::object::Namespace;
 use kelson_model::priority::Priority;
 use kelson_model::resources::Resources;
@@ -43,9 +43,11 @@ use kelson_model::template::TaskTemplate;
 use crate::demand::MOST_CHOICES;
 use crate::fairness::Queue;
 use crate::port::{Demand, Offer, SeatId};
+use crate::record::Agent;
 use crate::state::State;
 use crate::volumes::{awaited_for, with_volumes};
 
+use self::domains::is_apart;
 use self::pools::{PoolId, Pools};
 use self::precedence::MOST_OF_A_SEAT;
 use self::rooms::{Room, amount};
@@ -72,9 +74,22 @@ pub(crate) type Progress = BTreeMap<SeatId, usize>;
 /// Offers by seat, each with the template that it is room for.
 pub(crate) type Offers = BTreeMap<SeatId, Vec<(Offer, Arc<TaskTemplate>)>>;
 
+/// Knows which room is not to be shown to a seat.
+pub(crate) trait Declines {
+    /// Whether that of an agent is not, for a row of its demand.
+    fn has(&self, key: u64, agent: &Agent) -> bool;
+}
+
+impl<F: Fn(AgentId) -> bool> Declines for F {
+    fn has(&self, _: u64, agent: &Agent) -> bool {
+        self(agent.id)
+    }
+}
+
 /// A demand while a round is cut.
 struct Wish<'a> {
     demand: &'a Demand,
+    declined: Option<&'a dyn Declines>,
     namespace: Namespace,
     /// Whether agents keep room for its namespace.
     has_reserved: bool,
@@ -103,21 +118,21 @@ enum Skipped {
 
 /// Cuts offers for the demands of these seats from `rooms`, which have that much less then, and
 /// holds room back for the demand that has precedence. `held` is what turns under way may come to
-/// hold, by namespace; `is_declined` says whether an agent is not to be shown to a demand again.
+/// hold; `declined` gives what is not to be shown to a seat again.
 /// Without `progress` all demands are looked at, however many there are.
-pub(crate) fn cut_offers(
+pub(crate) fn cut_offers<'d>(
     state: &State,
     rooms: &mut Rooms,
     precedence: &mut Precedence,
     seats: &BTreeMap<SeatId, Arc<Vec<Demand>>>,
-    held: &BTreeMap<Namespace, Resources>,
+    held: &BTreeMap<SeatId, Resources>,
     mut progress: Option<&mut Progress>,
-    is_declined: impl Fn(&SeatId, &Demand, AgentId) -> bool,
+    declined: impl Fn(&SeatId) -> Option<&'d dyn Declines>,
 ) -> Offers {
     let away = precedence.away(seats);
     let mut queue = Queue::new(state, seats.keys().chain(away.keys()));
-    for (namespace, resources) in held {
-        queue.hold(namespace, resources);
+    for (seat, resources) in held {
+        queue.hold(&seat.namespace, resources);
     }
     let before = precedence.sizes();
     let looked_at = |seat: &SeatId| {
@@ -129,7 +144,8 @@ pub(crate) fn cut_offers(
         .chain(&away)
         .map(|(seat, demands)| {
             let list = Wishes::of(state, seat, demands, precedence, looked_at(seat));
-            (seat, list)
+            let declined = declined(seat);
+            (seat, Wishes { declined, ..list })
         })
         .collect();
     let mut ranks = ranks_of(&lists);
@@ -168,9 +184,7 @@ pub(crate) fn cut_offers(
                 0 | 1 => queue.run(&seat, shape, wish.left.min(room)),
                 least => queue.run_at_once(&seat, shape, least),
             };
-            let placed = cut.serve(wish, wanted, |demand, agent| {
-                is_declined(&seat, demand, agent)
-            });
+            let placed = cut.serve(wish, wanted);
             if placed > 0 {
                 queue.charge(&seat, &wish.template.resources.times(placed.into()));
             }
@@ -182,7 +196,7 @@ pub(crate) fn cut_offers(
                     list.looks += cut.rooms.order().len();
                 }
                 if is_over {
-                    list.end(&seat, &cut, &mut offers);
+                    list.end(&seat, &mut cut, &mut offers);
                     queue.note_next(&seat, None);
                 }
             }
@@ -190,7 +204,7 @@ pub(crate) fn cut_offers(
     }
     let mut choosing = Vec::new();
     for (seat, mut list) in lists {
-        list.end(seat, &cut, &mut offers);
+        list.end(seat, &mut cut, &mut offers);
         choosing.push((seat, list.count, list.choosing));
         if away.contains_key(seat) {
             continue;
@@ -209,9 +223,7 @@ pub(crate) fn cut_offers(
     for (seat, mut count, wishes) in choosing {
         for mut wish in wishes {
             let room = MAX_TASKS_PER_SEAT.saturating_sub(count);
-            count += cut.add_choices(&mut wish, room, |demand, agent| {
-                is_declined(seat, demand, agent)
-            });
+            count += cut.add_choices(&mut wish, room);
             let offers = offers.entry(seat.clone()).or_default();
             offers.extend(wish.offers());
         }
@@ -237,6 +249,7 @@ fn ranks_of<'a>(
 /// The demands of one seat with their priorities, those that come first last.
 struct Wishes<'a> {
     waiting: Vec<(Priority, &'a Demand)>,
+    declined: Option<&'a dyn Declines>,
     current: Option<Wish<'a>>,
     /// Those that have room, and want to choose.
     choosing: Vec<Wish<'a>>,
@@ -280,6 +293,7 @@ impl<'a> Wishes<'a> {
         waiting.extend(first.filter(|(_, demand)| precedence.is_of(seat, demand.key)));
         Self {
             waiting,
+            declined: None,
             current: None,
             choosing: Vec::new(),
             count: 0,
@@ -303,7 +317,10 @@ impl<'a> Wishes<'a> {
             }
             self.looks += LOOKS_OF_A_DEMAND;
             match cut.begin(seat, demand) {
-                Ok(wish) => self.current = Some(wish),
+                Ok(wish) => {
+                    let declined = self.declined;
+                    self.current = Some(Wish { declined, ..wish });
+                }
                 Err(Skipped::NoRoom) => self.pass(demand, cut),
                 Err(Skipped::Void) => {}
             }
@@ -319,7 +336,7 @@ impl<'a> Wishes<'a> {
     }
 
     /// Has done with the demand that was served.
-    fn end(&mut self, seat: &SeatId, cut: &Cut<'_>, offers: &mut Offers) {
+    fn end(&mut self, seat: &SeatId, cut: &mut Cut<'_>, offers: &mut Offers) {
         let Some(wish) = self.current.take() else {
             return;
         };
@@ -328,6 +345,13 @@ impl<'a> Wishes<'a> {
         }
         if wish.given.is_empty() {
             return;
+        }
+        if is_apart(&wish.template) {
+            let row = (wish.demand.workload, wish.demand.template);
+            let known = cut.apart.entry(row).or_default();
+            for (agent, count) in &wish.given {
+                *known.entry(*agent).or_default() += count;
+            }
         }
         let offers = offers.entry(seat.clone()).or_default();
         offers.extend(wish.offers());
@@ -344,6 +368,12 @@ impl Wish<'_> {
         let demand = self.demand;
         let is_free = demand.agent.is_none() && demand.together.is_none();
         demand.choices > 0 && is_free && self.claimed.is_empty()
+    }
+
+    /// Whether its scheduler has left this room.
+    fn has_declined(&self, room: &Room) -> bool {
+        let declined = self.declined;
+        declined.is_some_and(|declined| declined.has(self.demand.key, &room.agent))
     }
 
     /// The room that it was given.
@@ -380,6 +410,9 @@ struct Cut<'a> {
     tried: BTreeMap<AgentId, Room>,
     /// Agents on which room is taken for nobody's offers.
     held_back: BTreeSet<AgentId>,
+    /// Where earlier rows were given room, by workload and template, of those whose constraints say
+    /// something of all their tasks together.
+    apart: BTreeMap<(WorkloadId, u32), BTreeMap<AgentId, u32>>,
 }
 
 impl<'a> Cut<'a> {
@@ -397,6 +430,7 @@ impl<'a> Cut<'a> {
             is_first_away: false,
             tried: BTreeMap::new(),
             held_back: BTreeSet::new(),
+            apart: BTreeMap::new(),
         }
     }
 
@@ -445,6 +479,7 @@ impl<'a> Cut<'a> {
         }
         Ok(Wish {
             demand,
+            declined: None,
             namespace: namespace.clone(),
             has_reserved,
             template,
@@ -460,19 +495,15 @@ impl<'a> Cut<'a> {
     }
 
     /// Gives tasks of a demand places, `wanted` at the most; returns how many have one.
-    fn place(
-        &mut self,
-        wish: &mut Wish<'_>,
-        wanted: u32,
-        is_declined: impl Fn(&Demand, AgentId) -> bool,
-    ) -> u32 {
+    fn place(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
         if !wish.claimed.is_empty() {
-            return self.place_in_claimed(wish, wanted, is_declined);
+            return self.place_in_claimed(wish, wanted);
         }
         if let Some(agent) = wish.demand.agent {
-            let room = self.rooms.of(agent).filter(|room| {
-                self.pools.has(&wish.pool, room) && !is_declined(wish.demand, agent)
-            });
+            let room = self
+                .rooms
+                .of(agent)
+                .filter(|room| self.pools.has(&wish.pool, room) && !wish.has_declined(room));
             let namespace = &wish.namespace;
             let count = room.map_or(0, |room| room.count_of(&wish.template, wanted, namespace));
             if count > 0 {
@@ -480,15 +511,11 @@ impl<'a> Cut<'a> {
             }
             return count;
         }
-        let demand = wish.demand;
-        let is_declined = |agent| is_declined(demand, agent);
+        let search = wish.search.take();
+        let mut search = search.unwrap_or_else(|| Search::new(&self.ground(wish)));
         let mut placed = 0;
         while placed < wanted {
-            let ground = self.ground(demand, &wish.namespace, &wish.template, &is_declined);
-            let search = wish
-                .search
-                .get_or_insert_with(|| Search::new(&ground, wish.pool.clone()));
-            let Some((agent, count)) = search.next(&ground, wanted - placed) else {
+            let Some((agent, count)) = search.next(&self.ground(wish), wanted - placed) else {
                 if search.lacks_room() && self.nowhere.len() < Self::MOST_NOWHERE {
                     let shape = wish.template.resources.clone();
                     let reserved = wish.has_reserved.then(|| wish.namespace.clone());
@@ -499,43 +526,35 @@ impl<'a> Cut<'a> {
             self.give(wish, agent, count);
             placed += count;
         }
+        wish.search = Some(search);
         placed
     }
 
     /// What is looked at to find agents for a demand.
-    fn ground<'g>(
-        &'g self,
-        demand: &'g Demand,
-        namespace: &'g Namespace,
-        template: &'g TaskTemplate,
-        is_declined: &'g dyn Fn(AgentId) -> bool,
-    ) -> Ground<'g> {
+    fn ground<'g>(&'g self, wish: &'g Wish<'_>) -> Ground<'g> {
+        let demand = wish.demand;
         Ground {
             state: self.state,
             demand,
-            namespace,
-            template,
+            namespace: &wish.namespace,
+            template: &wish.template,
             rooms: self.rooms,
             pools: &self.pools,
-            is_declined,
+            pool: &wish.pool,
+            declined: wish.declined,
+            offered: self.apart.get(&(demand.workload, demand.template)),
         }
     }
 
     /// Gives a demand room for a task each on more agents than it needs, `most` at the most;
     /// returns on how many. They are the first that have room, so that these fill up and others
     /// stay empty for what is large.
-    fn add_choices(
-        &mut self,
-        wish: &mut Wish<'_>,
-        most: u32,
-        is_declined: impl Fn(&Demand, AgentId) -> bool,
-    ) -> u32 {
+    fn add_choices(&mut self, wish: &mut Wish<'_>, most: u32) -> u32 {
         let has = std::mem::take(&mut wish.given);
         let wanted = usize::try_from(wish.demand.choices.min(MOST_CHOICES)).unwrap_or(0);
         let most = usize::try_from(most).unwrap_or(0);
-        let is_declined = |agent| is_declined(wish.demand, agent);
-        let ground = self.ground(wish.demand, &wish.namespace, &wish.template, &is_declined);
-        let mut search = Search::new(&ground, wish.pool.clone());
+        let ground = self.ground(wish);
+        let mut search = Search::new(&ground);
         // Most of a full cluster is passed over by this alone.
         let rooms = self.rooms.all();
         let others =
@@ -555,16 +574,10 @@ impl<'a> Cut<'a> {
     }
 
     /// Gives tasks of a demand the room that was made for them.
-    fn place_in_claimed(
-        &mut self,
-        wish: &mut Wish<'_>,
-        wanted: u32,
-        is_declined: impl Fn(&Demand, AgentId) -> bool,
-    ) -> u32 {
+    fn place_in_claimed(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
         let mut placed = 0;
         for agent in wish.claimed.clone() {
-            let is_meant =
-                |room: &&Room| room.agent.id == agent && !is_declined(wish.demand, agent);
+            let is_meant = |room: &&Room| room.agent.id == agent && !wish.has_declined(room);
             let count = self
                 .rooms
                 .claimed_for(wish.demand)

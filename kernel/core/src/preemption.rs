@@ -1,19 +1,24 @@
 //! Preemption: for which demands others are asked to give way, and on which agents.
 //!
-//! *Flow:* the leader looks again and again while there are priorities. Of the demands that find no
-//! room anywhere the most urgent are taken, and each is held against some of the agents that suit
-//! it; where least harm is done, a command asks for room. *Guarantees:* who gives way is found out
-//! once more when that is applied (`command/preempt.rs`); nobody does where room is on its way, nor
-//! for a part of the tasks that start together.
-//! *Caveats:* a look takes [`MOST_DEMANDS`] demands and for each [`MOST_AGENTS`] agents. The next
-//! one goes on behind them, so that what is best among them need not be the best of all.
+//! *Flow:* the leader looks again and again while there are priorities. What a seat wants with one
+//! priority stands in a line, and each look takes demands from the lines in turn, from new ones
+//! first. Those that find no room anywhere are held against some of the agents that suit them;
+//! where least harm is done, a command asks for room. *Guarantees:* who gives way is found out once
+//! more when that is applied (`command/preempt.rs`); nobody does where room is on its way, nor for
+//! a part of the tasks that start together; a long line keeps no other waiting. Who has left room
+//! that was made for it gets none made for a while, ever longer. *Caveats:* a look takes
+//! [`MOST_DEMANDS`] demands and for each [`MOST_AGENTS`] agents. The next one goes on behind them,
+//! so that what is best among them need not be the best of all.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use kelson_model::id::AgentId;
+use kelson_model::id::{AgentId, Digest, WorkloadId};
 use kelson_model::priority::Priority;
+use kelson_model::quantity::Millis;
+use kelson_model::time::ClusterTime;
 
 use crate::allocator::{Budgets, Claimant, Outlook, Rooms, Victims};
 use crate::command::Preempt;
@@ -25,6 +30,10 @@ use crate::state::State;
 const MOST_DEMANDS: usize = 16;
 /// Agents that a demand is held against in one look, of those that suit it.
 const MOST_AGENTS: usize = 256;
+/// First and longest time for which nobody gives way to a workload that has left the room which was
+/// made for it; it doubles in between.
+const FIRST_REST: Millis = Millis(120_000);
+const LONGEST_REST: Millis = Millis(1_920_000);
 
 /// What a leader remembers from look to look.
 #[derive(Debug, Default)]
@@ -32,56 +41,149 @@ pub struct Lookout {
     rooms: Rooms,
     /// The agent that was looked at last.
     last: AgentId,
-    /// How many demands the next look passes over: nothing could be done for them.
-    passed: usize,
+    /// How many looks there have been.
+    looks: u64,
+    lines: BTreeMap<(Reverse<Priority>, SeatId), Line>,
+    /// Room that has been made and was not taken yet: where, for whom, and until when it is kept.
+    made: Vec<(AgentId, WorkloadId, ClusterTime)>,
+    rests: BTreeMap<WorkloadId, Rest>,
+}
+
+/// How far the demands of a seat with one priority were looked at.
+#[derive(Debug, Clone, Copy, Default)]
+struct Line {
+    /// The last look that has taken some of them; 0: none has.
+    look: u64,
+    /// The place of the next one.
+    next: usize,
+}
+
+/// Until when nobody gives way to a workload.
+#[derive(Debug)]
+struct Rest {
+    /// Its generation and its scheduler then: with another one it may take the room.
+    of: (u64, Option<Digest>),
+    length: Millis,
+    until: ClusterTime,
+}
+
+/// What decides whether a workload takes room; nothing where it is gone.
+fn taker(state: &State, workload: WorkloadId) -> Option<(u64, Option<Digest>)> {
+    let object = state.object_of(workload)?;
+    let framework = state
+        .frameworks
+        .get(&state.seat_of(&object.key)?.framework)?;
+    Some((object.generation, framework.component.clone()))
 }
 
 impl Lookout {
-    /// Says for which demands room is to be made, and where.
-    pub fn look(&mut self, state: &State) -> Vec<Preempt> {
+    /// Says for which demands room is to be made, and where. `now` is cluster time.
+    pub fn look(&mut self, state: &State, now: ClusterTime) -> Vec<Preempt> {
         if !state.has_ranks() {
             return Vec::new();
         }
         self.rooms.follow(&state.agents);
-        let mut waiting: Vec<(Reverse<Priority>, &SeatId, &Demand)> = Vec::new();
-        for (id, seat) in &state.seats {
-            let open = seat.demand.iter();
-            let open = open.filter(|demand| demand.count > 0 && !demand.spares_others);
-            let ranked = open.map(|demand| {
-                let rank = state.priority_of(demand.workload, demand.template);
-                (Reverse(rank), id, demand)
-            });
-            waiting.extend(ranked.filter(|(rank, ..)| !rank.0.is_revocable()));
-        }
-        waiting.sort_by_key(|(rank, ..)| *rank);
-        let passed = self.passed.checked_rem(waiting.len()).unwrap_or(0);
-        waiting.rotate_left(passed);
+        self.note_left(state, now);
         let mut budgets = Budgets::of(state);
+        let mut taken = BTreeSet::new();
         let mut wanted = Vec::new();
-        for (_, seat, demand) in waiting.into_iter().take(MOST_DEMANDS) {
-            let agents = self.agents_for(state, seat, demand, &mut budgets);
-            if !agents.is_empty() {
-                wanted.push(Preempt {
-                    seat: seat.clone(),
-                    key: demand.key,
-                    agents,
-                });
+        let mut stays = BTreeSet::new();
+        for (rank, seat, place, demand) in self.next_demands(state, now) {
+            let agents = self.agents_for(state, seat, demand, &taken, &mut budgets);
+            if agents.is_empty() {
+                continue;
             }
+            taken.extend(&agents);
+            // It may want more than one look finds: its line goes on with it.
+            if let Some(line) = self.lines.get_mut(&(rank, seat.clone()))
+                && stays.insert((rank, seat))
+            {
+                line.next = place;
+            }
+            wanted.push(Preempt {
+                seat: seat.clone(),
+                key: demand.key,
+                agents,
+            });
         }
-        self.passed = if wanted.is_empty() {
-            passed + MOST_DEMANDS
-        } else {
-            0
-        };
         wanted
     }
 
-    /// The agents that are to make room for a demand, where least harm is done first.
+    /// Notes who has not taken room for as long as it was kept.
+    fn note_left(&mut self, state: &State, now: ClusterTime) {
+        let claims = state.claims().filter_map(|(agent, claim)| {
+            let leaving = claim.leaving.iter();
+            let mut leaving = leaving.filter_map(|task| state.tasks.get(*task));
+            let is_made = leaving.all(|task| task.state().is_terminal());
+            Some((agent.id, claim.workload.filter(|_| is_made)?, claim.until))
+        });
+        let before = std::mem::replace(&mut self.made, claims.collect());
+        self.rests.retain(|workload, rest| {
+            now < rest.until.after(LONGEST_REST)
+                && taker(state, *workload).as_ref() == Some(&rest.of)
+        });
+        let over = before.into_iter().filter(|(.., until)| *until <= now);
+        for (_, workload, _) in over {
+            let known = self.rests.get(&workload);
+            let rests = known.is_some_and(|rest| rest.until > now);
+            if let Some(of) = taker(state, workload).filter(|_| !rests) {
+                let doubled = known.map(|rest| Millis(rest.length.0 * 2).min(LONGEST_REST));
+                let length = doubled.unwrap_or(FIRST_REST);
+                let until = now.after(length);
+                self.rests.insert(workload, Rest { of, length, until });
+            }
+        }
+    }
+
+    /// The demands of this look with their places in their lines, the most urgent first.
+    fn next_demands<'a>(
+        &mut self,
+        state: &'a State,
+        now: ClusterTime,
+    ) -> Vec<(Reverse<Priority>, &'a SeatId, usize, &'a Demand)> {
+        let mut waiting: BTreeMap<(Reverse<Priority>, &SeatId), Vec<&Demand>> = BTreeMap::new();
+        for (id, seat) in &state.seats {
+            for demand in seat.demand.iter() {
+                let rank = state.priority_of(demand.workload, demand.template);
+                let rest = self.rests.get(&demand.workload);
+                let spares = demand.spares_others || rest.is_some_and(|rest| rest.until > now);
+                if demand.count > 0 && !spares && !rank.is_revocable() {
+                    waiting.entry((Reverse(rank), id)).or_default().push(demand);
+                }
+            }
+        }
+        let known = std::mem::take(&mut self.lines);
+        let lines = waiting.into_iter().map(|((rank, seat), demands)| {
+            let line = known.get(&(rank, seat.clone())).copied();
+            (line.unwrap_or_default(), rank, seat, demands)
+        });
+        let mut lines: Vec<_> = lines.collect();
+        lines.sort_by_key(|(line, ..)| line.look);
+        self.looks += 1;
+        let mut next = Vec::new();
+        for taken in 0..MOST_DEMANDS {
+            let open = lines.iter_mut().filter(|(.., all)| all.len() > taken);
+            for (line, rank, seat, demands) in open.take(MOST_DEMANDS - next.len()) {
+                let place = line.next % demands.len();
+                next.extend(demands.get(place).map(|it| (*rank, *seat, place, *it)));
+                (line.look, line.next) = (self.looks, place + 1);
+            }
+        }
+        let lines = lines.into_iter();
+        let lines = lines.map(|(line, rank, seat, _)| ((rank, seat.clone()), line));
+        self.lines = lines.collect();
+        next.sort_by_key(|(rank, ..)| *rank);
+        next
+    }
+
+    /// The agents that are to make room for a demand, where least harm is done first; none of
+    /// those that are `taken` for others.
     fn agents_for(
         &mut self,
         state: &State,
         seat: &SeatId,
         demand: &Demand,
+        taken: &BTreeSet<AgentId>,
         budgets: &mut Budgets,
     ) -> Vec<AgentId> {
         let Some(claimant) = Claimant::of(state, seat, demand) else {
@@ -93,7 +195,10 @@ impl Lookout {
             return Vec::new();
         }
         let will_do = |agent: &&Arc<Agent>| {
-            let room = self.rooms.of(agent.id);
+            let room = self
+                .rooms
+                .of(agent.id)
+                .filter(|_| !taken.contains(&agent.id));
             room.is_some_and(|room| matchers.suits(agent) && domains.allow(room))
         };
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);

@@ -338,6 +338,7 @@ impl<'a> Plan<'a> {
         let is_left = |agent: AgentId| {
             agent == task.agent() || steps.iter().any(|step| step.task.agent() == agent)
         };
+        let will_not_do = |agent| is_left(agent) || is_out(agent);
         let offers = cut_offers(
             self.state,
             &mut self.rooms,
@@ -345,7 +346,7 @@ impl<'a> Plan<'a> {
             &seats,
             &BTreeMap::new(),
             None,
-            |_, _, agent| is_left(agent) || is_out(agent),
+            |_| Some(&will_not_do),
         );
         let (seat, offers) = offers.into_iter().next()?;
         let agent = offers.first()?.0.agent;

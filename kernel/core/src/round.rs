@@ -15,6 +15,7 @@
 //! cursor back; the others then have their own.
 
 mod changes;
+mod declined;
 mod memory;
 mod overlooked;
 mod pace;
@@ -29,17 +30,18 @@ use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 use kelson_model::time::ClusterTime;
 
-use crate::allocator::{Offers, Precedence, Progress, Rooms, cut_offers};
+use crate::allocator::{Declines, Offers, Precedence, Progress, Rooms, cut_offers};
 use crate::command::{Command, CommitTurn};
 use crate::demand::demand_after;
 use crate::fairness::Queue;
 use crate::port::{CallRow, Demand, Offer, SeatId, SeatRows, TurnOutcome, TurnRequest};
-use crate::record::Call;
+use crate::record::{Call, Seat};
 use crate::rows::{Changes, StateView, rows_of};
 use crate::state::State;
 
 use changes::collect_changes;
-use memory::{Cut, Declined};
+use declined::Declined;
+use memory::Cut;
 pub use memory::{Pause, RoundMemory};
 pub use overlooked::overlooked_seats;
 pub use standing::{Reasons, Standing};
@@ -109,6 +111,7 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
     let mut due: BTreeSet<SeatId> = BTreeSet::new();
     let mut own: BTreeSet<SeatId> = BTreeSet::new();
     let mut wanting: BTreeMap<SeatId, Arc<Vec<Demand>>> = BTreeMap::new();
+    let mut ready: Vec<(&Seat, Reasons)> = Vec::new();
     for id in memory.take_stirred(state, now) {
         let Some(seat) = state.seats.get(&id) else {
             continue;
@@ -127,7 +130,7 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
                 .note_refusals(seat.turn_no, is_refused, now);
         }
         let wants = !seat.demand.is_empty();
-        let mut reasons = match memory.standing(state, &id, now) {
+        let reasons = match memory.standing(state, &id, now) {
             Standing::NoComponent => {
                 memory.set_alarm(&id, None, wants);
                 memory.excuse(&id);
@@ -152,11 +155,18 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
             }
             Standing::Due(reasons) => reasons,
         };
-        let must_wait =
-            reasons.demand && memory.patience.must_wait(state, seat, &memory.offered, now);
+        ready.push((seat, reasons));
+    }
+    let wishing = ready.iter().filter(|(_, reasons)| reasons.demand);
+    let wishing = wishing.map(|(seat, _)| *seat);
+    let waiting = memory
+        .patience
+        .waiting(state, wishing, &memory.offered, now);
+    for (seat, mut reasons) in ready {
+        let (id, wants) = (seat.id.clone(), !seat.demand.is_empty());
         let times_left = memory.times_left;
         let known = memory.seat(&id);
-        if must_wait {
+        if waiting.contains(&id) {
             reasons.demand = false;
             known.cut = None;
         }
@@ -237,30 +247,15 @@ fn cut_for(
     }
     rooms.follow(&state.agents);
     precedence.choose(state, |seat, key| memory.has_declined(state, seat, key));
-    let held = memory.held();
-    // Asked of every agent that is looked at, and nearly none was declined.
-    let is_declined = |id: &SeatId, demand: &Demand, agent: AgentId| {
-        let declined = memory.seats.get(id).map(|known| &known.declined);
-        let left = declined.and_then(|declined| {
-            let room = declined.rooms.get(&(demand.key, agent))?;
-            Some((declined.demand_version, *room))
-        });
-        left.is_some_and(|(version, room)| {
-            let seat = state.seats.get(id);
-            let now = state.agents.get(&agent);
-            seat.is_some_and(|seat| seat.demand_version == version)
-                && now.map_or(0, |agent| agent.room_version) == room
-        })
-    };
     let progress = (!memory.is_unpaced).then_some(progress);
     cut_offers(
         state,
         rooms,
         precedence,
         wanting,
-        &held,
+        &memory.held,
         progress,
-        is_declined,
+        |seat| Some(memory.declined_of(state, seat)? as &dyn Declines),
     )
 }
 
@@ -347,7 +342,7 @@ fn plan_turn(
         }),
         is_throw_away: false,
     };
-    memory.begin_flight(seat, held_of(&record.demand, &offers), now);
+    memory.begin_flight(&request, held_of(&record.demand, &offers));
     if !changes.objects.is_empty() {
         memory.patience.begin(state, seat, now);
     }

@@ -21,6 +21,8 @@ use crate::raft::ProposeError;
 
 /// Between two looks while there are agents on which time may change something.
 const LOOK: Duration = Duration::from_millis(500);
+/// The same after agents have begun to make room: more of them may have to.
+const AGAIN: Duration = Duration::from_millis(20);
 /// How long it is believed when something is due.
 const BELIEVED: Millis = Millis(10_000);
 /// How long the loop may be busy before somebody should look.
@@ -58,8 +60,10 @@ pub async fn run_fleet(kernel: Tenure) -> Result<(), SubmitError> {
         };
         let settle = due.chunks(SettleAgents::MOST).map(settle);
         let mut commands: Vec<Command> = settle.collect();
-        let (looked, wanted) = look(lookout, kernel.state()).await;
+        let (looked, wanted) = look(lookout, kernel.state(), kernel.now()).await;
         lookout = looked;
+        let unsettled = || kernel.state().unsettled_agents().count();
+        let before = (!wanted.is_empty()).then(unsettled);
         commands.extend(wanted.into_iter().map(Command::Preempt));
         for command in commands {
             match kernel.propose(command).await {
@@ -75,17 +79,18 @@ pub async fn run_fleet(kernel: Tenure) -> Result<(), SubmitError> {
             }
         }
         heart.waits("for its next look", Some(LOOK + LATE));
-        sleep(LOOK).await;
+        let has_made_room = before.is_some_and(|before| unsettled() > before);
+        sleep(if has_made_room { AGAIN } else { LOOK }).await;
     }
 }
 
 /// Looks for whom room is to be made, beside everything else: there may be much to go through.
-async fn look(mut lookout: Lookout, state: State) -> (Lookout, Vec<Preempt>) {
+async fn look(mut lookout: Lookout, state: State, now: ClusterTime) -> (Lookout, Vec<Preempt>) {
     if !state.has_ranks() {
         return (lookout, Vec::new());
     }
     let looking = spawn_blocking(move || {
-        let wanted = lookout.look(&state);
+        let wanted = lookout.look(&state, now);
         (lookout, wanted)
     });
     looking.await.unwrap_or_default()

@@ -266,7 +266,7 @@ impl Fork {
     /// over. Returns whether that changed anything.
     fn make_room(&mut self, lookout: &mut Lookout, step: &mut Step, last_real: TaskId) -> bool {
         let before = self.state.index;
-        for preempt in lookout.look(&self.state) {
+        for preempt in lookout.look(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
         }
         let due = self.claims().filter(|(at, _)| *at <= self.now);

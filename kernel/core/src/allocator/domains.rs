@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::id::AgentId;
 use kelson_model::object::Namespace;
-use kelson_model::placement::Rule;
+use kelson_model::placement::{Constraint, Rule};
 use kelson_model::template::TaskTemplate;
 
 use super::rooms::{Room, attribute};
@@ -53,6 +53,17 @@ impl Domains {
         template: &TaskTemplate,
         suiting: impl Iterator<Item = &'a Room> + Clone,
     ) -> Self {
+        Self::beside(state, demand, template, None, suiting)
+    }
+
+    /// The same, with tasks that were `offered` room and are not there yet.
+    pub(super) fn beside<'a>(
+        state: &State,
+        demand: &Demand,
+        template: &TaskTemplate,
+        offered: Option<&BTreeMap<AgentId, u32>>,
+        suiting: impl Iterator<Item = &'a Room> + Clone,
+    ) -> Self {
         let bound = |rule| match rule {
             Rule::MaxPer(most) => Some(Bound::Most(most)),
             Rule::GroupBy(skew) => Some(Bound::Even(skew.max(1))),
@@ -78,7 +89,7 @@ impl Domains {
         let key = state.workloads.get(&demand.workload);
         let namespace = key.map(|key| &key.namespace);
         for domain in &mut domains {
-            for (agent, count) in &on_agents {
+            for (agent, count) in on_agents.iter().chain(offered.into_iter().flatten()) {
                 let agent = state.agents.get(agent);
                 if let Some(value) = agent.and_then(|agent| attribute(agent, &domain.attribute)) {
                     *domain.counts.entry(value.to_owned()).or_default() += count;
@@ -126,6 +137,34 @@ impl Domains {
             }
         }
     }
+}
+
+/// Whether where a task goes depends on where the others of its version are.
+pub(super) fn is_apart(template: &TaskTemplate) -> bool {
+    let mut constraints = template.placement.constraints.iter();
+    constraints.any(|constraint| constraint.is_about_all())
+}
+
+/// How many of these places a constraint about all tasks together lets them have; nothing where it
+/// is another one.
+pub(super) fn places_within(constraint: &Constraint, places: &[(&Agent, u64)]) -> Option<u64> {
+    let rule = constraint.rule().filter(|_| constraint.is_about_all())?;
+    let mut by_value: BTreeMap<&str, u64> = BTreeMap::new();
+    for (agent, count) in places {
+        if let Some(value) = attribute(agent, &constraint.attribute) {
+            *by_value.entry(value).or_default() += count;
+        }
+    }
+    let counts = by_value.values().copied();
+    let most = match rule {
+        Rule::MaxPer(most) => most.into(),
+        Rule::GroupBy(skew) => counts.clone().min().unwrap_or(0) + u64::from(skew.max(1)),
+        Rule::Cluster => return Some(counts.max().unwrap_or(0)),
+        Rule::Is(_) | Rule::Like(_) | Rule::Unlike(_) | Rule::With(_) | Rule::Without(_) => {
+            u64::MAX
+        }
+    };
+    Some(counts.map(|count| count.min(most)).sum())
 }
 
 /// How many tasks of the version of a demand agents have, or will have once their slots are back.

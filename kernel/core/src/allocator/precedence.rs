@@ -26,7 +26,10 @@ use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
 
 use super::demanded_template;
+use super::domains::places_within;
+use super::pools::Matchers;
 use crate::port::{Demand, SeatId, Together};
+use crate::record::Agent;
 use crate::state::State;
 
 /// In how many rounds smaller tasks may be given room after a demand for which no agent has any.
@@ -345,14 +348,21 @@ fn could_have_places(state: &State, demand: &Demand, churning: &BTreeMap<AgentId
         return false;
     };
     let least = u64::from(demand.least());
+    let matchers = Matchers::of(state, Some(&key.namespace), &template.placement);
     let agents = state.agents.values().filter(|agent| {
         let will_do = demand.agent.is_none_or(|only| only == agent.id);
         let is_helped = demand.together.is_some() || churning.contains_key(&agent.id);
-        will_do && is_helped && agent.takes_tasks()
+        will_do && is_helped && agent.takes_tasks() && matchers.suits(agent)
     });
     let places = agents.map(|agent| {
         let all = agent.most_for(&key.namespace);
-        all.count_of(&template.resources, least)
+        (&**agent, all.count_of(&template.resources, least))
     });
-    places.fold(0, u64::saturating_add) >= least
+    let places: Vec<(&Agent, u64)> = places.collect();
+    // Where one agent alone will do, nothing is said of all tasks together.
+    let rules = template.placement.constraints.iter();
+    let within = rules.filter(|_| demand.agent.is_none());
+    let within = within.filter_map(|rule| places_within(rule, &places));
+    let all: u64 = places.iter().map(|(_, count)| count).sum();
+    within.fold(all, u64::min) >= least
 }

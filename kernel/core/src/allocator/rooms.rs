@@ -319,9 +319,11 @@ impl Room {
         u32::try_from(all.count_of(wanted, most.into())).unwrap_or(most)
     }
 
-    /// Takes all that is left.
-    pub(super) fn close(&mut self) {
-        self.free = Resources::default();
+    /// Takes all that is left for tasks of a namespace; what is reserved for others stays theirs.
+    pub(super) fn close(&mut self, namespace: &Namespace) {
+        self.free = kept_from(&self.reservations, &self.free, Some(namespace));
+        self.reservations
+            .retain(|one| !namespace.is_within(&one.namespace));
     }
 
     /// For how many tasks of this shape in a namespace there is room, up to `most`.

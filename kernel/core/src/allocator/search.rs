@@ -17,6 +17,7 @@ use kelson_model::id::AgentId;
 use kelson_model::object::Namespace;
 use kelson_model::template::TaskTemplate;
 
+use super::Declines;
 use super::domains::Domains;
 use super::pools::{PoolId, Pools};
 use super::rooms::{Place, Rooms, amount};
@@ -35,8 +36,11 @@ pub(super) struct Ground<'a> {
     pub(super) template: &'a TaskTemplate,
     pub(super) rooms: &'a Rooms,
     pub(super) pools: &'a Pools,
-    /// Whether an agent is not to be shown to the demand again.
-    pub(super) is_declined: &'a dyn Fn(AgentId) -> bool,
+    pub(super) pool: &'a PoolId,
+    /// What is not to be shown to the seat again.
+    pub(super) declined: Option<&'a dyn Declines>,
+    /// Where other rows for the same template were given room in this round.
+    pub(super) offered: Option<&'a BTreeMap<AgentId, u32>>,
 }
 
 /// Agents by how many tasks of the workload they have, and then by when they were met.
@@ -44,7 +48,6 @@ type Line = BTreeSet<(u32, u32, AgentId)>;
 
 /// Where the search for one demand stands.
 pub(super) struct Search {
-    pool: PoolId,
     /// The place in the pool that was looked at last.
     at: Option<Place>,
     /// How much an agent with room has left at the least.
@@ -115,14 +118,14 @@ fn kept_on(ground: &Ground<'_>, agent: AgentId) -> u32 {
 }
 
 impl Search {
-    /// Begins in a pool.
-    pub(super) fn new(ground: &Ground<'_>, pool: PoolId) -> Self {
-        let order = ground.pools.order(ground.rooms, &pool).into_iter();
+    /// Begins in the pool of the demand.
+    pub(super) fn new(ground: &Ground<'_>) -> Self {
+        let order = ground.pools.order(ground.rooms, ground.pool).into_iter();
         let best_first = order.flat_map(|order| order.iter().rev());
         let suiting = best_first.filter_map(|(.., agent)| ground.rooms.of(agent.0));
         let (state, demand, template) = (ground.state, ground.demand, ground.template);
         let keepers = ground.rooms.keepers(state, ground.namespace);
-        let mut domains = Domains::of(state, demand, template, suiting.clone());
+        let mut domains = Domains::beside(state, demand, template, ground.offered, suiting.clone());
         let lanes = domains.take_even().map(|(domain, skew)| {
             let mut lanes: BTreeMap<&str, Lane> = BTreeMap::new();
             for (place, room) in (1..).zip(suiting) {
@@ -143,7 +146,7 @@ impl Search {
         let share = u32::try_from((whole / SPREAD).max(1)).unwrap_or(u32::MAX);
         let keepers = keepers.into_iter().filter_map(|agent| {
             let room = ground.rooms.of(agent)?;
-            let place = u32::MAX - ground.pools.score(&pool, room)?;
+            let place = u32::MAX - ground.pools.score(ground.pool, room)?;
             let count = state.live_at(demand.workload, agent);
             let (first, then) = match demand.placement {
                 Placement::Spread => (next_stop(count, share), place),
@@ -153,7 +156,6 @@ impl Search {
         });
         let keepers = keepers.collect();
         Self {
-            pool,
             share,
             begun: None,
             at: None,
@@ -197,7 +199,7 @@ impl Search {
         self.lanes.is_none()
             && self.domains.is_empty()
             && self.count_on(ground, agent, 1) > 0
-            && room.is_some_and(|room| ground.pools.has(&self.pool, room))
+            && room.is_some_and(|room| ground.pools.has(ground.pool, room))
     }
 
     /// Whether no agent has the resources: then none has them for a larger shape.
@@ -217,7 +219,8 @@ impl Search {
         }
         self.lacks_more_than_room = true;
         let count = room.count_of(ground.template, most, ground.namespace);
-        if count == 0 || (ground.is_declined)(agent) || !self.domains.allow(room) {
+        let is_declined = |declined: &dyn Declines| declined.has(ground.demand.key, &room.agent);
+        if count == 0 || ground.declined.is_some_and(is_declined) || !self.domains.allow(room) {
             return 0;
         }
         if !room.is_clear_for(ground.template, ground.state.time) {
@@ -303,7 +306,7 @@ impl Search {
 
     /// The next agent of the pool with less room, as long as there may be enough.
     fn step_down(&mut self, ground: &Ground<'_>) -> Option<AgentId> {
-        let order = ground.pools.order(ground.rooms, &self.pool)?;
+        let order = ground.pools.order(ground.rooms, ground.pool)?;
         loop {
             let next = match self.at {
                 Some(at) => order.range(..at).next_back(),
@@ -346,7 +349,7 @@ impl Search {
 
     /// The next agent of the pool with more room, from the least that may do on.
     fn step_up(&mut self, ground: &Ground<'_>) -> Option<AgentId> {
-        let order = ground.pools.order(ground.rooms, &self.pool)?;
+        let order = ground.pools.order(ground.rooms, ground.pool)?;
         let first = |score| Bound::Included((score, self.least, Reverse(AgentId(u64::MAX))));
         let (mut score, mut from) = match self.at {
             Some(at) => (at.0, Bound::Excluded(at)),

@@ -14,12 +14,7 @@ use crate::state::State;
 impl Cut<'_> {
     /// Gives tasks of a demand places, `wanted` at the most, and none where fewer have one than
     /// must have one at once; returns how many have one.
-    pub(super) fn serve(
-        &mut self,
-        wish: &mut Wish<'_>,
-        wanted: u32,
-        is_declined: impl Fn(&Demand, AgentId) -> bool,
-    ) -> u32 {
+    pub(super) fn serve(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
         if wanted < wish.least {
             // The limit of a namespace is in its way: no room would help.
             if wish.is_first {
@@ -27,7 +22,7 @@ impl Cut<'_> {
             }
             return 0;
         }
-        let placed = self.place(wish, wanted, is_declined);
+        let placed = self.place(wish, wanted);
         let tried = std::mem::take(&mut self.tried);
         let is_first = std::mem::take(&mut wish.is_first);
         let is_away = is_first && self.is_first_away;
@@ -109,7 +104,7 @@ impl Cut<'_> {
             }
         }
         for agent in &agents {
-            self.change(*agent, Room::close);
+            self.change(*agent, |room| room.close(&wish.namespace));
         }
         self.held_back.extend(&agents);
         self.precedence.set_emptied(agents);
@@ -126,5 +121,5 @@ pub(crate) fn count_places(state: &State, seat: &SeatId, demand: &Demand) -> u32
         return 0;
     };
     let least = wish.least;
-    cut.place(&mut wish, least, |_, _| false)
+    cut.place(&mut wish, least)
 }

@@ -18,6 +18,7 @@ use kelson_model::priority::Priority;
 use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 
+use super::domains::is_apart;
 use super::pools::Matchers;
 use super::rooms::{Room, Rooms, amount};
 use super::{Domains, MAX_TASKS_PER_SEAT, demanded_template, may_launch};
@@ -343,12 +344,6 @@ fn part_of(held: &Resources, wanted: &Resources) -> u64 {
     parts.min().unwrap_or(0)
 }
 
-/// Whether where a task goes depends on where the others of its version are.
-fn is_apart(template: &TaskTemplate) -> bool {
-    let mut constraints = template.placement.constraints.iter();
-    constraints.any(|constraint| constraint.is_about_all())
-}
-
 /// Whether tasks of what is wanted fail again and again.
 fn is_looping(state: &State, demand: &Demand) -> bool {
     let object = state.object_of(demand.workload);
@@ -402,32 +397,53 @@ impl Budgets {
         if let Some(left) = self.left.get(&workload) {
             return *left;
         }
-        let left = self.read(state, workload).unwrap_or(u64::MAX);
+        let counts = self.read(state, workload);
+        let left = counts.map_or(u64::MAX, |(serving, least)| serving.saturating_sub(least));
         self.left.insert(workload, left);
         left
     }
 
-    /// How many tasks of a workload serve beyond what it keeps at the least; nothing where it does
-    /// not say. What never found room is not away, or whoever asks for more than fits would have
-    /// nothing to spare.
-    fn read(&self, state: &State, workload: WorkloadId) -> Option<u64> {
+    /// Whether the workloads of these tasks, which give way, can still spare them: others may have
+    /// failed since they were chosen.
+    pub(crate) fn can_spare(state: &State, tasks: &[TaskId]) -> bool {
+        let known = tasks.iter().filter_map(|task| state.tasks.get(*task));
+        let counting = known.filter(|task| {
+            serves(state, *task)
+                && !state
+                    .priority_of(task.workload(), task.template())
+                    .is_revocable()
+        });
+        let workloads: BTreeSet<WorkloadId> = counting.map(TaskRef::workload).collect();
+        workloads.is_empty() || {
+            let budgets = Self::of(state);
+            let mut counts = workloads
+                .into_iter()
+                .filter_map(|it| budgets.read(state, it));
+            counts.all(|(serving, least)| serving >= least)
+        }
+    }
+
+    /// How many tasks of a workload serve and stay, and how many it keeps at the least; nothing
+    /// where it does not say. What never found room is not away, or whoever asks for more than fits
+    /// would have nothing to spare.
+    fn read(&self, state: &State, workload: WorkloadId) -> Option<(u64, u64)> {
         let object = state.object_of(workload)?;
         let had: BTreeSet<u32> = state.tasks_of(workload).map(TaskRef::slot).collect();
         let had = u64::try_from(had.len()).unwrap_or(u64::MAX);
         let wanted = desired_count(state, object)?.min(had);
         let most = stated_part(object, "/update/maxUnavailable", wanted)?;
-        let serves = |task: &TaskRef<'_>| {
-            task.is_ready()
-                && task.healthy_since().is_some()
-                && task.stop().is_none()
-                && !self.leaving.contains(&task.id())
-                && state
-                    .agents
-                    .get(&task.agent())
-                    .is_some_and(|agent| agent.takes_tasks())
-        };
-        let serving = state.live_tasks_of(workload).filter(serves).count();
+        let stays = |task: &TaskRef<'_>| serves(state, *task) && !self.leaving.contains(&task.id());
+        let serving = state.live_tasks_of(workload).filter(stays).count();
         let serving = u64::try_from(serving).unwrap_or(u64::MAX);
-        Some(serving.saturating_sub(wanted.saturating_sub(most)))
+        Some((serving, wanted.saturating_sub(most)))
     }
+}
+
+/// Whether a task does its work, and nothing but a claim says that it is to end.
+fn serves(state: &State, task: TaskRef<'_>) -> bool {
+    let agent = || state.agents.get(&task.agent());
+    task.is_ready()
+        && task.healthy_since().is_some()
+        && task.stop().is_none()
+        && agent().is_some_and(|agent| agent.takes_tasks())
 }

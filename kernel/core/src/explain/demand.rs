@@ -50,10 +50,18 @@ impl<'a> Sieve<'a> {
 
     /// What was ruled out before the last reason, where that was something.
     fn others(&self) -> String {
-        match self.ruled_out.split_last() {
-            Some((_, others)) if !others.is_empty() => format!(" ({})", others.join(", ")),
-            Some(_) | None => String::new(),
-        }
+        in_brackets(
+            self.ruled_out
+                .split_last()
+                .map_or(&[], |(_, others)| others),
+        )
+    }
+}
+
+fn in_brackets(reasons: &[String]) -> String {
+    match reasons {
+        [] => String::new(),
+        _ => format!(" ({})", reasons.join(", ")),
     }
 }
 
@@ -159,8 +167,9 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
         |agents| format!("{agents} without such devices"),
         |agent| lacks(agent).is_none(),
     ) {
-        let why = first.unwrap_or_default();
-        return line("NoDevices", format!("{tasks} of {wanted} {wait}: {why}"));
+        let (why, others) = (first.unwrap_or_default(), sieve.others());
+        let message = format!("{tasks} of {wanted} {wait}: {why}{others}");
+        return line("NoDevices", message);
     }
     let has_ports = |agent: &Agent| {
         let is_used = |port| agent.used_ports.contains_key(&port);
@@ -172,18 +181,21 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
         )
     };
     if sieve.is_empty_without(|agents| format!("{agents} without such ports"), has_ports) {
-        let which = asked_ports(&template);
+        let (which, others) = (asked_ports(&template), sieve.others());
         return line(
             "NoPorts",
-            format!("{tasks} {wait}: {which} are held by other tasks on every agent with room"),
+            format!(
+                "{tasks} {wait}: {which} are held by other tasks on every agent with room{others}"
+            ),
         );
     }
     // Where one agent alone will do, these do not count.
     let apart = || held_apart(state, demand, &template, &suiting, &sieve.left);
     if let Some(constraints) = demand.agent.map_or_else(apart, |_| None) {
+        let others = in_brackets(&sieve.ruled_out);
         let message = format!(
             "{tasks} {wait}: on every agent with room there are as many of this version as may be \
-             ({constraints})"
+             ({constraints}){others}"
         );
         return line("Constraints", message);
     }

@@ -56,13 +56,21 @@ pub(crate) fn explain_reservations(
         return Some((Health::Degraded, line("Reservation", message)));
     }
     let mut keepers = state.keepers_of(namespace.as_str());
+    if let Some(away) = keepers.find(|agent| !agent.takes_tasks()) {
+        let id = away.id;
+        let message = format!(
+            "{id} keeps room for it and takes no tasks now: another one is chosen once it is gone (`kelson agents gone {id}`)"
+        );
+        return Some((Health::Degraded, line("Reservation", message)));
+    }
+    let mut keepers = state.keepers_of(namespace.as_str());
     let waiting = keepers.find(|agent| {
         // What is kept for it alone, where so much is free.
         let own = |free: &Resources| {
             let kept = |from| kept_from(&agent.reservations, free, from);
             kept(None).minus(&kept(Some(namespace)))
         };
-        agent.takes_tasks() && !own(&agent.free()).fits(&own(&agent.description.resources))
+        !own(&agent.free()).fits(&own(&agent.description.resources))
     })?;
     let message = format!(
         "{} keeps room for it as it comes free: others had it before, and go on until they end",

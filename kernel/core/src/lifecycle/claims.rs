@@ -4,8 +4,8 @@
 //! others in their place before. What is left then is ended, and the room is kept for whoever asked
 //! for it. In the same way an agent lets tasks go that would stand better elsewhere: the room is
 //! for nobody then, so that none of them comes back. *Guarantees:* where it is not wanted any more,
-//! or would not be enough for tasks that start together, those that have not gone stay; and whoever
-//! might stay is never ended.
+//! would not be enough for tasks that start together, or their workload cannot spare them any more,
+//! those that have not gone stay; and whoever might stay is never ended.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use kelson_model::task::StopReason;
 use kelson_model::text::number;
 
 use super::order_stop;
-use crate::allocator::Victims;
+use crate::allocator::{Budgets, Victims};
 use crate::assignment::template_of;
 use crate::context::Context;
 use crate::port::Demand;
@@ -163,6 +163,9 @@ pub(crate) fn settle_claim(state: &mut State, context: &Context, id: AgentId) {
     if state.is_pointless(&agent, claim) || claim.until <= context.now {
         give_up(state, &agent);
     } else if claim.deadline <= context.now {
+        if !Budgets::can_spare(state, &claim.leaving) {
+            return give_up(state, &agent);
+        }
         for task in &claim.leaving {
             order_stop(state, context, *task, StopReason::Preempted);
         }

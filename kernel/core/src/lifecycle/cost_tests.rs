@@ -310,7 +310,6 @@ fn offered(state: &State, demand: Demand) -> u32 {
     rooms.follow(&state.agents);
     let seats = BTreeMap::from([(seat, Arc::new(vec![demand]))]);
     let held = BTreeMap::new();
-    let is_declined = |_: &SeatId, _: &Demand, _: AgentId| false;
     let offers = cut_offers(
         state,
         &mut rooms,
@@ -318,7 +317,7 @@ fn offered(state: &State, demand: Demand) -> u32 {
         &seats,
         &held,
         None,
-        is_declined,
+        |_| None,
     );
     let offers = offers.values().flatten();
     offers.map(|(offer, _)| offer.count).sum()

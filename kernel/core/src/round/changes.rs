@@ -20,8 +20,11 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
         return Vec::new();
     };
     match state.seats_since(since) {
-        Some(seats) => seats.for_each(|seat| memory.stir(seat)),
-        None => state.seats.keys().for_each(|seat| memory.stir(seat)),
+        Some(seats) => seats.for_each(|seat| memory.note_seat(state, seat)),
+        None => {
+            let seats = state.seats.keys();
+            seats.for_each(|seat| memory.note_seat(state, seat));
+        }
     }
     let unsure = match state.farewells_since(since) {
         Some(farewells) => {

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, Digest, Index, TaskId, WorkloadId};
-use kelson_model::object::Namespace;
 use kelson_model::quantity::Millis;
 use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
 
 use super::PlannedTurn;
+use super::declined::Declined;
 use super::pace::{Full, Pace};
 use super::patience::Patience;
 use crate::allocator::{Precedence, Progress, Rooms};
-use crate::port::{Demand, Op, SeatId, TurnFault, TurnOutcome, WorkloadRow};
+use crate::port::{Demand, Op, SeatId, TurnFault, TurnOutcome, TurnRequest, WorkloadRow};
 use crate::reply::Reply;
 use crate::rows::Changes;
 use crate::state::State;
@@ -44,7 +44,10 @@ pub struct RoundMemory {
     pub(super) progress: Progress,
     /// Who is offered nothing for the sake of others that are about to say what they want.
     pub(super) patience: Patience,
-    /// What turns under way may come to hold together.
+    /// What turns under way may come to hold: all that they were offered, and where they choose
+    /// among agents as much as they ask for.
+    pub(super) held: BTreeMap<SeatId, Resources>,
+    /// The same, together.
     pub(super) offered: Resources,
     /// Seats that have not seen all that has changed.
     behind: Behind,
@@ -144,9 +147,7 @@ pub(super) struct SeatMemory {
 #[derive(Debug, Clone)]
 pub(super) struct Flight {
     pub(super) since: ClusterTime,
-    /// What it may come to hold: all that it was offered, and where it chooses among agents as much
-    /// as it asks for.
-    pub(super) held: Resources,
+    turn_no: u64,
     /// Whether it has launched tasks that take less than it was offered for them.
     pub(super) takes_less: bool,
 }
@@ -179,14 +180,6 @@ pub struct Pause {
     pub until: ClusterTime,
     /// The component that was at fault; another one is tried at once.
     pub component: Digest,
-}
-
-/// The agents that a seat was shown and left.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Declined {
-    pub(super) demand_version: u64,
-    /// For each demand and agent, the agent's room when it was declined.
-    pub(super) rooms: BTreeMap<(u64, AgentId), u64>,
 }
 
 impl RoundMemory {
@@ -381,14 +374,15 @@ impl RoundMemory {
 
     /// Whether a seat was offered room for a demand and has left it.
     pub(super) fn has_declined(&self, state: &State, seat: &SeatId, key: u64) -> bool {
-        let wanting = state.seats.get(seat);
-        let known = self.seats.get(seat);
-        known.zip(wanting).is_some_and(|(known, wanting)| {
-            let declined = &known.declined;
-            let of_demand = (key, AgentId(0))..=(key, AgentId(u64::MAX));
-            declined.demand_version == wanting.demand_version
-                && declined.rooms.range(of_demand).next().is_some()
-        })
+        let declined = self.declined_of(state, seat);
+        declined.is_some_and(|declined| declined.has_any(key))
+    }
+
+    /// What a seat has left of the room that it was offered for the demand that it has now.
+    pub(super) fn declined_of(&self, state: &State, seat: &SeatId) -> Option<&Declined> {
+        let declined = &self.seats.get(seat)?.declined;
+        let version = state.seats.get(seat)?.demand_version;
+        declined.holds_for(version).then_some(declined)
     }
 
     /// The seats whose turns are under way, and since when.
@@ -477,21 +471,42 @@ impl RoundMemory {
         self.stir(seat);
     }
 
-    /// Notes that a turn of a seat begins that may come to hold so much.
-    pub(super) fn begin_flight(&mut self, seat: &SeatId, held: Resources, since: ClusterTime) {
-        self.offered = self.offered.plus(&held);
-        self.seat(seat).flight = Some(Flight {
-            since,
-            held,
+    /// Notes that a turn begins that may come to hold so much.
+    pub(super) fn begin_flight(&mut self, request: &TurnRequest, held: Resources) {
+        self.seat(&request.seat).flight = Some(Flight {
+            since: request.now,
+            turn_no: request.turn_no,
             takes_less: false,
         });
+        if !request.offers.is_empty() {
+            self.offered = self.offered.plus(&held);
+            self.held.insert(request.seat.clone(), held);
+        }
     }
 
-    /// Notes that the turn of a seat is over: the room that was kept for it is free.
-    fn end_flight(&mut self, seat: &SeatId) {
+    /// Has a seat looked at whose record has changed. The state may show that its turn has counted
+    /// before that is told here: what it has launched would be taken twice.
+    pub(super) fn note_seat(&mut self, state: &State, seat: &SeatId) {
+        self.stir(seat);
+        let flight = self.seats.get(seat).and_then(|known| known.flight.as_ref());
+        let both = flight.zip(state.seats.get(seat));
+        if both.is_some_and(|(flight, record)| flight.turn_no <= record.turn_no) {
+            self.release(seat);
+        }
+    }
+
+    /// Lets go of the room that was kept for the turn of a seat.
+    fn release(&mut self, seat: &SeatId) {
         self.rooms.release(seat);
+        if let Some(held) = self.held.remove(seat) {
+            self.offered = self.offered.minus(&held);
+        }
+    }
+
+    /// Notes that the turn of a seat is over.
+    fn end_flight(&mut self, seat: &SeatId) {
+        self.release(seat);
         if let Some(flight) = self.seat(seat).flight.take() {
-            self.offered = self.offered.minus(&flight.held);
             self.patience.end(seat, flight.since);
         }
     }
@@ -546,37 +561,21 @@ impl RoundMemory {
         }
         known.seen = turn.cursor;
         let is_behind = known.pending.is_some();
-        if known.declined.demand_version != turn.demand_version {
-            known.declined = Declined {
-                demand_version: turn.demand_version,
-                rooms: BTreeMap::new(),
-            };
-        }
+        known.declined.begin(turn.demand_version);
         for offer in &turn.request.offers {
             if left.get(&offer.agent).is_some_and(|left| *left == 0) {
                 known.cut = None;
                 continue;
             }
             let room = turn.rooms.get(&offer.agent).copied().unwrap_or(0);
-            known.declined.rooms.insert((offer.key, offer.agent), room);
+            known.declined.add(offer, room);
         }
+        known.declined.bound(after.room_version);
         if !is_behind {
             self.behind.remove(seat);
         } else if self.behind.has(seat) {
             self.behind.insert(seat, turn.cursor);
         }
-    }
-
-    /// What turns under way may come to hold, by namespace.
-    pub(super) fn held(&self) -> BTreeMap<Namespace, Resources> {
-        let mut held: BTreeMap<Namespace, Resources> = BTreeMap::new();
-        for (seat, known) in &self.seats {
-            if let Some(flight) = &known.flight {
-                let sum = held.entry(seat.namespace.clone()).or_default();
-                *sum = sum.plus(&flight.held);
-            }
-        }
-        held
     }
 
     /// Forgets seats that are gone.

@@ -6,13 +6,14 @@
 //! anybody wait for a seat that wants very many things: these are looked at in parts, with a moment
 //! for others in between.
 //!
-//! *Guarantees:* whoever wants no more than its part of what is free waits for nobody; one that
-//! hangs is waited for no longer than a moment after the others have answered. *Caveats:* these
-//! parts follow weights and guarantees; how many share a namespace, and who has a higher priority,
-//! counts only where offers are cut.
+//! *Guarantees:* whoever wants no more than its part of what is free does not wait, unless somebody
+//! does who comes before it, by a guarantee or a priority; one that hangs is waited for no longer
+//! than a moment after the others have answered. *Caveats:* these parts follow weights and
+//! guarantees; how many share a namespace counts only where offers are cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::priority::Priority;
 use kelson_model::quantity::Millis;
 use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
@@ -48,6 +49,10 @@ pub(super) struct Patience {
     free: Option<Resources>,
     /// What of this is guaranteed to those who were asked.
     guaranteed: Resources,
+    /// The highest priority of those that wait.
+    first: Option<Priority>,
+    /// Whether one of them has less than it is guaranteed.
+    is_owed: bool,
     /// Seats of whose demand a part was looked at, and when the next one is.
     next_parts: BTreeMap<SeatId, ClusterTime>,
 }
@@ -63,13 +68,7 @@ impl Patience {
         }
         self.asked.insert((now, seat.clone()));
         self.join(state, seat);
-        for path in seat.namespace.around() {
-            if let Some(spec) = state.declared(path) {
-                let sure = spec.guarantee.to_resources();
-                let owed = sure.minus(&state.held_in(path));
-                self.guaranteed = self.guaranteed.plus(&owed);
-            }
-        }
+        self.guaranteed = self.guaranteed.plus(&owed_to(state, seat));
     }
 
     /// Forgets all but the next parts; gives those who shared what is free.
@@ -121,25 +120,39 @@ impl Patience {
         released.into_iter().flat_map(BTreeMap::into_keys)
     }
 
-    /// Whether a seat that wants something is offered nothing for now. `offered` is what turns
-    /// under way may come to hold.
-    pub(super) fn must_wait(
+    /// Those of the seats that want something which are offered nothing for now. `offered` is what
+    /// turns under way may come to hold.
+    pub(super) fn waiting<'a>(
         &mut self,
         state: &State,
-        seat: &Seat,
+        seats: impl Iterator<Item = &'a Seat>,
         offered: &Resources,
         now: ClusterTime,
-    ) -> bool {
-        if self.next_part(&seat.id, now).is_some() {
-            return true;
+    ) -> BTreeSet<&'a SeatId> {
+        let (mut waiting, mut modest) = (BTreeSet::new(), Vec::new());
+        for seat in seats {
+            if self.next_part(&seat.id, now).is_some() {
+                waiting.insert(&seat.id);
+            } else if !self.has_reason(now) {
+                self.forget(&seat.id);
+            } else if self.takes_its_part(state, seat, offered) {
+                self.forget(&seat.id);
+                modest.push(seat);
+            } else {
+                self.since.get_or_insert(now);
+                self.first = self.first.max(ranks_of(state, seat).max());
+                self.is_owed |= owed_to(state, &seat.id) != Resources::default();
+                self.join(state, &seat.id);
+                waiting.insert(&seat.id);
+            }
         }
-        if !self.has_reason(now) || self.takes_its_part(state, seat, offered) {
-            self.forget(&seat.id);
-            return false;
+        for seat in modest {
+            if self.is_owed || ranks_of(state, seat).any(|rank| Some(rank) < self.first) {
+                self.join(state, &seat.id);
+                waiting.insert(&seat.id);
+            }
         }
-        self.since.get_or_insert(now);
-        self.join(state, &seat.id);
-        true
+        waiting
     }
 
     /// Takes what a seat wants out of what is free, if that is no more than its part.
@@ -205,4 +218,19 @@ impl Patience {
 fn weight_of(state: &State, seat: &SeatId) -> u64 {
     let weight = state.weight_of(seat.namespace.as_str());
     weight.max(1).into()
+}
+
+/// What the namespaces around a seat are guaranteed and do not have.
+fn owed_to(state: &State, seat: &SeatId) -> Resources {
+    let owed = seat.namespace.around().filter_map(|path| {
+        let sure = state.declared(path)?.guarantee.to_resources();
+        Some(sure.minus(&state.held_in(path)))
+    });
+    owed.fold(Resources::default(), |sum, more| sum.plus(&more))
+}
+
+/// The priorities of what a seat wants.
+fn ranks_of<'a>(state: &'a State, seat: &'a Seat) -> impl Iterator<Item = Priority> + 'a {
+    let rows = seat.demand.iter().take(MOST_ADDED);
+    rows.map(|row| state.priority_of(row.workload, row.template))
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::leader::Leader;
 use crate::priorities::{allow, ranked};
-use crate::world::{counted, demand, launch, seat, service_in, template};
+use crate::world::{counted, demand, keeper, launch, seat, service_in, template};
 
 /// So many start together, and room may be held back for them until this time.
 fn gang(min: u32, until: u64) -> Option<Together> {
@@ -223,6 +223,54 @@ fn nothing_is_held_back_for_a_gang_that_no_cluster_of_this_size_could_have() {
     leader.settle();
     want(&mut leader, "b", 1, 3, None);
     assert_eq!(offers(&mut leader), "b: 3");
+}
+
+#[test]
+fn nothing_is_held_back_for_a_gang_whose_constraints_leave_it_too_few_places() {
+    let constraints = [
+        json!({"attribute": "machine", "is": "m0"}),
+        json!({"attribute": "machine", "unique": true}),
+        json!({"attribute": "machine", "cluster": true}),
+    ];
+    for constraint in constraints {
+        let mut leader = Leader::new();
+        for name in ["m0", "m1"] {
+            let mut description = keeper(2, 1024);
+            description.name = name.to_owned();
+            leader.world.attach(description);
+        }
+        let mut spec = template("a", 1000, 1);
+        spec["placement"] = json!({"constraints": [constraint]});
+        want_such(&mut leader, "a", spec, 3, gang(3, u64::MAX));
+        leader.settle();
+        want(&mut leader, "b", 1, 4, None);
+        assert_eq!(offers(&mut leader), "b: 4", "{constraint}");
+    }
+}
+
+#[test]
+fn an_agent_that_is_emptied_keeps_what_is_reserved_there_for_its_owner() {
+    let mut leader = Leader::new();
+    let agent = leader.world.agent(4, 1024);
+    leader.world.agent(0, 1024);
+    let resources = json!({"cpus": "2", "memory": "2Mi"});
+    let reserved = json!({"name": "db", "agents": 1, "resources": resources});
+    allow(
+        &mut leader.world,
+        "shop",
+        json!({"reservations": [reserved]}),
+    );
+    let busy = service_in("busy", "web");
+    leader.world.serve(&busy, template("a", 1000, 1));
+    let tasks = [0, 1].map(|slot| leader.world.launch(&busy, slot, agent));
+    leader.settle();
+    leader.world.say(tasks[0], TaskState::Finished);
+    want(&mut leader, "a", 2, 1, gang(1, u64::MAX));
+    leader.settle();
+    want(&mut leader, "b", 1, 1, None);
+    assert_eq!(offers(&mut leader), "", "it is emptied");
+    want(&mut leader, "shop", 1, 3, None);
+    assert_eq!(offers(&mut leader), "shop: 2");
 }
 
 #[test]

@@ -96,6 +96,46 @@ fn agents_have_the_attributes_that_are_asked_for() {
 }
 
 #[test]
+fn what_is_said_of_all_tasks_holds_across_the_rows_of_a_demand() {
+    let mut leader = with_zones(&["a", "a", "b"]);
+    let (name, spec) = placed(
+        "web",
+        "a",
+        one(json!({"attribute": "zone", "unique": true})),
+    );
+    let workload = leader.world.serve(&service(&name), spec);
+    let turn = CommitTurn {
+        demand: Some([1, 2, 3].map(|key| demand(key, workload, 1, 1)).into()),
+        ..leader.world.turn(&seat("default"))
+    };
+    counted(leader.world.apply(Command::CommitTurn(turn)));
+    assert_eq!(by_agent(&mut leader), [(0, 1), (2, 1)].into());
+}
+
+#[test]
+fn why_says_how_many_agents_each_reason_rules_out() {
+    let mut leader = with_zones(&["a", "b", "b", "a", "a"]);
+    let full = service("full");
+    leader.world.serve(&full, spec("a", 4));
+    for slot in 0..4 {
+        leader.world.launch(&full, slot, AgentId(1));
+    }
+    let constraints = json!([
+        {"attribute": "zone", "is": "a"},
+        {"attribute": "machine", "unique": true},
+    ]);
+    let web = placed("web", "a", json!({"constraints": constraints}));
+    let workload = want(&mut leader, web, some(1));
+    for agent in [4, 5] {
+        let slot = u32::try_from(agent).unwrap();
+        leader.world.launch(&service("web"), slot, AgentId(agent));
+    }
+    let why = explain_demand(&leader.world.state, &demand(1, workload, 1, 1));
+    let counts = "(zone is a rules out 2 agents, 1 agent without room)";
+    assert!(why.message.ends_with(counts), "{}", why.message);
+}
+
+#[test]
 fn a_value_has_no_more_tasks_than_it_may() {
     let zones = ["a", "a", "b", ""];
     let each = |constraint| offers_for(&zones, 16, one(constraint));

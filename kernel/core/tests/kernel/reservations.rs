@@ -364,3 +364,15 @@ proptest! {
         prop_assert!(through_snapshot(&world.state) == world.state);
     }
 }
+
+#[test]
+fn a_namespace_is_not_well_while_an_agent_that_keeps_its_room_takes_no_tasks() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    let agent = world.agent(4, 4096);
+    declare(&mut world, "shop", reserving(3, 1));
+    world.set_agent(agent, AgentState::Unreachable);
+    let (health, said) = health(&world);
+    assert_eq!(health, Health::Degraded);
+    assert!(said.starts_with("agt_1 keeps room for it and"), "{said}");
+}

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use kelson_kernel_core::command::{Command, InstallFramework};
+use kelson_kernel_core::command::{Command, CommitTurn, InstallFramework};
 use kelson_kernel_core::port::{Op, TurnOutcome};
-use kelson_kernel_core::round::{PlannedTurn, Standing, overlooked_seats};
+use kelson_kernel_core::round::{PlannedTurn, RoundMemory, Standing, overlooked_seats};
 use kelson_model::framework::Description;
 use kelson_model::object::{Health, ObjectKey, RolloutState};
 use kelson_model::task::TaskState;
@@ -13,8 +13,10 @@ use serde_json::json;
 
 use crate::leader::{Leader, offered, trapped, wake_up};
 use crate::namespaces::{declare, upgrade};
+use crate::priorities::{allow, ranked};
 use crate::world::{
-    alone, component, demand, desired, install, kind, launch, ns, seat, service, service_in, spec,
+    alone, component, counted, demand, desired, install, kind, launch, ns, seat, service,
+    service_in, spec,
 };
 
 /// What the round that is planned now overlooks.
@@ -111,6 +113,37 @@ fn room_that_a_turn_under_way_was_shown_is_kept_for_it() {
         .find(|turn| turn.request.seat == seat("b"))
         .unwrap();
     assert_eq!(offered(again), [(agent, 2)]);
+}
+
+#[test]
+fn what_a_turn_has_launched_counts_once_before_the_leader_hears_that_it_has_counted() {
+    let mut leader = Leader::new();
+    let agent = leader.world.agent(4, 1024);
+    let busy = service_in("busy", "web");
+    leader.world.serve(&busy, spec("a", 2));
+    let tasks = [0, 1].map(|slot| leader.world.launch(&busy, slot, agent));
+    leader.settle();
+    leader.wanting("a", 2);
+    let first = leader.one();
+    leader.world.wait(200);
+    leader.wanting("b", 2);
+    leader.settle();
+    leader.world.wait(1000);
+    leader.settle();
+    let workload = leader.world.workload(&service_in("a", "web"));
+    let ops = [0, 1].map(|slot| alone(launch(workload, 1, slot, agent)));
+    let turn = CommitTurn {
+        operations: ops.into(),
+        demand: Some(Vec::new()),
+        ..leader.world.turn(&first.request.seat)
+    };
+    counted(leader.world.apply(Command::CommitTurn(turn)));
+    for task in tasks {
+        leader.world.say(task, TaskState::Finished);
+    }
+    let turns = leader.plan().turns;
+    let offers: Vec<_> = turns.iter().flat_map(offered).collect();
+    assert_eq!(offers, [(agent, 2)]);
 }
 
 #[test]
@@ -287,6 +320,36 @@ fn a_part_of_what_is_free_is_smaller_beside_whoever_weighs_more_or_is_guaranteed
             .filter(|turn| turn.request.seat == seat("quick"));
         want(&mut leader, quick.next().unwrap(), 5);
         assert_eq!(leader.is_quiet(), waits);
+    }
+}
+
+#[test]
+fn a_small_part_is_not_taken_from_whoever_waits_with_a_guarantee_or_a_higher_priority() {
+    let beside = [
+        (json!({"guarantee": {"cpus": "9"}}), 0),
+        (json!({"maxPriority": 1}), 1),
+    ];
+    for (declared, priority) in beside {
+        let mut leader = Leader::new();
+        let agent = leader.world.agent(9, 4096);
+        allow(&mut leader.world, "urgent", declared);
+        for (namespace, priority) in [("small", 0), ("urgent", priority)] {
+            let key = service_in(namespace, "web");
+            leader.world.serve(&key, ranked(1, priority));
+        }
+        leader.settle();
+        leader.world.serve(&service("web"), spec("a", 1));
+        let slow = leader.one();
+        crate::priorities::want(&mut leader.world, "small", 2, 0);
+        crate::priorities::want(&mut leader.world, "urgent", 9, priority);
+        for turn in leader.plan().turns {
+            assert_eq!(offered(&turn), [], "{}", turn.request.seat);
+            leader.nothing(&turn);
+        }
+        leader.nothing(&slow);
+        let turn = leader.one();
+        assert_eq!(turn.request.seat, seat("urgent"));
+        assert_eq!(offered(&turn), [(agent, 9)]);
     }
 }
 
@@ -469,4 +532,28 @@ fn launches_from_offers_are_never_refused_however_turns_overlap() {
             }
         }
     }
+}
+
+#[test]
+fn whoever_leaves_twenty_thousand_offers_is_shown_new_room_alone() {
+    let mut leader = Leader::new();
+    leader.memory = RoundMemory::unpaced();
+    for _ in 0..40 {
+        leader.world.agent(1000, 65_536);
+    }
+    let workload = leader.world.serve(&service("web"), spec("a", 1));
+    let rows = (0..1000).map(|key| demand(key, workload, 1, 1));
+    let turn = CommitTurn {
+        demand: Some(rows.collect()),
+        ..leader.world.turn(&seat("default"))
+    };
+    counted(leader.world.apply(Command::CommitTurn(turn)));
+    let mut shown = 0;
+    while let Some(turn) = leader.plan().turns.pop() {
+        shown += turn.request.offers.len();
+        leader.nothing(&turn);
+    }
+    assert!((20_000..=22_000).contains(&shown), "{shown}");
+    let new = leader.world.agent(1, 1024);
+    assert_eq!(offered(&leader.one()), [(new, 1)]);
 }

@@ -11,13 +11,13 @@ use kelson_kernel_core::round::RoundMemory;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_model::request::DrainAgent;
-use kelson_model::task::{StopReason, TaskState};
+use kelson_model::task::{CheckState, StopReason, TaskState};
 use kelson_model::time::ClusterTime;
 use serde_json::{Value, json};
 
 use crate::leader::{Leader, offered};
 use crate::priorities::{allow, ranked, want};
-use crate::world::{World, counted, demand, seat, service_in, through_snapshot};
+use crate::world::{World, counted, demand, seat, service_in, status, template, through_snapshot};
 
 /// Runs healthy tasks of one cpu on an agent.
 fn fill(
@@ -47,7 +47,12 @@ fn sparing(instances: u32, priority: i32, most: Value) -> Value {
 
 /// Has room made wherever the leader would ask for it.
 fn look(world: &mut World) -> usize {
-    let wanted = Lookout::default().look(&world.state);
+    look_with(&mut Lookout::default(), world)
+}
+
+/// The same, by a leader that has looked before.
+fn look_with(lookout: &mut Lookout, world: &mut World) -> usize {
+    let wanted = lookout.look(&world.state, world.now);
     let count = wanted.len();
     for preempt in wanted {
         world.done(Command::Preempt(preempt));
@@ -526,4 +531,68 @@ fn who_gives_way_is_found_out_when_it_is_applied() {
     want(&mut world, "shop", 1, 1);
     world.done(ask(1));
     assert_eq!(leaving(&world, agent).len(), 1);
+}
+
+#[test]
+fn nobody_gives_way_again_soon_to_whoever_has_left_the_room_that_was_made() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(1, 4096);
+    want(&mut world, "shop", 1, 100);
+    let mut lookout = Lookout::default();
+    let mut rests = Vec::new();
+    for _ in 0..7 {
+        let task = fill(&mut world, "data", ranked(1, 0), agent, 1)[0];
+        let mut minutes = 0;
+        while look_with(&mut lookout, &mut world) == 0 {
+            world.wait(60_000);
+            settle(&mut world, agent);
+            minutes += 1;
+        }
+        rests.push(minutes);
+        world.say(task, TaskState::Killed);
+        look_with(&mut lookout, &mut world);
+        world.wait(100_000);
+        settle(&mut world, agent);
+        assert_eq!(world.the_agent(agent).claim, None);
+    }
+    assert_eq!(rests, [0, 2, 4, 8, 16, 32, 32]);
+    fill(&mut world, "data", ranked(1, 0), agent, 1);
+    assert_eq!(look_with(&mut lookout, &mut world), 0);
+    want(&mut world, "shop", 2, 100);
+    assert_eq!(look_with(&mut lookout, &mut world), 1, "git has changed it");
+}
+
+#[test]
+fn ten_thousand_hopeless_rows_of_one_seat_keep_no_other_waiting() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(1, 4096);
+    let task = fill(&mut world, "data", ranked(1, -1), agent, 1)[0];
+    let huge = world.serve(&service_in("a", "web"), template("a", 9000, 1));
+    let turn = CommitTurn {
+        demand: Some((0..10_000).map(|key| demand(key, huge, 1, 1)).collect()),
+        ..world.turn(&seat("a"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+    let mut lookout = Lookout::default();
+    assert_eq!(look_with(&mut lookout, &mut world), 0);
+    want(&mut world, "b", 1, 0);
+    look_with(&mut lookout, &mut world);
+    assert_eq!(leaving(&world, agent), [task]);
+}
+
+#[test]
+fn whoever_was_to_give_way_stays_where_others_of_its_service_have_failed_meanwhile() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(3, 4096);
+    let tasks = fill(&mut world, "data", sparing(3, 0, json!(1)), agent, 3);
+    want(&mut world, "shop", 1, 100);
+    look(&mut world);
+    assert_eq!(leaving(&world, agent), [tasks[2]]);
+    let mut sick = status(tasks[0], 2, TaskState::Running);
+    (sick.health, sick.ready) = (CheckState::Unhealthy, false);
+    world.report(sick);
+    world.wait(10_000);
+    settle(&mut world, agent);
+    assert_eq!(world.task(tasks[2]).stop, None);
+    assert_eq!(world.the_agent(agent).claim, None);
 }

@@ -121,7 +121,10 @@ impl Scene {
             let peak = self.peaks.entry(*workload).or_default();
             *peak = (*peak).max(*count);
         }
-        for preempt in self.lookout.look(&self.leader.world.state) {
+        for preempt in self
+            .lookout
+            .look(&self.leader.world.state, self.leader.world.now)
+        {
             let seat = preempt.seat.clone();
             let least = self.leader.world.state.seats[&seat].demand[0].least();
             let before = self.claimed_for(&seat);
