@@ -22,11 +22,20 @@ impl Components {
     /// # Errors
     /// The sandbox or its folder cannot be made.
     pub fn new() -> Result<Self> {
+        Self::showing(false)
+    }
+
+    /// The same, of one that may show schedulers numbers and flags which the treaty does not list.
+    ///
+    /// # Errors
+    /// The sandbox or its folder cannot be made.
+    pub fn showing(unknown: bool) -> Result<Self> {
         let (_, target) = folders()?;
         let mut config = HostConfig::new(target.join("tmp/compiled"));
         // Fuel decides; the machine may be as busy as it likes.
         config.turn_guard = Duration::from_secs(600);
         config.restore_guard = Duration::from_secs(600);
+        config.shows_unknown = unknown;
         let host = WasmHost::new(config)?;
         Ok(Self {
             host: Arc::new(host),

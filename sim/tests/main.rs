@@ -8,4 +8,5 @@ mod fairness;
 mod hostile;
 mod many;
 mod priorities;
+mod treaty;
 mod turns;

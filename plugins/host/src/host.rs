@@ -46,6 +46,9 @@ pub struct HostConfig {
     pub warm_instances: usize,
     /// Where components are compiled.
     pub compiler: Compiler,
+    /// Whether schedulers are shown numbers and flags that the treaty does not list, as a later
+    /// kernel may: for whoever tries them.
+    pub shows_unknown: bool,
 }
 
 impl HostConfig {
@@ -60,6 +63,7 @@ impl HostConfig {
             tick: limits::TICK,
             warm_instances: limits::WARM_INSTANCES,
             compiler: Compiler::Here,
+            shows_unknown: false,
         }
     }
 }
@@ -93,6 +97,7 @@ pub struct WasmHost {
     lines: Mutex<Lines>,
     turn: Budget,
     restore: Budget,
+    shows_unknown: bool,
     _ticker: Ticker,
 }
 
@@ -122,6 +127,7 @@ impl WasmHost {
             engine,
             cache,
             compiler: config.compiler,
+            shows_unknown: config.shows_unknown,
             _ticker: ticker,
         })
     }
@@ -265,6 +271,7 @@ impl WasmHost {
     ) -> Result<Instance, TurnFault> {
         let mut instance =
             Instance::start(&self.engine, &loaded.pre, &request.limits, self.restore)?;
+        instance.show_unknown(self.shows_unknown);
         if let Err(fault) = instance.restore(request, self.restore) {
             if keeps_lines {
                 self.keep_lines(request, instance.take_lines(), Some(&fault));

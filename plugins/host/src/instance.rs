@@ -19,7 +19,7 @@ use crate::outcome::Outcome;
 use crate::question::{Question, UNKNOWN, about_spec, about_verb, problems};
 use crate::sandbox::{Call, Said, Sandbox};
 use crate::state::State;
-use crate::tables::Tables;
+use crate::tables::{Tables, Unknown};
 use crate::text;
 
 /// What one call may use.
@@ -83,6 +83,11 @@ impl Instance {
             news: 0,
             is_full: false,
         })
+    }
+
+    /// Says whether it is shown numbers and flags that the treaty does not list.
+    pub(crate) fn show_unknown(&mut self, shows: bool) {
+        self.store.data_mut().unknown = Unknown(shows);
     }
 
     /// Calls one export; returns its answer and the fuel that it took.

@@ -15,7 +15,7 @@ use crate::meter::Meter;
 use crate::outcome::Outcome;
 use crate::question::Question;
 use crate::state::State;
-use crate::tables::Tables;
+use crate::tables::{Tables, Unknown};
 
 /// Which export is being called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +107,7 @@ pub(crate) struct Sandbox {
     /// Those that a Framework can set.
     pub(crate) limits: Limits,
     pub(crate) tables: Tables,
+    pub(crate) unknown: Unknown,
     pub(crate) outcome: Outcome,
     pub(crate) state: State,
     pub(crate) clock: Clock,
@@ -124,6 +125,7 @@ impl Sandbox {
             call: Call::Start,
             limits: limits.clone(),
             tables: Tables::default(),
+            unknown: Unknown(false),
             outcome: Outcome::default(),
             state: State::default(),
             clock: Clock::default(),

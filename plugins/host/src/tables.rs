@@ -54,6 +54,21 @@ impl Tables {
     }
 }
 
+/// Whether rows have numbers and flags that the treaty does not list.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Unknown(pub(crate) bool);
+
+impl Unknown {
+    /// Another number in place of 0, which means in each column what any other does.
+    fn number(self, number: u32) -> u32 {
+        if self.0 && number == 0 { 99 } else { number }
+    }
+
+    fn flags(self, answers: &[bool]) -> u32 {
+        flags(answers) | u32::from(self.0) << 30
+    }
+}
+
 fn page<T>(rows: &[T], page: u32) -> &[T] {
     let first = usize::try_from(page)
         .unwrap_or(usize::MAX)
@@ -126,7 +141,7 @@ impl Host for Sandbox {
             good_template_id: column(rows, |row| row.good_template_id),
             generation_since: column(rows, |row| row.generation_since.0),
             kind: column(rows, |row| row.kind),
-            workload_flags: column(rows, |row| flags(&[row.is_gone])),
+            workload_flags: column(rows, |row| self.unknown.flags(&[row.is_gone])),
         })
     }
 
@@ -159,10 +174,10 @@ impl Host for Sandbox {
             template_id: column(rows, |row| row.template_id),
             slot: column(rows, |row| row.slot),
             agent: agent_column(rows, |row| row.agent)?,
-            task_state: column(rows, |row| task_state(row.state)),
-            health: column(rows, |row| health(row.health)),
+            task_state: column(rows, |row| self.unknown.number(task_state(row.state))),
+            health: column(rows, |row| self.unknown.number(health(row.health))),
             task_flags: column(rows, |row| {
-                flags(&[
+                self.unknown.flags(&[
                     row.is_ready,
                     row.is_stop_asked,
                     row.is_ended_by_hand,
@@ -235,7 +250,7 @@ impl Host for Sandbox {
         self.meter.charge(rows.len() * 32)?;
         Ok(AgentColumns {
             agent: agent_column(rows, |row| row.id)?,
-            agent_state: column(rows, |row| availability(row.state)),
+            agent_state: column(rows, |row| self.unknown.number(availability(row.state))),
             agent_since: column(rows, |row| row.since.0),
             agent_deadline: column(rows, |row| row.deadline.map_or(0, |at| at.0)),
             free_cpus: column(rows, |row| row.free.cpus.0),

@@ -249,7 +249,13 @@ pub(crate) const KEPT: &[Kept] = &[
         dependency: "wit-bindgen",
         path: "wit_bindgen",
         // The probe and the cheat break the treaty on purpose, which the SDK would not let them.
-        packages: &["kelson-sdk", "kelson-component-probe", "kelson-test-cheat"],
+        // The crew shows that the treaty alone is enough.
+        packages: &[
+            "kelson-sdk",
+            "kelson-component-probe",
+            "kelson-test-cheat",
+            "kelson-test-crew",
+        ],
         folders: &["sdk/rust/", "tests/components/"],
     },
 ];
