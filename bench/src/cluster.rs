@@ -1,4 +1,4 @@
-//! One member of the kernel with its agents, for workloads that measure how tasks are placed.
+//! The kernel with its agents, for workloads that measure how tasks are placed.
 
 use std::time::{Duration, Instant};
 
@@ -20,14 +20,15 @@ const LOOK: Duration = Duration::from_millis(5);
 /// What a member says of the planning of its rounds.
 const PLANNED: [&str; 2] = ["kelson_round_seconds_sum", "kelson_round_seconds_count"];
 
-/// A member as a process, over TLS, with its log on the disk of the build, and agents that pretend.
+/// Members as processes, over TLS, with their logs on the disk of the build, and agents that
+/// pretend. The first member leads.
 #[derive(Debug)]
 pub struct Cluster {
     /// Asks for changes.
     pub client: Client,
     /// The agents.
     pub fleet: Fleet,
-    /// The member.
+    /// The members.
     pub members: Members,
 }
 
@@ -38,7 +39,7 @@ impl Cluster {
     /// When a part of it does not come up.
     pub fn raise(options: Options, plan: Plan) -> Result<Cluster> {
         let folder = tempfile::tempdir_in(options.scratch()?)?;
-        Cluster::with(Members::raise_in(folder, 1)?, plan)
+        Cluster::with(Members::raise_in(folder, options.members)?, plan)
     }
 
     /// Lets agents join members that there are, and waits until all are attached.
@@ -46,6 +47,7 @@ impl Cluster {
     /// # Errors
     /// When they do not come.
     pub fn with(members: Members, plan: Plan) -> Result<Cluster> {
+        members.lead(0)?;
         let agents = plan.agents;
         let begun = Instant::now();
         let fleet = Fleet::join(&members, plan)?;
@@ -114,8 +116,8 @@ impl Cluster {
         tasks: u64,
         begin: impl FnOnce(&mut Cluster) -> Result<Instant>,
     ) -> Result<Placed> {
-        let pid = self.pid()?;
-        let cpu = || cpu_time_of(pid).unwrap_or_default();
+        let pids: Vec<u32> = (0..).map_while(|one| self.members.pid(one)).collect();
+        let cpu = || -> Duration { pids.iter().filter_map(|pid| cpu_time_of(*pid)).sum() };
         let known = |cluster: &Cluster| cluster.fleet.board().tally(Instant::now()).acknowledged;
         let (used, before) = (cpu(), known(self));
         self.fleet.board().time_tasks();

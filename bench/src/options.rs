@@ -10,6 +10,20 @@ use kelson_testkit::programs;
 pub struct Options {
     /// Whether it is scaled down so that it ends soon, or was told other sizes than its own.
     pub is_quick: bool,
+    /// How many members place tasks: `--members`, else one.
+    pub members: usize,
+    /// Under which name the results are kept, whatever the sizes: `--keep`.
+    pub kept_as: Option<&'static str>,
+}
+
+impl std::fmt::Display for Options {
+    /// Says what places tasks.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.members {
+            1 => f.write_str("one member as a process"),
+            members => write!(f, "{members} members as processes"),
+        }
+    }
 }
 
 impl Options {
@@ -58,10 +72,21 @@ impl Options {
     ) -> Result<(Options, [usize; N])> {
         let mut arguments = arguments.into_iter();
         let (mut is_quick, mut scale) = (false, None);
+        let (mut members, mut kept_as) = (1, None);
         let mut told: [Option<usize>; N] = [None; N];
         while let Some(argument) = arguments.next() {
             if argument == "--quick" {
                 is_quick = true;
+                continue;
+            }
+            if argument == "--members" {
+                let count = arguments.next().and_then(|count| count.parse().ok());
+                let count = count.filter(|count| matches!(count, 1 | 3 | 5));
+                members = count.context("--members wants 1, 3 or 5")?;
+                continue;
+            }
+            if argument == "--keep" {
+                kept_as = Some(&*arguments.next().context("--keep wants a name")?.leak());
                 continue;
             }
             if argument == "--scale" && N > 0 {
@@ -79,7 +104,7 @@ impl Options {
                 let names = known.map(|(name, ..)| format!(", --{name} NUMBER"));
                 let scale = if N > 0 { ", --scale SHARE" } else { "" };
                 bail!(
-                    "it takes --quick{scale}{}, and no {argument}",
+                    "it takes --quick, --members NUMBER, --keep NAME{scale}{}, and no {argument}",
                     names.concat()
                 );
             };
@@ -95,8 +120,13 @@ impl Options {
         for (size, told) in sizes.iter_mut().zip(told) {
             *size = told.unwrap_or(*size);
         }
-        let is_quick = is_quick || scale.is_some() || told.iter().any(Option::is_some);
-        Ok((Options { is_quick }, sizes))
+        let is_other = scale.is_some() || told.iter().any(Option::is_some);
+        let options = Options {
+            is_quick: is_quick || is_other && kept_as.is_none(),
+            members,
+            kept_as,
+        };
+        Ok((options, sizes))
     }
 
     /// One of two sizes.

@@ -20,7 +20,7 @@ use crate::plot::{Bar, Plot};
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     /// The workload's name.
-    pub workload: &'static str,
+    pub workload: String,
     /// What it does, at which size.
     pub what: String,
     /// RFC 3339.
@@ -55,8 +55,12 @@ impl Report {
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
+        let workload = options.kept_as.unwrap_or(workload);
         Report {
-            workload,
+            workload: match options.members {
+                1 => workload.to_owned(),
+                members => format!("{workload}-of-{members}"),
+            },
             what: what.into(),
             date: WallTime(u64::try_from(since.as_millis()).unwrap_or_default()).to_string(),
             revision: revision(),
@@ -87,7 +91,7 @@ impl Report {
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot make {}", folder.display()))?;
         let name = match (self.is_optimised, self.is_quick) {
-            (true, false) => self.workload.to_owned(),
+            (true, false) => self.workload.clone(),
             (true, true) => format!("{}.quick", self.workload),
             (false, _) => format!("{}.dev", self.workload),
         };

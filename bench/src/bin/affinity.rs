@@ -55,7 +55,7 @@ fn main() -> Result<()> {
         trials.push(Trial::place(name, &mut cluster, &[tenant], each)?);
     }
     let what = format!(
-        "{agents} tasks of one Service on {agents} agents that pretend, {EACH} on a connection; one member as a process, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's"
+        "{agents} tasks of one Service on {agents} agents that pretend, {EACH} on a connection; {options}, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's"
     );
     Trial::publish("affinity", what, options, &trials, GOAL)
 }

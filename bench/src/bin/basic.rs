@@ -31,7 +31,7 @@ fn main() -> Result<()> {
     let (options, [agents, tasks, more, machines]) = Options::with_sizes(sizes)?;
     let there = tenant("there", tasks.div_ceil(10 * TASKS), TASKS)?;
     let what = format!(
-        "tasks as Services of {TASKS}, on {agents} agents that pretend, {EACH} on a connection, where {} run already, and as Services of 2 for one of {machines} machines each; one member as a process, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's",
+        "tasks as Services of {TASKS}, on {agents} agents that pretend, {EACH} on a connection, where {} run already, and as Services of 2 for one of {machines} machines each; {options}, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's",
         there.all_tasks()
     );
     let mut cluster = raise(options, agents)?;

@@ -29,7 +29,7 @@ fn main() -> Result<()> {
         run(options, agents, services, 10)?,
     ];
     let what = format!(
-        "{services} Services of {TASKS} tasks on {agents} agents of {CLASSES} classes that pretend, {EACH} on a connection; one member as a process, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's"
+        "{services} Services of {TASKS} tasks on {agents} agents of {CLASSES} classes that pretend, {EACH} on a connection; {options}, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's"
     );
     Trial::publish("c1m", what, options, &trials, GOAL)
 }

@@ -64,7 +64,7 @@ fn main() -> Result<()> {
         &empty,
     );
     let what = format!(
-        "{all} tasks on one agent that pretends, which starts again {restarts} times; one member as a process, over TLS; peak memory is the member's"
+        "{all} tasks on one agent that pretends, which starts again {restarts} times; {options}, over TLS; peak memory is the member's"
     );
     let mut report = Report::new("crowd", what, options);
     let one = |value: f64| Series::from_iter([value]);

@@ -31,7 +31,7 @@ fn main() -> Result<()> {
     };
     let reference = each("its share, where all are one seat", held_by_one);
     let what = format!(
-        "{seats} seats with {SERVICES} Services of {TASKS} tasks each, on {agents} agents that pretend; one member as a process, over TLS; peak memory is the member's"
+        "{seats} seats with {SERVICES} Services of {TASKS} tasks each, on {agents} agents that pretend; {options}, over TLS; peak memory is the member's"
     );
     let mut report = Report::new("density", what, options);
     report.measures = vec![each("a seat", held).p50_at_most(2.0).against(&reference)];

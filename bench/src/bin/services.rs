@@ -36,7 +36,11 @@ fn main() -> Result<()> {
     let all = repo.commit("all services")?;
     repo.rewind(&first)?;
 
-    let members = Members::following_in(tempfile::tempdir_in(&scratch)?, repo.path(), 1)?;
+    let members = Members::following_in(
+        tempfile::tempdir_in(&scratch)?,
+        repo.path(),
+        options.members,
+    )?;
     let mut cluster = Cluster::with(members, Plan::new(agents, EACH))?;
     let address = cluster.address()?;
     wait_for("the first commit is known", PATIENCE, || {
@@ -59,7 +63,7 @@ fn main() -> Result<()> {
     let each = (agents, [8000, 30 << 10]);
     let trial = Trial::new(&name, &cluster, placed, &tenants, each)?;
     let what = format!(
-        "one commit with {services} Services of one task each, on {agents} agents that pretend, {EACH} on a connection; one member as a process, over TLS; from the moment at which the branch is moved; peak memory is the member's"
+        "one commit with {services} Services of one task each, on {agents} agents that pretend, {EACH} on a connection; {options}, over TLS; from the moment at which the branch is moved; peak memory is the member's"
     );
     Trial::publish("services", what, options, &[trial], GOAL)
 }

@@ -72,7 +72,7 @@ fn main() -> Result<()> {
     };
     let reference = once("as many tasks on empty agents", first.took());
     let what = format!(
-        "{tasks} tasks of priority -1 on {agents} agents that pretend, {EACH} on a connection, give way to as many of priority 0; one member as a process, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's"
+        "{tasks} tasks of priority -1 on {agents} agents that pretend, {EACH} on a connection, give way to as many of priority 0; {options}, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's"
     );
     let mut report = Report::new("storm", what, options);
     let again = placed.took().saturating_sub(ended);
