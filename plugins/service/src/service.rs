@@ -57,23 +57,29 @@ pub struct Service {
     is_begun: bool,
     /// How many demands for one agent alone there have been.
     pinned: u64,
+    /// When time alone changes something of a Service.
+    alarms: BTreeSet<(u64, u64)>,
+    ground: Ground,
 }
 
 /// The agents on which tasks cannot be counted, or may not stay.
+#[derive(Debug, Default)]
 struct Ground {
     unreachable: BTreeSet<u32>,
     drained: BTreeSet<u32>,
 }
 
 impl Ground {
-    fn of(cluster: &Cluster) -> Self {
-        let all = |is_meant: fn(AgentState) -> bool| {
-            let meant = cluster.agents().filter(move |agent| is_meant(agent.state));
-            meant.map(|agent| agent.id).collect()
-        };
-        Self {
-            unreachable: all(|state| !state.is_reachable()),
-            drained: all(|state| state == AgentState::Draining),
+    fn follow(&mut self, cluster: &Cluster) {
+        let changed = cluster.changes().agents.iter();
+        for agent in changed.filter_map(|id| cluster.agent(*id)) {
+            self.unreachable.remove(&agent.id);
+            self.drained.remove(&agent.id);
+            if !agent.state.is_reachable() {
+                self.unreachable.insert(agent.id);
+            } else if agent.state == AgentState::Draining {
+                self.drained.insert(agent.id);
+            }
         }
     }
 }
@@ -110,19 +116,21 @@ impl Scheduler for Service {
         }
         let due = self.due(cluster, turn);
         self.asked.clear();
-        let ground = Ground::of(cluster);
+        self.ground.follow(cluster);
         let mut rows = 0usize;
         if !std::mem::replace(&mut self.is_begun, true) {
             self.last = turn.read.state(PLACE).as_deref().and_then(number);
+            turn.set_demand(Vec::new());
         }
         let begin = self.last.unwrap_or(0);
         let mut last = self.last;
-        let offered = self.offered(&offers);
+        let offered: BTreeSet<u64> = turn.offers().map(|offer| offer.workload).collect();
         let behind = due.range((Bound::Excluded(begin), Bound::Unbounded));
         let others = behind.chain(due.range(..=begin));
         let others = others.filter(|id| !offered.contains(id));
         for id in offered.iter().chain(others).copied() {
             let Some(row) = cluster.workload(id) else {
+                self.withdraw(id, turn);
                 self.memos.remove(&id);
                 continue;
             };
@@ -130,7 +138,9 @@ impl Scheduler for Service {
                 self.pending.insert(id);
                 continue;
             }
-            rows += ROWS_OF_A_SERVICE + self.tend(row, &ground, cluster, &offers, turn);
+            let before = self.withdraw(id, turn);
+            rows += ROWS_OF_A_SERVICE + self.tend(row, &before, cluster, &offers, turn);
+            self.state(id, turn);
             if !offered.contains(&id) {
                 last = Some(id);
             }
@@ -139,11 +149,9 @@ impl Scheduler for Service {
         if !self.pending.is_empty() {
             turn.wake_at(turn.now);
         }
-        if let Some(at) = self.memos.values().filter_map(|memo| memo.wake_at).min() {
-            turn.wake_at(at);
+        if let Some((at, _)) = self.alarms.first() {
+            turn.wake_at(*at);
         }
-        let demand = self.memos.values().flat_map(|memo| &memo.demand);
-        turn.set_demand(demand.cloned().collect());
         Ok(())
     }
 }
@@ -159,16 +167,27 @@ impl Service {
         self.last = last;
     }
 
-    /// The Services that offers are for.
-    fn offered(&self, offers: &BTreeMap<u64, Vec<Offer>>) -> BTreeSet<u64> {
-        let named = offers.range(..PINNED).map(|(key, _)| key >> KEY_BITS);
-        let mut offered: BTreeSet<u64> = named.collect();
-        if offers.range(PINNED..).next().is_some() {
-            let rows = self.memos.values().flat_map(|memo| &memo.demand);
-            let answered = rows.filter(|row| offers.contains_key(&row.key));
-            offered.extend(answered.map(|row| row.workload));
+    /// Takes back what a Service wanted, and its alarm; returns its demand.
+    fn withdraw(&mut self, id: u64, turn: &mut Turn<'_>) -> Vec<Demand> {
+        let Some(memo) = self.memos.get_mut(&id) else {
+            return Vec::new();
+        };
+        if let Some(at) = memo.wake_at.take() {
+            self.alarms.remove(&(at, id));
         }
-        offered
+        for row in memo.demand.iter().cloned() {
+            turn.change_demand(Demand { count: 0, ..row });
+        }
+        std::mem::take(&mut memo.demand)
+    }
+
+    /// Says what a Service wants now, and sets its alarm.
+    fn state(&mut self, id: u64, turn: &mut Turn<'_>) {
+        if let Some(memo) = self.memos.get(&id) {
+            self.alarms.extend(memo.wake_at.map(|at| (at, id)));
+            let rows = memo.demand.iter().cloned();
+            rows.for_each(|row| turn.change_demand(row));
+        }
     }
 
     /// Finds the Services to look at; leaves nothing pending.
@@ -178,13 +197,8 @@ impl Service {
         if !turn.refusals().is_empty() {
             due.extend(&self.asked);
         }
-        let is_due = |memo: &Memo| memo.wake_at.is_some_and(|at| at <= turn.now);
-        due.extend(
-            self.memos
-                .iter()
-                .filter(|(_, memo)| is_due(memo))
-                .map(|(id, _)| id),
-        );
+        let rung = self.alarms.range(..=(turn.now, u64::MAX));
+        due.extend(rung.map(|(_, id)| id));
         let agents = &cluster.changes().agents;
         if !agents.is_empty() {
             let touched = cluster.tasks().filter(|task| agents.contains(&task.agent));
@@ -198,15 +212,13 @@ impl Service {
     fn tend(
         &mut self,
         row: &Workload,
-        ground: &Ground,
+        before: &[Demand],
         cluster: &Cluster,
         offers: &BTreeMap<u64, Vec<Offer>>,
         turn: &mut Turn<'_>,
     ) -> usize {
         let tasks: Vec<&Task> = cluster.tasks_of(row.id).collect();
-        let memo = self.memos.entry(row.id).or_default();
-        let before = std::mem::take(&mut memo.demand);
-        memo.wake_at = None;
+        let (memo, ground) = (self.memos.entry(row.id).or_default(), &self.ground);
         if memo.name.is_empty() {
             memo.name = turn.read.name(row.id);
         }

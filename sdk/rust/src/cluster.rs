@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::rows::{Agent, Task, Workload};
+use crate::rows::{Agent, AgentState, Task, Workload};
 
 /// Everything that the seat may see of the cluster, as of this turn.
 #[derive(Debug, Clone, Default)]
@@ -23,7 +23,7 @@ pub struct Cluster {
 pub struct Changes {
     /// Workloads whose own row or one of whose tasks changed.
     pub workloads: BTreeSet<u64>,
-    /// Agents that are in another state than before.
+    /// Agents that are in another state than before; one that was not seen before was ready.
     pub agents: BTreeSet<u32>,
 }
 
@@ -100,17 +100,20 @@ impl Cluster {
             }
             return;
         }
-        self.changes.workloads.insert(row.workload);
-        self.places.insert(row.id, (row.workload, row.slot));
-        self.tasks.insert((row.workload, row.slot, row.id), row);
+        let (workload, slot, id) = (row.workload, row.slot, row.id);
+        self.changes.workloads.insert(workload);
+        if self.tasks.insert((workload, slot, id), row).is_none() {
+            self.places.insert(id, (workload, slot));
+        }
     }
 
     /// Takes an agent's row as it is now.
     pub(crate) fn put_agent(&mut self, row: Agent) {
-        if self.agents.get(&row.id).map(|old| old.state) != Some(row.state) {
-            self.changes.agents.insert(row.id);
+        let (id, state) = (row.id, row.state);
+        let before = self.agents.insert(id, row);
+        if before.map_or(AgentState::Ready, |before| before.state) != state {
+            self.changes.agents.insert(id);
         }
-        self.agents.insert(row.id, row);
     }
 
     /// Ends a turn: removed workloads without tasks leave, and nothing has changed any more.

@@ -1,7 +1,7 @@
 //! The seat's demand: what the scheduler wants, what the kernel holds of it, and how the difference
 //! crosses in parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::budget::{Budget, Row};
 use crate::treaty::Treaty;
@@ -18,10 +18,12 @@ pub(crate) struct Stated {
     wanted: Option<BTreeMap<u64, Demand>>,
     /// By key; absent where that is not known, as after a restore.
     held: Option<BTreeMap<u64, Demand>>,
+    /// The keys of the rows that may differ between the two.
+    touched: BTreeSet<u64>,
 }
 
 impl Stated {
-    /// Takes what the scheduler wants.
+    /// Takes all that the scheduler wants.
     ///
     /// # Errors
     /// Two rows have one key.
@@ -31,8 +33,20 @@ impl Stated {
         if rows.len() != count {
             return Err("two rows of the demand have one key".to_owned());
         }
+        let held = self.held.iter().flat_map(BTreeMap::keys);
+        self.touched = rows.keys().chain(held).copied().collect();
         self.wanted = Some(rows);
         Ok(())
+    }
+
+    /// Takes one row in place of that with its key; one for no task ends it.
+    pub(crate) fn change(&mut self, row: Demand) {
+        let wanted = self.wanted.get_or_insert_default();
+        self.touched.insert(row.key);
+        match row.count {
+            0 => wanted.remove(&row.key),
+            _ => wanted.insert(row.key, row),
+        };
     }
 
     /// Sends what the kernel does not hold yet, as far as the turn has room. Returns whether
@@ -41,58 +55,51 @@ impl Stated {
         let Some(wanted) = &self.wanted else {
             return false;
         };
-        if self.held.as_ref() == Some(wanted) {
-            return false;
-        }
-        let mut price = budget.price(Row::Demand, 0).max(1);
-        if wanted.values().any(|row| row.together.is_some()) {
-            price = price.saturating_add(budget.price(Row::Write, 0));
-        }
-        let room = usize::try_from(budget.bytes_left() / price).unwrap_or(usize::MAX);
-        let fits_whole = wanted.len() <= room;
-        match &mut self.held {
-            Some(held) if wanted.len() > SMALL || !fits_whole => {
-                let mut rows = differences(held, wanted);
-                let is_cut = rows.len() > room;
-                rows.truncate(room);
-                for row in &rows {
-                    if row.count == 0 && !wanted.contains_key(&row.key) {
-                        held.remove(&row.key);
-                    } else {
-                        held.insert(row.key, row.clone());
-                    }
-                }
-                if !rows.is_empty() {
-                    say_beforehand(treaty, &rows);
-                    treaty.change_demand(&columns(&rows));
-                }
-                is_cut
-            }
-            held => {
-                let rows: Vec<Demand> = wanted.values().take(room).cloned().collect();
-                say_beforehand(treaty, &rows);
-                treaty.demand(&columns(&rows));
-                *held = Some(rows.into_iter().map(|row| (row.key, row)).collect());
-                !fits_whole
+        if let Some(held) = &self.held {
+            self.touched.retain(|key| held.get(key) != wanted.get(key));
+            if self.touched.is_empty() {
+                return false;
             }
         }
+        let room_for = |rows: &[Demand]| {
+            let mut price = budget.price(Row::Demand, 0).max(1);
+            if rows.iter().any(|row| row.together.is_some()) {
+                price = price.saturating_add(budget.price(Row::Write, 0));
+            }
+            usize::try_from(budget.bytes_left() / price).unwrap_or(usize::MAX)
+        };
+        let is_whole = self.held.is_none() || wanted.len() <= SMALL;
+        let whole = is_whole.then(|| wanted.values().cloned().collect::<Vec<Demand>>());
+        let whole = whole.filter(|rows| self.held.is_none() || rows.len() <= room_for(rows));
+        let held = self.held.get_or_insert_default();
+        if let Some(mut rows) = whole {
+            let later = rows.split_off(room_for(&rows).min(rows.len()));
+            say_beforehand(treaty, &rows);
+            treaty.demand(&columns(&rows));
+            *held = rows.into_iter().map(|row| (row.key, row)).collect();
+            self.touched = later.iter().map(|row| row.key).collect();
+            return !self.touched.is_empty();
+        }
+        // Those that end come first.
+        let ended = self.touched.iter().filter(|key| !wanted.contains_key(key));
+        let ended = ended.filter_map(|key| held.get(key).cloned());
+        let ended = ended.map(|row| Demand { count: 0, ..row });
+        let changed = self.touched.iter().filter_map(|key| wanted.get(key));
+        let mut rows: Vec<Demand> = ended.chain(changed.cloned()).collect();
+        rows.truncate(room_for(&rows));
+        for row in &rows {
+            self.touched.remove(&row.key);
+            match wanted.contains_key(&row.key) {
+                true => held.insert(row.key, row.clone()),
+                false => held.remove(&row.key),
+            };
+        }
+        if !rows.is_empty() {
+            say_beforehand(treaty, &rows);
+            treaty.change_demand(&columns(&rows));
+        }
+        !self.touched.is_empty()
     }
-}
-
-/// The rows that make `wanted` of `held`: those that end first, with count 0.
-fn differences(held: &BTreeMap<u64, Demand>, wanted: &BTreeMap<u64, Demand>) -> Vec<Demand> {
-    let ended = held
-        .values()
-        .filter(|row| !wanted.contains_key(&row.key))
-        .map(|row| Demand {
-            count: 0,
-            ..row.clone()
-        });
-    let changed = wanted
-        .values()
-        .filter(|row| held.get(&row.key) != Some(row))
-        .cloned();
-    ended.chain(changed).collect()
 }
 
 /// Says of rows that are stated next which agents alone will do for them, among how many to choose,

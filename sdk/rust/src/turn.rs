@@ -165,6 +165,7 @@ pub struct Turn<'a> {
     replies: Vec<(u32, u64, Result<String, String>)>,
     sent: Vec<(u32, u64, String)>,
     demand: Option<Vec<Demand>>,
+    demand_changes: Vec<Demand>,
     wake_at: Option<u64>,
     wake_at_wall: Option<u64>,
     budget: Budget<'a>,
@@ -212,6 +213,7 @@ impl<'a> Turn<'a> {
             replies: Vec::new(),
             sent: Vec::new(),
             demand: None,
+            demand_changes: Vec::new(),
             wake_at: None,
             wake_at_wall: None,
             budget: Budget::new(treaty),
@@ -373,6 +375,14 @@ impl<'a> Turn<'a> {
     /// sent in the next ones, which come by themselves.
     pub fn set_demand(&mut self, demand: Vec<Demand>) {
         self.demand = Some(demand);
+        self.demand_changes.clear();
+    }
+
+    /// Replaces the row of the demand that has this key, or adds it; one for no task ends it. It
+    /// costs the same however many others there are. After a restore the others are those that this
+    /// instance has stated.
+    pub fn change_demand(&mut self, row: Demand) {
+        self.demand_changes.push(row);
     }
 
     /// Asks for a turn at a cluster time (ms) even if nothing changes; the earliest wins.
@@ -449,6 +459,9 @@ impl<'a> Turn<'a> {
     pub(crate) fn flush(mut self, stated: &mut Stated) -> Result<(), String> {
         if let Some(demand) = self.demand.take() {
             stated.want(demand)?;
+        }
+        for row in std::mem::take(&mut self.demand_changes) {
+            stated.change(row);
         }
         if stated.send(self.treaty, &self.budget) {
             self.wake_at(self.now);
