@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,7 @@ use crate::spec::Spec;
 /// A namespace: a path of names, `shop/checkout`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
-pub struct Namespace(String);
+pub struct Namespace(Arc<str>);
 
 /// Whether `name` is a valid name: `[a-z0-9-]`, 1 to 63 characters.
 pub fn is_valid_name(name: &str) -> bool {
@@ -29,12 +30,12 @@ impl Namespace {
 
     /// The namespace of objects that name none.
     pub fn default_namespace() -> Self {
-        Self("default".to_owned())
+        Self("default".into())
     }
 
     /// What comes before every namespace, and is none.
     pub fn first() -> Self {
-        Self(String::new())
+        Self("".into())
     }
 
     /// The namespaces that this one is within, itself included, the widest first.
@@ -47,7 +48,7 @@ impl Namespace {
     /// The namespace right around this one; one at the top has none.
     pub fn parent(&self) -> Option<Self> {
         let (parent, _) = self.0.rsplit_once('/')?;
-        Some(Self(parent.to_owned()))
+        Some(Self(parent.into()))
     }
 
     /// The path as text.
@@ -58,7 +59,7 @@ impl Namespace {
     /// Whether `self` is `other` or below it.
     pub fn is_within(&self, other: &Namespace) -> bool {
         self.0
-            .strip_prefix(&other.0)
+            .strip_prefix(&*other.0)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
@@ -68,7 +69,7 @@ impl FromStr for Namespace {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parts: Vec<&str> = text.split('/').collect();
         if parts.len() <= Self::MAX_DEPTH && parts.iter().all(|part| is_valid_name(part)) {
-            Ok(Self(text.to_owned()))
+            Ok(Self(text.into()))
         } else {
             Err(ParseIdError {
                 text: text.chars().take(80).collect(),
@@ -93,7 +94,7 @@ impl Borrow<str> for Namespace {
 
 impl From<Namespace> for String {
     fn from(namespace: Namespace) -> Self {
-        namespace.0
+        namespace.as_str().to_owned()
     }
 }
 

@@ -32,7 +32,10 @@ pub struct Resources {
 
 /// Amounts of what only some agents have, by name; of what there is none nothing stands here.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Others(Option<Arc<BTreeMap<Arc<str>, Amount>>>);
+pub struct Others(Option<Arc<[Named]>>);
+
+/// One of them; they stand in the order of their names.
+type Named = (Arc<str>, Amount);
 
 /// Thousandths of one of something; written `1` or `0.5`, at most three decimals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -76,8 +79,10 @@ impl Others {
 
     /// How much there is of one.
     pub fn of(&self, name: &str) -> Amount {
-        let known = self.0.as_deref().and_then(|known| known.get(name));
-        known.copied().unwrap_or_default()
+        let known = self.0.as_deref().unwrap_or_default();
+        let place = known.binary_search_by(|(known, _)| (**known).cmp(name));
+        let found = place.ok().and_then(|place| known.get(place));
+        found.map(|(_, amount)| *amount).unwrap_or_default()
     }
 
     /// All, by name.
@@ -108,7 +113,7 @@ impl FromIterator<(Arc<str>, Amount)> for Others {
     fn from_iter<I: IntoIterator<Item = (Arc<str>, Amount)>>(items: I) -> Self {
         let some = items.into_iter().filter(|(_, amount)| amount.0 > 0);
         let some: BTreeMap<Arc<str>, Amount> = some.collect();
-        Self((!some.is_empty()).then(|| Arc::new(some)))
+        Self((!some.is_empty()).then(|| some.into_iter().collect()))
     }
 }
 

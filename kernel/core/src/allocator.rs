@@ -41,7 +41,7 @@ use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 
 use crate::demand::MOST_CHOICES;
-use crate::fairness::Queue;
+use crate::fairness::{Held, Queue};
 use crate::port::{Demand, Offer, SeatId};
 use crate::record::Agent;
 use crate::state::State;
@@ -125,15 +125,12 @@ pub(crate) fn cut_offers<'d>(
     rooms: &mut Rooms,
     precedence: &mut Precedence,
     seats: &BTreeMap<SeatId, Arc<Vec<Demand>>>,
-    held: &BTreeMap<SeatId, Resources>,
+    held: &Held,
     mut progress: Option<&mut Progress>,
     declined: impl Fn(&SeatId) -> Option<&'d dyn Declines>,
 ) -> Offers {
     let away = precedence.away(seats);
-    let mut queue = Queue::new(state, seats.keys().chain(away.keys()));
-    for (seat, resources) in held {
-        queue.hold(&seat.namespace, resources);
-    }
+    let mut queue = Queue::beside(state, seats.keys().chain(away.keys()), held);
     let before = precedence.sizes();
     let looked_at = |seat: &SeatId| {
         let known = progress.as_deref().and_then(|progress| progress.get(seat));

@@ -81,6 +81,8 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
         Ok(reply) => {
             leaving::after_entry(state, &context);
             tell_of_losses(&before, state, &context);
+            // While it is there, whatever is written is copied first.
+            drop(before);
             reply
         }
         Err(refused) => {

@@ -4,10 +4,11 @@
 //! or a share of one, and never parts of two: what runs on half a gpu cannot run on two quarters.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kelson_model::agent::Devices;
 use kelson_model::id::TaskId;
-use kelson_model::resources::{Amount, Resources};
+use kelson_model::resources::{Amount, Others, Resources};
 
 use crate::record::{Agent, HeldDevice};
 
@@ -33,6 +34,14 @@ impl<'a> FreeDevices<'a> {
     pub(crate) fn amounts(&self, resource: &str) -> Vec<Amount> {
         let ids = self.0.get(resource).into_iter().flat_map(BTreeMap::values);
         ids.copied().collect()
+    }
+
+    /// The most that is free of one device, for each resource.
+    pub(crate) fn largest(&self) -> Others {
+        let most = |ids: &BTreeMap<&str, Amount>| ids.values().copied().max().unwrap_or_default();
+        let all = self.0.iter();
+        all.map(|(name, ids)| (Arc::from(*name), most(ids)))
+            .collect()
     }
 
     /// Takes what a task holds.

@@ -105,6 +105,36 @@ impl Node {
     }
 }
 
+/// What turns under way may come to hold.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Held {
+    /// By namespace: in itself, and with all below it.
+    paths: BTreeMap<String, [Resources; 2]>,
+    /// All of it.
+    pub(crate) all: Resources,
+}
+
+impl Held {
+    /// Changes what may come to be held in a namespace.
+    pub(crate) fn change(
+        &mut self,
+        namespace: &Namespace,
+        change: impl Fn(&Resources) -> Resources,
+    ) {
+        self.all = change(&self.all);
+        for path in namespace.around() {
+            let [own, all] = self.paths.entry(path.to_owned()).or_default();
+            *all = change(all);
+            if path == namespace.as_str() {
+                *own = change(own);
+            }
+            if *all == Resources::default() {
+                self.paths.remove(path);
+            }
+        }
+    }
+}
+
 /// Seats that want something, ordered so that the one furthest below its share is first.
 pub(crate) struct Queue {
     total: Resources,
@@ -118,6 +148,15 @@ pub(crate) struct Queue {
 impl Queue {
     /// Ranks these seats by what they and their namespaces hold now.
     pub(crate) fn new<'a>(state: &State, seats: impl Iterator<Item = &'a SeatId>) -> Self {
+        Self::beside(state, seats, &Held::default())
+    }
+
+    /// The same, where their namespaces may come to hold so much more.
+    pub(crate) fn beside<'a>(
+        state: &State,
+        seats: impl Iterator<Item = &'a SeatId>,
+        held: &Held,
+    ) -> Self {
         let mut queue = Self {
             total: state.capacity(),
             nodes: vec![Node::new(None, Resources::default())],
@@ -125,7 +164,7 @@ impl Queue {
             spaces: BTreeMap::new(),
         };
         for id in seats {
-            let namespace = queue.add_namespace(state, &id.namespace);
+            let namespace = queue.add_namespace(state, &id.namespace, held);
             let seat = state.seats.get(id);
             let used = seat.map(|seat| seat.used.clone()).unwrap_or_default();
             let at = queue.add(Node {
@@ -146,21 +185,22 @@ impl Queue {
     }
 
     /// The node of what stands in a namespace itself, made where there is none yet.
-    fn add_namespace(&mut self, state: &State, namespace: &Namespace) -> usize {
+    fn add_namespace(&mut self, state: &State, namespace: &Namespace, held: &Held) -> usize {
         let mut at = 0;
         for path in namespace.around() {
             if let Some(known) = self.spaces.get(path) {
                 at = *known;
                 continue;
             }
+            let [own_more, all_more] = held.paths.get(path).cloned().unwrap_or_default();
             at = self.add(Node {
                 spec: state.declared(path).cloned(),
                 weight: state.weight_of(path),
-                ..Node::new(Some(at), state.held_in(path))
+                ..Node::new(Some(at), state.held_in(path).plus(&all_more))
             });
             let own = state.namespaces.get(path);
             let own = own.map(|record| record.used.clone()).unwrap_or_default();
-            self.add(Node::new(Some(at), own));
+            self.add(Node::new(Some(at), own.plus(&own_more)));
             self.spaces.insert(path.to_owned(), at);
         }
         at + 1
@@ -195,16 +235,6 @@ impl Queue {
                 node.used = node.used.plus(more);
             }
             next = self.place(at);
-        }
-    }
-
-    /// Counts what a turn under way may come to hold against its namespace, and those around it.
-    pub(crate) fn hold(&mut self, namespace: &Namespace, resources: &Resources) {
-        let around = namespace.around();
-        let known = around.filter_map(|path| Some((path, *self.spaces.get(path)?)));
-        if let Some((path, at)) = known.last() {
-            let is_itself = path == namespace.as_str();
-            self.add_used(at + usize::from(is_itself), resources);
         }
     }
 

@@ -24,6 +24,7 @@ use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 
 use crate::allocator::{Domains, Matchers, Precedence, Rooms, attribute, cut_offers, stated_part};
+use crate::fairness::Held;
 use crate::object::{Generation, Object};
 use crate::port::{Demand, Offer, Placement, SeatId};
 use crate::record::Agent;
@@ -344,7 +345,7 @@ impl<'a> Plan<'a> {
             &mut self.rooms,
             &mut Precedence::default(),
             &seats,
-            &BTreeMap::new(),
+            &Held::default(),
             None,
             |_| Some(&will_not_do),
         );

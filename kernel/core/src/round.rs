@@ -161,7 +161,7 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
     let wishing = wishing.map(|(seat, _)| *seat);
     let waiting = memory
         .patience
-        .waiting(state, wishing, &memory.offered, now);
+        .waiting(state, wishing, &memory.held.all, now);
     for (seat, mut reasons) in ready {
         let (id, wants) = (seat.id.clone(), !seat.demand.is_empty());
         let times_left = memory.times_left;

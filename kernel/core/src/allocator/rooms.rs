@@ -20,7 +20,7 @@ use kelson_model::id::AgentId;
 use kelson_model::namespace::Reservation;
 use kelson_model::object::Namespace;
 use kelson_model::placement::MACHINE;
-use kelson_model::resources::Resources;
+use kelson_model::resources::{Amount, Others, Resources};
 use kelson_model::template::TaskTemplate;
 use kelson_model::time::ClusterTime;
 
@@ -70,6 +70,9 @@ pub(crate) struct Room {
     kept_ports: BTreeSet<u16>,
     /// Devices that are kept for others.
     kept_devices: Vec<HeldDevice>,
+    /// The most that is free of one device of each sort, whatever is kept: whoever needs more is
+    /// turned away at a glance.
+    largest: Others,
     /// What is reserved there, with what of that is taken.
     reservations: Vec<Reservation>,
 }
@@ -260,6 +263,7 @@ impl Room {
             free_ports: agent.free_ports(),
             kept_ports: BTreeSet::new(),
             kept_devices: Vec::new(),
+            largest: FreeDevices::of(&agent).largest(),
             reservations: agent.reservations.clone(),
             agent,
         }
@@ -333,6 +337,12 @@ impl Room {
         most: u32,
         namespace: &Namespace,
     ) -> u32 {
+        let is_too_small = |(name, largest): (&Arc<str>, Amount)| {
+            largest < template.resources.others.of(name).min(Amount::ONE)
+        };
+        if self.largest.iter().any(is_too_small) {
+            return 0;
+        }
         let open = self.open_to(Some(namespace));
         let by_amount = open.count_of(&template.resources, most.into());
         let most = u32::try_from(by_amount).unwrap_or(most);

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use crate::allocator::{Precedence, Rooms, cut_offers};
 use crate::apply::{Entry, apply};
 use crate::command::{Command, CommitTurn, InstallFramework, RecordStatuses, RegisterAgent};
+use crate::fairness::Held;
 use crate::port::{Demand, Op, Operation, Placement, SeatId};
 use crate::reply::Reply;
 use crate::round::{RoundMemory, plan_round, steps as round_steps};
@@ -309,7 +310,7 @@ fn offered(state: &State, demand: Demand) -> u32 {
     let (mut rooms, mut precedence) = (Rooms::default(), Precedence::default());
     rooms.follow(&state.agents);
     let seats = BTreeMap::from([(seat, Arc::new(vec![demand]))]);
-    let held = BTreeMap::new();
+    let held = Held::default();
     let offers = cut_offers(
         state,
         &mut rooms,

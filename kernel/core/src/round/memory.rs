@@ -13,6 +13,7 @@ use super::declined::Declined;
 use super::pace::{Full, Pace};
 use super::patience::Patience;
 use crate::allocator::{Precedence, Progress, Rooms};
+use crate::fairness::Held;
 use crate::port::{Demand, Op, SeatId, TurnFault, TurnOutcome, TurnRequest, WorkloadRow};
 use crate::reply::Reply;
 use crate::rows::Changes;
@@ -44,11 +45,8 @@ pub struct RoundMemory {
     pub(super) progress: Progress,
     /// Who is offered nothing for the sake of others that are about to say what they want.
     pub(super) patience: Patience,
-    /// What turns under way may come to hold: all that they were offered, and where they choose
-    /// among agents as much as they ask for.
-    pub(super) held: BTreeMap<SeatId, Resources>,
-    /// The same, together.
-    pub(super) offered: Resources,
+    /// What turns under way may come to hold.
+    pub(super) held: Held,
     /// Seats that have not seen all that has changed.
     behind: Behind,
     /// Seats that are to be looked at in the next round.
@@ -148,6 +146,9 @@ pub(super) struct SeatMemory {
 pub(super) struct Flight {
     pub(super) since: ClusterTime,
     turn_no: u64,
+    /// What it may come to hold: all that it was offered, and where it chooses among agents as much
+    /// as it asks for.
+    held: Resources,
     /// Whether it has launched tasks that take less than it was offered for them.
     pub(super) takes_less: bool,
 }
@@ -473,15 +474,14 @@ impl RoundMemory {
 
     /// Notes that a turn begins that may come to hold so much.
     pub(super) fn begin_flight(&mut self, request: &TurnRequest, held: Resources) {
+        self.held
+            .change(&request.seat.namespace, |sum| sum.plus(&held));
         self.seat(&request.seat).flight = Some(Flight {
+            held,
             since: request.now,
             turn_no: request.turn_no,
             takes_less: false,
         });
-        if !request.offers.is_empty() {
-            self.offered = self.offered.plus(&held);
-            self.held.insert(request.seat.clone(), held);
-        }
     }
 
     /// Has a seat looked at whose record has changed. The state may show that its turn has counted
@@ -498,8 +498,9 @@ impl RoundMemory {
     /// Lets go of the room that was kept for the turn of a seat.
     fn release(&mut self, seat: &SeatId) {
         self.rooms.release(seat);
-        if let Some(held) = self.held.remove(seat) {
-            self.offered = self.offered.minus(&held);
+        if let Some(flight) = self.seats.get_mut(seat).and_then(|it| it.flight.as_mut()) {
+            let held = std::mem::take(&mut flight.held);
+            self.held.change(&seat.namespace, |sum| sum.minus(&held));
         }
     }
 

@@ -7,6 +7,9 @@
 //! told when it began. *Caveats:* a client that began long ago and never asked may be taken for a
 //! forgotten one.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use imbl::{OrdMap, OrdSet};
 use kelson_model::request::Submission;
 use kelson_model::time::ClusterTime;
@@ -35,7 +38,7 @@ const LIMITS: Limits = Limits {
 /// Derived: clients by how long they are silent, and what their answers take.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct ClientIndex {
-    by_silence: OrdSet<(ClusterTime, String)>,
+    by_silence: OrdSet<(ClusterTime, Arc<str>)>,
     bytes: usize,
 }
 
@@ -44,7 +47,7 @@ impl ClientIndex {
         Self {
             by_silence: clients
                 .iter()
-                .map(|(name, client)| (client.at, name.clone()))
+                .map(|(name, client)| (client.at, Arc::from(name.as_str())))
                 .collect(),
             bytes: clients.values().map(answers_bytes).sum(),
         }
@@ -114,9 +117,16 @@ impl State {
         reply: &Reply,
     ) {
         let at = self.records.time;
-        let known = self.records.clients.get(name);
-        if let Some(known) = known {
-            let place = (known.at, name.to_owned());
+        // Taken out, so that its answers are not copied.
+        let known = self.records.clients.get_mut(name).map(|known| {
+            let earlier = std::mem::take(&mut known.earlier);
+            Client {
+                earlier,
+                ..known.clone()
+            }
+        });
+        if let Some(known) = &known {
+            let place = (known.at, Arc::from(name));
             self.client_index.by_silence.remove(&place);
             self.client_index.bytes = self.client_index.bytes.saturating_sub(answers_bytes(known));
         }
@@ -128,7 +138,7 @@ impl State {
                 reply: reply.clone(),
                 at,
                 earlier: OrdMap::new(),
-                gaps: since.map_or_else(OrdSet::new, |_| missing_between(0, sequence)),
+                gaps: since.map_or_else(OrdSet::new, |_| missing_between(0, sequence).collect()),
             },
         };
         while answers_bytes(&client) > limits.bytes_of_one {
@@ -139,21 +149,21 @@ impl State {
             }
         }
         self.client_index.bytes += answers_bytes(&client);
-        self.client_index.by_silence.insert((at, name.to_owned()));
+        self.client_index.by_silence.insert((at, Arc::from(name)));
         self.records.clients.insert(name.to_owned(), client);
         while self.records.clients.len() > limits.clients || self.client_index.bytes > limits.bytes
         {
             let mut oldest_first = self.client_index.by_silence.iter();
-            let Some(oldest) = oldest_first.find(|(_, other)| other != name).cloned() else {
+            let Some(oldest) = oldest_first.find(|(_, other)| **other != *name).cloned() else {
                 break;
             };
             self.forget_client(&oldest);
         }
     }
 
-    fn forget_client(&mut self, place: &(ClusterTime, String)) {
+    fn forget_client(&mut self, place: &(ClusterTime, Arc<str>)) {
         self.client_index.by_silence.remove(place);
-        if let Some(client) = self.records.clients.remove(&place.1) {
+        if let Some(client) = self.records.clients.remove(&*place.1) {
             self.client_index.bytes = self
                 .client_index
                 .bytes
@@ -165,23 +175,24 @@ impl State {
 
 impl Client {
     /// This client after one more request.
-    fn answered(&self, sequence: u64, reply: &Reply, at: ClusterTime) -> Self {
-        let mut client = Self { at, ..self.clone() };
-        if sequence > self.sequence {
-            client.earlier.insert(self.sequence, self.reply.clone());
-            client.gaps = client.gaps.union(missing_between(self.sequence, sequence));
+    fn answered(self, sequence: u64, reply: &Reply, at: ClusterTime) -> Self {
+        let mut client = Self { at, ..self };
+        if sequence > client.sequence {
+            let before = std::mem::replace(&mut client.reply, reply.clone());
+            client.earlier.insert(client.sequence, before);
+            client
+                .gaps
+                .extend(missing_between(client.sequence, sequence));
             client.sequence = sequence;
-            client.reply = reply.clone();
         } else {
             client.gaps.remove(&sequence);
             client.earlier.insert(sequence, reply.clone());
         }
         let floor = client.sequence.saturating_sub(Submission::WINDOW);
-        let is_behind = |oldest: Option<u64>| oldest.is_some_and(|oldest| oldest <= floor);
-        while is_behind(client.earlier.get_min().map(|(sequence, _)| *sequence)) {
-            (_, client.earlier) = client.earlier.without_min();
+        while let Some(&(oldest, _)) = client.earlier.get_min().filter(|(it, _)| *it <= floor) {
+            client.earlier.remove(&oldest);
         }
-        while is_behind(client.gaps.get_min().copied()) {
+        while client.gaps.get_min().is_some_and(|oldest| *oldest <= floor) {
             client.gaps.remove_min();
         }
         client
@@ -189,9 +200,9 @@ impl Client {
 }
 
 /// The requests between two that have not come yet and that may still come.
-fn missing_between(before: u64, newest: u64) -> OrdSet<u64> {
+fn missing_between(before: u64, newest: u64) -> Range<u64> {
     let floor = newest.saturating_sub(Submission::WINDOW).max(before);
-    (floor + 1..newest).collect()
+    floor + 1..newest
 }
 
 fn answers_bytes(client: &Client) -> usize {
