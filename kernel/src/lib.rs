@@ -34,6 +34,7 @@ mod provider;
 pub mod raft;
 mod refusals;
 mod relay;
+mod removal;
 mod sessions;
 #[cfg(test)]
 mod simulation;

@@ -4,8 +4,10 @@
 //! *Flow:* a machine is admitted by an entry, which gives it an id; the leader adds it as a learner
 //! and lets it vote once it has caught up; whoever is dismissed by an entry is taken out of the
 //! log. *Guarantees:* an id belongs to one data directory and is never given twice; what was begun
-//! goes on under the next leader, since the records say what should be. *Caveats:* a member that
-//! does not come stays a learner that the leader cannot reach.
+//! goes on under the next leader, since the records say what should be; nobody is dismissed or
+//! taken out while those that stay could not go on (`removal.rs`); a step that cannot be taken
+//! holds up no other. *Caveats:* a member that does not come stays a learner that the leader
+//! cannot reach.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -103,6 +105,7 @@ impl Kernel {
                 Ok(member)
             }
             MemberChange::Remove { member } => {
+                self.ensure_dispensable(member).await?;
                 let dismiss = Command::DismissMember(DismissMember { member });
                 let proposed = self.propose_for(who, asked.principal, dismiss).await;
                 match proposed.map_err(AdmitError::from)? {
@@ -251,23 +254,34 @@ pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
                 Err(error) => info!(%error, "the cluster's version stays for now"),
             }
         }
-        let step = next_step(&state, &members);
-        if let Some(step) = step {
+        let mut has_changed = false;
+        for step in steps(&state, &members) {
+            heart.works("changes the members", PATIENCE.saturating_mul(3));
             let outcome = match &step {
                 Step::Add(id, address) => tenure.member().add_learner(id.0, address.clone()).await,
                 Step::Move(id, address) => tenure.member().relocate(id.0, address).await,
                 Step::Promote(id) => tenure.member().promote(id.0).await,
-                Step::Remove(id) => tenure.member().remove(id.0).await,
+                Step::Remove(id) => match tenure.may_take_out(*id) {
+                    Ok(()) => tenure.member().remove(id.0).await,
+                    Err(why) => {
+                        info!(?step, why, "the member stays for now");
+                        continue;
+                    }
+                },
             };
             match outcome {
                 Ok(()) => {
                     info!(?step, "the members have changed");
-                    continue;
+                    has_changed = true;
+                    break;
                 }
                 Err(ChangeError::Stopped { .. }) => return Ok(()),
                 // It has not come, or not caught up: others need not wait for it.
                 Err(error) => info!(?step, %error, "the members stay as they are for now"),
             }
+        }
+        if has_changed {
+            continue;
         }
         heart.waits("for a change", None);
         let is_settled = is_settled(&state, &tenure.member().members());
@@ -300,10 +314,10 @@ fn is_settled(state: &State, members: &[MemberView]) -> bool {
         let mut members = members.iter();
         members.any(|view| view.id == id.0 && view.role == Role::Voter)
     };
-    next_step(state, members).is_none() && state.living_members().all(|one| votes(one.id))
+    steps(state, members).is_empty() && state.living_members().all(|one| votes(one.id))
 }
 
-/// What is to be done next about the members.
+/// Something that is to be done about the members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
     Add(MemberId, String),
@@ -312,34 +326,31 @@ enum Step {
     Remove(MemberId),
 }
 
-fn next_step(state: &State, members: &[MemberView]) -> Option<Step> {
+/// All that is to be done, the most urgent first.
+fn steps(state: &State, members: &[MemberView]) -> Vec<Step> {
     let in_log = |id: MemberId| members.iter().find(|member| member.id == id.0);
     let dismissed = state.members.values().filter(|one| one.is_dismissed());
-    if let Some(gone) = dismissed.map(|one| one.id).find(|id| in_log(*id).is_some()) {
-        return Some(Step::Remove(gone));
-    }
+    let gone = dismissed.filter(|one| in_log(one.id).is_some());
     // Only who has come is brought in: the others would stand in the way of nothing but sense.
     let come = || {
         let members = state.living_members();
         members.filter(|one| !one.description.version.is_empty())
     };
-    if let Some(new) = come().find(|one| in_log(one.id).is_none()) {
-        return Some(Step::Add(new.id, new.description.address.clone()));
-    }
+    let new = come().filter(|one| in_log(one.id).is_none());
     let is_elsewhere = |one: &&Arc<MemberRecord>| {
         in_log(one.id).is_some_and(|view| view.address != one.description.address)
     };
-    if let Some(moved) = come().find(is_elsewhere) {
-        return Some(Step::Move(moved.id, moved.description.address.clone()));
-    }
-    let is_ready = |id: MemberId| {
-        in_log(id).is_some_and(|view| {
+    let moved = come().filter(is_elsewhere);
+    let is_ready = |one: &&Arc<MemberRecord>| {
+        in_log(one.id).is_some_and(|view| {
             view.role == Role::Learner && view.is_reachable == Some(true) && view.matched.is_some()
         })
     };
-    come()
-        .find(|one| is_ready(one.id))
-        .map(|one| Step::Promote(one.id))
+    (gone.map(|one| Step::Remove(one.id)))
+        .chain(new.map(|one| Step::Add(one.id, one.description.address.clone())))
+        .chain(moved.map(|one| Step::Move(one.id, one.description.address.clone())))
+        .chain(come().filter(is_ready).map(|one| Step::Promote(one.id)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -356,6 +367,10 @@ mod tests {
             is_reachable,
             clock_ahead: None,
         }
+    }
+
+    fn next_step(state: &State, members: &[MemberView]) -> Option<Step> {
+        steps(state, members).into_iter().next()
     }
 
     fn state(commands: Vec<Command>) -> State {

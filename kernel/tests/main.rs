@@ -14,6 +14,7 @@ mod frameworks;
 mod members;
 mod metrics;
 mod readyz;
+mod removal;
 mod restart;
 mod sessions;
 mod support;

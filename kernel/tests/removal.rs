@@ -1,0 +1,107 @@
+//! Taking a member out: never so that those who stay cannot go on.
+
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+use crate::support;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kelson_kernel::{AdmitError, MembersError};
+use kelson_kernel_core::access::Who;
+use kelson_kernel_core::command::{Command, DismissMember};
+use kelson_model::code::Code;
+use kelson_model::id::MemberId;
+use kelson_model::member::{MemberChange, MemberRequest, MemberRole, MemberState};
+use kelson_model::principal::Principal;
+use kelson_model::request::Refusal;
+
+use support::NoHost;
+use support::trio::{Peer, Start, leader, until};
+
+fn start() -> Start {
+    Start {
+        lease: Duration::from_secs(10),
+        host: Arc::new(|| Arc::new(NoHost)),
+    }
+}
+
+async fn change(leader: &Peer, change: MemberChange) -> Result<MemberId, MembersError> {
+    let principal = Principal::new("somebody", "test");
+    let asked = MemberRequest { principal, change };
+    leader.kernel.change_members(&Who::Local, asked).await
+}
+
+/// Why a member is not removed.
+async fn refusal(leader: &Peer, member: MemberId) -> Refusal {
+    let outcome = change(leader, MemberChange::Remove { member }).await;
+    let refusal = match &outcome {
+        Err(MembersError::Admit(AdmitError::Refused(refusal))) => Some(refusal.clone()),
+        _ => None,
+    };
+    assert!(refusal.is_some(), "{outcome:?}");
+    assert!(!leader.kernel.state().members[&member].is_dismissed());
+    refusal.unwrap()
+}
+
+fn voters(peer: &Peer) -> Vec<String> {
+    let rows = peer.kernel.member_rows().into_iter();
+    let voters = rows.filter(|row| row.role == MemberRole::Voter);
+    voters.map(|row| row.id).collect()
+}
+
+/// A cluster of one, which has a place for another.
+async fn alone(start: &Start) -> Peer {
+    let first = start.found("a").await;
+    until("it has said what it is", async || {
+        first.kernel.state().members.contains_key(&first.id())
+    })
+    .await;
+    let (name, address) = ("never".to_owned(), "127.0.0.1:1".to_owned());
+    let add = MemberChange::Add { name, address };
+    change(&first, add).await.unwrap();
+    first
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn where_one_of_three_is_dead_that_one_is_replaced_and_no_other_is_removed() {
+    let start = start();
+    let mut peers = Vec::from(start.trio().await);
+    let dead = peers.remove((leader(&peers).await + 1) % 3);
+    let member = dead.id();
+    dead.stop().await;
+    let at = leader(&peers).await;
+    until("it is missed", async || {
+        let rows = peers[at].kernel.member_rows();
+        rows.iter().any(|row| row.state == MemberState::Unreachable)
+    })
+    .await;
+    let refused = refusal(&peers[at], peers[1 - at].id()).await;
+    assert_eq!(refused.code, Code::MemberRefused);
+    assert!(refused.message.contains(&member.to_string()), "{refused}");
+    let remove = MemberChange::Remove { member };
+    change(&peers[at], remove).await.unwrap();
+    let new = start.join(&peers[at], "d").await;
+    until("the new one votes", async || voters(&new).len() == 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_is_not_removed_although_there_is_a_place_for_another() {
+    let first = alone(&start()).await;
+    let refused = refusal(&first, first.id()).await;
+    assert!(refused.message.contains("the only voter"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_that_cannot_be_done_holds_up_no_other_change_and_is_done_when_it_can() {
+    let start = start();
+    let first = alone(&start).await;
+    // As where two are removed at the same moment.
+    let dismiss = Command::DismissMember(DismissMember { member: first.id() });
+    first.kernel.propose(dismiss).await.unwrap();
+    let second = start.join(&first, "b").await;
+    until("the second is the only voter", async || {
+        voters(&second) == [second.id().to_string()]
+    })
+    .await;
+}
