@@ -33,6 +33,7 @@ use crate::kernel::Kernel;
 use crate::leader::{DutyEnd, Tenure};
 use crate::proposing::SubmitError;
 use crate::raft::{ChangeError, MemberView, Role};
+use crate::removal::Handed;
 
 /// Which versions of the cluster this program can work with.
 pub const SUPPORTS: Supports = Supports {
@@ -68,7 +69,7 @@ pub enum MembersError {
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// It is not done yet, and goes on.
-    #[error("{0} is not out of the cluster yet, and will be")]
+    #[error("{0} is not out of the cluster yet, and will be: leave it running until it ends")]
     Underway(MemberId),
 }
 
@@ -242,6 +243,7 @@ pub async fn run_record(kernel: Kernel) {
 pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
     let heart = tenure.hearts().start("members");
     let mut view = Calm::new(tenure.watch());
+    let mut handed = Handed::default();
     loop {
         heart.works("looks at the members", PATIENCE.saturating_mul(3));
         let state = view.newest();
@@ -261,7 +263,7 @@ pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
                 Step::Add(id, address) => tenure.member().add_learner(id.0, address.clone()).await,
                 Step::Move(id, address) => tenure.member().relocate(id.0, address).await,
                 Step::Promote(id) => tenure.member().promote(id.0).await,
-                Step::Remove(id) => match tenure.may_take_out(*id) {
+                Step::Remove(id) => match tenure.prepare_removal(*id, &mut handed).await {
                     Ok(()) => tenure.member().remove(id.0).await,
                     Err(why) => {
                         info!(?step, why, "the member stays for now");
@@ -272,6 +274,8 @@ pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
             match outcome {
                 Ok(()) => {
                     info!(?step, "the members have changed");
+                    // What was held for this change may be lost by the next one.
+                    handed = Handed::default();
                     has_changed = true;
                     break;
                 }

@@ -2,16 +2,18 @@
 //!
 //! A change of the voters counts once a majority of the new ones has it, and until then nothing
 //! else does: one that they cannot confirm ends the cluster. So the leader looks before a member is
-//! dismissed, and again before it is taken out of the log. *Caveats:* a member that dies right
-//! after that has to be started again.
+//! dismissed, and again before it is taken out of the log; by then a quorum of those that stay
+//! holds every blob that any member has which answers. *Caveats:* a member that dies right after
+//! that has to be started again.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kelson_kernel_core::State;
 use kelson_model::code::Code;
-use kelson_model::id::MemberId;
+use kelson_model::id::{Digest, MemberId};
 use kelson_model::request::Refusal;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::kernel::Kernel;
 use crate::members::{AdmitError, MembersError};
@@ -21,6 +23,16 @@ use crate::raft::{ChangeError, MemberView, ReadError, Role};
 const ANSWER: Duration = Duration::from_secs(1);
 /// Between two looks at who does.
 const LOOK: Duration = Duration::from_millis(50);
+/// How long blobs are handed over at a time, before other changes have their turn.
+const HANDING: Duration = Duration::from_secs(20);
+
+/// How far blobs are handed over, from one attempt to the next.
+#[derive(Debug, Default)]
+pub(crate) struct Handed {
+    /// To which voters.
+    to: Vec<u64>,
+    blobs: BTreeSet<Digest>,
+}
 
 impl Kernel {
     /// Refuses to dismiss a member that the others cannot do without. This member must lead.
@@ -55,13 +67,54 @@ impl Kernel {
         }
     }
 
-    /// Says whether a member that is dismissed may be taken out of the log now.
+    /// Makes it so that a member that is dismissed may be taken out of the log now.
     ///
     /// # Errors
-    /// Why not.
-    pub(crate) fn may_take_out(&self, member: MemberId) -> Result<(), String> {
-        let objection = objection(&self.state(), &self.member().members(), member);
-        objection.map_or(Ok(()), |refusal| Err(refusal.message))
+    /// Why it may not yet.
+    pub(crate) async fn prepare_removal(
+        &self,
+        member: MemberId,
+        handed: &mut Handed,
+    ) -> Result<(), String> {
+        let look = || {
+            let objection = objection(&self.state(), &self.member().members(), member);
+            objection.map_or(Ok(()), |refusal| Err(refusal.message))
+        };
+        look()?;
+        let in_time = timeout(HANDING, self.hand_blobs_over(handed)).await;
+        in_time.map_err(|_| "those that stay are still fetching blobs")??;
+        look()
+    }
+
+    /// Has a quorum of the voters that stay hold each blob that is recorded.
+    async fn hand_blobs_over(&self, handed: &mut Handed) -> Result<(), String> {
+        let (state, members) = (self.state(), self.member().members());
+        let stays = |one: &&MemberView| one.role == Role::Voter && !is_dismissed(&state, one.id);
+        let to: Vec<u64> = members.iter().filter(stays).map(|one| one.id).collect();
+        let quorum = to.len() / 2 + 1;
+        if handed.to != to {
+            let blobs = BTreeSet::new();
+            *handed = Handed { to, blobs };
+        }
+        let answering = members.iter().filter(|one| one.is_reachable == Some(true));
+        let (staying, others): (Vec<_>, Vec<_>) = answering.partition(stays);
+        for digest in state.blobs.keys() {
+            if handed.blobs.contains(digest) {
+                continue;
+            }
+            let asked = self.ask_to_hold(digest, &staying, quorum).await;
+            if asked.held < quorum {
+                // One that has it may only have been slow to give it: each is asked itself.
+                let is_lost = asked.without == staying.len()
+                    && self.ask_to_hold(digest, &others, 1).await.without == others.len();
+                if !is_lost {
+                    return Err(format!("too few hold blob {digest}: {}", asked.last));
+                }
+                tracing::warn!(%digest, "no member that answers has this blob");
+            }
+            handed.blobs.insert(digest.clone());
+        }
+        Ok(())
     }
 }
 

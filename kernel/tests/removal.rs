@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use kelson_kernel::{AdmitError, MembersError};
 use kelson_kernel_core::access::Who;
-use kelson_kernel_core::command::{Command, DismissMember};
+use kelson_kernel_core::command::{Command, DismissMember, RecordBlobs};
 use kelson_model::code::Code;
-use kelson_model::id::MemberId;
+use kelson_model::id::{Digest, MemberId};
 use kelson_model::member::{MemberChange, MemberRequest, MemberRole, MemberState};
 use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
@@ -104,4 +104,27 @@ async fn a_removal_that_cannot_be_done_holds_up_no_other_change_and_is_done_when
         voters(&second) == [second.id().to_string()]
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn those_that_stay_hold_every_blob_before_a_member_goes_and_a_lost_one_holds_nothing_up() {
+    let peers = start().trio().await;
+    let kernel = &peers[0].kernel;
+    let digest = kernel.put_blob(b"precious".to_vec()).await.unwrap();
+    let has = |peer: &Peer| peer.kernel.blobs().has(&digest);
+    until("on all", async || peers.iter().all(has)).await;
+    let blobs = vec![(Digest::of(b"lost"), 4)];
+    let lost = Command::RecordBlobs(RecordBlobs { blobs });
+    kernel.propose(lost).await.unwrap();
+    // As if they had joined just now.
+    let at = leader(&peers).await;
+    let others = [1, 2].map(|step| &peers[(at + step) % 3]);
+    for other in others {
+        let folder = other.kernel.config().data_dir.join("blobs");
+        std::fs::remove_file(folder.join(digest.hex())).unwrap();
+    }
+    let member = peers[at].id();
+    let remove = MemberChange::Remove { member };
+    change(&peers[at], remove).await.unwrap();
+    assert_eq!(others.map(has), [true, true]);
 }

@@ -159,7 +159,8 @@ const ROUTES: &[Route] = &[
     route("/kelson.v1.Members/SendSnapshot", MEMBER, Scope::Nowhere),
     route("/kelson.v1.Relay/Propose", MEMBER, Scope::Everywhere),
     route("/kelson.v1.Relay/Hear", MEMBER, Scope::Everywhere),
-    route("/kelson.v1.Relay/Hold", MEMBER, Scope::Everywhere),
+    // A leader that is dismissed has the others fetch its blobs before it goes.
+    route("/kelson.v1.Relay/Hold", MEMBER, Scope::Nowhere),
     route("/kelson.v1.Relay/Hashes", MEMBER, Scope::Everywhere),
     route("/kelson.v1.Relay/Rows", MEMBER, Scope::Everywhere),
     #[cfg(feature = "faults")]

@@ -11,11 +11,12 @@ use kelson_model::request::Refusal;
 use kelson_proto::v1;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use tonic::{Code, Status};
 
 use super::store::BlobError;
 use crate::kernel::Kernel;
 use crate::proposing::SubmitError;
-use crate::raft::Role;
+use crate::raft::{MemberView, Role};
 
 /// How long another member may take to fetch a blob.
 const FETCHING: Duration = Duration::from_secs(60);
@@ -44,6 +45,17 @@ pub enum PutError {
     /// It could not be recorded.
     #[error(transparent)]
     Submit(#[from] SubmitError),
+}
+
+/// What members have answered that were asked to hold a blob.
+#[derive(Debug)]
+pub(crate) struct Holding {
+    /// How many have it.
+    pub(crate) held: usize,
+    /// How many have not, and were given it by nobody.
+    pub(crate) without: usize,
+    /// What went wrong last.
+    pub(crate) last: String,
 }
 
 impl Kernel {
@@ -77,41 +89,86 @@ impl Kernel {
     /// Lets the other voters fetch a blob that is here, until a quorum has it. The rest fetch it
     /// once it is recorded.
     pub(super) async fn spread_blob(&self, digest: &Digest) -> Result<(), PutError> {
-        let mut voters = self.member().members();
-        voters.retain(|member| member.role == Role::Voter);
-        let own = self.member().id();
-        let needed = voters.len() / 2 + 1;
-        let mut held = voters.iter().filter(|voter| voter.id == own).count();
-        let others = voters.iter().filter(|voter| voter.id != own);
-        let mut asked: FuturesUnordered<_> = others
-            .map(|voter| async move {
-                let hold = v1::HoldBlob {
-                    digest: digest.to_string(),
-                    holder: own,
-                };
-                let held = self.relays().hold_blob(voter.id, &voter.address, hold);
-                match timeout(FETCHING, held).await {
-                    Ok(Ok(())) => Ok(()),
-                    Ok(Err(status)) => Err(format!("member {}: {}", voter.id, status.message())),
-                    Err(_) => Err(format!("member {} has not fetched it in time", voter.id)),
-                }
-            })
-            .collect();
-        let mut last = "no voter answers".to_owned();
-        while held < needed {
+        let members = self.member().members();
+        let voters = members.iter().filter(|member| member.role == Role::Voter);
+        let voters: Vec<&MemberView> = voters.collect();
+        let quorum = voters.len() / 2 + 1;
+        let Holding { held, last, .. } = self.ask_to_hold(digest, &voters, quorum).await;
+        if held >= quorum {
+            return Ok(());
+        }
+        Err(PutError::NoQuorum {
+            digest: digest.clone(),
+            held,
+            voters: voters.len(),
+            last,
+        })
+    }
+
+    /// Asks members to hold a blob, until `enough` of them do or all have answered.
+    pub(crate) async fn ask_to_hold(
+        &self,
+        digest: &Digest,
+        members: &[&MemberView],
+        enough: usize,
+    ) -> Holding {
+        let mut asked = FuturesUnordered::new();
+        for member in members {
+            asked.push(self.ask_one_to_hold(digest, member));
+        }
+        let mut holding = Holding {
+            held: 0,
+            without: 0,
+            last: "no voter answers".to_owned(),
+        };
+        while holding.held < enough {
             match asked.next().await {
-                Some(Ok(())) => held += 1,
-                Some(Err(reason)) => last = reason,
-                None => {
-                    return Err(PutError::NoQuorum {
-                        digest: digest.clone(),
-                        held,
-                        voters: voters.len(),
-                        last,
-                    });
+                Some(Ok(())) => holding.held += 1,
+                Some(Err((member, status))) => {
+                    holding.without += usize::from(status.code() == Code::NotFound);
+                    holding.last = format!("member {member}: {}", status.message());
                 }
+                None => break,
             }
         }
-        Ok(())
+        holding
+    }
+
+    async fn ask_one_to_hold(
+        &self,
+        digest: &Digest,
+        member: &MemberView,
+    ) -> Result<(), (u64, Status)> {
+        let holder = self.member().id();
+        let held = async {
+            if member.id == holder {
+                return self.hold_blob(digest, None).await;
+            }
+            let digest = digest.to_string();
+            let hold = v1::HoldBlob { digest, holder };
+            let relays = self.relays();
+            relays.hold_blob(member.id, &member.address, hold).await
+        };
+        let late = |_| Err(Status::deadline_exceeded("it has not fetched it in time"));
+        let held = timeout(FETCHING, held).await.unwrap_or_else(late);
+        held.map_err(|status| (member.id, status))
+    }
+
+    /// Holds a blob, as a member asks.
+    ///
+    /// # Errors
+    /// `NotFound` where it is not here and nobody gives it; or the disk refused.
+    pub(crate) async fn hold_blob(
+        &self,
+        digest: &Digest,
+        holder: Option<u64>,
+    ) -> Result<(), Status> {
+        let fetched = self.fetch_blob(digest, holder).await;
+        fetched.map_err(|error| match error {
+            BlobError::Away { .. } | BlobError::Missing(_) | BlobError::Damaged(_) => {
+                Status::not_found(error.to_string())
+            }
+            BlobError::Io { .. } | BlobError::TooLarge => Status::unavailable(error.to_string()),
+        })
     }
 }

@@ -82,8 +82,7 @@ impl v1::relay_server::Relay for RelayService {
         let v1::HoldBlob { digest, holder } = request.into_inner();
         let digest = digest.parse::<Digest>();
         let digest = digest.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let fetched = self.kernel.fetch_blob(&digest, Some(holder)).await;
-        fetched.map_err(|error| Status::unavailable(error.to_string()))?;
+        self.kernel.hold_blob(&digest, Some(holder)).await?;
         Ok(Response::new(v1::HeldBlob {}))
     }
 
