@@ -132,3 +132,32 @@ async fn a_framework_is_in_force_although_the_leader_dies_right_after_its_commit
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blob_that_is_lost_or_damaged_is_asked_for_and_taken_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    let address = format!("http://{}", support::serve(&kernel).await);
+    let client = KernelClient::connect(address).await.unwrap();
+    let contents = [b"kept", b"lost", b"torn"];
+    let put_all = async || {
+        for content in contents {
+            kernel.put_blob(content.to_vec()).await.unwrap();
+        }
+    };
+    let digests = contents.map(|content| Digest::of(content));
+    let all: Vec<String> = digests.iter().map(ToString::to_string).collect();
+    let missing = async || {
+        let digests = all.clone();
+        let mut client = client.clone();
+        let answer = client.missing_blobs(v1::BlobDigests { digests }).await;
+        answer.unwrap().into_inner().digests
+    };
+    put_all().await;
+    let file = |digest: &Digest| folder.path().join("blobs").join(digest.hex());
+    std::fs::remove_file(file(&digests[1])).unwrap();
+    std::fs::write(file(&digests[2]), b"to").unwrap();
+    assert_eq!(missing().await, all[1..]);
+    put_all().await;
+    assert_eq!(missing().await, all[..0]);
+}

@@ -33,6 +33,23 @@ pub(crate) async fn missing_files(
     Ok(submitter.port().missing_blobs(needed).await?)
 }
 
+/// Gives the kernel again what it has lost of the files of a revision that is applied.
+pub(crate) async fn restock(
+    git: &Arc<GitSource>,
+    revision: &Revision,
+    desired: &Desired,
+    submitter: &Submitter,
+    lookout: &mut Lookout,
+) -> Result<(), Trouble> {
+    let needed = desired.needed_by(desired.loaded.objects.iter().map(AsRef::as_ref));
+    if needed.is_empty() {
+        return Ok(());
+    }
+    let needed = needed.into_iter().collect();
+    let missing = submitter.port().missing_blobs(needed).await?;
+    upload(git, revision, desired, missing, submitter, lookout).await
+}
+
 /// Gives the kernel files of a revision.
 pub(crate) async fn upload(
     git: &Arc<GitSource>,

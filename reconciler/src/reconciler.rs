@@ -44,6 +44,8 @@ pub(crate) struct Reconciler {
     /// has stirred.
     settled: Option<Look>,
     is_stirred: bool,
+    /// Whether the kernel was asked for all files of a revision that is applied.
+    has_restocked: bool,
 }
 
 impl Reconciler {
@@ -66,6 +68,7 @@ impl Reconciler {
             git,
             settled: None,
             is_stirred: true,
+            has_restocked: false,
         }
     }
 
@@ -250,7 +253,13 @@ impl Reconciler {
             holds: plan.holds,
             errors: desired.loaded.faults.clone(),
         };
-        self.enforce_or_say(verdict, record).await
+        self.enforce_or_say(verdict, record).await?;
+        if !self.has_restocked && record.applied.as_ref() == Some(revision) {
+            let (submitter, lookout) = (&self.submitter, &mut self.lookout);
+            apply::restock(&self.git, revision, &desired, submitter, lookout).await?;
+            self.has_restocked = true;
+        }
+        Ok(())
     }
 
     /// Whether a plan has to be carried out: nothing blocks it, and it has steps, or the applied

@@ -283,13 +283,17 @@ impl v1::kernel_server::Kernel for ClientService {
                 "{MAX_DIGESTS} digests at the most"
             )));
         }
-        let state = self.kernel.state();
-        let mut missing = Vec::new();
-        for text in digests {
-            if !state.blobs.contains_key(&parse_digest(&text)?) {
-                missing.push(text);
-            }
-        }
+        let digests = digests.iter().map(|text| parse_digest(text));
+        let digests = digests.collect::<Result<Vec<Digest>, Status>>()?;
+        let (state, blobs) = (self.kernel.state(), self.kernel.blobs().clone());
+        // What this member lacks, all may lack; and to be given it twice does no harm.
+        let looking = spawn_blocking(move || {
+            let is_held = |one: &Digest| state.blobs.contains_key(one) && blobs.read(one).is_ok();
+            let missing = digests.iter().filter(|digest| !is_held(digest));
+            missing.map(ToString::to_string).collect()
+        });
+        let missing = looking.await;
+        let missing = missing.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(v1::BlobDigests { digests: missing }))
     }
 }

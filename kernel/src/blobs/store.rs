@@ -106,17 +106,15 @@ impl Blobs {
         self.path(digest).is_file()
     }
 
-    /// Whether it is stored; it counts as used now, so that it does not go for a while.
-    fn touch(&self, digest: &Digest) -> bool {
+    /// Where it is stored it counts as used now, so that it does not go for a while.
+    fn touch(&self, digest: &Digest) {
         let mut uses = self.uses();
-        let has = self.has(digest);
-        if has {
+        if self.has(digest) {
             uses.last.insert(digest.clone(), Instant::now());
         }
-        has
     }
 
-    /// Stores a blob, durably; storing it again is cheap.
+    /// Stores a blob, durably; storing it again is cheap, and mends one that is damaged.
     ///
     /// # Errors
     /// It is too large, or the disk refused.
@@ -125,7 +123,7 @@ impl Blobs {
             return Err(BlobError::TooLarge);
         }
         let digest = Digest::of(content);
-        if self.touch(&digest) {
+        if self.read(&digest).is_ok() {
             return Ok(digest);
         }
         // Two that store the same content at once don't meet.

@@ -292,6 +292,27 @@ async fn what_a_version_that_goes_says_is_not_the_last_word() {
 }
 
 #[tokio::test]
+async fn a_file_that_the_kernel_has_lost_is_given_again_without_a_commit() {
+    let mut stand = Stand::new();
+    let with_file = service("web", 1).replace(
+        "command: web",
+        "command: web, files: [{path: index.html, source: site/index.html}]",
+    );
+    let commit = stand.commit(&[("web.yaml", &*with_file), ("site/index.html", "one")]);
+    stand.start();
+    stand.settled(&commit).await;
+    stand.stop().await;
+    stand.kernel.lose_blobs();
+    stand.start();
+    stand
+        .kernel
+        .until("it is there again", |state| {
+            state.blobs.get(&Digest::of(b"one")).map(drop)
+        })
+        .await;
+}
+
+#[tokio::test]
 async fn files_are_pinned_stored_before_they_are_needed_and_stored_once() {
     let mut stand = Stand::new();
     let with_file = service("web", 1).replace(

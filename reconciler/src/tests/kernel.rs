@@ -183,6 +183,10 @@ impl Kernel {
     }
 
     /// Keeps what a person is told.
+    pub(super) fn lose_blobs(&self) {
+        self.change(|state| state.blobs.clear());
+    }
+
     pub(super) fn note(&self, note: String) {
         self.change(|state| state.notes.push(note));
     }
