@@ -218,6 +218,8 @@ async fn run_watch(
         if next.is_none() && (is_first || restart || has_news) {
             next = Some(Vec::new());
         }
+        // Whoever drops what they know cannot go on from their token any more, at any member.
+        let token = if restart { 0 } else { seen.0 };
         let mut told = 0;
         while let Some(batch) = next {
             told += batch.len();
@@ -225,7 +227,7 @@ async fn run_watch(
             let current = next.is_none();
             let batch = Batch {
                 // A token counts only once everything before it was sent.
-                index: if current { state.index.0 } else { seen.0 },
+                index: if current { state.index.0 } else { token },
                 restart: std::mem::take(&mut restart),
                 current,
                 rows: batch,
@@ -467,6 +469,26 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(batches.recv().await.unwrap().rows.len(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_token_that_is_too_old_begins_again_and_there_is_none_until_all_is_told() {
+        let mut state = State::default();
+        let old = Index(3);
+        while state.index <= old || state.knows_events_since(old) {
+            write(&mut state, 100);
+        }
+        let (_shown, view) = watch::channel(state.clone());
+        let (sender, mut batches) = mpsc::channel(WAITING);
+        tokio::spawn(run_watch(view, Wanted::default(), old.0, sender));
+        let mut batch = batches.recv().await.unwrap();
+        assert!(batch.restart && !batch.current);
+        while !batch.current {
+            assert_eq!(batch.index, 0, "another member may go on from it");
+            batch = batches.recv().await.unwrap();
+            assert!(!batch.restart);
+        }
+        assert_eq!(batch.index, state.index.0);
     }
 
     #[test]

@@ -290,6 +290,8 @@ fn watch(shared: &Shared, mut dice: Dice) -> Result<Seen> {
         };
         // Now and then it goes on elsewhere, although nothing is wrong.
         let most = 20 + dice.below(200);
+        // What is not finished when the watch is left comes again.
+        let mut parts = Vec::new();
         for line in lines.lines().take(usize::try_from(most)?) {
             let Ok(batch) = line
                 .map_err(drop)
@@ -297,7 +299,16 @@ fn watch(shared: &Shared, mut dice: Dice) -> Result<Seen> {
             else {
                 break;
             };
-            token = seen.take(&batch, &token)?;
+            let finished = batch.get("current") == Some(&Value::Bool(true));
+            let index = batch.get("index").and_then(Value::as_u64);
+            let index = index.context("no index")?;
+            parts.push(batch);
+            if !finished {
+                continue;
+            }
+            for part in parts.drain(..) {
+                token = seen.take(&part, index, &token)?;
+            }
             if shared.is_over() {
                 break;
             }
@@ -317,12 +328,8 @@ fn watch(shared: &Shared, mut dice: Dice) -> Result<Seen> {
 }
 
 impl Seen {
-    /// Takes in a batch; gives the token that the next one is asked for with.
-    fn take(&mut self, batch: &Value, token: &(u64, String)) -> Result<(u64, String)> {
-        let index = batch
-            .get("index")
-            .and_then(Value::as_u64)
-            .context("no index")?;
+    /// Takes in a batch of those that lead up to `index`; gives the token to go on with.
+    fn take(&mut self, batch: &Value, index: u64, token: &(u64, String)) -> Result<(u64, String)> {
         if batch.get("restart") == Some(&Value::Bool(true)) {
             self.restarts += u32::from(token.0 > 0);
             self.since = index;
