@@ -102,6 +102,21 @@ async fn one_survivor_that_does_not_run_is_enough() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn ids_go_on_behind_all_that_others_can_have_given_while_the_survivor_was_off() {
+    const WEEK: u64 = 7 * 24 * 3600;
+    let folder = tempfile::tempdir().unwrap();
+    let (old, file) = (folder.path().join("old"), folder.path().join("saved"));
+    let kernel = start(&old).await;
+    write(&kernel, 1..3).await;
+    let later = WallTime(kernel.wall().0 + WEEK * 1000);
+    kernel.member().shutdown().await;
+    drop(kernel);
+    save_directory(&old, later, File::create(&file).unwrap()).unwrap();
+    let begun = begin_cluster(&file, &folder.path().join("new"), "", later).unwrap();
+    assert!(begun.skipped > WEEK * 10_000, "{begun:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_archive_that_is_cut_off_or_damaged_is_refused_by_name() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("saved");

@@ -16,7 +16,7 @@ pub struct ArchiveHead {
     pub member: MemberId,
     /// The last entry that is in it.
     pub index: Index,
-    /// When it was made.
+    /// When it was made; of a member that does not run, when its last entry was.
     #[serde(with = "rfc3339")]
     pub taken_at: WallTime,
     /// The version of kelson that made it.

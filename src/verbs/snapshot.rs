@@ -185,7 +185,7 @@ fn show(report: &ArchiveReport) -> String {
     let mut lines = vec![
         format!("cluster {}, up to entry {}", head.cluster, head.index),
         format!(
-            "saved at {} by {}, kelson {}",
+            "as of {}, saved by {}, kelson {}",
             head.taken_at, head.member, head.version
         ),
         format!(

@@ -70,6 +70,16 @@ fn head_of(state: &State, member: u64, wall: WallTime) -> ArchiveHead {
     }
 }
 
+/// When a state was its cluster's, at the earliest: others may have gone on ever since.
+fn as_of(state: &State) -> WallTime {
+    if state.epoch != WallTime::default() {
+        return state.wall_at(state.time);
+    }
+    // A log of an earlier version does not say what time it is.
+    let newest = state.events.back();
+    newest.map_or_else(WallTime::default, |event| event.at)
+}
+
 /// An archive of the cluster as of now, in pieces as they are made. Blobs that are not here are
 /// fetched.
 pub(crate) fn stream_archive(kernel: &Kernel) -> mpsc::Receiver<io::Result<Bytes>> {
@@ -124,7 +134,7 @@ pub fn save_directory(
         return Err(ArchiveError::Directory(found.faults.join("; ")));
     }
     let state = view.borrow().clone();
-    let head = head_of(&state, found.member, wall);
+    let head = head_of(&state, found.member, as_of(&state).min(wall));
     let blobs = Blobs::open(&home.join("blobs"))?;
     let out = io::BufWriter::with_capacity(256 << 10, &to);
     let written = write(&state, &head, |digest| blobs.read(digest), out);
