@@ -39,14 +39,14 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
 
 /// A kernel that is served over TLS.
-struct Stage {
+pub(crate) struct Stage {
     authority: Authority,
     address: Address,
-    kernel: Kernel,
+    pub(crate) kernel: Kernel,
 }
 
 impl Stage {
-    async fn start(folder: &std::path::Path) -> Self {
+    pub(crate) async fn start(folder: &std::path::Path) -> Self {
         let kernel = support::start(folder).await;
         let authority = Authority::found(&kernel.state().cluster, now()).unwrap();
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -73,7 +73,7 @@ impl Stage {
         }
     }
 
-    fn dialer(&self, own: Option<(Role, &str)>, protocol: Protocol) -> Dialer {
+    pub(crate) fn dialer(&self, own: Option<(Role, &str)>, protocol: Protocol) -> Dialer {
         let own = own.map(|(role, name)| issue(&self.authority, role, name));
         let bundle = self.authority.bundle().unwrap();
         let tls = ClientTls::new(&bundle, own.as_ref(), protocol).unwrap();
@@ -113,7 +113,7 @@ impl Stage {
     }
 
     /// A token, as an administrator makes one; its id and its line.
-    async fn token(&self, asked: Value) -> (String, String) {
+    pub(crate) async fn token(&self, asked: Value) -> (String, String) {
         let admin = Some((Role::Admin, "admin"));
         let (number, made) = self.post(admin, "/v1/tokens", asked).await;
         assert_eq!(number, 200, "{made}");

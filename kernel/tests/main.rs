@@ -17,6 +17,7 @@ mod readyz;
 mod removal;
 mod restart;
 mod sessions;
+mod strangers;
 mod support;
 mod versions;
 mod watch;

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kelson_model::time::WallTime;
 use rustls::server::Accepted;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -25,6 +26,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 const LAST: Duration = Duration::from_secs(60);
 /// How long it rests at most until it looks at the clock again, since clocks are set.
 const LOOK: Duration = Duration::from_secs(3600);
+/// A machine that vanishes says nothing: after two minutes without an answer its connection ends.
+const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(60))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(6);
 
 /// How much a listener takes on itself for whoever has not shown who it is.
 #[derive(Debug, Clone, Copy)]
@@ -227,6 +233,9 @@ pub(crate) async fn accept(tcp: &TcpListener) -> Option<(TcpStream, SocketAddr)>
             if let Err(error) = stream.set_nodelay(true) {
                 tracing::debug!(%error, "a connection sends its answers late");
             }
+            if let Err(error) = SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE) {
+                tracing::debug!(%error, "a connection may outlive its other end");
+            }
             Some((stream, address))
         }
         Err(error) => {
@@ -317,5 +326,21 @@ async fn rest_after(error: &io::Error) {
     if !is_of_the_peer {
         tracing::warn!(%error, "a connection could not be taken");
         sleep(PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[tokio::test]
+    async fn the_system_asks_whether_the_other_end_of_a_silent_connection_is_there() {
+        let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _other = TcpStream::connect(tcp.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = accept(&tcp).await.unwrap();
+        let socket = SockRef::from(&stream);
+        assert!(socket.keepalive().unwrap());
+        assert!(socket.tcp_keepalive_time().unwrap() <= Duration::from_secs(60));
     }
 }

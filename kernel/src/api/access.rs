@@ -22,7 +22,7 @@ use kelson_model::request::Refusal;
 use kelson_trust::Token;
 use serde::Deserialize;
 
-use crate::api::doors::Caller;
+use crate::api::doors::{Caller, Shown};
 use crate::api::http::Failure;
 use crate::api::lasting::{self, Permit};
 use crate::api::reads::{self, Freshness};
@@ -339,6 +339,12 @@ pub(crate) async fn admit(
         let refusal = unknown.unwrap_or(refusal);
         kernel.note_refused(&who, request.uri().path(), &refusal);
         return refused(refusal, is_grpc);
+    }
+    // What anybody may ask for shows nothing.
+    if !roles.is_empty()
+        && let Some(shown) = request.extensions().get::<Shown>()
+    {
+        shown.note();
     }
     request.extensions_mut().insert(who.clone());
     let answer = next.run(request).await;

@@ -3,7 +3,8 @@
 //! *Guarantees:* many streams share a connection, and one of which nothing is read at the moment
 //! holds up none of the others, unless there are dozens of them. At the end no new connection is
 //! taken, and those that stand finish what they are at. Other members are let in first, whatever
-//! the others ask for.
+//! the others ask for. Whoever does not show who they are keeps a connection for half a minute at
+//! the most.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -38,12 +39,29 @@ const SEND_BUFFER: usize = 256 << 10;
 /// list of somebody's groups.
 const HEADERS: u32 = 64 << 10;
 
-/// How long a stranger may take to ask something.
-const SILENCE: Duration = Duration::from_secs(10);
+/// How long a stranger may take to show who they are.
+const UNKNOWN: Duration = Duration::from_secs(10);
+/// How long what they have asked by then may still take: a machine that joins waits for the log.
+const LAST: Duration = Duration::from_secs(20);
 
 /// Who asks: an extension of each request, of HTTP and of gRPC alike.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller(pub(crate) Peer);
+
+/// Whether somebody has shown on a connection who they are: an extension of each request, too.
+#[derive(Debug, Clone)]
+pub(super) struct Shown(Arc<AtomicBool>);
+
+impl Shown {
+    /// Somebody has.
+    pub(super) fn note(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    fn is_so(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
 
 /// Lets in whoever comes to the entrance, on the threads of the log: members that come for it are
 /// served there, the others go on to the listener behind it.
@@ -90,12 +108,13 @@ async fn serve_one(
 ) {
     let router = TowerToHyperService::new(router);
     // Who is known may be silent: there is a place for each of them.
-    let has_asked = Arc::new(AtomicBool::new(!peer.is_secure || peer.certified.is_some()));
-    let asks = Arc::clone(&has_asked);
+    let is_known = !peer.is_secure || peer.certified.is_some();
+    let shown = Shown(Arc::new(AtomicBool::new(is_known)));
+    let shows = shown.clone();
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        asks.store(true, Ordering::Relaxed);
         let caller = ConnectInfo(Caller(peer.clone()));
         request.extensions_mut().insert(caller);
+        request.extensions_mut().insert(shows.clone());
         let answer = router.call(request);
         async move { Ok::<_, Infallible>(answer.await.unwrap_or_else(|never| match never {})) }
     });
@@ -109,25 +128,28 @@ async fn serve_one(
         .max_header_list_size(HEADERS);
     let serving = builder.serve_connection_with_upgrades(TokioIo::new(connection), service);
     let mut serving = pin!(serving);
-    let silence = async {
-        sleep(SILENCE).await;
-        if has_asked.load(Ordering::Relaxed) {
+    let unknown_after = async |time: Duration| {
+        sleep(time).await;
+        if shown.is_so() {
             std::future::pending::<()>().await;
         }
     };
     let is_over = tokio::select! {
         ended = serving.as_mut() => Some(ended),
-        () = silence => {
-            tracing::debug!("a stranger has asked nothing, and gives way to others");
-            return;
-        }
+        () = unknown_after(UNKNOWN) => None,
         _ = ends.wait_for(|ends| *ends) => None,
     };
     let ended = match is_over {
         Some(ended) => ended,
         None => {
             serving.as_mut().graceful_shutdown();
-            serving.await
+            tokio::select! {
+                ended = serving => ended,
+                () = unknown_after(LAST) => {
+                    tracing::debug!("a stranger has not shown who they are, and gives way");
+                    return;
+                }
+            }
         }
     };
     if let Err(error) = ended {
