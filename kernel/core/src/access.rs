@@ -247,9 +247,9 @@ impl Rules<'_> {
             Who::Local => Ok(()),
             Who::Stranger(_) => Err(not_known("it is not known who asks".to_owned())),
             Who::Known(known) => {
-                // It may still ask for what is nobody's: the log tells it itself that it was
-                // removed.
-                if *place != Place::Nowhere {
+                // It may still ask for what is between members and nobody's: the log tells it
+                // itself that it was removed.
+                if *place != Place::Nowhere || roles != [Role::Member] {
                     self.ensure_not_removed(known)?;
                 }
                 judge(&known.name, &self.rights(known)?, roles, place).map(drop)

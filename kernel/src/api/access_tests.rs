@@ -155,6 +155,19 @@ fn a_member_is_believed_who_has_asked_it_and_nobody_else_is() {
 }
 
 #[test]
+fn a_member_that_was_removed_opens_no_session_and_reads_nothing() {
+    let (state, removed) = (without_the_second(), certified_as("mbr_2", Role::Member));
+    let open = ROUTES.iter().filter(|route| {
+        let (roles, place) = wanted(&Method::GET, &Uri::from_static(route.path), &state);
+        !roles.is_empty() && rules(&state).allow(&removed, roles, &place).is_ok()
+    });
+    let open = open.map(|route| route.path);
+    let (of_log, others): (Vec<_>, Vec<_>) = open.partition(|path| path.contains(".Members/"));
+    assert!(!of_log.is_empty(), "it is told that it was removed");
+    assert_eq!(others, ["/kelson.v1.Relay/Hold"]);
+}
+
+#[test]
 fn what_an_address_names_decides_where_a_route_looks() {
     let state = State::default();
     let at = |scope, uri: &str| place_of(scope, &uri.parse().unwrap(), &state);
