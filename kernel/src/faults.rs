@@ -64,6 +64,8 @@ pub(crate) enum Bug {
     UnfencedTurn,
     /// A leader takes itself for confirmed although nobody answers it.
     LeaseWithoutMajority,
+    /// A leader that is cut off goes on renewing the leases of its agents.
+    RenewedWhileCutOff,
     /// A request that is tried again has lost its number.
     RetryWithoutNumber,
     /// Clients share their numbers.

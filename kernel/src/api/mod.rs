@@ -44,4 +44,6 @@ pub use doors::let_members_in;
 #[cfg(feature = "faults")]
 pub(crate) use next::asked_at;
 pub use serve::{run_api, serve_api};
+#[cfg(test)]
+pub(crate) use sessions::AgentService;
 pub use sessions::run_dispatch;

@@ -4,6 +4,7 @@ use kelson_model::id::{AgentId, Index};
 use kelson_proto::v1;
 use tokio::time::Instant;
 
+use crate::faults::{Bug, has};
 use crate::kernel::Kernel;
 use crate::raft::ReadError;
 use crate::sessions::SessionId;
@@ -26,7 +27,9 @@ impl Kernel {
                 over: Vec::new(),
             });
         }
-        self.member().leader_barrier().await?;
+        if !has(Bug::RenewedWhileCutOff) {
+            self.member().leader_barrier().await?;
+        }
         let state = self.state();
         let mut roll = self.roll();
         let Some(roll) = roll.as_mut().filter(|roll| roll.term == heard.term) else {

@@ -14,6 +14,7 @@ use kelson_testkit::registers::Registers;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::agents::Leases;
 use super::here::{below, one_of};
 use super::wires::{Wires, moment};
 use crate::kernel::Kernel;
@@ -26,10 +27,11 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// A kernel that can be asked, and whether it has died meanwhile.
 pub(super) type Open = (Kernel, watch::Receiver<bool>);
 
-/// What the clients share.
+/// What clients and agents share.
 pub(super) struct Market {
     pub(super) wires: Wires,
     pub(super) registers: Registers,
+    pub(super) leases: Leases,
     /// Who lives.
     pub(super) open: Mutex<BTreeMap<u8, Open>>,
     pub(super) is_over: watch::Sender<bool>,
@@ -50,6 +52,7 @@ impl Market {
         Self {
             wires,
             registers: Registers::default(),
+            leases: Leases::default(),
             open: Mutex::default(),
             is_over: watch::Sender::new(false),
             written: Mutex::default(),

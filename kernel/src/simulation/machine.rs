@@ -3,11 +3,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::stream;
+use kelson_kernel_core::access::Who;
 use kelson_model::framework::Ceiling;
 use kelson_model::id::MemberId;
+use kelson_proto::v1::agents_server::AgentsServer;
 use kelson_proto::v1::relay_server::RelayServer;
 use tempfile::TempDir;
 use tokio::io::DuplexStream;
@@ -15,8 +16,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tonic::transport::Server;
 
+use super::agents::LEASE;
 use super::disk;
 use super::wires::{Wires, address};
+use crate::api::{AgentService, run_dispatch};
 use crate::kernel::{Kernel, KernelConfig, Place};
 use crate::leader::{Duty, run_leader};
 use crate::raft::{Beginning, ClusterId};
@@ -25,8 +28,6 @@ use crate::support::NoHost;
 use crate::{run_attendance, run_record};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
-/// The lease of agents, of which there are none.
-const LEASE: Duration = Duration::from_secs(10);
 
 /// A kernel that runs.
 pub(super) struct Running {
@@ -87,6 +88,7 @@ impl Machine {
             run_leader(own, duties).await.unwrap();
         });
         parts.spawn(run_attendance(kernel.clone()));
+        parts.spawn(run_dispatch(kernel.clone()));
         parts.spawn(run_record(kernel.clone()));
         self.running = Some(Running {
             kernel,
@@ -110,11 +112,17 @@ impl Machine {
     }
 }
 
-/// Answers what other members ask.
+/// Answers what other members ask, and agents.
 async fn serve(kernel: Kernel, mut connections: mpsc::UnboundedReceiver<DuplexStream>) {
     let mut served = JoinSet::new();
     while let Some(connection) = connections.recv().await {
+        let let_in = |mut request: tonic::Request<()>| {
+            request.extensions_mut().insert(Who::Local);
+            Ok(request)
+        };
+        let agents = AgentService::new(kernel.clone());
         let server = Server::builder()
+            .add_service(AgentsServer::with_interceptor(agents, let_in))
             .add_service(kernel.member().service())
             .add_service(RelayServer::new(RelayService::new(kernel.clone())));
         served.spawn(async move {

@@ -7,7 +7,8 @@
 //! process dies is lost, or torn.
 //!
 //! Read `run.rs` first (what happens and must hold), then `machine.rs` (a process that can die),
-//! `disk.rs`, `wires.rs`, `clients.rs`, and `here.rs`, which is what the rest of this crate asks.
+//! `disk.rs`, `wires.rs`, `clients.rs`, `agents.rs`, and `here.rs`, which is what the rest of this
+//! crate asks.
 
 #![expect(
     clippy::unwrap_used,
@@ -17,6 +18,7 @@
     reason = "tests"
 )]
 
+mod agents;
 mod clients;
 pub(crate) mod disk;
 pub(crate) mod here;

@@ -1,5 +1,5 @@
-//! One run of one seed: three kernels, clients, and whatever the dice say goes wrong; then all is
-//! mended, and everything must be there, once, and the same everywhere.
+//! One run of one seed: three kernels, clients, agents, and whatever the dice say goes wrong; then
+//! all is mended, and everything must be there, once, and the same everywhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -11,16 +11,17 @@ use kelson_model::id::MemberId;
 use kelson_model::member::MemberDescription;
 use kelson_model::object::Namespace;
 use kelson_model::request::SetNamespace;
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::agents::{LEASE, run_agent, run_witness};
 use super::clients::{Market, read_by_lease, run_client};
 use super::here::{self, below, one_of};
 use super::machine::Machine;
 use super::wires::{Wire, Wires, address, moment};
 use crate::kernel::Kernel;
-use crate::leader::{Duty, Tenure};
+use crate::leader::{Duty, DutyEnd, Tenure};
 use crate::members::SUPPORTS;
 
 /// How long things go wrong.
@@ -40,6 +41,8 @@ const WHOLE: Duration = Duration::from_secs(180);
 /// How long a change of members may hold up the storm.
 const STEP: Duration = Duration::from_secs(1);
 const CLIENTS: u64 = 3;
+/// The machines of agents, and whether each follows the leader.
+const AGENTS: [(u8, bool); 2] = [(11, true), (12, false)];
 
 /// What came of a seed.
 #[derive(Debug)]
@@ -55,13 +58,8 @@ pub(super) struct Outcome {
 /// # Panics
 /// When something is not as it must be.
 pub(super) fn run(seed: u64) -> Outcome {
-    here::begin(seed);
     here::watch_panics();
-    let runtime = Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
-        .unwrap();
+    let runtime = begin(seed);
     let outcome = runtime.block_on(async {
         let whole = async {
             let mut cluster = Cluster::found().await;
@@ -83,6 +81,36 @@ pub(super) fn run(seed: u64) -> Outcome {
     outcome
 }
 
+/// Lets nobody ask for anything for a while, and says how many entries were written and how many
+/// leases renewed in that time.
+pub(super) fn idle(time: Duration) -> (u64, u64) {
+    let runtime = begin(1);
+    let outcome = runtime.block_on(async {
+        let cluster = Cluster::found().await;
+        cluster.market.is_over.send_replace(true);
+        // Agents come, and what was under way is done.
+        sleep(STORM).await;
+        let applied = || {
+            let kernels = cluster.kernels().into_iter();
+            kernels.map(|kernel| kernel.member().applied().index).max()
+        };
+        let before = applied().unwrap();
+        here::take_counts();
+        sleep(time).await;
+        let renewed = here::take_counts().remove("renewed");
+        (applied().unwrap() - before, renewed.unwrap_or_default())
+    });
+    runtime.shutdown_background();
+    outcome
+}
+
+/// Simulates on this thread from now on.
+fn begin(seed: u64) -> Runtime {
+    here::begin(seed);
+    let mut builder = Builder::new_current_thread();
+    builder.enable_time().start_paused(true).build().unwrap()
+}
+
 struct Cluster {
     wires: Wires,
     machines: Vec<Machine>,
@@ -94,8 +122,8 @@ struct Cluster {
 /// Counts up by what the state says, as a leader that decides by what it knows: the number grows by
 /// one with each entry, whoever leads. As in a sandbox, a turn goes on to its end when the term is
 /// over, and the next term waits for it.
-async fn run_counting(tenure: Tenure, turns: Arc<Mutex<()>>) -> Result<(), String> {
-    loop {
+async fn run_counting(tenure: Tenure, turns: Arc<Mutex<()>>, market: Arc<Market>) -> DutyEnd {
+    while !*market.is_over.borrow() {
         let turn = Arc::clone(&turns).lock_owned().await;
         let own = tenure.clone();
         let counting = tokio::spawn(async move {
@@ -105,6 +133,7 @@ async fn run_counting(tenure: Tenure, turns: Arc<Mutex<()>>) -> Result<(), Strin
         counting.await.map_err(|error| error.to_string())?;
         sleep(moment(50)).await;
     }
+    std::future::pending().await
 }
 
 /// How far it has counted.
@@ -166,11 +195,15 @@ fn admit(machine: u8) -> Command {
     Command::AdmitMember(AdmitMember { description })
 }
 
-fn duties() -> Vec<Duty> {
+fn duties(market: &Arc<Market>) -> Vec<Duty> {
     let mut duties = Duty::common();
-    let turns = Arc::new(Mutex::new(()));
+    let (turns, own) = (Arc::new(Mutex::new(())), Arc::clone(market));
     duties.push(Duty::new("counting", move |tenure| {
-        run_counting(tenure, Arc::clone(&turns))
+        run_counting(tenure, Arc::clone(&turns), Arc::clone(&own))
+    }));
+    let own = Arc::clone(market);
+    duties.push(Duty::new("witness", move |tenure| {
+        run_witness(tenure, Arc::clone(&own))
     }));
     duties
 }
@@ -178,8 +211,9 @@ fn duties() -> Vec<Duty> {
 impl Cluster {
     async fn found() -> Self {
         let wires = Wires::new();
+        let market = Arc::new(Market::new(wires.clone()));
         let mut first = Machine::new(1, MemberId(1), &wires);
-        first.start(duties()).await;
+        first.start(duties(&market)).await;
         let kernel = first.running.as_ref().unwrap().kernel.clone();
         let mut machines = vec![first];
         for number in 2..=3 {
@@ -187,10 +221,9 @@ impl Cluster {
                 panic!("member {number} is not admitted");
             };
             let mut machine = Machine::new(number, member, &wires);
-            machine.start(duties()).await;
+            machine.start(duties(&market)).await;
             machines.push(machine);
         }
-        let market = Arc::new(Market::new(wires.clone()));
         let mut cluster = Self {
             wires,
             machines,
@@ -206,6 +239,9 @@ impl Cluster {
         cluster.open();
         for client in 1..=CLIENTS {
             tokio::spawn(run_client(Arc::clone(&cluster.market), client));
+        }
+        for (machine, follows) in AGENTS {
+            tokio::spawn(run_agent(Arc::clone(&cluster.market), machine, follows));
         }
         cluster
     }
@@ -265,7 +301,7 @@ impl Cluster {
             if let Some(new) = new.map(|new| new.id) {
                 self.machines[place].kill();
                 self.machines[place] = Machine::new(number, new, &self.wires);
-                self.machines[place].start(duties()).await;
+                self.machines[place].start(duties(&self.market)).await;
                 self.leaving = None;
                 self.open();
                 here::count("replaced");
@@ -364,7 +400,7 @@ impl Cluster {
         self.wires.note((victim, what));
         match what {
             0 => self.kill(victim),
-            1 => self.spoil(victim, [Wire::Held; 2]),
+            1 => self.outlast_leases(victim).await,
             2 => self.spoil(victim, [Wire::Held, Wire::Good]),
             3 => self.spoil(victim, [Wire::Good, Wire::Held]),
             // It is heard and answered, and nothing that it decides arrives.
@@ -373,6 +409,14 @@ impl Cluster {
         }
         sleep(ARRIVAL).await;
         self.go_on(WITHOUT).await;
+    }
+
+    /// Cuts a leader off, with the agents that it has, until the next one has missed them.
+    async fn outlast_leases(&self, victim: usize) {
+        // They come to it.
+        sleep(LEASE / 2).await;
+        self.spoil(victim, [Wire::Held; 2]);
+        sleep(LEASE).await;
     }
 
     /// Lets a leader hear nothing until another one has led for a while, and then the answers that
@@ -424,7 +468,7 @@ impl Cluster {
     async fn revive(&mut self) {
         for (place, machine) in self.machines.iter_mut().enumerate() {
             if machine.running.is_none() && self.leaving != Some(place) {
-                machine.start(duties()).await;
+                machine.start(duties(&self.market)).await;
             }
         }
         self.open();

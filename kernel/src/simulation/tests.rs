@@ -10,10 +10,11 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::Mutex;
+use std::time::Duration;
 
 use kelson_testkit::programs::build_preload;
 
-use super::run::run;
+use super::run::{idle, run};
 
 /// What always gives the same numbers. C, since a process has it before any of our code runs.
 const ALWAYS: &str = "#include <string.h>\n#include <sys/types.h>\n\
@@ -75,13 +76,15 @@ fn one_seed() {
 }
 
 /// What some of the seeds have to see, or nothing is known of it.
-const EXERCISED: [&str; 6] = [
+const EXERCISED: [&str; 8] = [
     "answered",
     "installed",
     "killed",
     "led",
+    "renewed",
     "replaced",
     "truncated",
+    "unreachable",
 ];
 
 #[test]
@@ -138,13 +141,21 @@ fn a_seed_gives_the_same_run_again_step_by_step() {
     assert_eq!(one.lines().count(), other.lines().count());
 }
 
+#[test]
+fn a_cluster_of_which_nobody_asks_anything_writes_no_entry_while_its_agents_beat() {
+    let (entries, renewed) = idle(Duration::from_secs(6));
+    assert_eq!(entries, 0);
+    assert!(renewed > 50, "{renewed}");
+}
+
 /// What must be found, and the first of the seeds among which one finds it.
-const BUGS: [(&str, u64); 11] = [
+const BUGS: [(&str, u64); 12] = [
     ("answer-before-sync", 1),
-    ("vote-not-saved", 2),
+    ("vote-not-saved", 4),
     ("read-without-barrier", 1),
     ("unfenced-turn", 1),
     ("lease-without-majority", 3),
+    ("renewed-while-cut-off", 7),
     ("retry-without-number", 1),
     ("answer-of-another", 1),
     ("answer-before-applied", 1),
