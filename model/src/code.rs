@@ -161,6 +161,8 @@ codes! {
         AgentReachable = "K0332", "An agent that can be reached is not gone";
         /// A share of more than all.
         BadShare = "K0333", "This is not a share";
+        /// An agent that is said to be gone before what is fenced there has ended.
+        FenceOpen = "K0334", "A fenced task may still run";
         /// Nobody that the cluster knows: no certificate, no token, or one that does not hold.
         NotKnown = "K0340", "It is not known who asks";
         /// Somebody whose role does not allow it, or not there.

@@ -52,6 +52,8 @@ const LOOKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 const LEAVING: usize = 32;
 /// How long the kernel may take to hear that an agent leaves, or to miss it, and to end.
 const FAREWELL: Duration = Duration::from_secs(20);
+/// Before it is asked again whether an agent with fenced tasks may be gone.
+const FENCED: Duration = Duration::from_secs(5);
 
 /// What may be typed behind `simulate`.
 #[derive(Debug, Args)]
@@ -337,7 +339,12 @@ async fn declare_gone(client: &Client, agent: AgentId) -> Result<()> {
             Err(failure) => {
                 let code = failure.code.as_ref();
                 let is_early = code.is_some_and(|code| *code == Code::AgentReachable);
-                if !is_early || begun.elapsed() > FAREWELL {
+                // The kernel does not know that nothing runs there, and waits for what is fenced.
+                let is_fenced = code.is_some_and(|code| *code == Code::FenceOpen);
+                if is_fenced {
+                    // Each attempt is an entry, and a row of the audit.
+                    sleep(FENCED).await;
+                } else if !is_early || begun.elapsed() > FAREWELL {
                     return Err(failure.into());
                 }
             }

@@ -1,4 +1,5 @@
 //! DeclareGone: a person says that an agent will not come back; what ran there is lost at once.
+//! It is refused until what is fenced there has ended.
 
 use std::sync::Arc;
 
@@ -8,11 +9,16 @@ use kelson_model::code::Code;
 use kelson_model::id::AgentId;
 use kelson_model::request::{DeclareGone, Refusal};
 use kelson_model::text::number;
+use kelson_model::time::WallTime;
 
 use crate::context::Context;
 use crate::lifecycle::{live_on, lose, move_reservations};
+use crate::record::Agent;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
+
+/// The cluster version since which a fence is waited for: all members have to decide alike.
+const WAITS_SINCE: u32 = 2;
 
 pub(super) fn apply(
     state: &mut State,
@@ -31,17 +37,40 @@ pub(super) fn apply(
         )),
         AgentState::Gone => Ok(context.done(None)),
         AgentState::Unreachable => {
+            ensure_fenced_off(state, context, &agent)?;
             give_up(state, context, command.agent);
             Ok(context.done(None))
         }
     }
 }
 
+/// Refuses while a fenced task may still run on an agent that cannot be reached.
+fn ensure_fenced_off(state: &State, context: &Context, agent: &Agent) -> Result<(), Refusal> {
+    if state.cluster_version < WAITS_SINCE {
+        return Ok(());
+    }
+    let last = state.last_fenced(agent);
+    let Some((ended, task)) = last.filter(|(ended, _)| *ended > context.now) else {
+        return Ok(());
+    };
+    let left = ended.since(context.now);
+    let until = WallTime(context.wall.0.saturating_add(left.0));
+    Err(refusal(
+        Code::FenceOpen,
+        format!(
+            "{task} is fenced, and may run on {} for {} more, until {until}",
+            agent.id,
+            left.for_people()
+        ),
+        "ask again then: it ends by itself, and must not run beside its replacement",
+    ))
+}
+
 /// The agent that a person names.
 ///
 /// # Errors
 /// There is none.
-pub(super) fn known(state: &State, id: AgentId) -> Result<Arc<crate::record::Agent>, Refusal> {
+pub(super) fn known(state: &State, id: AgentId) -> Result<Arc<Agent>, Refusal> {
     state.agents.get(&id).cloned().ok_or_else(|| {
         refusal(
             Code::NoSuchAgent,

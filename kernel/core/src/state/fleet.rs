@@ -10,6 +10,7 @@
 //! one after another never look like a broken network.
 
 use kelson_model::agent::AgentState;
+use kelson_model::id::TaskId;
 use kelson_model::quantity::Millis;
 use kelson_model::template::{LeaseEnd, ReplaceAfter, TaskTemplate};
 use kelson_model::text::number;
@@ -121,6 +122,18 @@ impl State {
     pub(crate) fn is_fenced(&self, task: TaskRef<'_>) -> bool {
         let template = template_of(self, task);
         template.is_some_and(|template| template.unreachable.tasks == LeaseEnd::Fence)
+    }
+
+    /// When all fenced tasks have ended on an agent that cannot be reached, and which is the last.
+    pub(crate) fn last_fenced(&self, agent: &Agent) -> Option<(ClusterTime, TaskId)> {
+        let tasks = self.tasks_on(agent.id);
+        let live = tasks.filter(|task| !task.state().is_terminal());
+        let ends = live.filter_map(|task| {
+            let template = template_of(self, task)?;
+            let ended = agent.state_since.after(ended_after(template.stop.grace));
+            (template.unreachable.tasks == LeaseEnd::Fence).then_some((ended, task.id()))
+        });
+        ends.max()
     }
 
     /// When time alone changes something on an agent; `None`: never.

@@ -1,11 +1,11 @@
 //! When tasks whose agents are away count as lost, and when none does.
 
 use kelson_kernel_core::assignment::full_assignment;
-use kelson_kernel_core::command::{Command, RegisterAgent, SettleAgents};
+use kelson_kernel_core::command::{Command, RegisterAgent, SetClusterVersion, SettleAgents};
 use kelson_kernel_core::{Entry, LEASE, State, apply};
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Index, TaskId};
-use kelson_model::request::SetLossLimit;
+use kelson_model::request::{DeclareGone, SetLossLimit};
 use kelson_model::task::{ExitCause, TaskState};
 use serde_json::{Value, json};
 
@@ -121,6 +121,28 @@ fn what_is_fenced_is_lost_once_it_has_ended_however_soon_it_is_to_be_replaced() 
     world.settle(agent);
     let reason = world.task(tasks[1]).exit.unwrap().reason;
     assert!(reason.ends_with("it was fenced there"), "{reason}");
+}
+
+#[test]
+fn an_agent_is_not_gone_before_what_is_fenced_there_has_ended() {
+    let mut world = World::new();
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+    let agent = world.agent(4, 1024);
+    let mut spec = waiting("never");
+    spec["stop"] = json!({"grace": "2m"});
+    spec["unreachable"]["tasks"] = json!("fence");
+    world.serve(&service("fenced"), spec);
+    let task = world.launch(&service("fenced"), 0, agent);
+    world.set_agent(agent, AgentState::Unreachable);
+    let gone = Command::DeclareGone(DeclareGone { agent });
+    world.wait(LEASE.0 + 120_000);
+    let refused = world.refused(gone.clone());
+    let says_when = format!("{task} is fenced, and may run on {agent} for ");
+    assert!(refused.message.starts_with(&says_when), "{refused}");
+    assert!(!world.is_lost(task));
+    world.wait(20_000);
+    world.done(gone);
+    assert!(world.is_lost(task));
 }
 
 #[test]
