@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use kelson_kernel_core::access::Who;
 use kelson_kernel_core::command::{
-    AdmitMember, Command, DismissMember, RecordMember, SetClusterVersion,
+    AdmitMember, Command, DismissMember, RecordDeed, RecordMember, SetClusterVersion,
 };
 use kelson_kernel_core::form::CLUSTER_VERSION;
 use kelson_kernel_core::record::MemberRecord;
@@ -99,10 +99,14 @@ impl Kernel {
             }
             MemberChange::Promote { member } => {
                 self.member().promote(member.0).await?;
+                let deed = RecordDeed::Promote(member);
+                self.record_deed(who, asked.principal, deed).await;
                 Ok(member)
             }
             MemberChange::Transfer { member } => {
                 self.member().transfer(member.0).await?;
+                let deed = RecordDeed::Transfer(member);
+                self.record_deed(who, asked.principal, deed).await;
                 Ok(member)
             }
             MemberChange::Remove { member } => {

@@ -13,7 +13,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use kelson_kernel_core::access::{Asked, Who};
-use kelson_kernel_core::command::Command;
+use kelson_kernel_core::command::{Command, RecordDeed};
 use kelson_kernel_core::form;
 use kelson_kernel_core::{Entry, Reply};
 use kelson_model::code::Code;
@@ -115,6 +115,20 @@ impl Kernel {
     ) -> Result<Reply, SubmitError> {
         let entry = self.once(entry(who.principal(said), command));
         self.carry_out_for(who, entry).await
+    }
+
+    /// Leaves a row in the audit for what somebody has this member do beside the state.
+    ///
+    /// Where the log takes nothing, it stands in that of this process: whoever has a full disk must
+    /// still be able to save the cluster.
+    pub(crate) async fn record_deed(&self, who: &Who, said: Principal, deed: RecordDeed) {
+        let command = Command::RecordDeed(deed.clone());
+        let why = match self.propose_for(who, said, command).await {
+            Ok(Reply::Refused(refusal)) => refusal.to_string(),
+            Ok(_) => return,
+            Err(error) => error.to_string(),
+        };
+        tracing::warn!(?who, ?deed, why, "this may not stand in the audit");
     }
 
     /// An entry of a client of its own, as each run of the command line is one.

@@ -6,6 +6,7 @@
 mod access;
 mod archive;
 mod assignments;
+mod audit;
 mod before;
 mod blobs;
 mod doctor;

@@ -19,7 +19,7 @@ use kelson_model::request::Refusal;
 use kelson_model::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::command::Command;
+use crate::command::{Command, RecordDeed};
 use crate::record::{Grant, GrantKey};
 use crate::reply::refusal;
 use crate::state::State;
@@ -473,6 +473,10 @@ impl Command {
             Self::SetLossLimit(_) | Self::AdmitMember(_) | Self::DismissMember(_) => {
                 (Role::Admin, Place::Everywhere)
             }
+            Self::RecordDeed(RecordDeed::Reset { .. }) => (Role::Operator, Place::Everywhere),
+            Self::RecordDeed(
+                RecordDeed::Promote(_) | RecordDeed::Transfer(_) | RecordDeed::Save,
+            ) => (Role::Admin, Place::Everywhere),
             // Whoever administers a namespace lets others in there.
             Self::CreateToken(create) => (Role::Admin, Place::of(create.namespace.as_ref())),
             Self::RevokeToken(revoke) => {

@@ -98,7 +98,7 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
             at: entry.wall,
             by: entry.principal.clone(),
             from: asked.from,
-            what: entry.command.name().to_owned(),
+            what: entry.command.deed().to_owned(),
             about,
             refused: reply.refused().map(|refusal| refusal.code.clone()),
             #[cfg(feature = "next")]

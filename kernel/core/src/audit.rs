@@ -14,7 +14,7 @@ use kelson_model::principal::Principal;
 use kelson_model::text;
 use kelson_model::time::WallTime;
 
-use crate::command::{Command, ReplaceAuthority};
+use crate::command::{Command, RecordDeed, ReplaceAuthority};
 
 /// One change that somebody asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +53,14 @@ impl Deed {
 }
 
 impl Command {
+    /// What it is called in the audit.
+    pub(crate) fn deed(&self) -> &'static str {
+        if let Self::RecordDeed(deed) = self {
+            return deed.name();
+        }
+        self.name()
+    }
+
     /// What it is about, for the audit; `None`: it is not audited.
     pub(crate) fn subject(&self) -> Option<String> {
         let there = |namespace: &Option<Namespace>| {
@@ -95,6 +103,14 @@ impl Command {
             Self::RevokeRole(revoke) => format!("{}{}", revoke.who, there(&revoke.namespace)),
             Self::LockOut(lock) => lock.who.to_string(),
             Self::LetIn(unlock) => unlock.who.to_string(),
+            Self::RecordDeed(deed) => match deed {
+                RecordDeed::Promote(member) | RecordDeed::Transfer(member) => member.to_string(),
+                RecordDeed::Reset {
+                    framework,
+                    namespace,
+                } => format!("{framework}{}", there(namespace)),
+                RecordDeed::Save => "the whole cluster".to_owned(),
+            },
             #[cfg(feature = "next")]
             Self::Note(note) => note.text.clone(),
             Self::SetProvider(set) => {

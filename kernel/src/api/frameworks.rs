@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Query, State as Shared};
 use axum::http::StatusCode;
 use kelson_kernel_core::State;
+use kelson_kernel_core::access::Who;
+use kelson_kernel_core::command::RecordDeed;
 use kelson_kernel_core::port::{LogLine, SeatId};
 use kelson_kernel_core::record::Framework;
 use kelson_kernel_core::round::plan_query;
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
+use kelson_model::principal::Principal;
 use kelson_model::request::CallReport;
 use kelson_model::time::WallTime;
 use kelson_model::view::{LogLineView, QueryReport, QueryRequest, ResetReport, ResetRequest};
@@ -76,7 +80,11 @@ fn view(line: LogLine, at: WallTime) -> LogLineView {
 }
 
 /// Lets a framework's paused seats try again at once.
-pub(super) async fn reset(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
+pub(super) async fn reset(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    body: Bytes,
+) -> Answered {
     let reset: ResetRequest =
         serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
     let wanted = reset.namespace.as_ref();
@@ -90,6 +98,12 @@ pub(super) async fn reset(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answer
         let message = format!("framework {} has no such seat", reset.framework);
         return Err(not_found(message));
     }
+    let deed = RecordDeed::Reset {
+        framework: reset.framework,
+        namespace: reset.namespace,
+    };
+    let said = Principal::new("somebody", "api");
+    kernel.record_deed(&who, said, deed).await;
     for seat in &seats {
         kernel.host().drop_instance(seat);
         kernel.memory().reset(seat);

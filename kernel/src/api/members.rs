@@ -60,7 +60,9 @@ pub(super) async fn change(
 ) -> Answered {
     let asked: MemberRequest =
         serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
-    match kernel.change_members(&who, asked).await {
+    // It ends within its own time, and with its row in the audit, also where whoever asks hangs up.
+    let changed = tokio::spawn(async move { kernel.change_members(&who, asked).await }).await;
+    match changed.map_err(|error| Failure::unavailable(error.to_string()))? {
         Ok(member) => reply(MemberAnswer {
             member: member.to_string(),
         }),

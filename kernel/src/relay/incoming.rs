@@ -180,6 +180,7 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::LockOut(_)
         | Command::LetIn(_)
         | Command::SetProvider(_)
+        | Command::RecordDeed(_)
         | Command::ReplaceAuthority(_)
         | Command::FollowAuthorities(_)
         | Command::RecordBlobs(_)

@@ -111,6 +111,9 @@ pub enum Command {
     /// Says whose tokens let people in.
     #[serde(skip)]
     SetProvider(Box<SetProvider>),
+    /// Leaves a row in the audit.
+    #[serde(skip)]
+    RecordDeed(RecordDeed),
     /// Takes a step from one CA to the next.
     #[serde(skip)]
     ReplaceAuthority(Box<ReplaceAuthority>),
@@ -213,6 +216,7 @@ impl Command {
             Self::LockOut(command) => lock_out::apply(state, context, command),
             Self::LetIn(command) => let_in::apply(state, context, command),
             Self::SetProvider(command) => set_provider::apply(state, context, command),
+            Self::RecordDeed(_) => Ok(context.done(None)),
             Self::ReplaceAuthority(command) => replace_authority::apply(state, context, command),
             Self::FollowAuthorities(command) => follow_authorities::apply(state, context, command),
             Self::DeleteVolume(command) => delete_volume::apply(state, context, command),

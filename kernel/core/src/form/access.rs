@@ -14,8 +14,8 @@ use crate::audit::Deed;
 #[cfg(feature = "next")]
 use crate::command::Note;
 use crate::command::{
-    CreateToken, FollowAuthorities, GrantRole, LetIn, LockOut, ReplaceAuthority, RevokeRole,
-    RevokeToken, SetProvider, UseToken,
+    CreateToken, FollowAuthorities, GrantRole, LetIn, LockOut, RecordDeed, ReplaceAuthority,
+    RevokeRole, RevokeToken, SetProvider, UseToken,
 };
 use crate::record::{
     Authorities, Grant, GrantKey, Joined, KeySource, Lockout, Provider, TokenRecord,
@@ -133,6 +133,45 @@ impl Form for ReplaceAuthority {
                     what: "step from one CA to the next",
                     number,
                 });
+            }
+        })
+    }
+}
+
+impl Form for RecordDeed {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Promote(member) => {
+                to.number(0);
+                member.put(to);
+            }
+            Self::Transfer(member) => {
+                to.number(1);
+                member.put(to);
+            }
+            Self::Reset {
+                framework,
+                namespace,
+            } => {
+                to.number(2);
+                framework.put(to);
+                namespace.put(to);
+            }
+            Self::Save => to.number(3),
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        Ok(match from.number()? {
+            0 => Self::Promote(Form::take(from)?),
+            1 => Self::Transfer(Form::take(from)?),
+            2 => Self::Reset {
+                framework: Form::take(from)?,
+                namespace: Form::take(from)?,
+            },
+            3 => Self::Save,
+            number => {
+                let what = "deed";
+                return Err(FormError::Unknown { what, number });
             }
         })
     }

@@ -104,6 +104,7 @@ commands! {
     64 SetProvider "setProvider" FIRST;
     65 ReplaceAuthority "replaceAuthority" FIRST;
     66 FollowAuthorities "followAuthorities" FIRST;
+    67 RecordDeed "recordDeed" SECOND;
     70 DeleteVolume "deleteVolume" SECOND;
     71 RecordVolumes "recordVolumes" SECOND;
     80 CallFramework "callFramework" SECOND;

@@ -6,10 +6,10 @@ use kelson_kernel_core::access::Asked;
 use kelson_kernel_core::command::{
     AdmitMember, CallFramework, Command, CommitTurn, CreateToken, DismissMember, FailFramework,
     FollowAuthorities, ForgetBlobs, FoundCluster, GrantRole, InstallFramework, LetIn, LockOut,
-    OfAgent, Preempt, RecordAgentDrift, RecordBlobs, RecordMember, RecordStatuses, RecordStrangers,
-    RecordVolumes, RecordWords, RegisterAgent, ReplaceAuthority, RevokeRole, RevokeToken,
-    SetAgentState, SetClock, SetClusterVersion, SetProvider, SettleAgents, TaskWords, Together,
-    UseToken,
+    OfAgent, Preempt, RecordAgentDrift, RecordBlobs, RecordDeed, RecordMember, RecordStatuses,
+    RecordStrangers, RecordVolumes, RecordWords, RegisterAgent, ReplaceAuthority, RevokeRole,
+    RevokeToken, SetAgentState, SetClock, SetClusterVersion, SetProvider, SettleAgents, TaskWords,
+    Together, UseToken,
 };
 use kelson_kernel_core::port::Op;
 use kelson_kernel_core::record::{KeySource, Provider};
@@ -439,6 +439,10 @@ pub(crate) fn commands() -> Vec<Command> {
                 taken: 0,
                 recorded: 0,
             }],
+        }),
+        Command::RecordDeed(RecordDeed::Reset {
+            framework: "birds".to_owned(),
+            namespace: Some("data".parse().unwrap()),
         }),
         Command::Preempt(Preempt {
             seat: seat("default"),

@@ -1,0 +1,35 @@
+//! RecordDeed: leaves a row in the audit, and changes nothing else. It stands for what somebody has
+//! had a member do beside the state.
+
+use kelson_model::id::MemberId;
+use kelson_model::object::Namespace;
+
+/// Says what somebody has had done.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RecordDeed {
+    /// A learner was made a voter.
+    Promote(MemberId),
+    /// A voter was made the leader.
+    Transfer(MemberId),
+    /// Seats of a framework were told to try again.
+    Reset {
+        /// The framework's name.
+        framework: String,
+        /// The seat's namespace; absent: all.
+        namespace: Option<Namespace>,
+    },
+    /// All that the cluster holds was given out as one file.
+    Save,
+}
+
+impl RecordDeed {
+    /// What it is called in the audit.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Promote(_) => "promoteMember",
+            Self::Transfer(_) => "transferLeadership",
+            Self::Reset { .. } => "resetFramework",
+            Self::Save => "saveSnapshot",
+        }
+    }
+}
