@@ -38,6 +38,8 @@ use tokio::time::timeout;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
 
+use crate::audit::until_refusal_is_noted;
+
 /// A kernel that is served over TLS.
 pub(crate) struct Stage {
     authority: Authority,
@@ -230,6 +232,7 @@ async fn an_agent_speaks_for_itself_and_for_nobody_else() {
         let refused = stage.attach(own, agent).await.unwrap_err();
         assert_eq!(refused.code(), code, "{own:?} {agent}: {refused}");
     }
+    until_refusal_is_noted(folder.path(), "it speaks for agt_8").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -646,6 +649,7 @@ async fn an_agent_reads_no_file_that_is_not_of_its_tasks() {
     };
     let refused = ask((Role::Agent, "agt_7")).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
+    until_refusal_is_noted(folder.path(), "is no file of a task of agt_7").await;
     ask((Role::Reader, "alice")).await.unwrap();
 }
 

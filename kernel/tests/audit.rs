@@ -4,6 +4,7 @@
 
 use crate::support;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,15 @@ use tokio::net::TcpStream;
 
 use support::talker::{Talker, accept, framework, key, workload};
 use support::trio::{Start, until};
+
+/// Waits until a member's file of refusals has one with these words.
+pub(crate) async fn until_refusal_is_noted(data_dir: &Path, words: &str) {
+    until(words, async || {
+        let rows = std::fs::read_to_string(data_dir.join("refused.jsonl"));
+        rows.is_ok_and(|rows| rows.contains(words))
+    })
+    .await;
+}
 
 /// Asks, and says whether the answer was yes.
 async fn is_done(address: &str, what: &str, body: Value) -> bool {

@@ -357,6 +357,17 @@ pub(crate) async fn admit(
     permit.guard(answer, is_grpc)
 }
 
+/// Refuses an agent what is not its own, behind a route that is open to it.
+pub(super) fn deny(kernel: &Kernel, who: &Who, route: &str, message: String) -> tonic::Status {
+    let refusal = Refusal {
+        code: Code::Denied.into(),
+        message,
+        hint: "an agent acts for itself and its own tasks".to_owned(),
+    };
+    kernel.note_refused(who, route, &refusal);
+    tonic::Status::permission_denied(refusal.message)
+}
+
 /// A refusal in the tongue of whoever asked.
 fn refused(refusal: Refusal, is_grpc: bool) -> Response {
     if is_grpc {

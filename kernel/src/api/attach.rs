@@ -59,8 +59,8 @@ impl Speaker {
     /// Checks whether it may speak for an agent.
     ///
     /// # Errors
-    /// It may not.
-    pub(super) fn check(self, state: &State, agent: AgentId) -> Result<(), Status> {
+    /// Why it may not.
+    pub(super) fn check(self, state: &State, agent: AgentId) -> Result<(), String> {
         let Self::Of(own) = self else {
             return Ok(());
         };
@@ -68,9 +68,9 @@ impl Speaker {
         if own == agent || speaker == Some(own) {
             return Ok(());
         }
-        Err(Status::permission_denied(format!(
+        Err(format!(
             "this is the connection of {own}, and it speaks for {agent}"
-        )))
+        ))
     }
 }
 

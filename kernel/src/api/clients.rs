@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::api::access::deny;
 use crate::api::watch;
 use crate::blobs::{BlobError, MAX_BLOB, PutError};
 use crate::kernel::Kernel;
@@ -41,7 +42,7 @@ impl ClientService {
 impl ClientService {
     /// Refuses an agent a blob that is no file of its tasks.
     async fn ensure_own_file(&self, who: Option<&Who>, digest: &Digest) -> Result<(), Status> {
-        let Some(Who::Known(known)) = who else {
+        let Some(who @ Who::Known(known)) = who else {
             return Ok(());
         };
         let Some(agent) = known.agent() else {
@@ -56,9 +57,8 @@ impl ClientService {
         if self.is_own_file(agent, digest).await? {
             return Ok(());
         }
-        tracing::info!(%agent, %digest, "refused: it is no file of its tasks");
         let told = format!("{digest} is no file of a task of {agent}");
-        Err(Status::permission_denied(told))
+        Err(deny(&self.kernel, who, "/kelson.v1.Kernel/GetBlob", told))
     }
 
     /// Whether a blob is a file of an agent's tasks: off the threads that answer, since what stands

@@ -33,6 +33,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{Instrument, debug, info, info_span};
 
+use crate::api::access::deny;
 use crate::api::attach::{Attached, Speaker, attach_agent, carry_out};
 use crate::api::words::record_words;
 use crate::kernel::Kernel;
@@ -84,7 +85,8 @@ impl v1::agents_server::Agents for AgentService {
         request: Request<Streaming<v1::AgentMessage>>,
     ) -> Result<Response<Messages>, Status> {
         let who = request.extensions().get::<Who>().cloned();
-        let speaker = Speaker::of(&who.unwrap_or(Who::Stranger(None)))?;
+        let who = who.unwrap_or(Who::Stranger(None));
+        let speaker = Speaker::of(&who)?;
         let mut inbound = request.into_inner();
         let kernel = self.kernel.clone();
         let first = timeout(kernel.config().lease, inbound.message()).await;
@@ -94,7 +96,8 @@ impl v1::agents_server::Agents for AgentService {
                 "the first message of a session is Attach",
             ));
         };
-        speaker.check(&kernel.state(), AgentId(attach.agent))?;
+        let may = speaker.check(&kernel.state(), AgentId(attach.agent));
+        may.map_err(|why| deny(&kernel, &who, "/kelson.v1.Agents/Session", why))?;
         let incarnation = attach.incarnation;
         let attached = match attach_agent(&kernel, attach).await {
             Ok(attached) => attached,
