@@ -141,6 +141,18 @@ pub enum AgentError {
         /// The cluster that answers.
         found: String,
     },
+    /// The data directory was made on another machine, whose agent may run.
+    #[error(
+        "the data directory {path} belongs to another machine, by /etc/machine-id: give this agent an empty data directory; or, where it was moved here and runs there no more, remove {record}",
+        path = .path.display(),
+        record = .record.display()
+    )]
+    OtherMachine {
+        /// The data directory.
+        path: PathBuf,
+        /// The file that says so.
+        record: PathBuf,
+    },
     /// Something that must not end has ended.
     #[error("the agent has ended by itself: {0}")]
     Ended(&'static str),

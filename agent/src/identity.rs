@@ -124,8 +124,9 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Reads the identity, or makes one, durably.
+    /// Reads the identity, or makes one, durably; that of another machine is refused.
     fn read(root: &Path) -> Result<Self, AgentError> {
+        crate::machine::bind(root)?;
         let record = |error: crate::record::RecordError| AgentError::Record(error.to_string());
         if let Some(identity) = read_record::<Identity>(root, FILE).map_err(record)? {
             return Ok(identity);
@@ -271,6 +272,19 @@ mod tests {
         let mut identity = Identity::begin(directory.path()).unwrap();
         identity.settle(directory.path(), 3, "c-1").unwrap();
         assert_eq!(identity.cluster.as_deref(), Some("c-1"));
+    }
+
+    #[test]
+    fn a_directory_of_another_machine_is_refused_until_somebody_says_that_it_has_moved() {
+        let directory = tempfile::tempdir().unwrap();
+        let first = Identity::begin(directory.path()).unwrap();
+        let file = directory.path().join("machine.json");
+        fs::write(&file, r#"{"version":1,"machine":"another"}"#).unwrap();
+        let error = Identity::begin(directory.path()).unwrap_err().to_string();
+        assert!(error.contains(file.to_str().unwrap()), "{error}");
+        fs::remove_file(file).unwrap();
+        let second = Identity::begin(directory.path()).unwrap();
+        assert_eq!((second.token, second.incarnation), (first.token, 2));
     }
 
     #[test]

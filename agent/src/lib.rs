@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! agent.json            who this agent is: id, token, incarnation, and of which cluster
+//! machine.json          which machine it is on
 //! cgroups.json          below which cgroups it places its tasks, and has placed them
 //! blobs/                contents of files, by digest
 //! tasks/tsk_7/          spec.json, running.json, notes.json, exited.json, control, logs/, work/
@@ -37,6 +38,7 @@ mod launch;
 mod layout;
 mod lease;
 mod left;
+mod machine;
 mod ports;
 mod proc;
 mod record;

@@ -162,7 +162,7 @@ fn kernel_of(
     };
     // The certificate says which agent this is, also where the machine was cut off as it joined.
     let known = &identity.certified().identity;
-    kelson_agent::keep_id(data_dir, known.name.parse()?, &known.cluster)?;
+    kelson_agent::keep_id(data_dir, known.name.parse()?, &known.cluster).map_err(failure)?;
     let addresses = addresses.for_name(&known.name);
     let client = ClientTls::new(&bundle, Some(&identity), Protocol::Http2)?;
     let kernel = Dialer::secure(addresses, client.clone());
@@ -182,7 +182,7 @@ fn kernel_of(
 async fn join(join: &Join) -> Result<()> {
     let token = parse_token(&join.token)?;
     let data_dir = &join.run.data_dir;
-    let directory = kelson_agent::directory_name(data_dir)?;
+    let directory = kelson_agent::directory_name(data_dir).map_err(failure)?;
     let name = join
         .run
         .name
@@ -261,11 +261,13 @@ async fn go(arguments: Run) -> Result<Exit> {
     if let Some(renewing) = renewing {
         renewing.abort();
     }
-    match ended {
-        Ok(()) => Ok(Exit::Done),
-        Err(error @ AgentError::Dismissed { .. }) => {
-            Err(Failure::new(Exit::Refused, error.to_string()).into())
-        }
-        Err(error) => Err(error.into()),
+    ended.map(|()| Exit::Done).map_err(failure)
+}
+
+/// How an error of the agent ends this process.
+fn failure(error: AgentError) -> anyhow::Error {
+    if let AgentError::Dismissed { .. } | AgentError::OtherMachine { .. } = error {
+        return Failure::new(Exit::Refused, error.to_string()).into();
     }
+    error.into()
 }
