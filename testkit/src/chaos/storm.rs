@@ -57,7 +57,7 @@ pub struct Report {
     pub calls: Calls,
     /// Tasks that were started.
     pub starts: usize,
-    /// How long it took after the last fault until everybody answered.
+    /// How long it took after the last fault until everybody answered, and a write was done.
     pub live_after: Duration,
 }
 

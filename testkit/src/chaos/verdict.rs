@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
-use serde_json::Value;
+use anyhow::{Context, Result, bail};
+use serde_json::{Value, json};
 
 use super::machines::{Machines, Sort};
 use crate::deadline::{Look, wait_for};
@@ -15,7 +15,7 @@ use crate::status;
 /// How many tasks of which version each service has, by name.
 pub(super) type Wanted = BTreeMap<&'static str, (u32, u32)>;
 
-/// How long it may take after the last fault until everybody answers.
+/// How long it may take after the last fault until everybody answers, and a write is done.
 const LIVE: Duration = Duration::from_secs(10);
 /// How long until the last commit has come true, on a small and busy machine.
 const CALM: Duration = Duration::from_secs(180);
@@ -54,18 +54,11 @@ pub(super) fn settle(machines: &mut Machines, wanted: &Wanted, head: &str) -> Re
     })
 }
 
-/// Waits until every member and every agent answers again, and says how long that took once all
-/// processes had been started again.
+/// Waits until every member and every agent answers again and a write is done, and says how long
+/// that took. The last fault was cured just now: processes that have to start do so within it.
 pub(super) fn revive(machines: &mut Machines) -> Result<Duration> {
+    let cured = Instant::now();
     machines.wake_all();
-    wait_for("all members run", CALM, || {
-        machines.tend()?;
-        let members = machines.of(Sort::Member).into_iter();
-        let mut answers = members.map(|member| machines.ask(member, "/v1/agents?stale=true"));
-        let silent = answers.find_map(Result::err);
-        Ok(silent.map_or(Look::Found(()), |error| Look::NotYet(format!("{error:#}"))))
-    })?;
-    let began = Instant::now();
     wait_for("everybody answers again", LIVE, || {
         machines.tend()?;
         for member in machines.of(Sort::Member) {
@@ -78,8 +71,28 @@ pub(super) fn revive(machines: &mut Machines) -> Result<Duration> {
                 return Ok(Look::NotYet(agents.to_string()));
             }
         }
-        Ok(Look::Found(began.elapsed()))
+        Ok(match write(machines) {
+            Ok(()) => Look::Found(cured.elapsed()),
+            Err(error) => Look::NotYet(format!("{error:#}")),
+        })
     })
+}
+
+/// Has a member change something that no client reads; asked again, it is the same request.
+fn write(machines: &Machines) -> Result<()> {
+    let members = machines.of(Sort::Member);
+    let member = *members.first().context("a cluster has a member")?;
+    let begun = machines.ask(member, "/v1/client")?;
+    let request = json!({
+        "client": "verdict", "sequence": 1, "since": begun.get("since"),
+        "principal": {"actor": "verdict", "via": "chaos"},
+        "request": {"setNamespace": {"namespace": "verdict", "weight": 2}},
+    });
+    let answer = machines.post(member, "/v1/requests", &request)?;
+    if answer.status != 200 {
+        bail!("no write is done: {} {}", answer.status, answer.body);
+    }
+    Ok(())
 }
 
 /// Checks that no agent has given more than it has, as whoever answers knows it.
