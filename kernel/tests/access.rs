@@ -95,7 +95,12 @@ impl Stage {
     }
 
     /// Sends a body.
-    async fn post(&self, own: Option<(Role, &str)>, path: &str, body: Value) -> (u16, Value) {
+    pub(crate) async fn post(
+        &self,
+        own: Option<(Role, &str)>,
+        path: &str,
+        body: Value,
+    ) -> (u16, Value) {
         let body = body.to_string();
         let length = body.len();
         let head = format!(
@@ -106,7 +111,7 @@ impl Stage {
     }
 
     /// Asks as whoever has this token.
-    async fn get_by_token(&self, token: &str, path: &str) -> (u16, Value) {
+    pub(crate) async fn get_by_token(&self, token: &str, path: &str) -> (u16, Value) {
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: one.example:7460\r\nConnection: close\r\n\
              Authorization: Bearer {token}\r\n\r\n"

@@ -14,7 +14,9 @@ use kelson_kernel_core::Reply;
 use kelson_kernel_core::access::Who;
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
-use kelson_model::member::{MemberChange, MemberDescription, MemberRequest, MemberState};
+use kelson_model::member::{
+    MemberChange, MemberDescription, MemberRequest, MemberRole, MemberState,
+};
 use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Answer, Request, SetNamespace, Submission};
@@ -120,6 +122,48 @@ async fn any_member_takes_a_change_and_shows_it_at_once_and_all_come_to_the_same
         let path = format!("/v1/status?stale=true&min_index={index}");
         assert_eq!(get(&peer.address, &path).await.0, 200);
         assert_eq!(get(&peer.address, "/v1/frameworks").await.0, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_stale_read_waits_for_the_index_that_it_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    let address = support::serve(&kernel).await;
+    let index = kernel.state().index.0 + 30;
+    let path = format!("/v1/namespaces?stale=true&min_index={index}");
+    let ((number, list), ()) = tokio::join!(get(&address, &path), support::write(&kernel, 1..31));
+    let mut items = list["items"].as_array().unwrap().iter();
+    let has_last = items.any(|one| one["name"] == "team-30");
+    assert!(number == 200 && has_last, "{list}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn five_members_lose_nothing_and_go_on_when_two_leaders_go_one_after_the_other() {
+    let start = start();
+    let mut peers = vec![start.found("a").await];
+    for name in ["b", "c", "d", "e"] {
+        let joined = start.join(&peers[0], name).await;
+        peers.push(joined);
+    }
+    until("five voters", async || {
+        let rows = peers[0].kernel.member_rows();
+        rows.len() == 5 && rows.iter().all(|row| row.role == MemberRole::Voter)
+    })
+    .await;
+    for sequence in 1..=2 {
+        support::write(&peers[0].kernel, sequence..sequence + 1).await;
+        let at = leader(&peers).await;
+        peers.remove(at).stop().await;
+    }
+    support::write(&peers[0].kernel, 3..4).await;
+    for peer in &peers {
+        peer.kernel.member().read_barrier().await.unwrap();
+        let state = peer.kernel.state();
+        for name in ["team-1", "team-2", "team-3"] {
+            let namespace: Namespace = name.parse().unwrap();
+            assert!(state.namespaces.contains_key(&namespace), "{name}");
+        }
     }
 }
 

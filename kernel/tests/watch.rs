@@ -67,6 +67,26 @@ async fn a_token_of_another_life_begins_again() {
     assert_eq!(batch.rows.len(), 2);
 }
 
+#[tokio::test]
+async fn a_token_of_another_cluster_begins_again_although_this_one_has_such_an_index() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    support::write(&kernel, 1..3).await;
+    let mut client = KernelClient::connect(serve(&kernel).await).await.unwrap();
+    let own = kernel.state().cluster.clone();
+    for (cluster, told) in [(own.clone(), (false, 0)), ("other".to_owned(), (true, 2))] {
+        let request = WatchRequest {
+            kinds: vec!["event".to_owned()],
+            resume: kernel.state().index.0,
+            cluster,
+            ..WatchRequest::default()
+        };
+        let batch = next(&mut client.watch(request).await.unwrap().into_inner()).await;
+        assert_eq!((batch.restart, batch.rows.len()), told);
+        assert_eq!(batch.cluster, own);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_brief_watch_tells_of_a_task_once_somebody_has_ended_it() {
     let folder = tempfile::tempdir().unwrap();

@@ -16,6 +16,16 @@ fn of_two_commits_in_quick_succession_the_newest_wins() {
 }
 
 #[test]
+fn the_audit_names_the_author_of_a_commit_for_what_git_does() {
+    let (cluster, commit) = Cluster::with(&[("web", service("web").instances(0))]);
+    let audit = cluster.dev.cli().json(&["audit"]).unwrap();
+    let mut rows = audit.get("items").unwrap().as_array().unwrap().iter();
+    let row = rows.find(|row| text(row, "/about").ends_with(&commit));
+    let told = row.map(|row| ["/what", "/actor", "/via"].map(|field| text(row, field)));
+    assert_eq!(told, Some(["accept", "Ada", "git"]), "{audit}");
+}
+
+#[test]
 fn a_newer_commit_pre_empts_one_that_is_stuck() {
     let (cluster, _) = Cluster::with(&[("web", service("web"))]);
     cluster.commit("web", &service("web").text("web 2").args(["--unhealthy"]));

@@ -21,6 +21,7 @@ mod transfers;
 
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -29,6 +30,9 @@ use super::{Encode, Machine, MachineError, Member, MemberConfig, Position};
 
 /// How long a test waits for anything before it fails.
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Set when journals that were told to hang go on.
+static GOES_ON: OnceLock<()> = OnceLock::new();
 
 /// A machine that writes down every payload it was given, and shows the list.
 pub(crate) struct Journal {
@@ -56,6 +60,10 @@ impl Machine for Journal {
                 reason: "command 99 is not known".to_owned(),
             }),
             "panic" => panic!("this machine panics when asked to"),
+            "hang" => {
+                GOES_ON.wait();
+                Ok(Vec::new())
+            }
             noise if noise.starts_with("noise") => Ok(Vec::new()),
             "break snapshots" => {
                 self.is_broken = true;

@@ -259,3 +259,29 @@ async fn a_member_whose_other_threads_are_all_busy_hears_its_leader_all_the_same
     cluster.agree().await;
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn while_apply_hangs_on_all_members_entries_are_taken_and_nobody_is_elected() {
+    let cluster = Cluster::start_with(3, steady).await;
+    cluster.agree().await;
+    let leader = cluster.member(cluster.leader().await).clone();
+    let (term, applied) = (leader.term(), leader.applied());
+    let mut ticks = tokio::time::interval(Duration::from_millis(100));
+    let least = || leader.members().iter().map(|one| one.matched).min();
+    // One in a tick, once all have the one before: longer than any member waits for its leader.
+    for _ in 0..50 {
+        let (before, own) = (least(), leader.clone());
+        tokio::spawn(async move { own.propose("hang").await });
+        within(async {
+            while least() == before {
+                ticks.tick().await;
+            }
+        })
+        .await;
+    }
+    assert_eq!(leader.applied(), applied);
+    assert_eq!(ALL.map(|id| cluster.member(id).term()), [term; 3]);
+    GOES_ON.set(()).unwrap();
+    cluster.agree().await;
+    cluster.shutdown().await;
+}

@@ -1,0 +1,45 @@
+//! People who show a token of an identity provider.
+
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+use kelson_model::access::Role;
+use serde_json::{Value, json};
+
+use crate::access::Stage;
+
+const KEYS: &str = r#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "a",
+    "x": "vLnKvFc3pv9DUq_rT6n-QsDtowtFUTpcdfun2ARcUb0",
+    "y": "vLFy0GXNoxC3sxHbHsm1n8y1ocW9lp6p6aIo4wcfT1w"}]}"#;
+/// Of alice, by `i` for kelson, until the year 2100.
+const TOKEN: &str = "eyJhbGciOiJFUzI1NiIsImtpZCI6ImEifQ.\
+    eyJpc3MiOiJpIiwiYXVkIjoia2Vsc29uIiwic3ViIjoiYWxpY2UiLCJleHAiOjQxMDI0NDQ4MDB9.\
+    DYLCClweNltJwTKpXbT2Jcc_XSZ0zBsfCuL_0Iu5SWy5sOpRSupvmHs4iTiYLmNka0PD2FKFwFbt--TXchFZOw";
+
+#[tokio::test]
+async fn a_token_of_the_provider_gives_what_was_granted_while_the_provider_is_believed() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    let change = async |change: Value| {
+        let asked = json!({"principal": {"actor": "admin", "via": "cli"}, "change": change});
+        let admin = Some((Role::Admin, "admin"));
+        let (number, answer) = stage.post(admin, "/v1/access", asked).await;
+        assert_eq!(number, 200, "{answer}");
+    };
+    let ask = async |token: &str, namespace: &str| {
+        let path = format!("/v1/status?namespace={namespace}");
+        stage.get_by_token(token, &path).await.0
+    };
+    let provider = |audience: &str| {
+        json!({"provider": {"issuer": "i", "audience": audience, "nameClaim": "sub",
+            "groupsClaim": "groups", "keySet": KEYS}})
+    };
+    assert_eq!(ask(TOKEN, "shop").await, 401);
+    change(provider("kelson")).await;
+    assert_eq!(ask(TOKEN, "shop").await, 403);
+    change(json!({"grant": {"who": "oidc:alice", "role": "reader", "namespace": "shop"}})).await;
+    assert_eq!(ask(TOKEN, "shop").await, 200);
+    assert_eq!(ask(TOKEN, "data").await, 403);
+    assert_eq!(ask(&TOKEN.replace("DYLC", "DYLD"), "shop").await, 401);
+    change(provider("another")).await;
+    assert_eq!(ask(TOKEN, "shop").await, 401);
+}
