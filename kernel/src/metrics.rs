@@ -23,6 +23,8 @@ use crate::raft::ProposeError;
 
 /// The media type of what [`Metrics::scrape`] gives.
 pub(crate) const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// That of what [`as_plain_text`] makes of it.
+pub(crate) const PLAIN_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A label and its value.
 type Label = [(&'static str, String); 1];
@@ -313,6 +315,18 @@ impl Metrics {
         }
         page
     }
+}
+
+/// A page in the text form that came before OpenMetrics: a counter is described by the name of its
+/// samples, and nothing says that the page ends.
+pub(crate) fn as_plain_text(page: &str) -> String {
+    let counters = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));
+    let plain = page.trim_end_matches("# EOF\n").to_owned();
+    counters.fold(plain, |plain, name| {
+        plain.replace(&format!(" {name} "), &format!(" {name}_total "))
+    })
 }
 
 #[cfg(test)]

@@ -10,8 +10,23 @@
 use crate::support;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{ErrorKind, Write};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
 
-use support::{get, serve};
+use serde_json::json;
+
+use support::session::Session;
+use support::talker::{Talker, accept, framework, key, workload};
+use support::trio::{Peer, Start, until};
+use support::{Answer, get, get_with, serve};
+
+/// Asks as Prometheus does.
+async fn scrape(address: &str) -> Answer {
+    let accept = "Accept: application/openmetrics-text;version=1.0.0,text/plain;q=0.5\r\n";
+    get_with(address, "/metrics", accept).await
+}
 
 /// Reads a page as strictly as OpenMetrics 1.0 is written: a scraper throws all of it away for one
 /// line that it does not take.
@@ -106,7 +121,7 @@ async fn a_scraper_reads_what_a_member_does() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start(folder.path()).await;
     let address = serve(&kernel).await;
-    let answer = get(&address, "/metrics").await;
+    let answer = scrape(&address).await;
     let form = "content-type: application/openmetrics-text; version=1.0.0; charset=utf-8";
     assert!(answer.head.contains(form), "{}", answer.head);
     let before = samples(&answer.body);
@@ -117,7 +132,7 @@ async fn a_scraper_reads_what_a_member_does() {
     for path in ["/v1/info", "/nobody", "/knows/this"] {
         get(&address, path).await;
     }
-    let after = samples(&get(&address, "/metrics").await.body);
+    let after = samples(&scrape(&address).await.body);
     let grown = |name: &str| after[name] - before.get(name).copied().unwrap_or_default();
     assert_eq!(
         grown(r#"kelson_entries_applied_total{command="setNamespace"}"#),
@@ -136,4 +151,66 @@ async fn a_scraper_reads_what_a_member_does() {
     // What strangers ask for makes no name of its own.
     assert_eq!(answers("none", 404), 2.0);
     assert_eq!(get(&address, "/healthz").await.body, "ok\n");
+}
+
+/// A member whose scheduler has placed a task on an agent.
+async fn at_work() -> Peer {
+    let start = Start {
+        lease: Duration::from_secs(60),
+        host: Arc::new(|| Arc::new(Talker::default())),
+    };
+    let peer = start.found("a").await;
+    let (agent, _) = Session::attach(&peer.address, 0).await;
+    tokio::spawn(agent.beat());
+    let birds = framework(&peer.kernel, "birds", "describe Bird 1", json!({})).await;
+    accept(&peer.kernel, vec![birds, workload(key("Bird", "bird"))]).await;
+    until("a task", async || peer.kernel.state().tasks.len() == 1).await;
+    peer
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rounds_turns_and_sessions_are_measured() {
+    let peer = at_work().await;
+    let read = async || samples(&scrape(&peer.address).await.body);
+    // One has said what it wants, and one has launched it.
+    until("two turns count", async || {
+        read().await.get(r#"kelson_turns_total{outcome="counted"}"#) >= Some(&2.0)
+    })
+    .await;
+    let now = read().await;
+    assert!(now["kelson_round_seconds_count"] >= 2.0);
+    assert!(now["kelson_turn_seconds_count"] >= 2.0);
+    for one in [
+        "agent_sessions",
+        r#"agents{state="ready"}"#,
+        "seats",
+        "tasks",
+    ] {
+        assert_eq!(now[&format!("kelson_{one}")], 1.0, "{one}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promtool_finds_nothing_wrong_with_the_page() {
+    let peer = at_work().await;
+    let page = get(&peer.address, "/metrics").await.body;
+    assert!(page.contains("\nkelson_turns_total{"), "{page}");
+    let started = Command::new("promtool")
+        .args(["check", "metrics"])
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn();
+    let mut promtool = match started {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            eprintln!("skipped: promtool is not on the PATH");
+            return;
+        }
+        started => started.unwrap(),
+    };
+    let mut input = promtool.stdin.take().unwrap();
+    input.write_all(page.as_bytes()).unwrap();
+    drop(input);
+    let output = promtool.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}");
 }

@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, FromRequestParts, Query, Request, State as Shared};
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
@@ -33,7 +33,7 @@ use crate::api::{
 };
 use crate::kernel::Kernel;
 use crate::leader::preview::preview;
-use crate::metrics::MEDIA_TYPE;
+use crate::metrics::{MEDIA_TYPE, PLAIN_TYPE, as_plain_text};
 use crate::sessions::Fault;
 
 /// Largest body of a request: a plan of many objects.
@@ -278,10 +278,14 @@ async fn healthz() -> &'static str {
     "ok\n"
 }
 
-/// What is measured of this process, in the OpenMetrics form.
-async fn metrics(Shared(kernel): Shared<Kernel>) -> Response {
+/// What is measured of this process, in the OpenMetrics form for whoever asks for that.
+async fn metrics(Shared(kernel): Shared<Kernel>, headers: HeaderMap) -> Response {
     let page = kernel.metrics().scrape(&kernel);
-    ([(header::CONTENT_TYPE, MEDIA_TYPE)], page).into_response()
+    let accepted = headers.get(header::ACCEPT).and_then(|it| it.to_str().ok());
+    if accepted.is_some_and(|accepted| accepted.contains("application/openmetrics-text")) {
+        return ([(header::CONTENT_TYPE, MEDIA_TYPE)], page).into_response();
+    }
+    ([(header::CONTENT_TYPE, PLAIN_TYPE)], as_plain_text(&page)).into_response()
 }
 
 /// Whether every loop of this member goes on: 200, or 503 with those that are late.

@@ -134,9 +134,14 @@ impl Answer {
 
 /// Asks for a path.
 pub(crate) async fn get(address: &str, path: &str) -> Answer {
+    get_with(address, path, "").await
+}
+
+/// The same, with more lines in the head.
+pub(crate) async fn get_with(address: &str, path: &str, lines: &str) -> Answer {
     let mut stream = TcpStream::connect(address).await.unwrap();
     // An answer to HTTP/1.0 never comes in chunks.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{lines}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
