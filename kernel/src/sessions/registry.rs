@@ -186,6 +186,10 @@ impl Session {
 
     /// Answers a heartbeat. Where the agent takes nothing more for now, the next one is answered.
     pub(crate) fn renew(&self, number: u64, news: &News) {
+        // The leader may have refused it, or never have heard of it: its word is for the others.
+        if self.ending.borrow().is_some() {
+            return;
+        }
         let is_told = self.roll.load(Ordering::Relaxed) == news.roll;
         let renewed = Down::Renewed(v1::Renewed {
             number,
@@ -326,5 +330,17 @@ mod tests {
         let went = Change::Went(newer.id, newer.heard());
         assert_eq!(changes, [(AgentId(1), went)]);
         assert!(beats.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_heartbeat_that_has_waited_is_not_answered_once_its_session_has_ended() {
+        let (control, mut down) = mpsc::channel(4);
+        let id = session(1, 10, 7).id;
+        let session = Session::new(AgentId(1), 1, id, None, control);
+        session.renew(1, &News::default());
+        down.try_recv().unwrap().unwrap();
+        session.cut(Ending::new(SessionEnd::Silent, "it counts no more"));
+        session.renew(2, &News::default());
+        down.try_recv().unwrap_err();
     }
 }
