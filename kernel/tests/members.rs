@@ -427,7 +427,18 @@ async fn an_agent_of_a_follower_stays_ready_across_a_change_of_leader_and_is_mis
     let at = leader(&peers).await;
     let (session, attached) = Session::attach(&peers[(at + 1) % 3].address, 0).await;
     let agent = AgentId(attached.agent);
-    let beating = tokio::spawn(session.beat());
+    let address = peers[(at + 1) % 3].address.clone();
+    let beating = tokio::spawn(async move {
+        session.beat().await;
+        // Where an election takes half a lease it is sent away, and comes back as agents do.
+        loop {
+            let address = address.clone();
+            let again = tokio::spawn(async move { Session::attach(&address, agent.0).await });
+            if let Ok((session, _)) = again.await {
+                session.beat().await;
+            }
+        }
+    });
     let is = |kernel: &Kernel, state: AgentState| {
         kernel
             .state()
