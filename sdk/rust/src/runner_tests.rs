@@ -449,7 +449,8 @@ fn a_demand_larger_than_a_turn_is_stated_in_parts() {
             break;
         }
     }
-    assert_eq!(sizes, [Some(150), Some(300), Some(400)]);
+    // Rows cost less in a part in which none starts together.
+    assert_eq!(sizes, [Some(150), Some(342), Some(400)]);
     // What changes later is all that is sent.
     stage.workloads = vec![Workload {
         is_gone: true,
