@@ -307,12 +307,19 @@ impl Serialize for Resources {
 
 impl<'de> Deserialize<'de> for Resources {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(ByName)
+        deserializer.deserialize_map(ByName(None))
     }
 }
 
-/// Reads amounts by name.
-struct ByName;
+impl Resources {
+    /// Reads amounts by name; of cpus, memory and disk what is not said is as in `self`.
+    pub(crate) fn read_over<'de, D: Deserializer<'de>>(self, from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(ByName(Some(self)))
+    }
+}
+
+/// Reads amounts by name, with those that count where none is said.
+struct ByName(Option<Resources>);
 
 impl<'de> Visitor<'de> for ByName {
     type Value = Resources;
@@ -338,6 +345,11 @@ impl<'de> Visitor<'de> for ByName {
             if !is_new {
                 return Err(A::Error::custom(format!("'{name}' stands twice")));
             }
+        }
+        if let Some(usual) = self.0 {
+            cpus = cpus.or(Some(usual.cpus));
+            memory = memory.or(Some(usual.memory));
+            disk = disk.or(Some(usual.disk));
         }
         let missing = |name: &'static str| A::Error::missing_field(name);
         Ok(Resources {

@@ -20,7 +20,7 @@ pub struct TaskTemplate {
     /// The program, its arguments, environment and files.
     pub run: Run,
     /// What the task takes from its agent.
-    #[serde(default = "default_resources")]
+    #[serde(default = "default_resources", deserialize_with = "some_resources")]
     pub resources: Resources,
     /// The ports that the task listens on.
     #[serde(default)]
@@ -52,6 +52,11 @@ pub struct TaskTemplate {
 /// The resources of a task whose manifest names none.
 pub fn default_resources() -> Resources {
     Resources::new(MilliCpus(100), Bytes(128 << 20), Bytes(0))
+}
+
+/// A kind may leave out of its schema what its tasks never say.
+fn some_resources<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Resources, D::Error> {
+    default_resources().read_over(from)
 }
 
 /// A program, never a shell.
