@@ -219,9 +219,14 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
 
 /// Finds the slots that need a task now.
 fn fill(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
+    // Without a surge nothing begins beside a task that still ends, or is ended by this plan.
+    let is_clear = |seat: &Seat<'_>| {
+        let mut tasks = seat.slot.tasks.iter();
+        view.spec.update.max_surge > 0 || tasks.all(|task| task.state.is_terminal())
+    };
     for seat in seats
         .iter()
-        .filter(|seat| seat.is_open() && seat.stale.is_none())
+        .filter(|seat| seat.is_open() && seat.stale.is_none() && is_clear(seat))
     {
         start(view, pace, seat, plan);
     }

@@ -93,6 +93,24 @@ fn a_rollout_never_serves_less_nor_takes_more_than_it_may() {
 }
 
 #[test]
+fn without_a_surge_a_task_begins_when_the_old_one_has_ended_however_long_that_takes() {
+    let mut world = World::new(&[4]);
+    world.commit(100, &spec(1, 0, 1));
+    world.run();
+    world.commit(200, &spec(1, 0, 1));
+    for _ in 0..5 {
+        world.turn();
+        // Longer than the deadline of the rollout, which has tried nothing yet.
+        world.now += 600_000;
+        world.changed_rows.insert(1);
+    }
+    assert_eq!((world.launched, world.live().count()), (1, 0));
+    world.run();
+    assert_eq!((world.launched, world.said().health), (2, HEALTHY.0));
+    assert!(world.live().all(|task| task.template_id == 200));
+}
+
+#[test]
 fn a_rollout_by_instances_that_are_restored_at_every_turn_ends_the_same() {
     let mut world = World::new(&[9, 9]);
     world.commit(100, &spec(4, 1, 0));
