@@ -9,6 +9,7 @@ use kelson_kernel::Trust;
 use kelson_trust::{
     Addresses, ClientTls, Dialer, Entrance, Limits, Listener, Protocol, ServerTls, TrustFolder,
 };
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 
 use super::joining::{Invitation, join_as_member};
@@ -52,6 +53,7 @@ pub(super) async fn open(
     typed: &Typed,
     invitation: Option<Invitation<'_>>,
 ) -> Result<Doors> {
+    let files = raise_open_files();
     let folder = TrustFolder::of(data_dir);
     let kept = Whereabouts::load(data_dir)?;
     let listen = typed.listen.as_deref();
@@ -95,7 +97,7 @@ pub(super) async fn open(
         client: client.clone(),
         authorities: trust.watch(),
     };
-    let (entrance, listener) = Entrance::new(tcp, server, Limits::default())?;
+    let (entrance, listener) = Entrance::new(tcp, server, Limits::within(files))?;
     Ok(Doors {
         listener,
         entrance: Some(entrance),
@@ -109,6 +111,16 @@ pub(super) async fn open(
         trust: Some(trust),
         renewal: Some(renewal),
     })
+}
+
+/// Takes as many files as the system allows, since each connection is one; says how many.
+fn raise_open_files() -> u64 {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let current = maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, maximum }) {
+        tracing::warn!(%error, "the limit of open files stays as it is");
+    }
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 async fn bind(listen: &str) -> Result<(TcpListener, SocketAddr)> {

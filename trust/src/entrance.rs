@@ -16,9 +16,6 @@ use crate::connection::Connection;
 use crate::listener::{Arrival, Limits, Listener, accept, finish};
 use crate::tls::{Protocol, ServerTls};
 
-/// How many connections may wait for the listener behind the entrance.
-const WAITING: usize = 4096;
-
 /// Takes the connections of a port, and shakes hands with members that come for the log; the others
 /// go on to the [`Listener`] behind it.
 ///
@@ -44,7 +41,7 @@ impl Entrance {
     /// # Errors
     /// The port has no address, or cannot be handed over to another runtime.
     pub fn new(tcp: TcpListener, tls: ServerTls, limits: Limits) -> io::Result<(Self, Listener)> {
-        let (others, arrivals) = mpsc::channel(WAITING);
+        let (others, arrivals) = mpsc::channel(limits.waiting());
         let address = tcp.local_addr()?;
         let listener = Listener::behind(arrivals, address, tls.clone(), limits);
         let entrance = Self {

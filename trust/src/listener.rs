@@ -56,6 +56,25 @@ impl Default for Limits {
     }
 }
 
+impl Limits {
+    /// Those of a process that may have so many files open: whoever has not shown who it is takes
+    /// less than half of them, so that the log can always begin a segment.
+    pub fn within(files: u64) -> Self {
+        let usual = Self::default();
+        let share = usize::try_from(files / 16).unwrap_or(usize::MAX).max(1);
+        Self {
+            handshakes: usual.handshakes.min(share),
+            strangers: usual.strangers.min(share),
+            ..usual
+        }
+    }
+
+    /// How many connections may wait between the entrance and the listener behind it.
+    pub(crate) fn waiting(self) -> usize {
+        self.handshakes.saturating_mul(4).max(1)
+    }
+}
+
 /// Who is at the other end of a connection that was taken.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
@@ -342,5 +361,15 @@ mod tests {
         let socket = SockRef::from(&stream);
         assert!(socket.keepalive().unwrap());
         assert!(socket.tcp_keepalive_time().unwrap() <= Duration::from_secs(60));
+    }
+
+    #[test]
+    fn who_has_shown_nothing_takes_less_than_half_of_the_files() {
+        for files in [256, 1024, 4096, 16_384, 1 << 20] {
+            let limits = Limits::within(u64::try_from(files).unwrap_or_default());
+            // At the entrance, and behind it.
+            let taken = 2 * limits.handshakes + limits.waiting() + limits.strangers;
+            assert!(2 * taken < files, "{taken} of {files}");
+        }
     }
 }
