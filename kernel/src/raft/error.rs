@@ -97,10 +97,9 @@ pub enum RaftError {
         /// The cluster.
         cluster: ClusterId,
     },
-    /// The directory is empty, and the cluster knows this member as one that has confirmed entries:
-    /// to let it vote could lose them.
+    /// The directory lacks entries that this member has confirmed: to let it vote could lose them.
     #[error(
-        "the data directory of member {member} is empty, but cluster {cluster} knows it as a member that had data: remove member {member} from the cluster, and add this machine as a new one"
+        "the data directory of member {member} is empty or an older copy, and cluster {cluster} knows it as a member that had more: remove member {member} from the cluster, and add this machine as a new one"
     )]
     DataLost {
         /// This member.

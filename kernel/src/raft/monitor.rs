@@ -39,7 +39,7 @@ pub(crate) enum End {
     Failed(String),
     /// The cluster has removed it.
     Removed,
-    /// Its directory is empty, and must not be.
+    /// Its directory lacks entries that it has confirmed.
     DataLost,
 }
 
@@ -48,7 +48,7 @@ impl fmt::Display for End {
         match self {
             Self::Failed(reason) => f.write_str(reason),
             Self::Removed => f.write_str("it was removed from the cluster"),
-            Self::DataLost => f.write_str("its data directory is empty, and it had data"),
+            Self::DataLost => f.write_str("its data directory lacks what it had"),
         }
     }
 }

@@ -172,7 +172,7 @@ impl Receiver {
         refusal(
             Reason::DataLost,
             format!(
-                "the data directory of member {} is empty, but it had data: remove it, and add a new member",
+                "the data directory of member {} lacks what it had: remove it, and add a new member",
                 self.member
             ),
         )
@@ -275,7 +275,8 @@ impl Members for MemberService {
             AppendEntriesResponse::PartialSuccess(upto) => Ok(upto),
             AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
             AppendEntriesResponse::Conflict => match known {
-                Some(known) => Err(StreamAppendError::Conflict(known)),
+                // It has confirmed that entry to this very leader.
+                Some(_) => return Err(self.inner.lost()),
                 None => return Err(Status::internal("nothing is missing before the beginning")),
             },
         };

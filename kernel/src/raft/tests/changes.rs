@@ -13,7 +13,7 @@ use super::proxy::Way;
 use super::*;
 use crate::raft::message::envelope;
 use crate::raft::types::{Membership, Peer};
-use crate::raft::{ChangeError, RaftError, Role};
+use crate::raft::{ChangeError, Lane, RaftError, Role};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn while_clients_write_two_members_come_and_the_first_goes() {
@@ -210,6 +210,44 @@ async fn a_voter_whose_directory_was_emptied_takes_no_part_and_says_why() {
     assert!(cluster.lines(voter).is_empty());
     cluster.kill(voter);
     cluster.agree().await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_is_started_on_an_older_copy_of_its_directory_ends_and_says_why() {
+    // Only the leader to which it has confirmed more can know.
+    let mut cluster = Cluster::start_with(3, |config| {
+        config.election_min = Duration::from_secs(4);
+        config.election_max = Duration::from_secs(6);
+    })
+    .await;
+    cluster.write(&[1, 2, 3], "older").await;
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    let voter = [2, 3].into_iter().find(|id| *id != leader).unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let copy = elsewhere.path().join("copy");
+    let mut cp = std::process::Command::new("cp");
+    let copied = cp.arg("-r").arg(cluster.path(voter)).arg(&copy).status();
+    assert!(copied.unwrap().success());
+    cluster.write(&[leader], "newer").await;
+    let last = cluster.member(leader).members();
+    let last = last.iter().filter_map(|one| one.matched).max();
+    within(async {
+        let members = || cluster.member(leader).members();
+        while members().iter().any(|one| one.matched < last) {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    cluster.kill(voter);
+    // A build for tests has openraft panic where entries are answered by such a member.
+    cluster.set_lane(leader, voter, Lane::Bulk, Way::HELD);
+    cluster.move_to(voter, copy);
+    cluster.run(voter).await;
+    let reason = within(cluster.member(voter).stopped()).await;
+    assert!(matches!(reason, RaftError::DataLost { .. }), "{reason}");
+    cluster.kill(voter);
     cluster.shutdown().await;
 }
 
