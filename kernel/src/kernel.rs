@@ -37,6 +37,7 @@ use crate::raft::{
 };
 use crate::refusals::Refusals;
 use crate::relay::{Links, Relays};
+use crate::removal::Handed;
 use crate::sessions::Sessions;
 
 // A turn that is within its limit always fits an entry.
@@ -173,6 +174,8 @@ pub(crate) struct Inner {
     gathering: Gathering,
     /// Which agents are there, while this member leads.
     roll: Mutex<Option<Roll>>,
+    /// How far blobs are handed over for a removal that was asked for.
+    handed: tokio::sync::Mutex<Handed>,
     hearts: Hearts,
     metrics: Metrics,
     clock: Clock,
@@ -240,6 +243,7 @@ impl Kernel {
             sessions: Sessions::default(),
             gathering: Gathering::default(),
             roll: Mutex::default(),
+            handed: tokio::sync::Mutex::default(),
             hearts,
             metrics,
             clock: Clock::default(),
@@ -523,6 +527,10 @@ impl Kernel {
 
     pub(crate) fn sessions(&self) -> &Sessions {
         &self.inner.sessions
+    }
+
+    pub(crate) fn handed(&self) -> &tokio::sync::Mutex<Handed> {
+        &self.inner.handed
     }
 
     /// Which agents are there, where this member leads; hold it for a moment only.

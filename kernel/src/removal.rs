@@ -23,6 +23,8 @@ use crate::raft::{ChangeError, MemberView, ReadError, Role};
 const ANSWER: Duration = Duration::from_secs(1);
 /// Between two looks at who does.
 const LOOK: Duration = Duration::from_millis(50);
+/// How long whoever asks for a removal waits for blobs to be handed over.
+const BEFOREHAND: Duration = Duration::from_secs(8);
 /// How long blobs are handed over at a time, before other changes have their turn.
 const HANDING: Duration = Duration::from_secs(20);
 
@@ -60,11 +62,41 @@ impl Kernel {
                 return Ok(());
             }
             match objection(&state, &self.member().members(), member) {
-                None => return Ok(()),
+                None => return self.ensure_blobs_stay(member).await,
                 Some(_) if Instant::now() < deadline => sleep(LOOK).await,
                 Some(refusal) => return Err(AdmitError::Refused(refusal).into()),
             }
         }
+    }
+
+    /// Has those that stay hold every blob while the member that goes is still one: a leader that is
+    /// dismissed can do nothing else until it is out.
+    async fn ensure_blobs_stay(&self, member: MemberId) -> Result<(), MembersError> {
+        // Who does not answer has nothing to hand over.
+        let members = self.member().members();
+        let answers = |one: &MemberView| one.id == member.0 && one.is_reachable == Some(true);
+        if !members.iter().any(answers) {
+            return Ok(());
+        }
+        // Whoever asks again goes on where this ends.
+        let mut handed = self.handed().lock().await;
+        let handing = self.hand_blobs_over(member, &mut handed);
+        let why = match timeout(BEFOREHAND, handing).await {
+            Ok(Ok(())) => {
+                *handed = Handed::default();
+                // Somebody may have died meanwhile.
+                let objection = objection(&self.state(), &self.member().members(), member);
+                return objection.map_or(Ok(()), |one| Err(AdmitError::Refused(one).into()));
+            }
+            Ok(Err(why)) => why,
+            Err(_) => "they are still fetching blobs".to_owned(),
+        };
+        let refusal = Refusal {
+            code: Code::MemberRefused.into(),
+            message: format!("the others cannot do without {member} yet: {why}"),
+            hint: "see that they have room on their disks, and ask again".to_owned(),
+        };
+        Err(AdmitError::Refused(refusal).into())
     }
 
     /// Makes it so that a member that is dismissed may be taken out of the log now.
@@ -81,15 +113,17 @@ impl Kernel {
             objection.map_or(Ok(()), |refusal| Err(refusal.message))
         };
         look()?;
-        let in_time = timeout(HANDING, self.hand_blobs_over(handed)).await;
+        let in_time = timeout(HANDING, self.hand_blobs_over(member, handed)).await;
         in_time.map_err(|_| "those that stay are still fetching blobs")??;
         look()
     }
 
     /// Has a quorum of the voters that stay hold each blob that is recorded.
-    async fn hand_blobs_over(&self, handed: &mut Handed) -> Result<(), String> {
+    async fn hand_blobs_over(&self, going: MemberId, handed: &mut Handed) -> Result<(), String> {
         let (state, members) = (self.state(), self.member().members());
-        let stays = |one: &&MemberView| one.role == Role::Voter && !is_dismissed(&state, one.id);
+        let stays = |one: &&MemberView| {
+            one.role == Role::Voter && one.id != going.0 && !is_dismissed(&state, one.id)
+        };
         let to: Vec<u64> = members.iter().filter(stays).map(|one| one.id).collect();
         let quorum = to.len() / 2 + 1;
         if handed.to != to {

@@ -128,3 +128,26 @@ async fn those_that_stay_hold_every_blob_before_a_member_goes_and_a_lost_one_hol
     change(&peers[at], remove).await.unwrap();
     assert_eq!(others.map(has), [true, true]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_blobs_the_others_cannot_keep_is_not_dismissed() {
+    let peers = start().trio().await;
+    let digest = peers[0]
+        .kernel
+        .put_blob(b"precious".to_vec())
+        .await
+        .unwrap();
+    let has = |peer: &Peer| peer.kernel.blobs().has(&digest);
+    until("on all", async || peers.iter().all(has)).await;
+    let at = leader(&peers).await;
+    for other in [1, 2].map(|step| &peers[(at + step) % 3]) {
+        // Nothing can be written where a folder is.
+        let folder = other.kernel.config().data_dir.join("blobs");
+        std::fs::create_dir(folder.join(format!(".{}.part", digest.hex()))).unwrap();
+        std::fs::remove_file(folder.join(digest.hex())).unwrap();
+    }
+    let member = peers[at].id();
+    let remove = MemberChange::Remove { member };
+    change(&peers[at], remove).await.unwrap_err();
+    assert!(!peers[at].kernel.state().members[&member].is_dismissed());
+}

@@ -308,6 +308,8 @@ impl Partial {
             return Err(BlobError::TooLarge);
         }
         let written = self.file.write_all(piece);
+        // On a full disk it would keep the room that the log needs.
+        let written = written.inspect_err(|_| drop(fs::remove_file(&self.path)));
         written.map_err(Blobs::failed(&self.path))
     }
 
