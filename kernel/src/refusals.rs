@@ -13,11 +13,14 @@ use std::path::{Path, PathBuf};
 use kelson_kernel_core::access::Who;
 use kelson_model::audit::RefusedRow;
 use kelson_model::request::Refusal;
+use kelson_model::text;
 use kelson_model::time::WallTime;
 use tokio::sync::mpsc;
 
 /// Bytes after which a file is put aside, in place of the one before.
 const FILE_BYTES: u64 = 4 << 20;
+/// Bytes of what was asked for that are kept.
+const WHAT_BYTES: usize = 256;
 /// Rows that may wait for the disk.
 const WAITING: usize = 1024;
 /// How many rows are told, the newest.
@@ -42,6 +45,8 @@ impl Refusals {
 
     /// Notes that somebody was refused something.
     pub(crate) fn note(&self, at: WallTime, who: &Who, what: &str, refusal: &Refusal) {
+        // Whoever asks chooses its length.
+        let what = text::cut(what, WHAT_BYTES);
         tracing::info!(?who, what, %refusal, "refused");
         let actor = match who {
             Who::Known(known) => Some(known.name.clone()),
@@ -52,9 +57,9 @@ impl Refusals {
             member: self.member.clone(),
             actor,
             from: who.from().map(|from| from.to_string()),
-            what: what.to_owned(),
+            what,
             code: refusal.code.to_string(),
-            message: refusal.message.clone(),
+            message: text::message(&refusal.message),
         };
         // Where the disk is behind, it stands in the log of the process alone.
         let _ = self.rows.try_send(row);

@@ -110,6 +110,18 @@ impl Stage {
         self.send(own, format!("{head}{body}")).await
     }
 
+    /// Sends a body as whoever has this token.
+    pub(crate) async fn post_by_token(&self, token: &str, path: &str, body: Value) -> (u16, Value) {
+        let body = body.to_string();
+        let length = body.len();
+        let request = format!(
+            "POST {path} HTTP/1.1\r\nHost: one.example:7460\r\nConnection: close\r\n\
+             Authorization: Bearer {token}\r\nContent-Type: application/json\r\n\
+             Content-Length: {length}\r\n\r\n{body}"
+        );
+        self.send(None, request).await
+    }
+
     /// Asks as whoever has this token.
     pub(crate) async fn get_by_token(&self, token: &str, path: &str) -> (u16, Value) {
         let request = format!(

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use kelson_kernel_core::command::{Command, LockOut};
 use kelson_trust::{Connection, Protocol};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,7 +27,7 @@ async fn ask(connection: &mut Connection, path: &str, token: &str) -> String {
 }
 
 #[tokio::test]
-async fn whoever_never_shows_who_they_are_loses_their_place_whatever_they_ask() {
+async fn whoever_never_shows_who_they_are_or_is_locked_out_loses_their_place() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let asked = json!({"role": "reader", "name": "alice", "ttl": "1h", "uses": 0});
@@ -43,4 +44,12 @@ async fn whoever_never_shows_who_they_are_loses_their_place_whatever_they_ask() 
     let ended = timeout(DEADLINE, stranger.read_u8()).await;
     ended.unwrap().unwrap_err();
     assert_eq!(ask(&mut alice, "/v1/kinds", &token).await, "200");
+    let who = "alice".parse().unwrap();
+    let lock = Command::LockOut(LockOut { who });
+    stage.kernel.propose(lock).await.unwrap();
+    pause();
+    advance(Duration::from_secs(60)).await;
+    resume();
+    let ended = timeout(DEADLINE, alice.read_u8()).await;
+    ended.unwrap().unwrap_err();
 }

@@ -6,6 +6,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+/// The name of the administrator whom a cluster certifies when it is founded.
+pub const FIRST_ADMIN: &str = "admin";
+
 /// What somebody is to a cluster. A role of people holds those before it: an administrator may do
 /// what an operator may. The roles of machines hold no other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_kernel::Place;
-use kelson_model::access::Role;
+use kelson_model::access::{FIRST_ADMIN, Role};
 use kelson_model::framework::Ceiling;
 use kelson_trust::{
     Addresses, Authority, Credentials, Identity, MACHINE_LIFE, PERSON_LIFE, Proof, TrustFolder,
@@ -138,7 +138,7 @@ impl<'a> Founding<'a> {
             role,
             name,
         };
-        let person = of(Role::Admin, "admin".to_owned());
+        let person = of(Role::Admin, FIRST_ADMIN.to_owned());
         let person = authority.issue(&person, &[], now, PERSON_LIFE)?;
         let credentials = Credentials {
             addresses: Addresses::new(&[&own.address])?,

@@ -108,7 +108,7 @@ impl Who {
 
 impl Known {
     /// The groups that they are in.
-    fn groups(&self) -> &[Subject] {
+    pub fn groups(&self) -> &[Subject] {
         match &self.proof {
             Proof::Provided { groups, .. } => groups,
             Proof::Certificate { .. } | Proof::Token(_) => &[],

@@ -342,9 +342,10 @@ pub(crate) async fn admit(
     }
     // What anybody may ask for shows nothing.
     if !roles.is_empty()
+        && let Who::Known(known) = &who
         && let Some(shown) = request.extensions().get::<Shown>()
     {
-        shown.note();
+        shown.note(&kernel, known);
     }
     request.extensions_mut().insert(who.clone());
     let answer = next.run(request).await;

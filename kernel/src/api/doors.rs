@@ -3,14 +3,13 @@
 //! *Guarantees:* many streams share a connection, and one of which nothing is read at the moment
 //! holds up none of the others, unless there are dozens of them. At the end no new connection is
 //! taken, and those that stand finish what they are at. Other members are let in first, whatever
-//! the others ask for. Whoever does not show who they are keeps a connection for half a minute at
-//! the most.
+//! the others ask for. Whoever does not show who they are, or has lost all rights since, keeps a
+//! connection for half a minute at the most.
 
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
@@ -20,6 +19,7 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
+use kelson_kernel_core::access::Known;
 use kelson_model::id::MemberId;
 use kelson_trust::{Connection, Entrance, Listener, Peer};
 use tokio::sync::watch;
@@ -48,18 +48,25 @@ const LAST: Duration = Duration::from_secs(20);
 #[derive(Debug, Clone)]
 pub(crate) struct Caller(pub(crate) Peer);
 
-/// Whether somebody has shown on a connection who they are: an extension of each request, too.
-#[derive(Debug, Clone)]
-pub(super) struct Shown(Arc<AtomicBool>);
+/// Who has last shown who they are on a connection without a certificate: an extension of its
+/// requests, too.
+#[derive(Clone, Default)]
+pub(super) struct Shown(Arc<Mutex<Option<(Kernel, Known)>>>);
 
 impl Shown {
     /// Somebody has.
-    pub(super) fn note(&self) {
-        self.0.store(true, Ordering::Relaxed);
+    pub(super) fn note(&self, kernel: &Kernel, known: &Known) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = Some((kernel.clone(), known.clone()));
     }
 
-    fn is_so(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+    /// Whether somebody has, by something that still holds.
+    fn holds(&self) -> bool {
+        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last.as_ref().is_some_and(|(kernel, known)| {
+            let rights = kernel.rules(&kernel.state()).rights(known);
+            rights.is_ok_and(|rights| !rights.is_empty())
+        })
     }
 }
 
@@ -109,12 +116,14 @@ async fn serve_one(
     let router = TowerToHyperService::new(router);
     // Who is known may be silent: there is a place for each of them.
     let is_known = !peer.is_secure || peer.certified.is_some();
-    let shown = Shown(Arc::new(AtomicBool::new(is_known)));
+    let shown = Shown::default();
     let shows = shown.clone();
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         let caller = ConnectInfo(Caller(peer.clone()));
         request.extensions_mut().insert(caller);
-        request.extensions_mut().insert(shows.clone());
+        if !is_known {
+            request.extensions_mut().insert(shows.clone());
+        }
         let answer = router.call(request);
         async move { Ok::<_, Infallible>(answer.await.unwrap_or_else(|never| match never {})) }
     });
@@ -129,9 +138,12 @@ async fn serve_one(
     let serving = builder.serve_connection_with_upgrades(TokioIo::new(connection), service);
     let mut serving = pin!(serving);
     let unknown_after = async |time: Duration| {
-        sleep(time).await;
-        if shown.is_so() {
+        if is_known {
             std::future::pending::<()>().await;
+        }
+        sleep(time).await;
+        while shown.holds() {
+            sleep(time).await;
         }
     };
     let is_over = tokio::select! {

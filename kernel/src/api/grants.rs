@@ -8,16 +8,19 @@ use kelson_kernel_core::access::{Ground, Place, Right, Who, judge};
 use kelson_kernel_core::command::{Command, GrantRole, LetIn, LockOut, RevokeRole, SetProvider};
 use kelson_kernel_core::record::{KeySource, Provider};
 use kelson_model::access::{Role, Subject};
+use kelson_model::code::Code;
 use kelson_model::grant::{
     AccessAnswer, AccessChange, AccessCheck, AccessList, AccessRequest, GrantView, LockoutView,
     ProviderView, RightView,
 };
 use kelson_model::object::Namespace;
 use kelson_model::report::API_VERSION;
+use kelson_model::request::Refusal;
 use kelson_trust::ProviderKeys;
 use serde::Deserialize;
 
 use super::http::{Answered, Failure, reply};
+use super::reads::{self, Freshness};
 use super::tokens::{done, parse};
 use crate::kernel::Kernel;
 
@@ -26,7 +29,7 @@ pub(super) async fn list(
     Shared(kernel): Shared<Kernel>,
     Extension(who): Extension<Who>,
 ) -> Answered {
-    let state = kernel.state();
+    let state = reads::state(&kernel, Freshness::Linearizable).await?;
     let rules = kernel.rules(&state);
     let is_own = |namespace: &Option<Namespace>| {
         let place = Place::of(namespace.as_ref());
@@ -116,6 +119,16 @@ pub(super) async fn change(
         AccessChange::Revoke { who, namespace } => {
             Command::RevokeRole(RevokeRole { who, namespace })
         }
+        AccessChange::Lock { who: group } if is_in(&who, &group) => {
+            let refusal = Refusal {
+                code: Code::GrantRefused.into(),
+                message: format!(
+                    "who asks is in {group}, and might leave nobody who can unlock it"
+                ),
+                hint: "let an administrator do it who is not".to_owned(),
+            };
+            return Err(Failure::of(axum::http::StatusCode::CONFLICT, refusal));
+        }
         AccessChange::Lock { who } => Command::LockOut(LockOut { who }),
         AccessChange::Unlock { who } => Command::LetIn(LetIn { who }),
         AccessChange::Provider(view) => {
@@ -127,6 +140,11 @@ pub(super) async fn change(
     done(kernel.propose_for(&who, principal, command).await)?;
     let revision = kernel.state().rules;
     reply(AccessAnswer { revision })
+}
+
+/// Groups stand in what somebody shows, and never in the state.
+fn is_in(who: &Who, group: &Subject) -> bool {
+    matches!(who, Who::Known(known) if known.groups().contains(group))
 }
 
 /// What is asked about somebody.
@@ -153,7 +171,7 @@ pub(super) async fn check(
         namespace,
     }) = question.map_err(|error| Failure::bad(error.body_text()))?;
     let place = Place::of(namespace.as_ref());
-    let state = kernel.state();
+    let state = reads::state(&kernel, Freshness::Linearizable).await?;
     let rules = kernel.rules(&state);
     let denied = |refusal| Failure::of(axum::http::StatusCode::FORBIDDEN, refusal);
     let (name, rights) = match (who, &asker) {

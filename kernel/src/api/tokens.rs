@@ -19,6 +19,7 @@ use kelson_trust::{Token, hash_of, is_same_hash};
 use serde::de::DeserializeOwned;
 
 use crate::api::http::{Answered, Failure, list, reply};
+use crate::api::reads::{self, Freshness};
 use crate::kernel::Kernel;
 use crate::proposing::SubmitError;
 use crate::trust::Trust;
@@ -107,7 +108,7 @@ pub(super) async fn list_tokens(
     Shared(kernel): Shared<Kernel>,
     Extension(who): Extension<Who>,
 ) -> Answered {
-    let state = kernel.state();
+    let state = reads::state(&kernel, Freshness::Linearizable).await?;
     let rules = kernel.rules(&state);
     let is_own = |token: &TokenRecord| {
         let place = Place::of(token.namespace.as_ref());

@@ -1,6 +1,6 @@
 //! CreateToken: gives out a token, by which machines join or a person is let in.
 
-use kelson_model::access::Role;
+use kelson_model::access::{FIRST_ADMIN, Role};
 use kelson_model::code::Code;
 use kelson_model::id::{Digest, TokenId};
 use kelson_model::object::Namespace;
@@ -16,6 +16,10 @@ use crate::state::State;
 const LONGEST: Millis = Millis(366 * 24 * 60 * 60 * 1000);
 /// How many machines may join by one token, at most.
 const MOST_USES: u32 = 1000;
+/// How many tokens may hold in a namespace at the top and those below it.
+const MOST_OF_ONE: usize = 200;
+/// How many may hold in all namespaces together.
+const MOST_OF_ALL: usize = 800;
 /// Longest name of a person, in bytes.
 const NAME_BYTES: usize = 64;
 
@@ -58,6 +62,9 @@ pub(super) fn apply(
             "revoke some: kelson token revoke",
         ));
     }
+    if let Some(namespace) = &command.namespace {
+        ensure_share_left(state, namespace)?;
+    }
     // No two entries have one index.
     let id = TokenId(context.index.0);
     let name = if command.name.is_empty() {
@@ -86,6 +93,25 @@ pub(super) fn apply(
     Ok(Reply::TokenCreated { token: id })
 }
 
+/// Whoever administers a namespace leaves tokens to other namespaces, and all of them to the
+/// cluster, whose machines join by them.
+fn ensure_share_left(state: &State, namespace: &Namespace) -> Result<(), Refusal> {
+    let around = std::iter::successors(Some(namespace.clone()), Namespace::parent).last();
+    let top = around.as_ref().unwrap_or(namespace);
+    let bound = state.tokens.values();
+    let bound = bound.filter_map(|token| token.namespace.as_ref());
+    let (own, others): (Vec<_>, Vec<_>) = bound.partition(|one| one.is_within(top));
+    let message = if own.len() >= MOST_OF_ONE {
+        format!("there are {MOST_OF_ONE} tokens that hold in {top} and below")
+    } else if own.len() + others.len() >= MOST_OF_ALL {
+        format!("there are {MOST_OF_ALL} tokens that hold in namespaces")
+    } else {
+        return Ok(());
+    };
+    let hint = "revoke some: kelson token revoke";
+    Err(refusal(Code::TooMuchAtOnce, message, hint))
+}
+
 /// What is wrong with it, where something is.
 fn objection(command: &CreateToken) -> Option<String> {
     // What has a colon names groups, and people of an identity provider.
@@ -93,6 +119,11 @@ fn objection(command: &CreateToken) -> Option<String> {
     if command.name.len() > NAME_BYTES || !command.name.bytes().all(is_plain) {
         return Some(format!(
             "a name has at most {NAME_BYTES} printable characters of ASCII, without spaces and colons"
+        ));
+    }
+    if command.name == FIRST_ADMIN && command.namespace.is_some() {
+        return Some(format!(
+            "{FIRST_ADMIN} is the name of who administers everything"
         ));
     }
     if command.ttl.0 == 0 || command.ttl > LONGEST {

@@ -1,5 +1,6 @@
 //! DismissMember: takes a member out for good.
 
+use kelson_model::access::Role;
 use kelson_model::id::MemberId;
 use kelson_model::request::Refusal;
 
@@ -9,7 +10,7 @@ use crate::record::MemberRecord;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Dismisses a member; its record stays, so that it can be told.
+/// Dismisses a member; its record stays, so that it can be told, and its token goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DismissMember {
     /// Which one.
@@ -42,6 +43,13 @@ pub(super) fn apply(
         None,
         format!("{id} ({}) was removed", known.description.name),
     ));
+    // By the token that it has joined by, its machine would be given the key of the CA again.
+    let tokens = state.tokens.values();
+    let of_members = tokens.filter(|token| token.role == Role::Member);
+    let known_to_it = of_members.filter(|token| token.joined.iter().any(|one| one.id == id.0));
+    for token in known_to_it.map(|token| token.id).collect::<Vec<_>>() {
+        state.drop_token(token);
+    }
     state.put_member(MemberRecord {
         dismissed: Some(context.now),
         ..(*known).clone()

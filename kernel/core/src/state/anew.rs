@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use kelson_model::access::FIRST_ADMIN;
 use kelson_model::agent::AgentState;
 use kelson_model::id::{Digest, MemberId};
 
@@ -14,9 +15,9 @@ impl State {
     ///
     /// Indexes and ids go on behind `skipped` others, which the old cluster may have given since.
     /// Who spoke to the old one is a stranger to the new: members, tokens, and clients, whose
-    /// requests are refused and never taken for new ones. It has a CA of its own. Agents are waited
-    /// for; each comes back by being told to, and takes the orders of the new cluster for newer
-    /// ones. `missing` blobs are forgotten.
+    /// requests are refused and never taken for new ones. It has a CA of its own, whose first
+    /// administrator is not locked out. Agents are waited for; each comes back by being told to,
+    /// and takes the orders of the new cluster for newer ones. `missing` blobs are forgotten.
     pub fn founded_anew(&self, cluster: &str, skipped: u64, missing: &[Digest]) -> Self {
         let mut records = Records::clone(&self.records);
         let skip = |number: &mut u64| *number = number.saturating_add(skipped);
@@ -30,6 +31,7 @@ impl State {
         records.members = OrdMap::new();
         records.last_member = MemberId::default();
         records.tokens = OrdMap::new();
+        records.lockouts.remove(FIRST_ADMIN);
         records.authorities = None;
         records.followers = OrdMap::new();
         records.clients = OrdMap::new();

@@ -1,11 +1,14 @@
-use kelson_kernel_core::command::{Command, CreateToken, RegisterAgent, RevokeToken, UseToken};
+use kelson_kernel_core::command::{
+    Command, CreateToken, DismissMember, RegisterAgent, RevokeToken, UseToken,
+};
 use kelson_kernel_core::record::MOST_TOKENS;
 use kelson_kernel_core::{Entry, Reply};
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::enrol::Joining;
-use kelson_model::id::{AgentId, Digest, TokenId};
+use kelson_model::id::{AgentId, Digest, MemberId, TokenId};
+use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::session::SessionEnd;
@@ -159,6 +162,10 @@ fn tokens_that_cannot_be_are_not_made() {
         create(Role::Agent, 1001),
         create(Role::Reader, 1),
         in_namespace,
+        CreateToken {
+            namespace: Some(ns("shop")),
+            ..named("admin")
+        },
         named("al ice"),
         named(&"x".repeat(65)),
         living(0),
@@ -184,6 +191,51 @@ fn so_many_tokens_hold_at_a_time_and_those_that_have_expired_make_room() {
     world.wait(60_000);
     world.token(create(Role::Reader, 0));
     assert_eq!(world.state.tokens.len(), 1);
+}
+
+#[test]
+fn namespaces_leave_tokens_to_each_other_and_to_the_cluster() {
+    let mut world = World::new();
+    let within = |namespace: &str| CreateToken {
+        namespace: Some(ns(namespace)),
+        ..create(Role::Reader, 0)
+    };
+    let is_too_much = |world: &mut World, namespace: &str| {
+        let refusal = world.refused(Command::CreateToken(within(namespace)));
+        assert_eq!(refusal.code, Code::TooMuchAtOnce);
+    };
+    for top in ["a", "b", "c", "d"] {
+        for _ in 0..200 {
+            world.token(within(top));
+        }
+        is_too_much(&mut world, &format!("{top}/below"));
+    }
+    is_too_much(&mut world, "e");
+    world.token(create(Role::Agent, 1));
+}
+
+#[test]
+fn a_member_that_was_removed_gets_nothing_by_the_token_that_it_joined_by() {
+    let mut world = World::new();
+    let token = world.token(create(Role::Member, 3));
+    let of = |name: &str| UseToken {
+        joining: Joining::Member(MemberDescription {
+            name: name.to_owned(),
+            address: format!("{name}.example:7460"),
+            version: "1".to_owned(),
+            supports: Supports {
+                oldest: 0,
+                newest: u32::MAX,
+            },
+        }),
+        ..joining(token, name)
+    };
+    joined(&mut world, of("one"));
+    let member = MemberId(joined(&mut world, of("two")).0);
+    assert_eq!(joined(&mut world, of("two")).0, member.0);
+    world.done(Command::DismissMember(DismissMember { member }));
+    refused(&mut world, Command::UseToken(of("two")));
+    refused(&mut world, Command::UseToken(of("anew")));
 }
 
 #[test]
