@@ -69,7 +69,7 @@ impl Kernel {
         }
     }
 
-    /// Has those that stay hold every blob while the member that goes is still one: a leader that is
+    /// Has those that stay hold every blob while who goes is still a member: a leader that is
     /// dismissed can do nothing else until it is out.
     async fn ensure_blobs_stay(&self, member: MemberId) -> Result<(), MembersError> {
         // Who does not answer has nothing to hand over.

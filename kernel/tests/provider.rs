@@ -1,6 +1,6 @@
 //! People who show a token of an identity provider.
 
-#![expect(clippy::unwrap_used, reason = "tests")]
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use kelson_model::access::Role;
 use serde_json::{Value, json};

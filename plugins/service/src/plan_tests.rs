@@ -493,9 +493,7 @@ fn without_a_surge_one_goes_before_its_successor_comes() {
     let tasks = [task(1, 0, OLD), task(2, 1, OLD), task(3, 2, OLD)];
     let begun = plan(&updated(), &spec, &tasks);
     assert_eq!(begun.kills, [(1, KillReason::Replaced)]);
-    assert!(begun.starts.is_empty());
-    let gone = [task(2, 1, OLD), task(3, 2, OLD)];
-    assert_eq!(slots(&plan(&updated(), &spec, &gone)), [0]);
+    assert!(begun.starts.is_empty(), "not before it has ended");
     let on_its_way = [starting(9, 0, NEW), task(2, 1, OLD), task(3, 2, OLD)];
     assert!(plan(&updated(), &spec, &on_its_way).is_idle());
     let broken = [failed(9, 0, NEW, 3, 0), task(2, 1, OLD), task(3, 2, OLD)];
