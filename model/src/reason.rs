@@ -104,8 +104,6 @@ words! {
         RolledBack,
         /// A framework that git has no more, while objects of its kinds are there.
         InUse,
-        /// Git asks for a volume that is smaller than it is.
-        VolumeShrinks,
     }
 }
 

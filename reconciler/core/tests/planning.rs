@@ -450,7 +450,7 @@ fn objects_of_another_source_are_left_alone() {
 }
 
 #[test]
-fn a_volume_that_would_shrink_is_named_and_the_object_left_as_it_is() {
+fn a_size_of_a_volume_that_was_mistyped_can_be_taken_back() {
     let with = |name: &str, size: &str, path: &str| {
         let text = format!(
             "apiVersion: kelson/v1\nkind: Service\nmetadata: {{name: db, namespace: shop}}\nspec:\n  run: {{command: db}}\n  volumes: [{{name: {name}, size: {size}, path: {path}}}]\n"
@@ -458,15 +458,7 @@ fn a_volume_that_would_shrink_is_named_and_the_object_left_as_it_is() {
         load_commit(&[("db.yaml", text.as_bytes())])
     };
     let observed = accepted_all(&with("data", "10Gi", "data"));
-    let smaller = plan_of(&with("data", "9Gi", "other"), &observed);
-    assert_eq!(whys(&smaller), [("db".to_owned(), Why::VolumeShrinks)]);
-    let said = &smaller.report[0].message;
-    assert!(
-        said.starts_with("volume data has 10Gi and never shrinks"),
-        "{said}"
-    );
-    assert!(smaller.steps.is_empty());
-    for loaded in [with("data", "11Gi", "data"), with("new", "1Gi", "data")] {
+    for loaded in [with("data", "9Gi", "other"), with("new", "1Gi", "data")] {
         let plan = plan_of(&loaded, &observed);
         assert_eq!(kinds_of(&plan), [(StepKind::Update, "db".to_owned())]);
     }

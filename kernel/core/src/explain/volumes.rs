@@ -19,8 +19,8 @@ use crate::volumes::{awaited_for, wanted_of};
 /// Volumes that are told of, at most.
 const MOST_VOLUMES: usize = 10;
 
-/// One line for each volume of an object that is gone, or smaller than it should be, and for each
-/// slot whose volumes are on several agents.
+/// One line for each volume of an object that is gone, or of another size than is asked for, and
+/// for each slot whose volumes are on several agents.
 pub(super) fn explain_volumes(state: &State, object: &Object) -> Vec<Explanation> {
     let newest = object.generation_of(object.generation);
     let templates = || newest.into_iter().flat_map(|newest| &newest.templates);
@@ -38,8 +38,12 @@ pub(super) fn explain_volumes(state: &State, object: &Object) -> Vec<Explanation
             );
             return Some(line("VolumeMissing", message));
         }
-        (wish.size > volume.size && volume.orphaned.is_none()).then(|| {
+        (wish.size != volume.size && volume.orphaned.is_none()).then(|| {
             let (has, wanted) = (volume.size.for_people(), wish.size.for_people());
+            if wish.size < volume.size {
+                let message = format!("{which} keeps {has} where {wanted} are asked for");
+                return line("VolumeLarge", format!("{message}: a volume never shrinks"));
+            }
             let left = left_on(state, agent, &object.key.namespace).for_people();
             let message =
                 format!("{which} has {has} where {wanted} are asked for: {agent} has {left} left");

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use kelson_model::id::Revision;
 use kelson_model::object::{DesiredObject, DriftPolicy, ObjectKey};
-use kelson_model::quantity::Bytes;
 use kelson_model::reason::HoldReason;
-use serde_json::Value;
 
 use super::holds::Holds;
 use super::prune::{leaving, prune};
@@ -120,11 +118,6 @@ fn want(
         }
         return;
     }
-    if let Some(why) = shrinks(&differences) {
-        plan.report
-            .push(line(&desired.key, Why::VolumeShrinks, why));
-        return;
-    }
     let is_drift = live.by_hand.is_some() && !has_git_changed(desired, live, context.kinds);
     if is_drift && desired.lifecycle.drift == DriftPolicy::Report {
         plan.report.push(line(
@@ -139,24 +132,6 @@ fn want(
     }
     let fields = changes(object, differences);
     plan.steps.push(step(StepKind::Update, fields, is_drift));
-}
-
-/// Says which volume would be smaller than it is.
-fn shrinks(differences: &[Difference]) -> Option<String> {
-    differences.iter().find_map(|difference| {
-        let volume = difference.at.strip_suffix(".size")?;
-        let (_, name) = volume.strip_suffix(']')?.rsplit_once("volumes[")?;
-        // Another name at the same place is another volume.
-        let renamed = format!("{volume}.name");
-        let is_another = differences.iter().any(|other| other.at == renamed);
-        let size = |value: &Option<Value>| value.as_ref()?.as_str()?.parse::<Bytes>().ok();
-        let (wanted, has) = (size(&difference.desired)?, size(&difference.live)?);
-        (wanted < has && !is_another).then(|| {
-            format!(
-                "volume {name} has {has} and never shrinks: write `size: {has}`, or another name for a new one"
-            )
-        })
-    })
 }
 
 fn changes(object: &LoadedObject, differences: Vec<Difference>) -> Vec<FieldChange> {

@@ -115,8 +115,6 @@ pub enum Why {
     RolledBack,
     /// A framework that no manifest wants is in force as long as it has objects.
     InUse,
-    /// Git asks for a volume that is smaller than it is, and none ever shrinks.
-    VolumeShrinks,
 }
 
 impl Why {
@@ -132,7 +130,6 @@ impl Why {
             Self::OtherSource => KeptReason::OtherSource,
             Self::RolledBack => KeptReason::RolledBack,
             Self::InUse => KeptReason::InUse,
-            Self::VolumeShrinks => KeptReason::VolumeShrinks,
         }
     }
 }

@@ -422,6 +422,10 @@ fn a_volume_grows_under_its_task_as_far_as_there_is_room_and_never_shrinks() {
     assert_eq!(size_with(128), (512, order + 1));
     assert_eq!(size_with(4096), (512, order + 1), "the agent has 1Gi");
     assert_eq!(disk(&world, agent), 512);
+    world.serve(&key, with_volume(spec("a", 1), 128));
+    let memory = kelson_kernel_core::round::RoundMemory::default();
+    let lines = kelson_kernel_core::explain_object(&world.state, &memory, &key, world.now);
+    assert!(lines.unwrap().iter().any(|it| it.reason == "VolumeLarge"));
 }
 
 #[test]
