@@ -133,14 +133,31 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
         );
         if is_missing {
             let others = sieve.others();
-            let message = format!("{tasks} {wait}: no agent has {constraint}{others}");
+            let which = if others.is_empty() {
+                ""
+            } else {
+                " that is left"
+            };
+            let message = format!("{tasks} {wait}: no agent{which} has {constraint}{others}");
             return line("Constraints", message);
+        }
+    }
+    let counted = template.placement.constraints.iter();
+    for constraint in counted.filter(|one| one.is_about_all() && demand.agent.is_none()) {
+        let name = &constraint.attribute;
+        if sieve.is_empty_without(
+            |agents| format!("{agents} without the attribute {name}"),
+            |agent| attribute(agent, name).is_some(),
+        ) {
+            let others = sieve.others();
+            let why = format!("{constraint} counts by {name}, which no agent has{others}");
+            return line("Constraints", format!("{tasks} {wait}: {why}"));
         }
     }
     let suiting = sieve.left.clone();
     if sieve.is_empty_without(
         |agents| format!("{agents} without room"),
-        |agent| agent.claim.is_none() && agent.free().fits(wanted),
+        |agent| agent.free().fits(wanted),
     ) {
         let others = sieve.others();
         let message = no_room(&suiting, &template);
@@ -148,6 +165,17 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
         return line(
             "NoRoom",
             format!("{tasks} of {wanted} {wait}: {message}{others}{stay}"),
+        );
+    }
+    if sieve.is_empty_without(
+        |agents| format!("{agents} making room for others"),
+        |agent| agent.claim.is_none(),
+    ) {
+        let why = "every agent with room keeps it until tasks have given way or moved there";
+        let others = sieve.others();
+        return line(
+            "NoRoom",
+            format!("{tasks} of {wanted} {wait}: {why}{others}"),
         );
     }
     let with_room = sieve.left.clone();
@@ -158,7 +186,8 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
         )
     {
         let (others, kept) = (sieve.others(), explain_kept(&with_room, namespace));
-        let message = format!("{tasks} of {wanted} {wait}: {kept}{others}");
+        let stay = who_stays(state, demand, &suiting);
+        let message = format!("{tasks} of {wanted} {wait}: {kept}{others}{stay}");
         return line("Reserved", message);
     }
     let lacks = |agent: &Agent| FreeDevices::of(agent).pick(wanted).err();
