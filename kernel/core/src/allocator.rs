@@ -53,12 +53,12 @@ use self::precedence::MOST_OF_A_SEAT;
 use self::rooms::{Room, amount};
 use self::search::{Ground, Search};
 
-pub(crate) use self::domains::Domains;
+pub(crate) use self::domains::{Domains, still_suits};
 pub(crate) use self::pools::{Matcher, Matchers};
 pub(crate) use self::precedence::Precedence;
 pub(crate) use self::rooms::{Rooms, attribute, has_free_ports};
 pub(crate) use self::together::count_places;
-pub(crate) use self::victims::{Budgets, Claimant, Outlook, Victims, stated_part};
+pub(crate) use self::victims::{Budgets, Claimant, Outlook, Spare, Victims, stated_part};
 
 /// Most tasks that one seat is offered in one round, but for those that start together.
 pub(crate) const MAX_TASKS_PER_SEAT: u32 = 2000;
@@ -442,7 +442,10 @@ impl<'a> Cut<'a> {
             return Err(Skipped::Void);
         }
         let (wanted, namespace) = (&template.resources, &seat.namespace);
-        let claimed = self.rooms.claimed_for(demand);
+        let claimed = self.rooms.claimed_for(demand).filter(|room| {
+            let rooms = self.rooms.all().chain([*room]);
+            still_suits(self.state, demand, &template, &room.agent, rooms)
+        });
         let claimed = claimed.map(|room| {
             let count = room.count_of(&template, least, namespace);
             (room.agent.id, count)
@@ -572,6 +575,12 @@ impl<'a> Cut<'a> {
 
     /// Gives tasks of a demand the room that was made for them.
     fn place_in_claimed(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
+        // Where one task goes decides where the next one may, however much room was made.
+        let wanted = if is_apart(&wish.template) && wish.demand.agent.is_none() {
+            wanted.min(u32::from(wish.given.is_empty()))
+        } else {
+            wanted
+        };
         let mut placed = 0;
         for agent in wish.claimed.clone() {
             let is_meant = |room: &&Room| room.agent.id == agent && !wish.has_declined(room);

@@ -20,7 +20,7 @@ use kelson_model::priority::Priority;
 use kelson_model::quantity::Millis;
 use kelson_model::time::ClusterTime;
 
-use crate::allocator::{Budgets, Claimant, Outlook, Rooms, Victims};
+use crate::allocator::{Budgets, Claimant, Outlook, Rooms, Spare, Victims};
 use crate::command::Preempt;
 use crate::port::{Demand, SeatId};
 use crate::record::Agent;
@@ -86,10 +86,11 @@ impl Lookout {
         self.note_left(state, now);
         let mut budgets = Budgets::of(state);
         let mut taken = BTreeSet::new();
+        let mut spare = Spare::all(state);
         let mut wanted = Vec::new();
         let mut stays = BTreeSet::new();
         for (rank, seat, place, demand) in self.next_demands(state, now) {
-            let agents = self.agents_for(state, seat, demand, &taken, &mut budgets);
+            let agents = self.agents_for(state, seat, demand, (&taken, &mut spare), &mut budgets);
             if agents.is_empty() {
                 continue;
             }
@@ -176,14 +177,14 @@ impl Lookout {
         next
     }
 
-    /// The agents that are to make room for a demand, where least harm is done first; none of
-    /// those that are `taken` for others.
+    /// The agents that are to make room for a demand, where least harm is done first; none of those
+    /// that are `taken` for others, and none for tasks that fit into what others `spare`.
     fn agents_for(
         &mut self,
         state: &State,
         seat: &SeatId,
         demand: &Demand,
-        taken: &BTreeSet<AgentId>,
+        (taken, spare): (&BTreeSet<AgentId>, &mut Vec<Spare>),
         budgets: &mut Budgets,
     ) -> Vec<AgentId> {
         let Some(claimant) = Claimant::of(state, seat, demand) else {
@@ -212,6 +213,15 @@ impl Lookout {
             return victims.map(|victims| victims.agent).collect();
         }
         let mut left = claimant.left;
+        for spare in spare.iter_mut() {
+            // What is made for itself is counted already.
+            let claim = spare.agent.claim.as_ref();
+            let is_own = claim.is_some_and(|claim| claim.is_for(demand));
+            if left > 0 && !is_own && matchers.suits(&spare.agent) && domains.allow_at(&spare.agent)
+            {
+                left -= claimant.count_on(spare, left);
+            }
+        }
         let mut last = self.last;
         let mut found: Vec<Victims> = Vec::new();
         for agent in suiting.take(MOST_AGENTS) {
@@ -230,6 +240,7 @@ impl Lookout {
             }
             left = left.saturating_sub(victims.count);
             budgets.spend(state, &victims.tasks);
+            spare.extend(claimant.leaves(state, &victims));
             agents.push(victims.agent);
         }
         self.last = last;

@@ -12,6 +12,7 @@ use kelson_model::object::Namespace;
 use kelson_model::placement::{Constraint, Rule};
 use kelson_model::template::TaskTemplate;
 
+use super::pools::Matchers;
 use super::rooms::{Room, attribute};
 use crate::port::Demand;
 use crate::record::Agent;
@@ -115,7 +116,23 @@ impl Domains {
 
     /// Whether an agent may take one more task; one that may not will not in this round.
     pub(crate) fn allow(&self, room: &Room) -> bool {
-        self.domains.iter().all(|domain| domain.allows(room))
+        self.allow_at(&room.agent)
+    }
+
+    /// The same of an agent, whatever it has left.
+    pub(crate) fn allow_at(&self, agent: &Agent) -> bool {
+        self.domains.iter().all(|domain| domain.allows(agent))
+    }
+
+    /// Where all are to be on one value and none is there yet, any will do: room is to be made, so
+    /// what is free says nothing.
+    pub(super) fn with_any_first(mut self) -> Self {
+        for domain in &mut self.domains {
+            if matches!(domain.bound, Bound::One(_)) && domain.counts.is_empty() {
+                domain.bound = Bound::Most(u32::MAX);
+            }
+        }
+        self
     }
 
     /// Whether there are more tasks where an agent is than there may be, so that one should go.
@@ -137,6 +154,26 @@ impl Domains {
             }
         }
     }
+}
+
+/// Whether its constraints still let a task go to an agent that makes room for it. `groupBy` is
+/// held against the values that `rooms` have.
+pub(crate) fn still_suits<'a>(
+    state: &State,
+    demand: &Demand,
+    template: &TaskTemplate,
+    agent: &Agent,
+    rooms: impl Iterator<Item = &'a Room> + Clone,
+) -> bool {
+    let namespace = state.workloads.get(&demand.workload);
+    let matchers = Matchers::of(
+        state,
+        namespace.map(|key| &key.namespace),
+        &template.placement,
+    );
+    let suiting = rooms.filter(|room| matchers.suits(&room.agent));
+    let domains = || Domains::of(state, demand, template, suiting).with_any_first();
+    matchers.suits(agent) && (demand.agent.is_some() || domains().allow_at(agent))
 }
 
 /// Whether where a task goes depends on where the others of its version are.
@@ -267,8 +304,8 @@ impl Domain {
         }
     }
 
-    fn allows(&self, room: &Room) -> bool {
-        let Some(value) = room.attribute(&self.attribute) else {
+    fn allows(&self, agent: &Agent) -> bool {
+        let Some(value) = attribute(agent, &self.attribute) else {
             return false;
         };
         let count = self.counts.get(value).copied().unwrap_or(0);

@@ -1,12 +1,12 @@
 //! Victims: which tasks give way to a demand of higher priority that finds no room.
 //!
 //! *Guarantees:* those of the lowest priority go first, then as few as may be, then the youngest;
-//! none that the demand could spare, and none of the demand's own priority or a higher one. With
-//! them gone the demand finds there what it asks for: resources, ports and devices, where its
-//! constraints hold; for tasks that start together there is room for all of them, or nobody goes.
-//! Nobody goes for tasks that the limit of a namespace keeps from starting, nor where the demand
-//! wants nobody to. Of a workload that says how many of its tasks may be away
-//! (`update.maxUnavailable`) no more than that go, unless they are revocable.
+//! none that the demand could spare, none that it has to be `with`, and none of the demand's own
+//! priority or a higher one. With them gone the demand finds there what it asks for: resources,
+//! ports and devices, where its constraints hold; for tasks that start together there is room for
+//! all of them, or nobody goes. Nobody goes for tasks that the limit of a namespace keeps from
+//! starting, nor where the demand wants nobody to. Of a workload that says how many of its tasks
+//! may be away (`update.maxUnavailable`) no more than that go, unless they are revocable.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,7 +116,7 @@ impl Claimant {
             return Domains::default();
         }
         let suiting = rooms.all().filter(|room| matchers.suits(&room.agent));
-        Domains::of(state, &self.demand, &self.template, suiting)
+        Domains::of(state, &self.demand, &self.template, suiting).with_any_first()
     }
 
     /// Whether its tasks start together.
@@ -289,6 +289,32 @@ impl Claimant {
         })
     }
 
+    /// Whether a task is of its own workload, or of one that it has to be `with`.
+    fn needs(&self, task: TaskRef<'_>) -> bool {
+        let key = task.object();
+        let constraints = self.template.placement.constraints.iter();
+        let mut with = constraints.filter_map(|one| one.with.as_deref()?.split_once('/'));
+        task.workload() == self.demand.workload
+            || key.namespace == self.namespace
+                && with.any(|(kind, name)| *key.kind == *kind && *key.name == *name)
+    }
+
+    /// What is left on an agent when these have given way and its tasks are there.
+    pub(crate) fn leaves(&self, state: &State, victims: &Victims) -> Option<Spare> {
+        let taken = self.template.resources.times(victims.count.into());
+        Spare::of(state, victims.agent, &victims.tasks, &taken)
+    }
+
+    /// Counts on what others leave of the room that is made for them; says for how many tasks.
+    pub(crate) fn count_on(&self, spare: &mut Spare, most: u32) -> u32 {
+        let is_home = self.demand.agent.is_none_or(|only| only == spare.agent.id);
+        let wanted = &self.template.resources;
+        let fitting = u32::try_from(part_of(&spare.left, wanted) / 1000).unwrap_or(u32::MAX);
+        let count = if is_home { fitting.min(most) } else { 0 };
+        spare.left = spare.left.minus(&wanted.times(count.into()));
+        count
+    }
+
     /// Those of these tasks that may have to give way, the lowest priority first and then the
     /// youngest.
     fn lower<'a>(
@@ -300,7 +326,7 @@ impl Claimant {
         let tasks = tasks.into_iter();
         let ranked = tasks.map(|task| (state.priority_of(task.workload(), task.template()), task));
         let gives_way = |rank: Priority| rank < self.rank && (rank.is_revocable() || self.preempts);
-        let others = ranked.filter(|(_, task)| task.workload() != self.demand.workload);
+        let others = ranked.filter(|(_, task)| !self.needs(*task));
         let mut lower: Vec<_> = others.filter(|(rank, _)| gives_way(*rank)).collect();
         lower.sort_by_key(|(rank, task)| (*rank, Reverse(task.id())));
         let mut taken: BTreeMap<WorkloadId, u64> = BTreeMap::new();
@@ -312,6 +338,40 @@ impl Claimant {
             may_go
         });
         lower
+    }
+}
+
+/// What an agent that makes room will have beyond what that is for.
+pub(crate) struct Spare {
+    pub(crate) agent: Arc<Agent>,
+    left: Resources,
+}
+
+impl Spare {
+    /// Of all agents that make room, and will have some.
+    pub(crate) fn all(state: &State) -> Vec<Self> {
+        let all = state.claims().filter_map(|(agent, claim)| {
+            let template = demanded_template(state, state.demand_of(claim)?.1)?;
+            let taken = template.resources.times(claim.count.into());
+            Self::of(state, agent.id, &claim.leaving, &taken)
+        });
+        all.collect()
+    }
+
+    fn of(state: &State, id: AgentId, leaving: &[TaskId], taken: &Resources) -> Option<Self> {
+        // What is left of reserved room need not be anybody's who asks.
+        let agent = state
+            .agents
+            .get(&id)
+            .filter(|it| it.reservations.is_empty())?;
+        let leaving = leaving.iter().filter_map(|task| state.tasks.get(*task));
+        let leaving = leaving.filter(|task| !task.state().is_terminal());
+        let freed = leaving.fold(agent.free(), |free, task| free.plus(task.resources()));
+        let left = freed.minus(taken);
+        (left.cpus.0 > 0 && left.memory.0 > 0).then(|| Self {
+            agent: Arc::clone(agent),
+            left,
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
 
 use super::State;
-use crate::allocator::demanded_template;
+use crate::allocator::{demanded_template, still_suits};
 use crate::port::Demand;
 use crate::record::Agent;
 use crate::tasks::TaskRef;
@@ -72,7 +72,7 @@ impl State {
     }
 
     /// The demand that an agent makes room for, as long as something of it is wanted, and where.
-    fn demand_of(&self, claim: &Claim) -> Option<(&Namespace, &Demand)> {
+    pub(crate) fn demand_of(&self, claim: &Claim) -> Option<(&Namespace, &Demand)> {
         let object = self.object_of(claim.workload?)?;
         let seat = self.seats.get(&self.seat_of(&object.key)?)?;
         let mut rows = seat.demand.iter();
@@ -110,8 +110,8 @@ impl State {
     }
 
     /// Whether nobody would take the room any more: no task may go there, or none is wanted, or a
-    /// limit keeps it from starting, or others that must start with it have none; or all have gone
-    /// that were to.
+    /// limit or a constraint keeps it from starting, or others that must start with it have none;
+    /// or all have gone that were to.
     pub(crate) fn is_pointless(&self, agent: &Agent, claim: &Claim) -> bool {
         if claim.workload.is_none() {
             let known = claim.leaving.iter();
@@ -119,9 +119,11 @@ impl State {
             return !agent.takes_tasks() || known.all(|task| task.state().is_terminal());
         }
         let may_start = self.demand_of(claim).is_some_and(|(namespace, row)| {
-            let template = demanded_template(self, row);
-            let limit = template.and_then(|it| self.limit_reached(namespace, &it.resources));
-            limit.is_none() && self.has_claims_for_all(row)
+            let is_barred = demanded_template(self, row).is_some_and(|template| {
+                self.limit_reached(namespace, &template.resources).is_some()
+                    || !still_suits(self, row, &template, agent, std::iter::empty())
+            });
+            !is_barred && self.has_claims_for_all(row)
         });
         !agent.takes_tasks() || !may_start
     }

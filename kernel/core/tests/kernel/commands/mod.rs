@@ -12,6 +12,7 @@ mod found_cluster;
 mod install_framework;
 mod members;
 mod preempt;
+mod preempt_where;
 mod record_agent_drift;
 mod record_drift;
 mod record_statuses;

@@ -20,7 +20,7 @@ use crate::priorities::{allow, ranked, want};
 use crate::world::{World, counted, demand, seat, service_in, status, template, through_snapshot};
 
 /// Runs healthy tasks of one cpu on an agent.
-fn fill(
+pub(super) fn fill(
     world: &mut World,
     namespace: &str,
     spec: Value,
@@ -46,7 +46,7 @@ fn sparing(instances: u32, priority: i32, most: Value) -> Value {
 }
 
 /// Has room made wherever the leader would ask for it.
-fn look(world: &mut World) -> usize {
+pub(super) fn look(world: &mut World) -> usize {
     look_with(&mut Lookout::default(), world)
 }
 
@@ -60,13 +60,13 @@ fn look_with(lookout: &mut Lookout, world: &mut World) -> usize {
     count
 }
 
-fn settle(world: &mut World, agent: AgentId) {
+pub(super) fn settle(world: &mut World, agent: AgentId) {
     let agents = vec![agent];
     world.done(Command::SettleAgents(SettleAgents { agents }));
 }
 
 /// The tasks that give way on an agent.
-fn leaving(world: &World, agent: AgentId) -> Vec<TaskId> {
+pub(super) fn leaving(world: &World, agent: AgentId) -> Vec<TaskId> {
     let agent = world.the_agent(agent);
     let mut leaving = agent
         .claim
@@ -85,7 +85,7 @@ fn why(world: &World, key: &ObjectKey, reason: &str) -> Option<String> {
 }
 
 /// A cluster in which `shop` comes first.
-fn urgent_shop() -> Leader {
+pub(super) fn urgent_shop() -> Leader {
     let mut leader = Leader::new();
     let spec = json!({"maxPriority": 100, "preempts": true});
     allow(&mut leader.world, "shop", spec);

@@ -1,0 +1,111 @@
+//! Who gives way to tasks that have constraints, and to several that would fit on one agent.
+
+use kelson_kernel_core::command::{Command, CommitTurn};
+use kelson_model::agent::AgentDescription;
+use kelson_model::id::AgentId;
+use kelson_model::task::TaskState;
+use serde_json::{Value, json};
+
+use super::preempt::{fill, leaving, look, settle, urgent_shop};
+use crate::leader::offered;
+use crate::priorities::{ranked, want};
+use crate::world::{World, counted, demand, machine, seat, service_in};
+
+/// An agent of four cpus in a zone, all of which one task holds.
+fn full(world: &mut World, zone: &str, namespace: &str, priority: i32) -> AgentId {
+    let agent = empty(world, zone);
+    let mut large = ranked(1, priority);
+    large["resources"]["cpus"] = json!("4");
+    fill(world, namespace, large, agent, 1);
+    agent
+}
+
+fn empty(world: &mut World, zone: &str) -> AgentId {
+    world.attach(AgentDescription {
+        attributes: [("zone".to_owned(), zone.to_owned())].into(),
+        ..machine(4, 4096)
+    })
+}
+
+/// Has `shop/app` want tasks of one cpu under a constraint.
+fn want_where(world: &mut World, count: u32, constraint: Value) {
+    let mut spec = ranked(count, 100);
+    spec["placement"] = json!({"constraints": [constraint]});
+    let workload = world.serve(&service_in("shop", "app"), spec);
+    let turn = CommitTurn {
+        demand: Some(vec![demand(1, workload, 1, count)]),
+        ..world.turn(&seat("shop"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+}
+
+#[test]
+fn nobody_gives_way_to_a_task_that_has_to_be_with_them() {
+    let mut world = urgent_shop().world;
+    full(&mut world, "a", "shop", -1);
+    want_where(
+        &mut world,
+        1,
+        json!({"attribute": "zone", "with": "Service/web"}),
+    );
+    assert_eq!(look(&mut world), 0);
+}
+
+#[test]
+fn room_that_was_made_takes_one_of_those_that_have_to_be_apart() {
+    let mut leader = urgent_shop();
+    let world = &mut leader.world;
+    let agent = full(world, "a", "rest", -1);
+    want_where(world, 2, json!({"attribute": "zone", "unique": true}));
+    assert_eq!(look(world), 1);
+    let victim = leaving(world, agent)[0];
+    world.say(victim, TaskState::Killed);
+    let turns = leader.plan().turns;
+    let offers: Vec<_> = turns.iter().flat_map(offered).collect();
+    assert_eq!(offers, [(agent, 1)]);
+}
+
+#[test]
+fn whoever_was_to_give_way_stays_where_a_constraint_has_come_to_rule_the_agent_out() {
+    let mut world = urgent_shop().world;
+    let agent = full(&mut world, "a", "rest", -1);
+    want_where(&mut world, 2, json!({"attribute": "zone", "unique": true}));
+    assert_eq!(look(&mut world), 1);
+    let victim = leaving(&world, agent)[0];
+    let other = empty(&mut world, "a");
+    world.launch(&service_in("shop", "app"), 0, other);
+    world.wait(10_000);
+    settle(&mut world, agent);
+    assert_eq!(world.task(victim).stop, None);
+    assert_eq!(world.the_agent(agent).claim, None);
+}
+
+#[test]
+fn the_first_of_those_that_stay_together_has_room_made_on_any_value() {
+    let mut world = urgent_shop().world;
+    let agent = full(&mut world, "a", "rest", -1);
+    full(&mut world, "b", "shop", 100);
+    want_where(&mut world, 2, json!({"attribute": "zone", "cluster": true}));
+    assert_eq!(look(&mut world), 1);
+    assert_eq!(leaving(&world, agent).len(), 1);
+}
+
+#[test]
+fn one_large_task_gives_way_to_as_many_small_ones_as_fit_in_its_place() {
+    let mut world = World::new();
+    let agents = ["x", "y", "z"].map(|name| {
+        crate::priorities::allow(&mut world, name, json!({}));
+        full(&mut world, "a", name, -1)
+    });
+    let going = |world: &World| agents.iter().flat_map(|it| leaving(world, *it)).count();
+    for namespace in ["a", "b", "c"] {
+        want(&mut world, namespace, 1, 0);
+    }
+    for _ in 0..2 {
+        look(&mut world);
+        assert_eq!(going(&world), 1);
+    }
+    want(&mut world, "d", 2, 0);
+    look(&mut world);
+    assert_eq!(going(&world), 2, "five do not fit into four");
+}
