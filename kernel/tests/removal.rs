@@ -146,8 +146,6 @@ async fn a_leader_whose_blobs_the_others_cannot_keep_is_not_dismissed() {
         std::fs::create_dir(folder.join(format!(".{}.part", digest.hex()))).unwrap();
         std::fs::remove_file(folder.join(digest.hex())).unwrap();
     }
-    let member = peers[at].id();
-    let remove = MemberChange::Remove { member };
-    change(&peers[at], remove).await.unwrap_err();
-    assert!(!peers[at].kernel.state().members[&member].is_dismissed());
+    let refusal = refusal(&peers[at], peers[at].id()).await;
+    assert!(refusal.message.contains("blob"), "{refusal}");
 }
