@@ -8,11 +8,11 @@
 //! is; a new leader goes on where the cursors in the state say, so that a seat to which nothing is
 //! new gets no turn. *Assumes:* one leader, which hands the same memory to every call and tells it
 //! once how each turn ended. *Caveats:* a demand for more than a part of what is free is offered
-//! nothing while other seats look at workloads that are new or have changed (`patience.rs`). A turn
-//! that says nothing writes no entry, so that no cursor moves before the next turn that counts, of
-//! whichever seat, moves the common one: what was shown in between is shown once more by the next
-//! leader. A seat whose turns are void, or whose component is still being loaded, holds the common
-//! cursor back; the others then have their own.
+//! nothing while other seats look at workloads that are new or have changed, and where that takes
+//! long its seat has no turn (`patience.rs`). A turn that says nothing writes no entry, so that no
+//! cursor moves before the next turn that counts, of whichever seat, moves the common one: what was
+//! shown in between is shown once more by the next leader. A seat whose turns are void, or whose
+//! component is still being loaded, holds the common cursor back; the others then have their own.
 
 mod changes;
 mod declined;
@@ -164,12 +164,19 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
         .waiting(state, wishing, &memory.held.all, now);
     for (seat, mut reasons) in ready {
         let (id, wants) = (seat.id.clone(), !seat.demand.is_empty());
-        let times_left = memory.times_left;
-        let known = memory.seat(&id);
         if waiting.contains(&id) {
             reasons.demand = false;
-            known.cut = None;
+            memory.seat(&id).cut = None;
+            if memory.patience.stills(&id, now).is_some() {
+                memory.set_alarm(&id, None, wants);
+                continue;
+            }
+            if reasons.is_certain() {
+                memory.patience.go_on(&id, now);
+            }
         }
+        let times_left = memory.times_left;
+        let known = memory.seat(&id);
         if reasons.wake {
             known.woken = Some(seat.turn_no);
             known.declined = Declined::default();

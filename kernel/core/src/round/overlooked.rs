@@ -30,11 +30,13 @@ pub fn overlooked_seats(
     let is_next_due = round.wake_at.is_some_and(|at| at <= now);
     for (id, seat) in &state.seats {
         let known = memory.seats.get(id).unwrap_or(&unknown);
+        let stilled = memory.patience.stills(id, now);
         let due = match memory.standing(state, id, now) {
             Standing::NoComponent | Standing::Loading | Standing::UnderWay { .. } => continue,
             Standing::Paused { until } | Standing::Slowed { until } | Standing::Paced { until } => {
                 Some(until)
             }
+            Standing::Due(_) if stilled.is_some() => stilled,
             Standing::Due(_) | Standing::Waits { .. } => {
                 let unmet = unmet(state, memory, id, seat).filter(|_| !is_next_due);
                 let patience = memory.patience.until(id, now);

@@ -8,8 +8,10 @@
 //!
 //! *Guarantees:* whoever wants no more than its part of what is free does not wait, unless somebody
 //! does who comes before it, by a guarantee or a priority; one that hangs is waited for no longer
-//! than a moment after the others have answered. *Caveats:* these parts follow weights and
-//! guarantees; how many share a namespace counts only where offers are cut.
+//! than a moment after the others have answered. Whoever waits has its share, however many turns it
+//! takes meanwhile: these are waited for too, and after the first moment they are put off.
+//! *Caveats:* these parts follow weights and guarantees; how many share a namespace counts only
+//! where offers are cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,6 +71,21 @@ impl Patience {
         self.asked.insert((now, seat.clone()));
         self.join(state, seat);
         self.guaranteed = self.guaranteed.plus(&owed_to(state, seat));
+    }
+
+    /// Notes that a turn begins of a seat that waits: the others wait for its end, or they would
+    /// have its share.
+    pub(super) fn go_on(&mut self, seat: &SeatId, now: ClusterTime) {
+        if self.since.is_some() && self.sharers.contains_key(seat) {
+            self.asked.insert((now, seat.clone()));
+        }
+    }
+
+    /// Until when at the latest a seat that waits begins no turn, since nobody would wait for its
+    /// end any more.
+    pub(super) fn stills(&self, seat: &SeatId, now: ClusterTime) -> Option<ClusterTime> {
+        let is_late = self.sharers.contains_key(seat) && !self.is_in_time(now, now);
+        self.next().filter(|_| is_late)
     }
 
     /// Forgets all but the next parts; gives those who shared what is free.

@@ -261,6 +261,40 @@ fn of_a_hundred_that_begin_together_the_last_to_speak_has_its_share_too() {
 }
 
 #[test]
+fn whoever_takes_turn_after_turn_while_the_others_begin_has_its_share_too() {
+    // Its second turn ends soon, or after those of all others.
+    for is_slow in [false, true] {
+        let (mut leader, mut turns) = hundred();
+        let busy = turns.remove(0);
+        let go_on = |leader: &mut Leader, turn: &PlannedTurn| {
+            let wanted = demand(1, busy.request.changed.workloads[0].id, 1, 3);
+            let now = leader.world.now;
+            leader.count(turn, |wish| {
+                (wish.demand, wish.wake_at) = (Some(vec![wanted]), Some(now));
+            });
+        };
+        go_on(&mut leader, &busy);
+        let mut under_way = leader.plan().turns;
+        for turn in &turns {
+            if !is_slow && let Some(own) = under_way.pop() {
+                go_on(&mut leader, &own);
+            }
+            under_way.extend(leader.plan().turns);
+            assert_eq!(overlooked(&mut leader), [] as [String; 0]);
+            leader.world.wait(20);
+            want(&mut leader, turn, 3);
+        }
+        if let Some(own) = under_way.pop() {
+            assert!(leader.is_quiet(), "the others take all");
+            go_on(&mut leader, &own);
+        }
+        let turns = leader.plan().turns;
+        let served = turns.iter().filter(|turn| !offered(turn).is_empty());
+        assert_eq!(served.count(), 100);
+    }
+}
+
+#[test]
 fn nobody_waits_longer_than_5_seconds_for_what_others_may_want() {
     let (mut leader, turns) = hundred();
     let since = leader.world.now;
