@@ -149,7 +149,9 @@ fn weed<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> Seat<'a> {
     };
     let (fresh, stale) = (keep(false), keep(true));
     // What was tried before the task that is to give way was there says nothing of its successor.
-    let is_beside = |tried: &&Task| stale.is_none_or(|stale| tried.id > stale.id);
+    // Nor does a try beside it hold a place in a surge that is not allowed any more.
+    let may_surge = view.update().max_surge > 0;
+    let is_beside = |tried: &&Task| stale.is_none_or(|stale| may_surge && tried.id > stale.id);
     slot.last_try = slot.last_try.filter(is_beside);
     let is_fresh_working = fresh.is_some_and(works);
     Seat {

@@ -111,6 +111,23 @@ fn without_a_surge_a_task_begins_when_the_old_one_has_ended_however_long_that_ta
 }
 
 #[test]
+fn a_surge_that_has_failed_is_not_tried_again_once_none_is_allowed() {
+    let mut world = World::new(&[4]);
+    world.conduct.insert(200, Conduct::Crashes);
+    world.commit(100, &spec(1, 1, 0));
+    world.run();
+    world.commit(200, &spec(1, 1, 0));
+    world.run_until(world.now + 500);
+    assert_eq!((world.launched, world.live().count()), (2, 1));
+    world.conduct.clear();
+    world.commit(200, &spec(1, 0, 1));
+    world.most_live = 0;
+    world.run();
+    assert!(world.live().all(|task| task.template_id == 200));
+    assert_eq!((world.most_live, world.said().health), (1, HEALTHY.0));
+}
+
+#[test]
 fn a_rollout_by_instances_that_are_restored_at_every_turn_ends_the_same() {
     let mut world = World::new(&[9, 9]);
     world.commit(100, &spec(4, 1, 0));
