@@ -40,15 +40,17 @@ async fn a_token_of_the_provider_gives_what_was_granted_while_the_provider_is_be
     assert_eq!(ask(TOKEN, "shop").await, 200);
     assert_eq!(ask(TOKEN, "data").await, 403);
     assert_eq!(ask(&TOKEN.replace("DYLC", "DYLD"), "shop").await, 401);
-    // Nobody locks out a group that they are in.
+    // Nobody locks themselves out, or a group that they are in.
     let mut in_a_group = provider("kelson");
     in_a_group["provider"]["groupsClaim"] = "sub".into();
     change(in_a_group).await;
     change(json!({"grant": {"who": "group:alice", "role": "admin"}})).await;
-    let lock = json!({"principal": {"actor": "alice", "via": "cli"},
-        "change": {"lock": {"who": "group:alice"}}});
-    let (number, answer) = stage.post_by_token(TOKEN, "/v1/access", lock).await;
-    assert_eq!(number, 409, "{answer}");
+    for who in ["oidc:alice", "group:alice"] {
+        let lock = json!({"principal": {"actor": "alice", "via": "cli"},
+            "change": {"lock": {"who": who}}});
+        let (number, answer) = stage.post_by_token(TOKEN, "/v1/access", lock).await;
+        assert_eq!(number, 409, "{answer}");
+    }
     change(provider("another")).await;
     assert_eq!(ask(TOKEN, "shop").await, 401);
 }

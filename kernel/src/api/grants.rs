@@ -119,17 +119,10 @@ pub(super) async fn change(
         AccessChange::Revoke { who, namespace } => {
             Command::RevokeRole(RevokeRole { who, namespace })
         }
-        AccessChange::Lock { who: group } if is_in(&who, &group) => {
-            let refusal = Refusal {
-                code: Code::GrantRefused.into(),
-                message: format!(
-                    "who asks is in {group}, and might leave nobody who can unlock it"
-                ),
-                hint: "let an administrator do it who is not".to_owned(),
-            };
-            return Err(Failure::of(axum::http::StatusCode::CONFLICT, refusal));
+        AccessChange::Lock { who: other } => {
+            ensure_other(&who, &other)?;
+            Command::LockOut(LockOut { who: other })
         }
-        AccessChange::Lock { who } => Command::LockOut(LockOut { who }),
         AccessChange::Unlock { who } => Command::LetIn(LetIn { who }),
         AccessChange::Provider(view) => {
             let provider = Some(of_view(view)?);
@@ -142,9 +135,26 @@ pub(super) async fn change(
     reply(AccessAnswer { revision })
 }
 
-/// Groups stand in what somebody shows, and never in the state.
-fn is_in(who: &Who, group: &Subject) -> bool {
-    matches!(who, Who::Known(known) if known.groups().contains(group))
+/// Refuses whoever would lock themselves out. Their groups and their whole name stand in what they
+/// show, and never in the state or an entry.
+fn ensure_other(who: &Who, locked: &Subject) -> Result<(), Failure> {
+    let (message, hint) = match who {
+        Who::Known(known) if known.name == locked.as_str() => (
+            format!("{locked} is who asks, and might leave nobody who can unlock anybody"),
+            "let another administrator do it; `kelson token create --role admin` makes one",
+        ),
+        Who::Known(known) if known.groups().contains(locked) => (
+            format!("who asks is in {locked}, and might leave nobody who can unlock it"),
+            "let an administrator do it who is not",
+        ),
+        Who::Known(_) | Who::Local | Who::Stranger(_) => return Ok(()),
+    };
+    let refusal = Refusal {
+        code: Code::GrantRefused.into(),
+        message,
+        hint: hint.to_owned(),
+    };
+    Err(Failure::of(axum::http::StatusCode::CONFLICT, refusal))
 }
 
 /// What is asked about somebody.

@@ -32,13 +32,6 @@ pub(super) fn apply(
             format!("take it out, and it is let in no more: kelson members remove {who}"),
         ));
     }
-    if context.principal.actor == who.as_str() {
-        return Err(refusal(
-            Code::GrantRefused,
-            format!("{who} is who asks, and might leave nobody who can unlock anybody"),
-            "let another administrator do it; `kelson token create --role admin` makes one",
-        ));
-    }
     if state.lockouts.len() >= MOST_LOCKOUTS {
         state.drop_past_lockouts(context.wall);
     }

@@ -309,14 +309,10 @@ fn who_is_locked_out_is_refused_whatever_they_show_until_they_are_let_in() {
 }
 
 #[test]
-fn nobody_locks_themselves_out_and_a_restored_cluster_lets_its_first_administrator_in() {
+fn a_restored_cluster_lets_its_first_administrator_in() {
     let mut world = World::new();
     let who = "admin".parse().unwrap();
-    let lock = Command::LockOut(LockOut { who });
-    let own = world.entry(Principal::new("admin", "cli"), lock.clone());
-    let reply = world.apply_entry(&own);
-    assert!(matches!(reply, Reply::Refused(_)), "{reply:?}");
-    world.done(lock);
+    world.done(Command::LockOut(LockOut { who }));
     let admin = certified("admin", Role::Admin);
     assert!(refused(&world, &admin, Role::Admin, &Place::Everywhere).is_some());
     world.state = world.state.founded_anew("another", 1000, &[]);
