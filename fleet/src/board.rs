@@ -86,6 +86,10 @@ impl Board {
         }
     }
 
+    pub(crate) fn begun(&self) -> Instant {
+        self.begun
+    }
+
     fn micros(&self, at: Instant) -> u64 {
         let since = at.saturating_duration_since(self.begun).as_micros();
         u64::try_from(since).unwrap_or(u64::MAX).max(1)

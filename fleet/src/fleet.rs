@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -16,6 +16,9 @@ use crate::session::Wish;
 
 /// Racks that join at the same time.
 const JOINING: usize = 32;
+/// Agents that attach at the same time. They are one process, in which more of them would keep the
+/// others from their heartbeats.
+const ATTACHING: usize = 512;
 
 /// Agents that pretend, and their connections.
 ///
@@ -57,8 +60,9 @@ impl Fleet {
             }
         }
         let mut work = JoinSet::new();
+        let attaching = Arc::new(Semaphore::new(ATTACHING));
         for (rack, joined) in all {
-            Rack::begin(rack, joined, &plan, &board, &wished, &mut work);
+            Rack::begin(rack, joined, &plan, &board, &wished, &attaching, &mut work);
         }
         Ok(Self {
             board,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kelson_trust::Dialer;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
@@ -28,6 +28,9 @@ const WINDOWS: (u32, u32) = (256 << 10, 64 << 20);
 pub(crate) struct Line {
     pub(crate) number: u64,
     pub(crate) channel: Channel,
+    /// When in their interval all its agents beat, in thousandths of it: together, as behind a
+    /// relay, and not with those of other racks.
+    pub(crate) phase: u32,
 }
 
 /// Agents that share one connection.
@@ -48,16 +51,22 @@ impl Rack {
         plan: &Plan,
         board: &Arc<Board>,
         wishes: &watch::Receiver<Wish>,
+        attaching: &Arc<Semaphore>,
         work: &mut JoinSet<()>,
     ) {
         let (complain, complaints) = mpsc::channel(joined.agents.len().max(1));
+        let dialer = match joined.agents.len() {
+            0 | 1 => joined.dialer,
+            _ => joined.dialer.gathering(),
+        };
         let lines = watch::Sender::new(None);
         for (place, agent) in joined.agents {
             let pretender = Pretender::new(agent, place, plan, Arc::clone(board), wishes.clone());
-            work.spawn(pretender.run(lines.subscribe(), complain.clone()));
+            let attaching = Arc::clone(attaching);
+            work.spawn(pretender.run(lines.subscribe(), complain.clone(), attaching));
         }
         let rack = Self {
-            dialer: joined.dialer,
+            dialer,
             lines,
             complaints,
             seed: u64::try_from(number).unwrap_or_default(),
@@ -73,7 +82,12 @@ impl Rack {
             let begun = Instant::now();
             if let Ok(channel) = self.connect().await {
                 number += 1;
-                self.lines.send_replace(Some(Line { number, channel }));
+                let phase = u32::try_from(self.draw(1000)).unwrap_or_default();
+                self.lines.send_replace(Some(Line {
+                    number,
+                    channel,
+                    phase,
+                }));
                 loop {
                     match self.complaints.recv().await {
                         Some(line) if line == number => break,
@@ -105,14 +119,18 @@ impl Rack {
             .await
     }
 
-    fn pause(&mut self, attempts: u32) -> Duration {
-        // Good enough to spread them, and the same in each run.
+    /// A number below `limit`: good enough to spread racks, and the same in each run.
+    fn draw(&mut self, limit: u64) -> u64 {
         self.seed = self
             .seed
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
+        (self.seed >> 33) % limit
+    }
+
+    fn pause(&mut self, attempts: u32) -> Duration {
         let whole = PAUSES.0.saturating_mul(1 << attempts.min(6)).min(PAUSES.1);
         let half = whole / 2;
-        Duration::from_millis(half + (self.seed >> 33) % (half + 1))
+        Duration::from_millis(half + self.draw(half + 1))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,10 +13,9 @@ use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_proto::{MAX_MESSAGE, session_end, v1};
 use prost::Message as _;
-use tokio::sync::{mpsc, watch};
-use tokio::time::{MissedTickBehavior, interval_at, sleep, sleep_until, timeout};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::{sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 
 use crate::board::Board;
 use crate::plan::Plan;
@@ -109,10 +109,22 @@ impl Pretender {
         mut self,
         mut lines: watch::Receiver<Option<Line>>,
         complain: mpsc::Sender<u64>,
+        attaching: Arc<Semaphore>,
     ) {
         let mut useless = None;
-        while let Some(Line { number, channel }) = self.next_line(&mut lines, useless).await {
-            let end = self.session(channel).await;
+        while let Some(line) = self.next_line(&mut lines, useless).await {
+            let number = line.number;
+            let is_given_up =
+                |now: &Option<Line>| now.as_ref().is_none_or(|it| it.number != number);
+            let given_up = async {
+                drop(lines.wait_for(is_given_up).await);
+            };
+            // A rack has one connection: where one agent finds it of no use, all leave it.
+            let end = tokio::select! {
+                biased;
+                end = self.session(line, &attaching) => end,
+                () = given_up => Err(End::Member),
+            };
             if self.wishes.borrow().leaves {
                 return;
             }
@@ -176,9 +188,10 @@ impl Pretender {
         self.work.restart(self.incarnation);
     }
 
-    async fn session(&mut self, channel: Channel) -> Result<(), End> {
+    async fn session(&mut self, line: Line, attaching: &Semaphore) -> Result<(), End> {
+        let place = attaching.acquire().await;
         self.sessions += 1;
-        let mut client = AgentsClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+        let mut client = AgentsClient::new(line.channel).max_decoding_message_size(MAX_MESSAGE);
         let (out, outgoing) = mpsc::channel(OUTGOING);
         out.send(say(Up::Attach(self.attach()))).await?;
         let begin = async {
@@ -187,6 +200,7 @@ impl Pretender {
             Ok::<_, tonic::Status>((stream.into_inner(), first))
         };
         let (mut down, first) = timeout(ATTACHING, begin).await??;
+        drop(place);
         let attached = match first.and_then(|first| first.message) {
             Some(Down::Attached(attached)) => attached,
             Some(Down::Goodbye(goodbye)) => {
@@ -200,8 +214,9 @@ impl Pretender {
         self.board.attached(self.place, self.agent);
         self.work.repeat();
         let lease = Duration::from_millis(attached.lease_ms);
-        let mut beats = interval_at(tokio::time::Instant::now(), lease / 4);
-        beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let interval = lease / 4;
+        let first = self.board.begun() + interval * line.phase / 1000;
+        let mut beat = pin!(sleep(Duration::ZERO));
         let mut open: VecDeque<(u64, Instant)> = VecDeque::new();
         let (mut number, mut confirmed, mut listing) = (0, Instant::now(), 0);
         let mut wishes = self.wishes.clone();
@@ -228,11 +243,14 @@ impl Pretender {
                 }
             };
             let received = tokio::select! {
+                // Where this process is late, answers that have come are no fault of the member.
+                biased;
                 received = down.message() => received?,
-                _ = beats.tick() => {
-                    if confirmed.elapsed() > lease / 2 {
+                () = &mut beat => {
+                    if !open.is_empty() && confirmed.elapsed() > lease / 2 {
                         return Err(End::Member);
                     }
+                    beat.as_mut().reset(next_beat(first, interval, Instant::now()).into());
                     number += 1;
                     open.push_back((number, Instant::now()));
                     out.send(say(Up::Heartbeat(v1::Heartbeat { number }))).await?;
@@ -300,6 +318,16 @@ impl Pretender {
             }
         }
     }
+}
+
+/// The next moment after `now` of those that follow `first` at this interval.
+fn next_beat(first: Instant, interval: Duration, now: Instant) -> Instant {
+    let Some(since) = now.checked_duration_since(first) else {
+        return first;
+    };
+    let past = since.as_nanos().checked_div(interval.as_nanos());
+    let past = u32::try_from(past.unwrap_or_default()).unwrap_or_default();
+    first + interval * past + interval
 }
 
 fn end_of(goodbye: &v1::Goodbye) -> End {

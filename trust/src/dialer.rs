@@ -89,6 +89,7 @@ impl std::error::Error for DialError {}
 #[derive(Debug, Clone)]
 pub struct Dialer {
     inner: Arc<Inner>,
+    is_gathering: bool,
 }
 
 #[derive(Debug)]
@@ -125,7 +126,15 @@ impl Dialer {
                 only,
                 first: AtomicUsize::new(0),
             }),
+            is_gathering: false,
         }
+    }
+
+    /// One whose connections many share: see [`Connection::gathering`].
+    #[must_use]
+    pub fn gathering(mut self) -> Self {
+        self.is_gathering = true;
+        self
     }
 
     /// All addresses.
@@ -184,8 +193,11 @@ impl Dialer {
                 continue;
             };
             match self.connect_to(address).await {
-                Ok(connection) => {
+                Ok(mut connection) => {
                     self.inner.first.store(place, Ordering::Relaxed);
+                    if self.is_gathering {
+                        connection = connection.gathering();
+                    }
                     return Ok((connection, address.clone()));
                 }
                 Err(why) => attempts.push((address.clone(), why)),
