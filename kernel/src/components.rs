@@ -18,11 +18,12 @@ use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
 
 use crate::blobs::BlobError;
+use crate::blocking::blocking;
 use crate::calm::Calm;
 use crate::kernel::Kernel;
 
@@ -176,7 +177,7 @@ async fn has_ended(kernel: &Kernel, named: &Named) -> bool {
     };
     let host = kernel.host().clone();
     let (digest, limits) = (component.clone(), limits.clone());
-    match spawn_blocking(move || host.load(&digest, &content, &limits)).await {
+    match blocking(move || host.load(&digest, &content, &limits)).await {
         Ok(Ok(_)) => true,
         Ok(Err(fault)) => {
             warn!(%framework, %component, %fault, "the component cannot be loaded");

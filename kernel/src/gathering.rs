@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use kelson_kernel_core::Reply;
 use kelson_kernel_core::command::{Command, OfAgent, Together};
 use tokio::sync::oneshot;
+use tokio::task::coop::consume_budget;
 
 use crate::kernel::Kernel;
 
@@ -124,6 +125,8 @@ async fn carry(kernel: Kernel) {
         for (outcome, reply) in outcomes.into_iter().zip(replies) {
             // Whoever asked may have gone.
             let _ = outcome.send(reply);
+            // Heartbeats get in between.
+            consume_budget().await;
         }
     }
 }

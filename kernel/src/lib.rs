@@ -15,6 +15,7 @@ pub mod archive;
 mod attendance;
 mod authorities;
 pub mod blobs;
+mod blocking;
 mod calm;
 mod clock;
 pub mod codec;

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use kelson_model::access::Role;
 use kelson_model::id::MemberId;
 use rustls::server::Acceptor;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::LazyConfigAcceptor;
@@ -41,6 +42,9 @@ impl Entrance {
     /// # Errors
     /// The port has no address, or cannot be handed over to another runtime.
     pub fn new(tcp: TcpListener, tls: ServerTls, limits: Limits) -> io::Result<(Self, Listener)> {
+        // As many may wait to be taken as the system allows. When a member dies, all its agents
+        // come at once, and whoever finds no place, be it a member, tries again seconds later.
+        SockRef::from(&tcp).listen(i32::MAX)?;
         let (others, arrivals) = mpsc::channel(limits.waiting());
         let address = tcp.local_addr()?;
         let listener = Listener::behind(arrivals, address, tls.clone(), limits);

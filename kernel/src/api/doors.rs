@@ -20,6 +20,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use kelson_kernel_core::access::Known;
+use kelson_model::access::Role;
 use kelson_model::id::MemberId;
 use kelson_trust::{Connection, Entrance, Listener, Peer};
 use tokio::sync::watch;
@@ -108,11 +109,15 @@ pub(super) async fn serve(
 }
 
 async fn serve_one(
-    connection: Connection,
+    mut connection: Connection,
     peer: Peer,
     router: Router,
     mut ends: watch::Receiver<bool>,
 ) {
+    let role = peer.certified.as_ref().map(|shown| shown.identity.role);
+    if role == Some(Role::Agent) {
+        connection = connection.gathering();
+    }
     let router = TowerToHyperService::new(router);
     // Who is known may be silent: there is a place for each of them.
     let is_known = !peer.is_secure || peer.certified.is_some();

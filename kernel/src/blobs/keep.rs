@@ -8,10 +8,10 @@ use kelson_kernel_core::State;
 use kelson_kernel_core::command::{Command, ForgetBlobs, RecordBlobs};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
+use crate::blocking::blocking;
 use crate::calm::Calm;
 use crate::kernel::Kernel;
 use crate::leader::{DutyEnd, Tenure};
@@ -94,7 +94,7 @@ async fn sweep(kernel: &Kernel) {
         return;
     }
     let (state, blobs) = (kernel.state(), kernel.blobs().clone());
-    let swept = spawn_blocking(move || {
+    let swept = blocking(move || {
         let named = state.named_blobs();
         let is_wanted =
             |digest: &Digest| state.blobs.contains_key(digest) || named.contains(digest);
@@ -118,7 +118,7 @@ pub(crate) async fn run_records(kernel: Tenure) -> DutyEnd {
         heart.works("looks through the blobs", FETCHING);
         let state = kernel.state();
         let now = kernel.now();
-        let Ok(found) = spawn_blocking(move || Found::of(&state, now)).await else {
+        let Ok(found) = blocking(move || Found::of(&state, now)).await else {
             return Ok(());
         };
         for part in found.unnamed.chunks(RecordBlobs::MOST) {

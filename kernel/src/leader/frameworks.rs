@@ -22,6 +22,7 @@ use serde::Deserialize;
 use tracing::{info, warn};
 
 use crate::blobs::BlobError;
+use crate::blocking::blocking;
 use crate::calm::Calm;
 use crate::kernel::BuiltIn;
 use crate::leader::Tenure;
@@ -222,8 +223,7 @@ async fn install(
 ) -> Result<Looked, SubmitError> {
     let host = kernel.host().clone();
     let wanted = (digest.clone(), asked.limits.clone());
-    let loaded =
-        tokio::task::spawn_blocking(move || host.load(&wanted.0, &component, &wanted.1)).await;
+    let loaded = blocking(move || host.load(&wanted.0, &component, &wanted.1)).await;
     let reason = match loaded {
         Ok(Ok(description)) => {
             info!(framework = %key.name, component = %digest, "component loaded");

@@ -22,10 +22,11 @@ use kelson_model::framework::LogLevel;
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{Instrument, info_span, warn};
 
+use crate::blocking::blocking;
 use crate::heart::Heart;
 use crate::kernel::Kernel;
 use crate::leader::Tenure;
@@ -207,7 +208,7 @@ async fn take<G: Ground>(
     let (running, host) = (Arc::clone(&turn), Arc::clone(ground.host()));
     let span = tracing::Span::current();
     let metrics = ground.metrics().clone();
-    let result = spawn_blocking(move || {
+    let result = blocking(move || {
         let _entered = span.enter();
         let since = Since::now();
         let result = host.turn(&running.request);

@@ -19,11 +19,11 @@ use tonic::{Status, Streaming};
 
 use super::message::{Nonsense, put_ballot, take_ballot, take_position};
 use super::reserve::Reserve;
-use super::runtime::blocking;
 use super::service::{MemberService, nonsense, stopped};
 use super::snapshot::{Incoming, Offered, SnapshotDirectory, SnapshotError};
 use super::transfer::PIECE;
 use super::types::Vote;
+use crate::blocking::blocking;
 
 /// Where snapshots of the leader arrive.
 pub(crate) struct Intake {

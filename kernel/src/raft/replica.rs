@@ -12,9 +12,9 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use super::applier::{Applier, Capture, Committed};
 use super::compaction::Compaction;
 use super::reserve::Reserve;
-use super::runtime::blocking;
 use super::snapshot::{Snapshot, SnapshotDirectory, SnapshotError, SnapshotFile, SnapshotMeta};
 use super::types::{Entry, LogId, Payload, StoredMembership, TypeConfig};
+use crate::blocking::blocking;
 use crate::faults::{Event, happened};
 
 /// Entries applied before the state is shown and the proposers are answered.

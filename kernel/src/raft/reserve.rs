@@ -100,6 +100,10 @@ impl Reserve {
 
     /// Says how many bytes an ordinary user may still write to the disk of this directory.
     pub(crate) fn available(&self) -> Option<u64> {
+        #[cfg(test)]
+        if crate::simulation::disk::room_at(&self.path).is_full() {
+            return Some(0);
+        }
         let found = statvfs(self.path.parent()?).ok()?;
         Some(found.f_bavail.saturating_mul(found.f_frsize))
     }

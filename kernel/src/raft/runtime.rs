@@ -5,7 +5,6 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::JoinError;
 
 /// Threads of the runtime: one for openraft's core, one for connections.
 const THREADS: usize = 2;
@@ -55,18 +54,6 @@ impl OwnRuntime {
             runtime.shutdown_background();
         }
     }
-}
-
-/// Does something that blocks, where it holds up nobody.
-pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, JoinError> {
-    #[cfg(test)]
-    if crate::simulation::here::is_simulated() {
-        crate::simulation::here::take_time(std::time::Duration::from_millis(20)).await;
-        return Ok(work());
-    }
-    tokio::task::spawn_blocking(work).await
 }
 
 impl Drop for OwnRuntime {

@@ -27,11 +27,12 @@ use super::receive::Intake;
 use super::replica::Replica;
 use super::reserve::Reserve;
 use super::roster::Roster;
-use super::runtime::{OwnRuntime, blocking};
+use super::runtime::OwnRuntime;
 use super::service::Receiver;
 use super::snapshot::SnapshotDirectory;
 use super::transfer::Pace;
 use super::types::{Peer, TypeConfig};
+use crate::blocking::blocking;
 
 /// What was found in the data directory.
 struct Opened {

@@ -26,9 +26,9 @@ use tonic::Status;
 use super::dialer::Lane;
 use super::message::{put_ballot, put_last, take_ballot};
 use super::peers::{Failure, Link};
-use super::runtime::blocking;
 use super::snapshot::{Snapshot, name_checksum};
 use super::types::{TypeConfig, Vote};
+use crate::blocking::blocking;
 
 /// Bytes of a piece.
 pub(crate) const PIECE: usize = 256 << 10;

@@ -8,6 +8,7 @@ use kelson_kernel_core::record::Agent;
 use kelson_kernel_core::{RowKey, State, TaskRef};
 use kelson_model::id::{AgentId, TaskId};
 use tokio::sync::watch;
+use tokio::task::coop::consume_budget;
 
 use crate::heart::Heart;
 use crate::sessions::pages::ending_strangers;
@@ -26,7 +27,9 @@ type TasksByAgent = BTreeMap<AgentId, BTreeSet<TaskId>>;
 /// agent, and the sessions of changed agents are ended where they count no more. So are those of
 /// agents that have what the cluster knows only now. *Guarantees:* what an agent has said itself is
 /// not told back to it; where the changes are not known any more, every session is told everything.
-/// *Caveats:* cost follows change, not the number of agents.
+/// Sessions are woken about a hundred at a time, so that no heartbeat stands behind thousands of
+/// them; what changes meanwhile is told together. *Caveats:* cost follows change, not the number of
+/// agents.
 pub(crate) async fn run_dispatch(
     sessions: &Sessions,
     mut view: watch::Receiver<State>,
@@ -55,6 +58,7 @@ pub(crate) async fn run_dispatch(
                 for (agent, tasks) in by_agent {
                     if let Some(session) = sessions.find(agent) {
                         session.unsaid.add(tasks, state.index);
+                        consume_budget().await;
                     }
                 }
             }
@@ -64,6 +68,7 @@ pub(crate) async fn run_dispatch(
                         session.judge(agent);
                     }
                     session.unsaid.add_everything();
+                    consume_budget().await;
                 }
             }
         }

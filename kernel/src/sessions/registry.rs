@@ -333,6 +333,30 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_newest_heartbeat_of_each_agent_is_answered_in_the_order_in_which_they_came() {
+        let sessions = Sessions::default();
+        let id = session(1, 10, 7).id;
+        let of = |agent| {
+            Arc::new(Session::new(
+                AgentId(agent),
+                1,
+                id,
+                None,
+                mpsc::channel(1).0,
+            ))
+        };
+        for (agent, number) in [(7, 1), (3, 1), (5, 1), (3, 2)] {
+            sessions.hear(&of(agent), number);
+        }
+        let (_, unanswered) = sessions.unheard.take();
+        sessions.hear(&of(7), 2);
+        sessions.unheard.put_back(unanswered);
+        let beats = sessions.unheard.take().1.into_iter();
+        let beats: Vec<_> = beats.map(|(of, number)| (of.agent.0, number)).collect();
+        assert_eq!(beats, [(7, 2), (3, 2), (5, 1)]);
+    }
+
+    #[tokio::test]
     async fn a_heartbeat_that_has_waited_is_not_answered_once_its_session_has_ended() {
         let (control, mut down) = mpsc::channel(4);
         let id = session(1, 10, 7).id;

@@ -1,6 +1,6 @@
 //! What the leader has not heard yet of the sessions of this member.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_model::id::AgentId;
@@ -18,7 +18,8 @@ pub(crate) enum Change {
     Went(SessionId, Instant),
 }
 
-/// Heartbeats that wait for an answer: the newest of each session.
+/// Heartbeats that wait for an answer: the newest of each session, in the order in which they came,
+/// so that those of one connection are answered together.
 pub(crate) type Beats = Vec<(Arc<Session>, u64)>;
 
 /// Collects what the leader is to hear.
@@ -34,7 +35,20 @@ pub(crate) struct Unheard {
 #[derive(Debug, Default)]
 struct Inner {
     changes: BTreeMap<AgentId, Change>,
-    beats: BTreeMap<AgentId, (Arc<Session>, u64)>,
+    beats: Beats,
+    /// Where that of each agent is.
+    places: HashMap<AgentId, usize>,
+}
+
+impl Inner {
+    /// The heartbeat of an agent that waits; this one where there was none.
+    fn beat_or(&mut self, beat: (Arc<Session>, u64)) -> Option<&mut (Arc<Session>, u64)> {
+        let place = *self.places.entry(beat.0.agent).or_insert(self.beats.len());
+        if place == self.beats.len() {
+            self.beats.push(beat);
+        }
+        self.beats.get_mut(place)
+    }
 }
 
 impl Unheard {
@@ -51,7 +65,9 @@ impl Unheard {
     /// A heartbeat has come.
     pub(crate) fn beat(&self, session: &Arc<Session>, number: u64) {
         let beat = (Arc::clone(session), number);
-        self.lock().beats.insert(session.agent, beat);
+        if let Some(known) = self.lock().beat_or(beat.clone()) {
+            *known = beat;
+        }
         self.wake.notify_one();
     }
 
@@ -70,8 +86,8 @@ impl Unheard {
 
     /// Takes all of it.
     pub(crate) fn take(&self) -> (Vec<(AgentId, Change)>, Beats) {
-        let Inner { changes, beats } = std::mem::take(&mut *self.lock());
-        (changes.into_iter().collect(), beats.into_values().collect())
+        let Inner { changes, beats, .. } = std::mem::take(&mut *self.lock());
+        (changes.into_iter().collect(), beats)
     }
 
     /// These heartbeats have no answer yet; newer ones stay.
@@ -79,8 +95,7 @@ impl Unheard {
         let mut inner = self.lock();
         for (session, number) in beats {
             if session.ending().is_none() {
-                let agent = session.agent;
-                inner.beats.entry(agent).or_insert((session, number));
+                inner.beat_or((session, number));
             }
         }
         drop(inner);

@@ -10,6 +10,7 @@ use kelson_proto::v1;
 use kelson_proto::v1::kernel_message::Message as Down;
 use tokio::sync::watch;
 
+use crate::blocking::blocking;
 use crate::faults::{Point, reach};
 use crate::sessions::news::News;
 use crate::sessions::pages::Pages;
@@ -95,7 +96,7 @@ async fn write_pages(session: &Session, mut pages: Pages, outbox: &Outbox) -> bo
         let page = if pages.is_light() {
             pages.next_page()
         } else {
-            let cut = tokio::task::spawn_blocking(move || {
+            let cut = blocking(move || {
                 let page = pages.next_page();
                 (pages, page)
             });

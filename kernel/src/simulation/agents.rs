@@ -22,6 +22,7 @@ use tonic::Streaming;
 
 use super::clients::Market;
 use super::here::{self, below, one_of};
+use super::tasks::Tasks;
 use super::wires::{address, moment};
 use crate::leader::{DutyEnd, Tenure};
 use crate::raft::{Dialer, Lane};
@@ -31,6 +32,8 @@ use crate::support::session::attach;
 pub(super) const LEASE: Duration = Duration::from_millis(800);
 /// Heartbeats in a lease.
 const BEATS: u32 = 4;
+/// With one heartbeat of so many a task ends by itself.
+const FINISHING: u64 = 2;
 /// After one heartbeat of so many an agent falls silent.
 const SILENT: u64 = 25;
 /// For how many milliseconds, at most: about a lease, or more.
@@ -102,11 +105,13 @@ pub(super) async fn run_witness(tenure: Tenure, market: Arc<Market>) -> DutyEnd 
 pub(super) async fn run_agent(market: Arc<Market>, machine: u8, follows: bool) {
     let (life, _nobody_calls) = market.wires.plug(machine);
     let dialer = market.wires.dialer(life);
-    let mut agent = AgentId(0);
+    let (mut agent, mut tasks) = (AgentId(0), Tasks::default());
     for number in 1.. {
         let asked = v1::Attach {
             token: format!("directory-{machine}"),
             session: number,
+            index: tasks.complete,
+            reads_kin: false,
             ..attach(agent.0)
         };
         let leader = leaders(&market).pop().filter(|_| follows);
@@ -118,7 +123,8 @@ pub(super) async fn run_agent(market: Arc<Market>, machine: u8, follows: bool) {
         let begun = timeout(LEASE, Session::begin(&*dialer, member, asked)).await;
         if let Ok(Some(session)) = begun {
             agent = session.agent;
-            session.hold(&market, stays).await;
+            tasks.repeat();
+            session.hold(&market, &mut tasks, stays).await;
         }
         sleep(moment(100)).await;
     }
@@ -159,10 +165,18 @@ impl Session {
     }
 
     /// Beats while it `stays`, until the session ends or nothing was answered for half a lease.
-    async fn hold(mut self, market: &Market, stays: impl Fn() -> bool) -> Option<()> {
+    async fn hold(
+        mut self,
+        market: &Market,
+        tasks: &mut Tasks,
+        stays: impl Fn() -> bool,
+    ) -> Option<()> {
         let mut sent = BTreeMap::new();
         let (mut confirmed, mut next) = (Instant::now(), Instant::now());
         loop {
+            if let Some(statuses) = tasks.unsaid() {
+                self.up.send(say(Up::Statuses(statuses))).ok()?;
+            }
             let down = tokio::select! {
                 biased;
                 down = self.down.message() => down.ok()??.message,
@@ -182,7 +196,7 @@ impl Session {
                     }
                 }
                 Some(Down::Goodbye(_)) => return None,
-                Some(_) => {}
+                Some(down) => tasks.take(down, &market.ledger)?,
                 None if now - confirmed > LEASE / 2 || !stays() => return None,
                 None => {
                     let number = sent.len() as u64 + 1;
@@ -190,6 +204,9 @@ impl Session {
                     let beat = Up::Heartbeat(v1::Heartbeat { number });
                     self.up.send(say(beat)).ok()?;
                     next = now + LEASE / BEATS;
+                    if below(FINISHING) == 0 && !*market.is_over.borrow() {
+                        tasks.finish_one(&market.ledger);
+                    }
                 }
             }
         }

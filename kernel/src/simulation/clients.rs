@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::agents::Leases;
 use super::here::{below, one_of};
+use super::tasks::Ledger;
 use super::wires::{Wires, moment};
 use crate::kernel::Kernel;
 
@@ -32,6 +33,7 @@ pub(super) struct Market {
     pub(super) wires: Wires,
     pub(super) registers: Registers,
     pub(super) leases: Leases,
+    pub(super) ledger: Ledger,
     /// Who lives.
     pub(super) open: Mutex<BTreeMap<u8, Open>>,
     pub(super) is_over: watch::Sender<bool>,
@@ -53,6 +55,7 @@ impl Market {
             wires,
             registers: Registers::default(),
             leases: Leases::default(),
+            ledger: Ledger::default(),
             open: Mutex::default(),
             is_over: watch::Sender::new(false),
             written: Mutex::default(),

@@ -1,5 +1,7 @@
-//! A disk, and what a power cut leaves of it.
+//! A disk: whether it has room, and what a power cut leaves of it.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,6 +9,37 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 use super::here::below;
+
+/// How much room a disk has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Room {
+    Enough,
+    /// What the reserve gives back, and no more.
+    Full,
+    /// Others have taken that as well: nothing is written.
+    Stuffed,
+}
+
+impl Room {
+    pub(crate) fn is_full(self) -> bool {
+        self != Self::Enough
+    }
+}
+
+thread_local! {
+    static ROOMS: RefCell<BTreeMap<PathBuf, Room>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Says how much room a disk has from now on.
+pub(super) fn set_room(disk: &Path, room: Room) {
+    ROOMS.with_borrow_mut(|rooms| rooms.insert(disk.to_owned(), room));
+}
+
+/// How much room the disk of a file has.
+pub(crate) fn room_at(file: &Path) -> Room {
+    let on = |disk: &Path| ROOMS.with_borrow(|rooms| rooms.get(disk).copied());
+    file.ancestors().find_map(on).unwrap_or(Room::Enough)
+}
 
 /// A place in memory, where the system has one.
 pub(super) fn empty() -> TempDir {

@@ -17,15 +17,15 @@ use tokio::task::JoinSet;
 use tonic::transport::Server;
 
 use super::agents::LEASE;
-use super::disk;
+use super::disk::{self, Room};
+use super::keeper::Keeper;
 use super::wires::{Wires, address};
 use crate::api::{AgentService, run_dispatch};
-use crate::kernel::{Kernel, KernelConfig, Place};
+use crate::kernel::{BuiltIn, Kernel, KernelConfig, Place};
 use crate::leader::{Duty, run_leader};
 use crate::raft::{Beginning, ClusterId};
 use crate::relay::RelayService;
-use crate::support::NoHost;
-use crate::{run_attendance, run_record};
+use crate::{run_attendance, run_components, run_record};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 
@@ -75,12 +75,14 @@ impl Machine {
         let config = KernelConfig {
             data_dir: self.disk.path().to_owned(),
             lease: LEASE,
-            built_in: Vec::new(),
+            built_in: vec![BuiltIn::new("keeper", b"keeper")],
             ceiling: Ceiling::default(),
             repository: None,
             place,
         };
-        let kernel = Kernel::start(config, Arc::new(NoHost)).await.unwrap();
+        let kernel = Kernel::start(config, Arc::new(Keeper::default()))
+            .await
+            .unwrap();
         let mut parts = JoinSet::new();
         parts.spawn(serve(kernel.clone(), connections));
         let own = kernel.clone();
@@ -88,6 +90,7 @@ impl Machine {
             run_leader(own, duties).await.unwrap();
         });
         parts.spawn(run_attendance(kernel.clone()));
+        parts.spawn(run_components(kernel.clone()));
         parts.spawn(run_dispatch(kernel.clone()));
         parts.spawn(run_record(kernel.clone()));
         self.running = Some(Running {
@@ -95,6 +98,11 @@ impl Machine {
             is_dead: watch::Sender::new(false),
             parts,
         });
+    }
+
+    /// Says how much room its disk has from now on.
+    pub(super) fn set_room(&self, room: Room) {
+        disk::set_room(self.disk.path(), room);
     }
 
     /// Ends it as a power cut does.
@@ -106,7 +114,12 @@ impl Machine {
         running.is_dead.send_replace(true);
         running.parts.abort_all();
         let durable = running.kernel.member().durable_log();
+        let was_full = disk::room_at(self.disk.path()).is_full();
+        self.set_room(Room::Enough);
         self.disk = disk::after_power_cut(self.disk.path(), durable);
+        if was_full {
+            self.set_room(Room::Full);
+        }
         // What is left of it does no harm any more, and costs less when it is over.
         tokio::spawn(async move { running.kernel.member().shutdown().await });
     }

@@ -7,8 +7,8 @@
 //! process dies is lost, or torn.
 //!
 //! Read `run.rs` first (what happens and must hold), then `machine.rs` (a process that can die),
-//! `disk.rs`, `wires.rs`, `clients.rs`, `agents.rs`, and `here.rs`, which is what the rest of this
-//! crate asks.
+//! `disk.rs`, `wires.rs`, `clients.rs`, `agents.rs` with `tasks.rs`, `keeper.rs` (a scheduler), and
+//! `here.rs`, which is what the rest of this crate asks.
 
 #![expect(
     clippy::unwrap_used,
@@ -22,7 +22,9 @@ mod agents;
 mod clients;
 pub(crate) mod disk;
 pub(crate) mod here;
+mod keeper;
 mod machine;
 mod run;
+mod tasks;
 mod tests;
 mod wires;

@@ -11,18 +11,22 @@ use kelson_model::id::MemberId;
 use kelson_model::member::MemberDescription;
 use kelson_model::object::Namespace;
 use kelson_model::request::SetNamespace;
+use kelson_model::task::TaskState;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::agents::{LEASE, run_agent, run_witness};
 use super::clients::{Market, read_by_lease, run_client};
+use super::disk::Room;
 use super::here::{self, below, one_of};
+use super::keeper::{TASKS, workloads};
 use super::machine::Machine;
 use super::wires::{Wire, Wires, address, moment};
 use crate::kernel::Kernel;
 use crate::leader::{Duty, DutyEnd, Tenure};
 use crate::members::SUPPORTS;
+use crate::support::talker::accept;
 
 /// How long things go wrong.
 const STORM: Duration = Duration::from_secs(3);
@@ -215,6 +219,10 @@ impl Cluster {
         let mut first = Machine::new(1, MemberId(1), &wires);
         first.start(duties(&market)).await;
         let kernel = first.running.as_ref().unwrap().kernel.clone();
+        let mut states = kernel.watch();
+        let has_keeper = states.wait_for(|state| !state.frameworks.is_empty());
+        drop(has_keeper.await.unwrap());
+        accept(&kernel, workloads()).await;
         let mut machines = vec![first];
         for number in 2..=3 {
             let Reply::Admitted { member } = kernel.propose(admit(number)).await.unwrap() else {
@@ -334,7 +342,7 @@ impl Cluster {
             let Some(victim) = leader.or_else(|| one_of(&[0, 1, 2])) else {
                 return;
             };
-            let what = below(16);
+            let what = below(18);
             self.wires.note((victim, what));
             match what {
                 0..=1 => self.kill(victim),
@@ -347,8 +355,18 @@ impl Cluster {
                 11 => self.spoil(victim, [Wire::Lossy; 2]),
                 12 => self.hand_over().await,
                 13 if self.is_settled() => self.leaving = Some(victim),
-                _ => self.wires.heal(),
+                14 => self.machines[victim].set_room(Room::Full),
+                15 => self.machines[victim].set_room(Room::Stuffed),
+                _ => self.heal(),
             }
+        }
+    }
+
+    /// Mends wires and disks.
+    fn heal(&self) {
+        self.wires.heal();
+        for machine in &self.machines {
+            machine.set_room(Room::Enough);
         }
     }
 
@@ -396,7 +414,7 @@ impl Cluster {
     /// enough. Each way to lose it has its turn among seeds that follow one another.
     async fn lose_one(&mut self, seed: u64) {
         let victim = self.leader().unwrap_or_default();
-        let what = seed % 6;
+        let what = seed % 8;
         self.wires.note((victim, what));
         match what {
             0 => self.kill(victim),
@@ -405,7 +423,9 @@ impl Cluster {
             3 => self.spoil(victim, [Wire::Good, Wire::Held]),
             // It is heard and answered, and nothing that it decides arrives.
             4 => self.spoil(victim, [Wire::Narrow, Wire::Good]),
-            _ => self.answer_late(victim).await,
+            5 => self.answer_late(victim).await,
+            6 => self.machines[victim].set_room(Room::Full),
+            _ => self.machines[victim].set_room(Room::Stuffed),
         }
         sleep(ARRIVAL).await;
         self.go_on(WITHOUT).await;
@@ -481,7 +501,7 @@ impl Cluster {
 
     /// Makes everything well again.
     async fn mend(&mut self) {
-        self.wires.heal();
+        self.heal();
         self.revive().await;
         let settled = async {
             while !self.is_settled() {
@@ -501,10 +521,30 @@ impl Cluster {
         }
     }
 
+    /// Whether agents run all tasks, and every member says just that.
+    fn are_all_running(&self) -> bool {
+        let running = self.market.ledger.running().into_iter();
+        let running: Vec<_> = running.map(|task| (task, TaskState::Running)).collect();
+        let agrees = |kernel: &Kernel| {
+            let state = kernel.state();
+            let living = state.tasks.iter().filter(|it| !it.state().is_terminal());
+            let living = living.map(|task| (task.id().0, task.state()));
+            living.eq(running.iter().copied())
+        };
+        running.len() == TASKS && self.kernels().iter().all(agrees)
+    }
+
     /// Waits until everybody has the same, and looks whether it is what it must be.
     async fn judge(&self) -> Outcome {
         let kernels = self.kernels();
         self.market.is_over.send_replace(true);
+        let all_run = async {
+            while !self.are_all_running() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let all_run = timeout(CALM, all_run).await;
+        all_run.expect("all slots have a task that runs, and the kernel knows of no other");
         let equal = async {
             loop {
                 let states: Vec<_> = kernels.iter().map(|kernel| kernel.state()).collect();

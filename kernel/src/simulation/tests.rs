@@ -76,13 +76,16 @@ fn one_seed() {
 }
 
 /// What some of the seeds have to see, or nothing is known of it.
-const EXERCISED: [&str; 8] = [
+const EXERCISED: [&str; 11] = [
     "answered",
+    "full",
     "installed",
     "killed",
     "led",
     "renewed",
     "replaced",
+    "restored",
+    "started",
     "truncated",
     "unreachable",
 ];

@@ -266,6 +266,23 @@ async fn plain_connections_stay_on_this_machine() {
 }
 
 #[tokio::test]
+async fn hundreds_that_come_at_once_wait_at_the_entrance_and_need_not_try_again() {
+    let authority = authority();
+    let tls = ServerTls::new(
+        &issue(&authority, Role::Member, "mbr_1"),
+        &authority.bundle().unwrap(),
+    );
+    let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = tcp.local_addr().unwrap();
+    // Nobody takes any of them.
+    let _entrance = Entrance::new(tcp, tls.unwrap(), Limits::default()).unwrap();
+    let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+    for _ in 0..allowed.trim().parse::<usize>().unwrap().min(400) {
+        std::net::TcpStream::connect_timeout(&address, Duration::from_secs(10)).unwrap();
+    }
+}
+
+#[tokio::test]
 async fn members_that_come_for_the_log_are_told_apart_from_everybody_else_and_let_in_first() {
     let authority = authority();
     let tls = ServerTls::new(

@@ -125,6 +125,14 @@ pub(crate) async fn run_writer_here(
 ) {
     while let Some(batch) = shared.next_batch_here().await {
         heart.works("writes to the disk", WRITING);
+        let room = || crate::simulation::disk::room_at(&shared.options.directory);
+        if room().is_full() {
+            shared.options.reserve.release();
+            crate::simulation::here::count("full");
+        }
+        while room() == crate::simulation::disk::Room::Stuffed {
+            tokio::time::sleep(LOOK_FOR_ROOM).await;
+        }
         let written = write(&shared, batch.work, &mut number, &mut file);
         let completions = tell_early(batch.completions);
         crate::simulation::here::take_time(Duration::from_millis(300)).await;
