@@ -442,10 +442,9 @@ impl<'a> Cut<'a> {
             return Err(Skipped::Void);
         }
         let (wanted, namespace) = (&template.resources, &seat.namespace);
-        let claimed = self.rooms.claimed_for(demand).filter(|room| {
-            let rooms = self.rooms.all().chain([*room]);
-            still_suits(self.state, demand, &template, &room.agent, rooms)
-        });
+        let offered = self.apart.get(&(demand.workload, demand.template));
+        let suits = |room: &&Room| still_suits(self.state, demand, &template, &room.agent, offered);
+        let claimed = self.rooms.claimed_for(demand).filter(suits);
         let claimed = claimed.map(|room| {
             let count = room.count_of(&template, least, namespace);
             (room.agent.id, count)

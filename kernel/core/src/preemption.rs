@@ -200,7 +200,7 @@ impl Lookout {
                 .rooms
                 .of(agent.id)
                 .filter(|_| !taken.contains(&agent.id));
-            room.is_some_and(|room| matchers.suits(agent) && domains.allow(room))
+            room.is_some() && matchers.suits(agent) && domains.allow(agent)
         };
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);
         let all = state.agents.range(behind);
@@ -217,8 +217,7 @@ impl Lookout {
             // What is made for itself is counted already.
             let claim = spare.agent.claim.as_ref();
             let is_own = claim.is_some_and(|claim| claim.is_for(demand));
-            if left > 0 && !is_own && matchers.suits(&spare.agent) && domains.allow_at(&spare.agent)
-            {
+            if left > 0 && !is_own && matchers.suits(&spare.agent) && domains.allow(&spare.agent) {
                 left -= claimant.count_on(spare, left);
             }
         }

@@ -171,9 +171,8 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
                 memory.set_alarm(&id, None, wants);
                 continue;
             }
-            if reasons.is_certain() {
-                memory.patience.go_on(&id, now);
-            }
+            // It is not paid for, or the seat might be paced just when the wait is over.
+            reasons.is_new |= reasons.is_certain() && memory.patience.go_on(&id, now);
         }
         let times_left = memory.times_left;
         let known = memory.seat(&id);

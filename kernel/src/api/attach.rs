@@ -83,6 +83,8 @@ impl Speaker {
 /// # Errors
 /// How the session ends before it has begun.
 pub(super) async fn attach_agent(kernel: &Kernel, attach: v1::Attach) -> Result<Attached, Ending> {
+    let attaching = &kernel.sessions().attaching;
+    let _place = attaching.place(AgentId(attach.agent)).await?;
     let misspoken = |message: String| Ending::new(SessionEnd::Misspoken, message);
     let description = attach
         .description

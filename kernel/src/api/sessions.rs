@@ -27,7 +27,7 @@ use kelson_proto::v1;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_message::Message as Down;
 use serde_json::Value;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -39,9 +39,6 @@ use crate::api::words::record_words;
 use crate::kernel::Kernel;
 use crate::sessions::{self, Ending, Session, run_writer, say};
 
-/// Agents that are attached at a time. The others wait where they cost nothing, and not in front of
-/// the heartbeats of those that are there.
-const ATTACHING: usize = 256;
 /// Acknowledgements and questions that may wait for a slow agent.
 const CONTROL: usize = 256;
 /// Pages of assignments that may.
@@ -69,13 +66,11 @@ pub async fn run_dispatch(kernel: Kernel) {
 /// The gRPC service that agents attach to.
 pub(crate) struct AgentService {
     kernel: Kernel,
-    attaching: Semaphore,
 }
 
 impl AgentService {
     pub(crate) fn new(kernel: Kernel) -> Self {
-        let attaching = Semaphore::new(ATTACHING);
-        Self { kernel, attaching }
+        Self { kernel }
     }
 }
 
@@ -104,7 +99,6 @@ impl v1::agents_server::Agents for AgentService {
         let may = speaker.check(&kernel.state(), AgentId(attach.agent));
         may.map_err(|why| deny(&kernel, &who, "/kelson.v1.Agents/Session", why))?;
         let incarnation = attach.incarnation;
-        let _place = self.attaching.acquire().await;
         let attached = match attach_agent(&kernel, attach).await {
             Ok(attached) => attached,
             Err(ending) => {

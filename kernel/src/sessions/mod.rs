@@ -1,14 +1,15 @@
 //! Sessions of agents: who is attached, what each has not been told yet, and which outputs are
 //! read over them.
 //!
-//! `registry.rs` holds the sessions, `news.rs` what one of them has not been told, `writer.rs`
-//! tells it, in messages that `pages.rs` cuts, with templates that `templates.rs` writes,
-//! `dispatch.rs` finds out what is news for whom, `outputs.rs` takes the output of tasks to those
-//! who read it, `unheard.rs` keeps what the leader is to hear of them, and `allowance.rs` bounds
-//! what tasks say. Nothing here knows the API above it; `api/sessions.rs` is the service that
-//! agents attach to.
+//! `attaching.rs` paces those that come, `registry.rs` holds the sessions, `news.rs` what one of
+//! them has not been told, `writer.rs` tells it, in messages that `pages.rs` cuts, with templates
+//! that `templates.rs` writes, `dispatch.rs` finds out what is news for whom, `outputs.rs` takes
+//! the output of tasks to those who read it, `unheard.rs` keeps what the leader is to hear of them,
+//! and `allowance.rs` bounds what tasks say. Nothing here knows the API above it; `api/sessions.rs`
+//! is the service that agents attach to.
 
 mod allowance;
+mod attaching;
 mod dispatch;
 mod news;
 mod outputs;

@@ -16,6 +16,7 @@ use tonic::Status;
 
 use crate::blobs::Blobs;
 use crate::sessions::allowance::Allowance;
+use crate::sessions::attaching::Attaching;
 use crate::sessions::news::Unsaid;
 use crate::sessions::outputs::Outputs;
 use crate::sessions::templates::{Templates, Written};
@@ -218,6 +219,8 @@ impl Session {
 #[derive(Default)]
 pub(crate) struct Sessions {
     by_agent: Mutex<BTreeMap<AgentId, Arc<Session>>>,
+    /// Those that are about to begin.
+    pub(crate) attaching: Attaching,
     /// The outputs that are read over them.
     pub(crate) outputs: Outputs,
     /// What the leader has not heard of them.

@@ -65,6 +65,23 @@ impl Domains {
         offered: Option<&BTreeMap<AgentId, u32>>,
         suiting: impl Iterator<Item = &'a Room> + Clone,
     ) -> Self {
+        let mut all = Self::counted(state, demand, template, offered);
+        let key = state.workloads.get(&demand.workload);
+        let namespace = key.map(|key| &key.namespace);
+        for domain in &mut all.domains {
+            domain.settle_on(suiting.clone().map(|room| &*room.agent));
+            domain.choose(demand, template, namespace, suiting.clone());
+        }
+        all
+    }
+
+    /// The same before any agent without such tasks was looked at.
+    fn counted(
+        state: &State,
+        demand: &Demand,
+        template: &TaskTemplate,
+        offered: Option<&BTreeMap<AgentId, u32>>,
+    ) -> Self {
         let bound = |rule| match rule {
             Rule::MaxPer(most) => Some(Bound::Most(most)),
             Rule::GroupBy(skew) => Some(Bound::Even(skew.max(1))),
@@ -87,8 +104,6 @@ impl Domains {
             return Self::default();
         }
         let on_agents = tasks_by_agent(state, demand, template);
-        let key = state.workloads.get(&demand.workload);
-        let namespace = key.map(|key| &key.namespace);
         for domain in &mut domains {
             for (agent, count) in on_agents.iter().chain(offered.into_iter().flatten()) {
                 let agent = state.agents.get(agent);
@@ -96,7 +111,6 @@ impl Domains {
                     *domain.counts.entry(value.to_owned()).or_default() += count;
                 }
             }
-            domain.settle(demand, template, namespace, suiting.clone());
         }
         Self { domains }
     }
@@ -115,12 +129,7 @@ impl Domains {
     }
 
     /// Whether an agent may take one more task; one that may not will not in this round.
-    pub(crate) fn allow(&self, room: &Room) -> bool {
-        self.allow_at(&room.agent)
-    }
-
-    /// The same of an agent, whatever it has left.
-    pub(crate) fn allow_at(&self, agent: &Agent) -> bool {
+    pub(crate) fn allow(&self, agent: &Agent) -> bool {
         self.domains.iter().all(|domain| domain.allows(agent))
     }
 
@@ -156,14 +165,14 @@ impl Domains {
     }
 }
 
-/// Whether its constraints still let a task go to an agent that makes room for it. `groupBy` is
-/// held against the values that `rooms` have.
-pub(crate) fn still_suits<'a>(
+/// Whether its constraints still let a task go to an agent that makes room for it, beside those that
+/// were `offered` room.
+pub(crate) fn still_suits(
     state: &State,
     demand: &Demand,
     template: &TaskTemplate,
     agent: &Agent,
-    rooms: impl Iterator<Item = &'a Room> + Clone,
+    offered: Option<&BTreeMap<AgentId, u32>>,
 ) -> bool {
     let namespace = state.workloads.get(&demand.workload);
     let matchers = Matchers::of(
@@ -171,9 +180,15 @@ pub(crate) fn still_suits<'a>(
         namespace.map(|key| &key.namespace),
         &template.placement,
     );
-    let suiting = rooms.filter(|room| matchers.suits(&room.agent));
-    let domains = || Domains::of(state, demand, template, suiting).with_any_first();
-    matchers.suits(agent) && (demand.agent.is_some() || domains().allow_at(agent))
+    let are_allowed = || {
+        let mut domains = Domains::counted(state, demand, template, offered).with_any_first();
+        for domain in &mut domains.domains {
+            let agents = state.agents.values().map(AsRef::as_ref);
+            domain.settle_on(agents.filter(|it: &&Agent| it.takes_tasks() && matchers.suits(it)));
+        }
+        domains.allow(agent)
+    };
+    matchers.suits(agent) && (demand.agent.is_some() || are_allowed())
 }
 
 /// Whether where a task goes depends on where the others of its version are.
@@ -241,27 +256,16 @@ fn tasks_by_agent(
 }
 
 impl Domain {
-    /// Looks at all agents that could be meant, once: for the values that there are, or for the one
-    /// with room for all.
-    fn settle<'a>(
-        &mut self,
-        demand: &Demand,
-        template: &TaskTemplate,
-        namespace: Option<&Namespace>,
-        suiting: impl Iterator<Item = &'a Room>,
-    ) {
-        let count_on = |room: &Room| {
-            namespace.map_or(0, |namespace| {
-                room.count_of(template, demand.count, namespace)
-            })
-        };
+    /// Takes the values that there are from the agents that could be meant, or the one that tasks
+    /// have already.
+    fn settle_on<'a>(&mut self, suiting: impl Iterator<Item = &'a Agent>) {
         match &mut self.bound {
             Bound::Most(_) => {}
             Bound::Even(_) => {
                 // What is left where no agent will do any more, as in a zone that is drained, holds
                 // nobody back.
                 let had = std::mem::take(&mut self.counts);
-                for value in suiting.filter_map(|room| room.attribute(&self.attribute)) {
+                for value in suiting.filter_map(|agent| attribute(agent, &self.attribute)) {
                     if !self.counts.contains_key(value) {
                         let count = had.get(value).copied().unwrap_or(0);
                         self.counts.insert(value.to_owned(), count);
@@ -269,24 +273,36 @@ impl Domain {
                 }
             }
             Bound::One(chosen) => {
-                if let Some((value, _)) = self.counts.iter().max_by_key(|(_, count)| **count) {
-                    *chosen = Some(value.clone());
-                    return;
-                }
-                let mut sums: BTreeMap<&str, u32> = BTreeMap::new();
-                for room in suiting {
-                    if let Some(value) = room.attribute(&self.attribute) {
-                        let sum = sums.entry(value).or_default();
-                        *sum = sum.saturating_add(count_on(room));
-                    }
-                }
-                // The smallest that has room for all, else the largest.
-                let fitting = sums.iter().filter(|(_, room)| **room >= demand.count);
-                let smallest = fitting.min_by_key(|(_, room)| **room);
-                let best = smallest.or_else(|| sums.iter().max_by_key(|(_, room)| **room));
-                *chosen = best.map(|(value, _)| (*value).to_owned());
+                let most = self.counts.iter().max_by_key(|(_, count)| **count);
+                *chosen = most.map(|(value, _)| value.clone());
             }
         }
+    }
+
+    /// Where all are to have one value and none has one yet, takes the smallest that has room for
+    /// all, else the largest.
+    fn choose<'a>(
+        &mut self,
+        demand: &Demand,
+        template: &TaskTemplate,
+        namespace: Option<&Namespace>,
+        suiting: impl Iterator<Item = &'a Room>,
+    ) {
+        let Bound::One(chosen @ None) = &mut self.bound else {
+            return;
+        };
+        let mut sums: BTreeMap<&str, u32> = BTreeMap::new();
+        for room in suiting {
+            if let Some(value) = room.attribute(&self.attribute) {
+                let count = namespace.map(|it| room.count_of(template, demand.count, it));
+                let sum = sums.entry(value).or_default();
+                *sum = sum.saturating_add(count.unwrap_or(0));
+            }
+        }
+        let fitting = sums.iter().filter(|(_, room)| **room >= demand.count);
+        let smallest = fitting.min_by_key(|(_, room)| **room);
+        let best = smallest.or_else(|| sums.iter().max_by_key(|(_, room)| **room));
+        *chosen = best.map(|(value, _)| (*value).to_owned());
     }
 
     fn is_exceeded_at(&self, agent: &Agent) -> bool {

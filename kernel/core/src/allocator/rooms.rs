@@ -63,7 +63,7 @@ type Kept = (Arc<SeatId>, Arc<TaskTemplate>, u32);
 /// What one agent has left.
 #[derive(Debug, Clone)]
 pub(crate) struct Room {
-    pub(super) agent: Arc<Agent>,
+    pub(crate) agent: Arc<Agent>,
     free: Resources,
     free_ports: u32,
     /// Ports asked for by their number that are kept for others.

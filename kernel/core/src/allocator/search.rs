@@ -220,7 +220,10 @@ impl Search {
         self.lacks_more_than_room = true;
         let count = room.count_of(ground.template, most, ground.namespace);
         let is_declined = |declined: &dyn Declines| declined.has(ground.demand.key, &room.agent);
-        if count == 0 || ground.declined.is_some_and(is_declined) || !self.domains.allow(room) {
+        if count == 0
+            || ground.declined.is_some_and(is_declined)
+            || !self.domains.allow(&room.agent)
+        {
             return 0;
         }
         if !room.is_clear_for(ground.template, ground.state.time) {

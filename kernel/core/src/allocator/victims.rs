@@ -134,7 +134,7 @@ impl Claimant {
     ) -> bool {
         let will_do = |room: &Room| {
             let is_home = self.demand.agent.is_none_or(|only| only == room.agent.id);
-            is_home && matchers.suits(&room.agent) && domains.allow(room)
+            is_home && matchers.suits(&room.agent) && domains.allow(&room.agent)
         };
         let least = amount(&self.template.resources);
         let best_first = rooms.order().iter().rev();

@@ -358,6 +358,6 @@ fn held_apart(
     let suiting = suiting.iter().filter_map(room_of);
     let domains = Domains::of(state, demand, template, suiting);
     let mut with_room = with_room.iter().filter_map(room_of);
-    let is_left = with_room.any(|room| domains.allow(room));
+    let is_left = with_room.any(|room| domains.allow(&room.agent));
     (!is_left).then(|| constraints.join(", "))
 }

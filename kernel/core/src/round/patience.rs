@@ -74,11 +74,13 @@ impl Patience {
     }
 
     /// Notes that a turn begins of a seat that waits: the others wait for its end, or they would
-    /// have its share.
-    pub(super) fn go_on(&mut self, seat: &SeatId, now: ClusterTime) {
-        if self.since.is_some() && self.sharers.contains_key(seat) {
+    /// have its share. Says whether they do.
+    pub(super) fn go_on(&mut self, seat: &SeatId, now: ClusterTime) -> bool {
+        let is_sharer = self.since.is_some() && self.sharers.contains_key(seat);
+        if is_sharer {
             self.asked.insert((now, seat.clone()));
         }
+        is_sharer
     }
 
     /// Until when at the latest a seat that waits begins no turn, since nobody would wait for its

@@ -121,7 +121,7 @@ impl State {
         let may_start = self.demand_of(claim).is_some_and(|(namespace, row)| {
             let is_barred = demanded_template(self, row).is_some_and(|template| {
                 self.limit_reached(namespace, &template.resources).is_some()
-                    || !still_suits(self, row, &template, agent, std::iter::empty())
+                    || !still_suits(self, row, &template, agent, None)
             });
             !is_barred && self.has_claims_for_all(row)
         });

@@ -58,6 +58,13 @@ fn room_that_was_made_takes_one_of_those_that_have_to_be_apart() {
     let agent = full(world, "a", "rest", -1);
     want_where(world, 2, json!({"attribute": "zone", "unique": true}));
     assert_eq!(look(world), 1);
+    // Also where they are asked for in several rows.
+    let workload = world.state.seats[&seat("shop")].demand[0].workload;
+    let turn = CommitTurn {
+        demand: Some([1, 2].map(|key| demand(key, workload, 1, 2)).into()),
+        ..world.turn(&seat("shop"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
     let victim = leaving(world, agent)[0];
     world.say(victim, TaskState::Killed);
     let turns = leader.plan().turns;
@@ -67,17 +74,20 @@ fn room_that_was_made_takes_one_of_those_that_have_to_be_apart() {
 
 #[test]
 fn whoever_was_to_give_way_stays_where_a_constraint_has_come_to_rule_the_agent_out() {
-    let mut world = urgent_shop().world;
-    let agent = full(&mut world, "a", "rest", -1);
-    want_where(&mut world, 2, json!({"attribute": "zone", "unique": true}));
-    assert_eq!(look(&mut world), 1);
-    let victim = leaving(&world, agent)[0];
-    let other = empty(&mut world, "a");
-    world.launch(&service_in("shop", "app"), 0, other);
-    world.wait(10_000);
-    settle(&mut world, agent);
-    assert_eq!(world.task(victim).stop, None);
-    assert_eq!(world.the_agent(agent).claim, None);
+    for (rule, value) in [("unique", json!(true)), ("groupBy", json!(1))] {
+        let mut world = urgent_shop().world;
+        let agent = full(&mut world, "a", "rest", -1);
+        full(&mut world, "b", "shop", 100);
+        want_where(&mut world, 2, json!({"attribute": "zone", rule: value}));
+        assert_eq!(look(&mut world), 1);
+        let victim = leaving(&world, agent)[0];
+        let other = empty(&mut world, "a");
+        world.launch(&service_in("shop", "app"), 0, other);
+        world.wait(10_000);
+        settle(&mut world, agent);
+        assert_eq!(world.task(victim).stop, None);
+        assert_eq!(world.the_agent(agent).claim, None);
+    }
 }
 
 #[test]
