@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 use crate::attendance::Roll;
 use crate::blobs::{BlobError, Blobs, Fetching};
+use crate::blocking::lock_aside;
 use crate::clock::{Clock, WallClock};
 use crate::comparison::{Checkpoints, Difference, ensure_same};
 use crate::faults::{Event, happened};
@@ -541,10 +542,7 @@ impl Kernel {
 
     /// What the leader remembers from round to round; hold it for a moment only.
     pub(crate) fn memory(&self) -> MutexGuard<'_, RoundMemory> {
-        self.inner
-            .memory
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock_aside(&self.inner.memory)
     }
 
     /// Asks for a round although nothing has changed (a paused seat was reset).

@@ -5,7 +5,8 @@
 //! ends. *Guarantees:* no seat waits for another one's turn; a turn that is void, lost or not
 //! accepted has changed nothing, its instance is dropped, and its changes are shown again; an
 //! outcome that says nothing new writes no entry; nothing but the end of the log ends the loop.
-//! *Assumes:* this member leads; what it proposes is fenced by its term. *Caveats:* a turn that
+//! *Assumes:* this member leads; what it proposes is fenced by its term. *Caveats:* large turns are
+//! proposed one after the other, so that nobody stands behind many of them in the log; a turn that
 //! waits for a place in the pool sees the state as of when it was planned; a seat whose component
 //! is still being loaded gets its first turn when that is there.
 
@@ -21,7 +22,7 @@ use kelson_kernel_core::{Reply, State};
 use kelson_model::framework::LogLevel;
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{Instrument, info_span, warn};
@@ -41,6 +42,38 @@ const LATE: Duration = Duration::from_secs(10);
 /// First and longest pause after a proposal that the log did not take; it doubles in between.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// Operations that are proposed and not applied, at most; a turn that has more goes alone. Leases,
+/// attaches and people's requests stand behind them in the log.
+const PROPOSED: u32 = 2000;
+/// A turn with no more operations than this waits for no other.
+const FEW: u32 = 16;
+
+/// What the turns under way share.
+struct Pool {
+    /// One for each that runs.
+    places: Arc<Semaphore>,
+    /// See [`PROPOSED`].
+    operations: Semaphore,
+}
+
+impl Pool {
+    fn new(places: usize) -> Self {
+        Self {
+            places: Arc::new(Semaphore::new(places)),
+            operations: Semaphore::new(PROPOSED as usize),
+        }
+    }
+
+    /// Waits until so many operations may be proposed.
+    async fn admit(&self, operations: usize) -> Option<SemaphorePermit<'_>> {
+        let count = u32::try_from(operations).unwrap_or(u32::MAX);
+        if count <= FEW {
+            return None;
+        }
+        self.operations.acquire_many(count.min(PROPOSED)).await.ok()
+    }
+}
 
 /// What the loop needs of a kernel.
 pub(crate) trait Ground: Clone + Send + Sync + 'static {
@@ -100,7 +133,7 @@ pub async fn run_rounds(kernel: Tenure) {
 pub(crate) async fn run_rounds_on(ground: impl Ground, heart: Heart, places: usize) {
     let mut view = ground.watch();
     let mut pokes = ground.watch_pokes();
-    let pool = Arc::new(Semaphore::new(places));
+    let pool = Arc::new(Pool::new(places));
     let mut turns: JoinSet<Result<(), SubmitError>> = JoinSet::new();
     let mut trouble = Trouble::default();
     loop {
@@ -135,7 +168,7 @@ pub(crate) async fn run_rounds_on(ground: impl Ground, heart: Heart, places: usi
 fn begin_round(
     ground: &impl Ground,
     view: &mut watch::Receiver<State>,
-    pool: &Arc<Semaphore>,
+    pool: &Arc<Pool>,
     turns: &mut JoinSet<Result<(), SubmitError>>,
 ) -> Duration {
     let since = Since::now();
@@ -198,13 +231,9 @@ impl Trouble {
 }
 
 /// Runs one turn in the sandbox and sees to what became of it.
-async fn take<G: Ground>(
-    ground: G,
-    pool: Arc<Semaphore>,
-    turn: PlannedTurn,
-) -> Result<(), SubmitError> {
+async fn take<G: Ground>(ground: G, pool: Arc<Pool>, turn: PlannedTurn) -> Result<(), SubmitError> {
     let turn = Arc::new(turn);
-    let place = pool.acquire_owned().await;
+    let place = Arc::clone(&pool.places).acquire_owned().await;
     let (running, host) = (Arc::clone(&turn), Arc::clone(ground.host()));
     let span = tracing::Span::current();
     let metrics = ground.metrics().clone();
@@ -222,6 +251,8 @@ async fn take<G: Ground>(
             message: format!("the sandbox itself failed: {error}"),
         })
     });
+    let operations = result.as_ref().map_or(0, |it| it.operations.len());
+    let _admitted = pool.admit(operations).await;
     settle(&ground, &turn, result).await
 }
 

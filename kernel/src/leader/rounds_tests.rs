@@ -554,3 +554,16 @@ async fn a_seat_that_chatters_is_paced() {
         tokio::task::yield_now().await;
     }
 }
+
+#[test]
+fn large_turns_are_proposed_one_after_the_other_and_small_ones_pass_them() {
+    use futures_util::FutureExt;
+    let pool = Pool::new(1);
+    let admit = |operations: u32| pool.admit(operations as usize).now_or_never();
+    let large = admit(2 * PROPOSED).unwrap();
+    assert!(admit(FEW + 1).is_none());
+    assert!(admit(FEW).is_some());
+    drop(large);
+    let halves = [PROPOSED / 2; 2].map(|operations| admit(operations).unwrap());
+    assert!(admit(FEW + 1).is_none(), "{halves:?}");
+}
