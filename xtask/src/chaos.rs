@@ -34,7 +34,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         bail!("a cluster has 1, 3 or 5 members, and here 1 to 20 agents");
     }
     setup::ensure_tools(root)?;
-    setup::build_programs(root)?;
+    // With it, all else that is started.
     programs::build_faulty_kelson()?;
     let again = format!(
         "cargo xtask chaos --seed {seed} --seconds {seconds} --members {members} --agents {agents}"
