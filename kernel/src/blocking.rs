@@ -17,8 +17,8 @@ pub(crate) async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await
 }
 
-/// Takes a lock that somebody may hold for long. While it waits, the other tasks of its thread go on
-/// elsewhere.
+/// Takes a lock that somebody may hold for long. While it waits, the other tasks of its thread go
+/// on elsewhere.
 pub(crate) fn lock_aside<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     if let Ok(guard) = mutex.try_lock() {
         return guard;

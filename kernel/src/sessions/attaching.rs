@@ -15,8 +15,8 @@ const MOST: usize = 256;
 
 /// Those that are being attached, and those that wait for it.
 ///
-/// *Guarantees:* first come, first served; an agent that has an id has one place, so that none keeps
-/// the others waiting.
+/// *Guarantees:* first come, first served; an agent that has an id has one place, so that none
+/// keeps the others waiting.
 #[derive(Debug)]
 pub(crate) struct Attaching {
     places: Semaphore,

@@ -165,8 +165,8 @@ impl Domains {
     }
 }
 
-/// Whether its constraints still let a task go to an agent that makes room for it, beside those that
-/// were `offered` room.
+/// Whether its constraints still let a task go to an agent that makes room for it, beside those
+/// that were `offered` room.
 pub(crate) fn still_suits(
     state: &State,
     demand: &Demand,
