@@ -151,58 +151,51 @@ fn a_cluster_of_which_nobody_asks_anything_writes_no_entry_while_its_agents_beat
     assert!(renewed > 50, "{renewed}");
 }
 
-/// What must be found, and the first of the seeds among which one finds it.
-const BUGS: [(&str, u64); 12] = [
-    ("answer-before-sync", 1),
-    ("vote-not-saved", 4),
-    ("read-without-barrier", 1),
-    ("unfenced-turn", 1),
-    ("lease-without-majority", 3),
-    ("renewed-while-cut-off", 7),
-    ("retry-without-number", 1),
-    ("answer-of-another", 1),
-    ("answer-before-applied", 1),
-    ("snapshot-not-restored", 2),
-    ("never-silent", 4),
-    ("early-reply", 5),
-];
-/// How many seeds may be needed.
+/// How many seeds may be needed to find a bug.
 const ENOUGH: u64 = 20;
 
-#[test]
-fn each_bug_that_a_kernel_has_on_purpose_is_found() {
+/// Plants a bug and tries seeds from `first` on until one finds it.
+fn is_found(bug: &str, first: u64) {
     let folder = tempfile::tempdir().unwrap();
     let always = build_always(folder.path());
-    let next = Mutex::new(BUGS.iter());
-    let missed = Mutex::new(Vec::new());
-    let work = || {
-        loop {
-            let Some((bug, first)) = next.lock().unwrap().next() else {
-                return;
-            };
-            let mut seeds = *first..first + ENOUGH;
-            let found = seeds.find_map(|seed| {
-                let output = command(seed, &always)
-                    .env("KELSON_BUG", bug)
-                    .env("RUST_BACKTRACE", "0")
-                    .output()
-                    .unwrap();
-                let why = String::from_utf8_lossy(&output.stderr).into_owned();
-                (!output.status.success()).then_some((seed, why))
-            });
-            match found {
-                Some((seed, why)) => {
-                    let mut why = why.lines().skip_while(|line| !line.contains("panicked at"));
-                    let why = why.nth(1).unwrap_or_default();
-                    println!("{bug}: found by seed {seed}: {why}");
-                }
-                None => missed.lock().unwrap().push(bug),
-            }
+    let found = (first..first + ENOUGH).find_map(|seed| {
+        let output = command(seed, &always)
+            .env("KELSON_BUG", bug)
+            .env("RUST_BACKTRACE", "0")
+            .output()
+            .unwrap();
+        let why = String::from_utf8_lossy(&output.stderr).into_owned();
+        (!output.status.success()).then_some((seed, why))
+    });
+    let (seed, why) = found.expect("one of the seeds finds it");
+    let mut why = why.lines().skip_while(|line| !line.contains("panicked at"));
+    println!("found by seed {seed}: {}", why.nth(1).unwrap_or_default());
+}
+
+/// A test for each bug, with the seed that found it last. Any change of the kernel may make that
+/// another one: the test is slower then, and says which.
+macro_rules! bugs {
+    ($($bug:ident: $first:literal,)*) => {
+        mod a_bug_that_a_kernel_has_on_purpose_is_found {
+            $(#[test]
+            fn $bug() {
+                super::is_found(&stringify!($bug).replace('_', "-"), $first);
+            })*
         }
     };
-    std::thread::scope(|scope| {
-        scope.spawn(work);
-        scope.spawn(work);
-    });
-    assert_eq!(*missed.lock().unwrap(), [] as [&&str; 0]);
+}
+
+bugs! {
+    answer_before_sync: 1,
+    vote_not_saved: 4,
+    read_without_barrier: 1,
+    unfenced_turn: 3,
+    lease_without_majority: 3,
+    renewed_while_cut_off: 17,
+    retry_without_number: 1,
+    answer_of_another: 1,
+    answer_before_applied: 1,
+    snapshot_not_restored: 2,
+    never_silent: 4,
+    early_reply: 13,
 }
