@@ -197,12 +197,42 @@ fn the_readme_names_both_commands() {
 
 /// The kinds in the box.
 fn kinds() -> Kinds {
-    // The scheduler's own test keeps this file equal to what its component says.
-    let description: Description =
-        serde_json::from_str(&read("plugins/service/golden/description.json")).unwrap();
-    let (kinds, errors) = Kinds::new([(description.name.as_str(), &description)]);
+    // Tests of the schedulers keep these files equal to what their components say.
+    let descriptions = ["service", "batch", "daemon"].map(|name| {
+        let golden = read(format!("plugins/{name}/golden/description.json"));
+        (name, serde_json::from_str::<Description>(&golden).unwrap())
+    });
+    let (kinds, errors) = Kinds::new(descriptions.iter().map(|(name, it)| (*name, it)));
     assert!(errors.is_empty(), "{errors:?}");
     kinds
+}
+
+fn walk(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
+    visit(path, schema);
+    let parts = schema.get("properties").and_then(Value::as_object);
+    for (name, part) in parts.into_iter().flatten() {
+        walk(part, &format!("{path}/{name}"), visit);
+    }
+    if let Some(items) = schema.get("items") {
+        walk(items, &format!("{path}/*"), visit);
+    }
+}
+
+#[test]
+fn every_field_in_the_box_has_a_sentence_and_unknown_ones_are_refused_at_every_level() {
+    let kinds = kinds();
+    for kind in ["Service", "Job", "CronJob", "Daemon"] {
+        walk(kinds.schema(kind).unwrap(), kind, &mut |path, part| {
+            // Agents name resources as they like; the reconciler refuses slips in known names.
+            if part.get("properties").is_some() && !path.ends_with("/resources") {
+                let others = part.get("additionalProperties");
+                assert_eq!(others, Some(&json!(false)), "{path}");
+            }
+            let sentence = part.get("description").and_then(Value::as_str);
+            let has_sentence = sentence.is_some_and(|text| text.ends_with('.'));
+            assert!(has_sentence || path.ends_with('*'), "{path}");
+        });
+    }
 }
 
 #[test]

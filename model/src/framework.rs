@@ -79,6 +79,14 @@ pub struct KindDescription {
     pub count: Option<String>,
 }
 
+impl KindDescription {
+    /// Whether its workloads want a task on each agent that suits them, as the annotation
+    /// `x-kelson-per-agent` of its schema says.
+    pub fn is_per_agent(&self) -> bool {
+        self.schema.get("x-kelson-per-agent") == Some(&Value::Bool(true))
+    }
+}
+
 /// What a component may use; each a limit per turn or per seat.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

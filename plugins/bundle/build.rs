@@ -8,12 +8,21 @@ use kelson_plugins_builder::build_component;
 
 /// The schedulers in the box: the name of each framework and the package that its component is made
 /// from.
-const SCHEDULERS: [(&str, &str); 1] = [("service", "kelson-plugin-service")];
+const SCHEDULERS: [(&str, &str); 3] = [
+    ("service", "kelson-plugin-service"),
+    ("batch", "kelson-plugin-batch"),
+    ("daemon", "kelson-plugin-daemon"),
+];
 /// What the schedulers are made from.
-const SOURCES: [&str; 5] = [
+const SOURCES: [&str; 10] = [
     "wit",
     "sdk/rust",
-    "plugins/service",
+    "plugins/service/src",
+    "plugins/service/Cargo.toml",
+    "plugins/batch/src",
+    "plugins/batch/Cargo.toml",
+    "plugins/daemon/src",
+    "plugins/daemon/Cargo.toml",
     "Cargo.toml",
     "Cargo.lock",
 ];
@@ -47,8 +56,9 @@ fn run() -> Result<(), Box<dyn Error>> {
         let component = build_component(workspace, &guests, package)?;
         let file = out.join(format!("{name}.wasm"));
         std::fs::copy(component, &file)?;
+        let said = workspace.join(format!("plugins/{name}/golden/description.json"));
         all.push_str(&format!(
-            "    Bundled {{ name: {name:?}, component: include_bytes!({file:?}) }},\n"
+            "    Bundled {{ name: {name:?}, component: include_bytes!({file:?}), description: include_str!({said:?}) }},\n"
         ));
     }
     all.push_str("]\n");

@@ -3,9 +3,13 @@
 //! One program, so that it is linked once. A file that is not named here is not tested, which
 //! `cargo xtask layers` refuses.
 
+mod boxed;
 mod choosing;
+mod cron_jobs;
+mod daemons;
 mod fairness;
 mod hostile;
+mod jobs;
 mod many;
 mod priorities;
 mod treaty;

@@ -28,7 +28,7 @@ pub(crate) fn clock(at: &str) -> String {
     at.parse::<Timestamp>().map_or_else(
         |_| at.to_owned(),
         |at| {
-            let local = at.to_zoned(TimeZone::UTC);
+            let local = at.to_zoned_datetime(TimeZone::UTC);
             format!(
                 "{:02}:{:02}:{:02}",
                 local.hour(),

@@ -103,7 +103,12 @@ pub(crate) async fn run(arguments: &Frameworks, context: &Context) -> Result<Exi
             framework,
             verb,
             arguments,
-        }) => return query(&client, context, framework, verb, arguments).await,
+        }) => {
+            let arguments = parse_arguments(arguments)?;
+            let answer = query(&client, context, framework, verb, arguments).await?;
+            emit(&format!("{answer}\n"))?;
+            return Ok(Exit::Done);
+        }
         Some(FrameworkVerb::Call {
             framework,
             verb,
@@ -116,7 +121,8 @@ pub(crate) async fn run(arguments: &Frameworks, context: &Context) -> Result<Exi
                 verb: verb.clone(),
                 arguments: parse_arguments(arguments)?,
             };
-            return call(&client, request, *timeout).await;
+            emit(&format!("{}\n", call(&client, request, *timeout).await?))?;
+            return Ok(Exit::Done);
         }
         Some(FrameworkVerb::List(listing)) => *listing,
         None => arguments.listing,
@@ -166,14 +172,14 @@ fn log_line(line: &LogLineView) -> String {
     )
 }
 
-async fn query(
+/// Asks a scheduler a verb that only reads.
+pub(super) async fn query(
     client: &Client,
     context: &Context,
     framework: &str,
     verb: &str,
-    arguments: &str,
-) -> Result<Exit> {
-    let arguments = parse_arguments(arguments)?;
+    arguments: Value,
+) -> Result<Value> {
     let namespace = context.namespace()?;
     let question = QueryRequest {
         framework: framework.to_owned(),
@@ -182,8 +188,7 @@ async fn query(
         arguments,
     };
     let QueryReport { answer } = client.post_as("/v1/frameworks/query", &question).await?;
-    emit(&format!("{answer}\n"))?;
-    Ok(Exit::Done)
+    Ok(answer)
 }
 
 fn parse_arguments(text: &str) -> Result<Value, Failure> {
@@ -192,7 +197,11 @@ fn parse_arguments(text: &str) -> Result<Value, Failure> {
 }
 
 /// Has a call recorded, once, and waits for its answer, whichever member is there to tell it.
-async fn call(client: &Client, request: CallFramework, patience: Millis) -> Result<Exit> {
+pub(super) async fn call(
+    client: &Client,
+    request: CallFramework,
+    patience: Millis,
+) -> Result<Value> {
     let (framework, namespace) = (request.framework.clone(), request.namespace.to_string());
     let recorded = client.submit(Request::CallFramework(request)).await?;
     let call = recorded.index.to_string();
@@ -209,8 +218,7 @@ async fn call(client: &Client, request: CallFramework, patience: Millis) -> Resu
             .with_hint("it may still do it; `kelson frameworks` says how its scheduler does")
             .into());
     };
-    emit(&format!("{}\n", answer?))?;
-    Ok(Exit::Done)
+    answer
 }
 
 async fn answer_to(client: &Client, asked: &[(&str, &str)]) -> Result<Value> {

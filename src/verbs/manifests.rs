@@ -1,11 +1,11 @@
 //! Reading manifests on this side: from the working tree or a commit, checked as the reconciler
 //! checks them, without a kernel.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use anyhow::{Context as _, Error, Result};
+use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::framework::{Description, Limits};
@@ -77,8 +77,8 @@ pub(crate) struct Schedulers {
 }
 
 impl Schedulers {
-    /// Makes the sandbox and loads what comes in the box. Compiled components are kept in the
-    /// user's cache.
+    /// Makes the sandbox. What comes in the box is loaded when it is first asked, and compiled
+    /// components are kept in the user's cache.
     ///
     /// # Errors
     /// When the cache cannot be used.
@@ -87,16 +87,17 @@ impl Schedulers {
             compiler: compiler(),
             ..HostConfig::new(cache_dir())
         })?;
-        let components = Sandbox {
+        let mut components = Sandbox {
             host,
             described: Mutex::default(),
+            boxed: BTreeMap::new(),
         };
         let mut built_in = Vec::new();
         for bundled in kelson_plugins_bundle::ALL {
             let digest = Digest::of(bundled.component);
-            let description = components
-                .describe(&digest, bundled.component, &Limits::default())
-                .map_err(Error::msg)
+            let unloaded = (bundled.component, OnceLock::new());
+            components.boxed.insert(digest.clone(), unloaded);
+            let description = serde_json::from_str(bundled.description)
                 .context("a scheduler in the box cannot be used")?;
             let namespace = Namespace::default_namespace();
             built_in.push(FrameworkRow {
@@ -133,10 +134,14 @@ impl Schedulers {
     }
 }
 
+/// A component in the box, and what came of loading it.
+type Boxed = (&'static [u8], OnceLock<Result<(), String>>);
+
 /// The host of schedulers, asked on this side.
 struct Sandbox {
     host: WasmHost,
     described: Mutex<BTreeSet<Digest>>,
+    boxed: BTreeMap<Digest, Boxed>,
 }
 
 impl Components for Sandbox {
@@ -155,6 +160,18 @@ impl Components for Sandbox {
     }
 
     fn validate(&self, component: &Digest, kind: &str, spec: &Spec) -> Vec<Problem> {
+        if let Some((bytes, loaded)) = self.boxed.get(component) {
+            let load = || {
+                self.describe(component, bytes, &Limits::default())
+                    .map(drop)
+            };
+            if let Err(fault) = loaded.get_or_init(load) {
+                return vec![Problem {
+                    pointer: String::new(),
+                    message: format!("its scheduler, which is in the box, cannot be used: {fault}"),
+                }];
+            }
+        }
         // Objects are judged side by side: nobody waits here for another's answer.
         let is_described = {
             let described = self.described.lock();

@@ -14,6 +14,7 @@ pub(crate) mod frameworks;
 pub(crate) mod freshness;
 pub(crate) mod get;
 pub(crate) mod init;
+pub(crate) mod jobs;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod manifests;

@@ -151,7 +151,11 @@ fn tasks_cell(object: &ObjectStatus) -> Cell {
     } else {
         Tint::Warn
     };
-    Cell::new(format!("{}/{}", tasks.healthy, tasks.desired), tint)
+    match (tasks.healthy, tasks.desired) {
+        // Not every kind says how many there are to be.
+        (healthy @ 1.., 0) => Cell::new(healthy.to_string(), tint),
+        (healthy, desired) => Cell::new(format!("{healthy}/{desired}"), tint),
+    }
 }
 
 fn message_cell(object: &ObjectStatus) -> Cell {

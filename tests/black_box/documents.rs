@@ -32,12 +32,23 @@ struct Step {
     shown: Vec<String>,
 }
 
-/// The steps of all `console` blocks.
+/// The steps of all `console` blocks; and a block that begins with `# kelson/NAME.yaml` is written
+/// there.
 fn steps(document: &str) -> Vec<Step> {
     let mut is_console = false;
     let mut steps: Vec<Step> = Vec::new();
-    for line in read(document).lines() {
+    let text = read(document);
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
         match line.strip_prefix("```") {
+            None if line.starts_with("# kelson/") => {
+                let content: Vec<&str> = lines.by_ref().take_while(|it| *it != "```").collect();
+                let (file, content) = (line.trim_start_matches("# "), content.join("\n"));
+                steps.push(Step {
+                    typed: format!("cat > {file} <<'END'\n{content}\nEND"),
+                    shown: Vec::new(),
+                });
+            }
             Some(kind) => is_console = !is_console && kind.trim() == "console",
             None if is_console && (line.starts_with("$ ") || line == "^C") => steps.push(Step {
                 typed: line.trim_start_matches("$ ").to_owned(),
@@ -241,7 +252,7 @@ impl Reader {
 }
 
 /// Whether a program is on the PATH.
-fn has_program(name: &str) -> bool {
+pub(crate) fn has_program(name: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join(name).is_file())
 }
@@ -315,6 +326,16 @@ fn every_command_of_the_first_steps_works() {
 #[test]
 fn every_command_of_the_readme_works() {
     follow("README.md");
+}
+
+#[test]
+fn every_command_of_the_page_about_jobs_works() {
+    follow("docs/guides/jobs.md");
+}
+
+#[test]
+fn every_command_of_the_page_about_daemons_works() {
+    follow("docs/guides/daemons.md");
 }
 
 /// What `kelson ARGS --help` prints.

@@ -18,6 +18,7 @@ mod fleet;
 mod founded;
 mod frameworks;
 mod git;
+mod jobs;
 mod machine;
 mod members;
 mod namespaces;

@@ -21,6 +21,15 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
         Command::new(shell::cargo()).args(["test", "--workspace", "--no-run"]),
     )?;
     programs::build_faulty_kelson()?;
+    // It has the schedulers in the box compiled, which the first tests would all do side by side.
+    // Should it fail, it does so again among the others.
+    let first = ["test", "--quiet", "--workspace", "--test", "clusters"];
+    let _is_compiled = shell::run(
+        root,
+        Command::new(shell::cargo())
+            .args(first)
+            .arg("the_box_says_of_each"),
+    );
     if has_nextest(root) {
         shell::run(
             root,

@@ -25,6 +25,7 @@ mod invariant;
 mod leaving;
 mod lifecycle;
 pub mod object;
+mod per_agent;
 pub mod port;
 mod ports;
 pub mod preemption;

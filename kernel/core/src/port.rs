@@ -21,6 +21,8 @@ use serde::Deserialize;
 
 use crate::refusal::RefusalDetails;
 
+pub use crate::per_agent::Suitable;
+
 pub use self::limits::{
     KEPT_ENDED_OF_SLOT, KEPT_GENERATIONS, MAX_SLOT, MOST_CALL_BYTES, MOST_CALLS, MOST_KEY_BYTES,
     MOST_MESSAGE_BYTES, MOST_MESSAGES, MOST_REFUSALS, MOST_VARIABLE_BYTES, MOST_VARIABLES,
@@ -270,6 +272,11 @@ pub trait SeatView: Send + Sync {
         generation: u64,
         template: u32,
     ) -> Vec<(u32, Option<AgentId>)>;
+    /// Agents on which a task of one of the seat's own workloads belongs, in order, each with
+    /// whether it takes tasks now.
+    fn suitable_agents(&self, _asked: Suitable) -> Vec<(AgentId, bool)> {
+        Vec::new()
+    }
     /// What is free of each device that makes up a resource of an agent that may serve the seat or
     /// runs its tasks.
     fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount>;

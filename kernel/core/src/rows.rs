@@ -11,6 +11,7 @@ use kelson_model::task::{ExitCause, StopReason};
 
 use crate::devices::FreeDevices;
 use crate::object::Object;
+use crate::per_agent::{Suitable, suitable_agents};
 use crate::port::{
     AgentRow, Availability, Demand, Endpoint, Op, SeatId, SeatRows, SeatView, TaskRow, WorkloadRow,
 };
@@ -86,6 +87,19 @@ impl SeatView for StateView {
         let known = own.and_then(|object| {
             let template = object.generation_of(generation)?.templates.get(place)?;
             Some(homes_after(&self.state, object, template))
+        });
+        known.unwrap_or_default()
+    }
+
+    fn suitable_agents(&self, asked: Suitable) -> Vec<(AgentId, bool)> {
+        let place = usize::try_from(asked.template).unwrap_or(usize::MAX);
+        let known = self.own(asked.workload).and_then(|object| {
+            let template = object
+                .generation_of(asked.generation)?
+                .templates
+                .get(place)?;
+            let agents = suitable_agents(&self.state, &object.key, template, asked.after);
+            Some(agents.take(asked.most).collect())
         });
         known.unwrap_or_default()
     }

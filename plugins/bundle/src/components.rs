@@ -7,6 +7,9 @@ pub struct Bundled {
     pub name: &'static str,
     /// Its component.
     pub component: &'static [u8],
+    /// What that answers to `describe`, for whoever would compile it for nothing else. A test
+    /// keeps them equal.
+    pub description: &'static str,
 }
 
 /// All schedulers in the box, as the build script lists them.

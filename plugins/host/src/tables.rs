@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_kernel_core::port::{
-    Availability, CallRow, Endpoint, Message, Offer, RefusalRow, SeatRows, SeatView,
+    Availability, CallRow, Endpoint, Message, Offer, RefusalRow, SeatRows, SeatView, Suitable,
 };
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::task::{CheckState, TaskState};
 
 use crate::bindings::tables::{
     AgentColumns, CallColumns, DeviceColumns, EndpointColumns, Host, MessageColumns, OfferColumns,
-    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, TaskColumns,
-    VolumeColumns, WorkloadColumns,
+    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
+    TaskColumns, VolumeColumns, WorkloadColumns,
 };
 use crate::fault::Breach;
 use crate::limits;
@@ -330,6 +330,31 @@ impl Host for Sandbox {
         Ok(VolumeColumns {
             slot: column(rows, |(slot, _)| *slot),
             agent: agent_column(rows, |(_, agent)| agent.unwrap_or(AgentId(0)))?,
+        })
+    }
+
+    fn suitable_agents(
+        &mut self,
+        workload: u64,
+        generation: u64,
+        template: u32,
+        after: u32,
+    ) -> wasmtime::Result<SuitableColumns> {
+        let asked = Suitable {
+            workload: WorkloadId(workload),
+            generation,
+            template,
+            after: AgentId(after.into()),
+            most: limits::PAGE_ROWS,
+        };
+        let view = self.tables.view.as_ref();
+        let rows = view.map(|view| view.suitable_agents(asked));
+        let rows = rows.unwrap_or_default();
+        // It may have looked at many more than it tells of.
+        self.meter.charge(limits::PAGE_ROWS * 8)?;
+        Ok(SuitableColumns {
+            agent: agent_column(&rows, |(agent, _)| *agent)?,
+            suitable_flags: column(&rows, |(_, is_open)| self.unknown.flags(&[*is_open])),
         })
     }
 

@@ -9,11 +9,7 @@
 //! Read next: [`plan_workload`] (the whole decision, pure), `status.rs` (its words), `service.rs`
 //! (from turns to plans and back), `schema.rs` (the manifest).
 
-mod amount;
-mod backoff;
-mod homes;
 mod pace;
-mod place;
 mod plan;
 mod schema;
 mod service;
@@ -23,9 +19,7 @@ mod status;
 mod validate;
 mod view;
 
-pub use amount::Amount;
-pub use backoff::Backoff;
-pub use plan::{Plan, plan_removal, plan_workload};
+pub use plan::{Plan, plan_workload};
 pub use service::Service;
 pub use spec::{OnFailure, Spec, Update};
 pub use status::{Reason, Said, Waiting};

@@ -59,9 +59,6 @@ impl Plan {
 
 /// Plans one Service. Its tasks come by slot and then by age.
 pub fn plan_workload<'a>(view: &View<'_>, tasks: impl Iterator<Item = &'a Task>) -> Plan {
-    if view.row.is_gone {
-        return plan_removal(tasks);
-    }
     let tasks: Vec<&Task> = tasks.collect();
     let mut plan = Plan::default();
     let mut slots = sort(view, &tasks).peekable();
@@ -104,20 +101,6 @@ fn may_roll_back(view: &View<'_>) -> bool {
             .row
             .good_template_id
             .is_some_and(|good| good != view.row.template_id)
-}
-
-/// Plans the end of a Service that was removed: needs no specification, which may not be kept any
-/// more.
-pub fn plan_removal<'a>(tasks: impl Iterator<Item = &'a Task>) -> Plan {
-    let mut plan = Plan::default();
-    for task in tasks {
-        if task.state.is_terminal() {
-            plan.forgets.push(task.id);
-        } else if task.is_live() {
-            plan.kills.push((task.id, KillReason::Removed));
-        }
-    }
-    plan
 }
 
 /// Ends what no slot may hold: unhealthy tasks, seconds of a sort, and old ones that do not work.

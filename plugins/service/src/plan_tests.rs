@@ -1,9 +1,8 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-use kelson_sdk::{Health, Placement, Rollout, Workload};
+use kelson_sdk::{Backoff, Health, Rollout, Span, Workload};
 
 use super::*;
-use crate::backoff::Backoff;
 use crate::spec::{Ports, Spec, Update};
 use crate::view::Want;
 
@@ -15,9 +14,9 @@ fn spec(instances: u32) -> Spec {
     Spec {
         instances,
         backoff: Backoff {
-            initial: 1000,
-            factor: 1150,
-            max: 300_000,
+            initial: Span(1000),
+            factor: 1.15,
+            max: Span(300_000),
         },
         update: Update {
             max_unavailable: 0,
@@ -27,9 +26,7 @@ fn spec(instances: u32) -> Spec {
             on_failure: OnFailure::Rollback,
         },
         ports: Ports::default(),
-        placement: Placement::Spread,
-        has_volumes: false,
-        shape: "0.5 cpus and 256Mi".into(),
+        template: Default::default(),
     }
 }
 
@@ -222,23 +219,6 @@ fn scaling_down_ends_the_highest_slots() {
         [(2, KillReason::ScaledDown), (3, KillReason::ScaledDown)]
     );
     assert!(!plan.is_good, "not before they are gone");
-}
-
-#[test]
-fn a_removed_service_ends_its_tasks_and_forgets_the_ended() {
-    let row = Workload {
-        is_gone: true,
-        ..settled()
-    };
-    let stopping = Task {
-        is_stop_asked: true,
-        ..task(3, 2, NEW)
-    };
-    let tasks = [task(1, 0, NEW), failed(2, 1, NEW, 1, 0), stopping];
-    let plan = plan(&row, &spec(3), &tasks);
-    assert_eq!(plan.kills, [(1, KillReason::Removed)]);
-    assert_eq!(plan.forgets, [2]);
-    assert_eq!(plan.status, None);
 }
 
 #[test]

@@ -7,7 +7,7 @@
 
 use kelson_sdk::serde_json::json;
 use kelson_sdk::testing::Asked;
-use kelson_sdk::{Agent, AgentState, Refusal, TaskState};
+use kelson_sdk::{Agent, AgentState, OPERATIONS, Refusal, TaskState};
 
 use super::*;
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::serde_json::json;
 use kelson_sdk::testing::{Asked, Launched, Said, Stage, Stated};
-use kelson_sdk::{Check, Offer, Refusal, Runner, Task, TaskState, Workload};
+use kelson_sdk::{Check, OPERATIONS, Offer, Refusal, Runner, Task, TaskState, Workload};
 
-use super::super::{OPERATIONS, Service};
+use super::super::Service;
 
 /// What the tasks of a template do.
 #[derive(Debug, Clone, Copy, PartialEq)]

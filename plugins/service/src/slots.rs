@@ -4,7 +4,7 @@
 //! or on another agent, takes the slot of the task that it replaces, so two share a slot while a
 //! surge lasts; nothing else about a slot is remembered, and so nothing can get out of step.
 
-use kelson_sdk::{Check, Task, TaskState};
+use kelson_sdk::{Task, TaskState};
 
 use crate::view::View;
 
@@ -51,7 +51,7 @@ impl<'a> Slot<'a> {
                 if task.template_id == view.want.template_id {
                     slot.last_try = Some(task);
                 }
-            } else if !task.is_live() && (view.spec.has_volumes || !view.is_stale(task)) {
+            } else if !task.is_live() && (view.spec.template.has_volumes || !view.is_stale(task)) {
                 slot.is_fresh_ending = true;
             }
         }
@@ -82,11 +82,7 @@ impl<'a> Slot<'a> {
 
 /// Whether a task runs, works and may take traffic, as far as anyone can tell now.
 pub(crate) fn is_working(task: &Task, is_reachable: bool) -> bool {
-    is_reachable
-        && task.state == TaskState::Running
-        && task.is_ready
-        && task.health == Check::Healthy
-        && task.healthy_since.is_some()
+    is_reachable && task.is_working()
 }
 
 /// Whether a working task has been healthy for long enough.

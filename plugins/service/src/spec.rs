@@ -1,16 +1,15 @@
 //! The part of a Service's normalised specification that its scheduler acts on.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
-use kelson_sdk::Placement;
 use kelson_sdk::quantity::duration_ms;
 use kelson_sdk::serde_json::Value;
-
-use crate::amount::Amount;
-use crate::backoff::Backoff;
+use kelson_sdk::template::{self, Template};
+use kelson_sdk::{Amount, Backoff, Span};
 
 /// What the scheduler reads of a Service.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Spec {
     /// How many tasks are wanted.
     pub instances: u32,
@@ -20,12 +19,8 @@ pub struct Spec {
     pub update: Update,
     /// The ports that it asks for.
     pub ports: Ports,
-    /// How its tasks are laid over agents. Which agents will do is the kernel's to know.
-    pub placement: Placement,
-    /// Whether its slots have volumes: a slot has one task at a time then, always on one agent.
-    pub has_volumes: bool,
-    /// What one task asks for, in messages: `0.5 cpus and 256Mi`.
-    pub shape: String,
+    /// What it says of its tasks.
+    pub template: Rc<Template>,
 }
 
 /// The ports that tasks of a version ask for.
@@ -72,25 +67,6 @@ fn amount(spec: &Value, pointer: &str) -> Result<Amount, String> {
     spec.pointer(pointer)
         .and_then(Amount::read)
         .ok_or_else(|| format!("{pointer} is neither a number nor a percentage"))
-}
-
-fn placement(spec: &Value) -> Result<Placement, String> {
-    let strategy = spec.pointer("/placement/strategy").and_then(Value::as_str);
-    match strategy {
-        // Specifications from before there was a choice say nothing of it.
-        None | Some("spread") => Ok(Placement::Spread),
-        Some("pack") => Ok(Placement::Pack),
-        Some(_) => Err("/placement/strategy is neither spread nor pack".into()),
-    }
-}
-
-/// A number such as 1.15 as thousandths.
-fn thousandths(value: &Value) -> Option<u64> {
-    let number = value
-        .as_f64()
-        .filter(|number| (0.0..=1000.0).contains(number))?;
-    // In range by the filter above.
-    format!("{:.0}", number * 1000.0).parse().ok()
 }
 
 impl Ports {
@@ -163,56 +139,18 @@ impl Spec {
             .ok_or("/instances is no number of tasks")?;
         let factor = spec
             .pointer("/restart/backoff/factor")
-            .and_then(thousandths)
+            .and_then(Value::as_f64)
             .ok_or("/restart/backoff/factor is no number")?;
-        let part = |pointer: &str| match spec.pointer(pointer) {
-            Some(Value::String(text)) => text.clone(),
-            Some(other) => other.to_string(),
-            None => "?".to_owned(),
-        };
-        let asked = Ports::read(spec);
-        let numbers: Vec<String> = asked.fixed.iter().map(u64::to_string).collect();
-        let ports = match numbers.as_slice() {
-            [] => String::new(),
-            [one] => format!(" with port {one}"),
-            _ => format!(" with ports {}", numbers.join(", ")),
-        };
-        let constraints = spec
-            .pointer("/placement/constraints")
-            .and_then(Value::as_array);
-        let limits = match constraints {
-            Some(all) if !all.is_empty() => " where its constraints hold",
-            _ => "",
-        };
-        let volumes = spec.get("volumes").and_then(Value::as_array);
-        let has_volumes = volumes.is_some_and(|volumes| !volumes.is_empty());
-        let volumes = if has_volumes { " with its volumes" } else { "" };
-        let resources = spec.get("resources").and_then(Value::as_object);
-        let others = resources
-            .into_iter()
-            .flatten()
-            .filter_map(|(name, amount)| {
-                let is_common = matches!(name.as_str(), "cpus" | "memory" | "disk");
-                let amount = amount.as_str().filter(|_| !is_common)?;
-                Some(format!(", {amount} {name}"))
-            });
-        let others: String = others.collect();
         Ok(Self {
             instances,
             backoff: Backoff {
-                initial: duration(spec, "/restart/backoff/initial")?,
+                initial: Span(duration(spec, "/restart/backoff/initial")?),
                 factor,
-                max: duration(spec, "/restart/backoff/max")?,
+                max: Span(duration(spec, "/restart/backoff/max")?),
             },
             update: Update::read(spec, instances)?,
-            ports: asked,
-            placement: placement(spec)?,
-            has_volumes,
-            shape: format!(
-                "{} cpus and {}{others}{ports}{limits}{volumes}",
-                part("/resources/cpus"),
-                part("/resources/memory")
-            ),
+            ports: Ports::read(spec),
+            template: Rc::new(template::read(spec)),
         })
     }
 }
@@ -221,6 +159,7 @@ impl Spec {
 mod tests {
     #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
     use super::*;
+    use kelson_sdk::Placement;
     use kelson_sdk::serde_json::json;
 
     fn whole() -> Value {
@@ -236,9 +175,9 @@ mod tests {
     #[test]
     fn a_whole_specification_is_read() {
         let spec = Spec::read(&whole()).unwrap();
-        assert_eq!(spec.backoff.factor, 1150);
+        assert_eq!(spec.backoff.factor, 1.15);
         assert_eq!((spec.update.max_surge, spec.update.max_unavailable), (1, 0));
-        assert_eq!(spec.shape, "0.5 cpus and 256Mi");
+        assert_eq!(spec.template.shape, "0.5 cpus and 256Mi");
     }
 
     #[test]
@@ -252,21 +191,27 @@ mod tests {
         let update = update.without_surge();
         assert_eq!((update.max_surge, update.max_unavailable), (0, 1));
         assert_eq!(spec.ports.fixed, BTreeSet::from([8080]));
-        assert_eq!(spec.shape, "0.5 cpus and 256Mi, 2 gpus with port 8080");
+        assert_eq!(
+            spec.template.shape,
+            "0.5 cpus and 256Mi, 2 gpus with port 8080"
+        );
     }
 
     #[test]
     fn where_tasks_may_go_is_read_where_it_is_said() {
         let mut spec = whole();
-        assert_eq!(Spec::read(&spec).unwrap().placement, Placement::Spread);
+        assert_eq!(
+            Spec::read(&spec).unwrap().template.placement,
+            Placement::Spread
+        );
         spec["placement"] = json!({"strategy": "pack", "constraints": [], "preferences": []});
         let packed = Spec::read(&spec).unwrap();
-        assert_eq!(packed.placement, Placement::Pack);
-        assert_eq!(packed.shape, "0.5 cpus and 256Mi");
+        assert_eq!(packed.template.placement, Placement::Pack);
+        assert_eq!(packed.template.shape, "0.5 cpus and 256Mi");
         spec["placement"]["constraints"] = json!([{"attribute": "disk", "is": "ssd"}]);
         let limited = Spec::read(&spec).unwrap();
         assert_eq!(
-            limited.shape,
+            limited.template.shape,
             "0.5 cpus and 256Mi where its constraints hold"
         );
     }

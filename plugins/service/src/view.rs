@@ -72,7 +72,8 @@ impl View<'_> {
     /// Whether another task is to take the place of this one: it runs another version, or is where
     /// tasks may not stay. One with a volume stays, since that does.
     pub(crate) fn is_stale(&self, task: &Task) -> bool {
-        task.template_id != self.want.template_id || self.has_to_go(task) && !self.spec.has_volumes
+        task.template_id != self.want.template_id
+            || self.has_to_go(task) && !self.spec.template.has_volumes
     }
 
     /// Whether a task may not stay where it is: its agent is drained, it gives way to others, or it
@@ -84,12 +85,12 @@ impl View<'_> {
     /// Whether no other task could take the place of this one: it has a volume where none may
     /// begin, or has no place.
     pub(crate) fn is_stuck(&self, task: &Task) -> bool {
-        self.spec.has_volumes && (self.has_to_go(task) || (self.is_homeless)(task.slot))
+        self.spec.template.has_volumes && (self.has_to_go(task) || (self.is_homeless)(task.slot))
     }
 
     /// How tasks of older versions are replaced.
     pub(crate) fn update(&self) -> Update {
-        if self.is_port_shared || self.spec.has_volumes {
+        if self.is_port_shared || self.spec.template.has_volumes {
             self.spec.update.without_surge()
         } else {
             self.spec.update

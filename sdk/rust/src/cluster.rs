@@ -15,6 +15,11 @@ pub struct Cluster {
     /// id.
     places: BTreeMap<u64, (u64, u32)>,
     agents: BTreeMap<u32, Agent>,
+    /// Kind and name of each workload, and the other way round of those that were not removed.
+    names: BTreeMap<u64, (u32, String)>,
+    ids: BTreeMap<(u32, String), u64>,
+    /// The few agents that are not ready, which are asked for at each task.
+    unready: BTreeMap<u32, AgentState>,
     changes: Changes,
 }
 
@@ -23,6 +28,8 @@ pub struct Cluster {
 pub struct Changes {
     /// Workloads whose own row or one of whose tasks changed.
     pub workloads: BTreeSet<u64>,
+    /// Kind and name of the workloads whose own row changed.
+    pub(crate) names: Vec<(u32, String)>,
     /// Agents that are in another state than before; one that was not seen before was ready.
     pub agents: BTreeSet<u32>,
 }
@@ -75,9 +82,23 @@ impl Cluster {
 
     /// Whether the agent can be reached; an agent that was never seen is taken to be.
     pub fn is_reachable(&self, agent: u32) -> bool {
-        self.agents
-            .get(&agent)
-            .is_none_or(|row| row.state.is_reachable())
+        let state = self.unready.get(&agent);
+        state.is_none_or(|state| state.is_reachable())
+    }
+
+    /// Whether the tasks of an agent are to move off.
+    pub fn is_draining(&self, agent: u32) -> bool {
+        self.unready.get(&agent) == Some(&AgentState::Draining)
+    }
+
+    /// The name of a workload; empty where it is not known.
+    pub fn name(&self, workload: u64) -> &str {
+        self.names.get(&workload).map_or("", |(_, name)| name)
+    }
+
+    /// The workload of a kind that has this name, unless it was removed.
+    pub fn named(&self, kind: u32, name: &str) -> Option<&Workload> {
+        self.workload(*self.ids.get(&(kind, name.to_owned()))?)
     }
 
     /// What differs from the turn before.
@@ -86,7 +107,17 @@ impl Cluster {
     }
 
     /// Takes a workload's row as it is now.
-    pub(crate) fn put_workload(&mut self, row: Workload) {
+    pub(crate) fn put_workload(&mut self, row: Workload, name: impl FnOnce() -> String) {
+        let name = self
+            .names
+            .entry(row.id)
+            .or_insert_with(|| (row.kind, name()));
+        if !row.is_gone {
+            self.ids.insert(name.clone(), row.id);
+        } else if self.ids.get(name) == Some(&row.id) {
+            self.ids.remove(name);
+        }
+        self.changes.names.push(name.clone());
         self.changes.workloads.insert(row.id);
         self.workloads.insert(row.id, row);
     }
@@ -111,6 +142,10 @@ impl Cluster {
     pub(crate) fn put_agent(&mut self, row: Agent) {
         let (id, state) = (row.id, row.state);
         let before = self.agents.insert(id, row);
+        match state {
+            AgentState::Ready => self.unready.remove(&id),
+            _ => self.unready.insert(id, state),
+        };
         if before.map_or(AgentState::Ready, |before| before.state) != state {
             self.changes.agents.insert(id);
         }
@@ -123,8 +158,10 @@ impl Cluster {
                 && self.tasks_of(id).next().is_none();
             if is_over {
                 self.workloads.remove(&id);
+                self.names.remove(&id);
             }
         }
         self.changes.agents.clear();
+        self.changes.names = Vec::new();
     }
 }

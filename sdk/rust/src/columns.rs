@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 pub use crate::bindings::generated::kelson::scheduler::tables::{
     AgentColumns, CallColumns, DeviceColumns, EndpointColumns, MessageColumns, OfferColumns,
-    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, TaskColumns,
-    VolumeColumns, WorkloadColumns,
+    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
+    TaskColumns, VolumeColumns, WorkloadColumns,
 };
 use crate::rows::{
     Agent, AgentState, Call, Check, Endpoint, Message, Offer, Refusal, RefusalCode, RefusedWish,

@@ -36,3 +36,25 @@ macro_rules! export_scheduler {
         };
     };
 }
+
+/// Makes a component of a [`Framework`](crate::Framework), and gives its scheduler a name for
+/// native tests; once per crate.
+#[macro_export]
+macro_rules! export_framework {
+    ($name:ident = $framework:expr) => {
+        #[doc(hidden)]
+        #[derive(Debug)]
+        pub struct __Defined;
+
+        impl $crate::Defined for __Defined {
+            fn framework() -> $crate::Framework {
+                $framework
+            }
+        }
+
+        /// The scheduler of this crate's framework.
+        pub type $name = $crate::Schedules<__Defined>;
+
+        $crate::export_scheduler!($name);
+    };
+}

@@ -1,43 +1,60 @@
-//! What a framework author uses in Rust: a scheduler is a type that implements [`Scheduler`] and is
-//! exported with [`export_scheduler!`].
+//! What a framework author uses in Rust. A kind is a struct that implements [`Spec`]; a
+//! [`Framework`] of such kinds is exported with [`export_framework!`].
 //!
-//! This crate decides how rows cross the boundary: bulk data comes and goes as columns of numbers,
-//! the author sees [`Cluster`] and [`Turn`] and never a column; and what manifests say of a task,
-//! whatever its kind ([`schema`]). It decides nothing about placement, and it has no clock,
+//! This crate decides how rows cross the boundary, and does the bookkeeping: which workloads are
+//! looked at ([`Tending`]), how slots that want a task become demand and launches ([`Work`]), how
+//! tasks are kept running ([`Slots`]), what is wrong with a task template ([`checks`]). Whoever
+//! wants whole turns implements [`Scheduler`], which all that is made of. It has no clock,
 //! randomness or I/O: a scheduler is a function of what it is shown. All of it but the exported
 //! functions compiles natively as well, so that a scheduler's logic is tested with `cargo test` on
 //! a [`testing::Stage`].
 //!
-//! Read next: `wit/` (the treaty), [`Scheduler`], `docs/guides/write-a-framework.md`.
+//! Read next: `docs/guides/write-a-framework.md`, [`Spec`], `wit/` (the treaty).
 
+mod amount;
+mod backoff;
 mod bindings;
 mod budget;
+pub mod checks;
 mod cluster;
 mod columns;
 mod describe;
 mod export;
+mod framework;
+mod kept;
 mod last_words;
+mod place;
 pub mod quantity;
 mod rows;
 mod runner;
 mod scheduler;
 pub mod schema;
+mod slots;
+mod spec;
+mod starts;
 mod stated;
+pub mod template;
+mod tending;
 pub mod testing;
 mod treaty;
 mod turn;
 mod wishes;
+mod work;
 
+pub use amount::Amount;
+pub use backoff::Backoff;
 pub use bindings::generated as __generated;
 pub use cluster::{Changes, Cluster};
 pub use columns::{
     AgentColumns, CallColumns, DeviceColumns, EndpointColumns, MessageColumns, OfferColumns,
-    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, TaskColumns,
-    VolumeColumns, WorkloadColumns,
+    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
+    TaskColumns, VolumeColumns, WorkloadColumns,
 };
 pub use describe::{Description, Kind, Problem};
+pub use framework::{Defined, Framework, Schedules};
 #[doc(hidden)]
 pub use last_words::report_panics as __report_panics;
+pub use quantity::Span;
 pub use rows::{
     Agent, AgentState, Call, Check, Endpoint, Message, Offer, Refusal, RefusalCode, RefusedWish,
     Supply, Task, TaskState, Workload,
@@ -45,9 +62,14 @@ pub use rows::{
 pub use runner::Runner;
 pub use scheduler::Scheduler;
 pub use serde_json;
+pub use slots::{Rolling, Slots};
+pub use spec::Spec;
+pub use starts::{Start, Unmet};
+pub use tending::Tending;
 pub use treaty::{Imports, Reads, Treaty};
 pub use turn::{Demand, Health, KillReason, Level, Placement, Rollout, Status, Together, Turn};
 pub use wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
+pub use work::{OPERATIONS, Work};
 
 /// The guide's examples, compiled and run.
 #[cfg(doctest)]

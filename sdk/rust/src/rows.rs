@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// One object of a kind of the framework.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Workload {
     /// Names it for ever.
     pub id: u64,
@@ -148,6 +148,14 @@ impl Task {
     /// Whether it is there and was not asked to end.
     pub fn is_live(&self) -> bool {
         !self.state.is_terminal() && self.state != TaskState::Stopping && !self.is_stop_asked
+    }
+
+    /// Whether it runs, works and may take traffic, as far as its agent has said.
+    pub fn is_working(&self) -> bool {
+        self.state == TaskState::Running
+            && self.is_ready
+            && self.health == Check::Healthy
+            && self.healthy_since.is_some()
     }
 
     /// Whether it never ran, and its program had no part in that.

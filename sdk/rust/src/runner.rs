@@ -167,7 +167,10 @@ impl<S: Scheduler> Runner<S> {
                 break;
             }
             for row in 0..rows.id.len() {
-                self.cluster.put_workload(columns::workload(&rows, row)?);
+                let row = columns::workload(&rows, row)?;
+                let id = row.id;
+                self.cluster
+                    .put_workload(row, || Reads::new(treaty).name(id));
             }
         }
         for page in 0.. {

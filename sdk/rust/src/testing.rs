@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::budget::Row;
 use crate::columns::{
     AgentColumns, CallColumns, DeviceColumns, EndpointColumns, MessageColumns, OfferColumns,
-    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, TaskColumns,
-    VolumeColumns, WorkloadColumns, of_agents, of_calls, of_endpoints, of_messages,
+    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
+    TaskColumns, VolumeColumns, WorkloadColumns, of_agents, of_calls, of_endpoints, of_messages,
     of_offer_demands, of_offers, of_refusal_details, of_refusals, of_resource, of_tasks,
     of_workloads,
 };
@@ -228,6 +228,8 @@ pub struct Stage {
     pub names: BTreeMap<u64, String>,
     /// The slots that have volumes, by workload, each with the agent that has them.
     pub volumes: BTreeMap<u64, BTreeMap<u32, Option<u32>>>,
+    /// The agents that suit, each with whether it takes tasks now.
+    pub suitable: BTreeMap<u32, bool>,
     /// What is free of each gpu of an agent, in thousandths.
     pub gpus: BTreeMap<u32, Vec<u64>>,
     /// How tasks ended, by task.
@@ -461,6 +463,14 @@ impl Treaty for Stage {
         VolumeColumns {
             slot: slots().map(|(slot, _)| *slot).collect(),
             agent: slots().map(|(_, agent)| agent.unwrap_or(0)).collect(),
+        }
+    }
+    fn suitable_agents(&self, _: u64, _: u64, _: u32, after: u32) -> SuitableColumns {
+        let rows = self.suitable.range(after.saturating_add(1)..);
+        let (agent, suitable_flags) = rows.map(|(id, is)| (*id, u32::from(*is))).unzip();
+        SuitableColumns {
+            agent,
+            suitable_flags,
         }
     }
     fn offers(&self, page: u32) -> OfferColumns {

@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::bindings::generated::kelson::scheduler::{clock, limits, log, outcome, state, tables};
 use crate::columns::{
     self, AgentColumns, CallColumns, DeviceColumns, EndpointColumns, MessageColumns, OfferColumns,
-    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, TaskColumns,
-    VolumeColumns, WorkloadColumns,
+    OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
+    TaskColumns, VolumeColumns, WorkloadColumns,
 };
 use crate::rows::Endpoint;
 use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
@@ -34,6 +34,13 @@ pub trait Treaty {
     fn agent_resource(&self, page: u32, place: u32) -> ResourceColumns;
     fn agent_devices(&self, agent: &[u32], name: &str) -> DeviceColumns;
     fn volumes(&self, workload: u64, generation: u64, template: u32, page: u32) -> VolumeColumns;
+    fn suitable_agents(
+        &self,
+        workload: u64,
+        generation: u64,
+        template: u32,
+        after: u32,
+    ) -> SuitableColumns;
     fn offers(&self, page: u32) -> OfferColumns;
     fn offer_demands(&self, page: u32) -> OfferDemandColumns;
     fn refusals(&self, page: u32) -> RefusalColumns;
@@ -131,6 +138,15 @@ impl Treaty for Imports {
     }
     fn volumes(&self, workload: u64, generation: u64, template: u32, page: u32) -> VolumeColumns {
         tables::volumes(workload, generation, template, page)
+    }
+    fn suitable_agents(
+        &self,
+        workload: u64,
+        generation: u64,
+        template: u32,
+        after: u32,
+    ) -> SuitableColumns {
+        tables::suitable_agents(workload, generation, template, after)
     }
     fn offers(&self, page: u32) -> OfferColumns {
         tables::offers(page)
@@ -369,6 +385,21 @@ impl<'a> Reads<'a> {
             slots.extend(rows.slot.into_iter().zip(agents));
         }
         slots
+    }
+
+    /// The agents on which a task of a workload's first template belongs where each is to have
+    /// one, in order, each with whether it takes tasks now.
+    pub fn suitable(&self, workload: u64, generation: u64) -> Vec<(u32, bool)> {
+        let mut agents: Vec<(u32, bool)> = Vec::new();
+        loop {
+            let after = agents.last().map_or(0, |(agent, _)| *agent);
+            let rows = self.treaty.suitable_agents(workload, generation, 0, after);
+            if rows.agent.is_empty() {
+                return agents;
+            }
+            let are_open = rows.suitable_flags.into_iter().map(|flags| flags & 1 != 0);
+            agents.extend(rows.agent.into_iter().zip(are_open));
+        }
     }
 
     /// The framework's `spec.config`; null where there is none.

@@ -151,6 +151,8 @@ pub struct Turn<'a> {
     offers: Vec<Offer>,
     refusals: Vec<Refusal>,
     pub(crate) messages: Vec<Message>,
+    /// How many pairs were set.
+    pub(crate) writes: usize,
     group: u32,
     groups: u32,
     launches: LaunchColumns,
@@ -199,6 +201,7 @@ impl<'a> Turn<'a> {
             offers,
             refusals,
             messages: Vec::new(),
+            writes: 0,
             group: 0,
             groups: 0,
             launches: LaunchColumns::default(),
@@ -270,11 +273,20 @@ impl<'a> Turn<'a> {
 
     /// Runs `ask` so that everything it asks for is accepted or refused together.
     pub fn together(&mut self, ask: impl FnOnce(&mut Self)) {
-        let before = self.group;
-        self.groups = self.groups.saturating_add(1);
-        self.group = self.groups;
+        let before = self.begin_group();
         ask(self);
-        self.group = before;
+        self.set_group(before);
+    }
+
+    /// Returns the group to go back to.
+    pub(crate) fn begin_group(&mut self) -> u32 {
+        self.groups = self.groups.saturating_add(1);
+        self.set_group(self.groups)
+    }
+
+    /// Returns the group that it was in.
+    pub(crate) fn set_group(&mut self, group: u32) -> u32 {
+        std::mem::replace(&mut self.group, group)
     }
 
     /// Starts a task in `slot` from an offer of this turn. It is refused where workload, generation
@@ -429,6 +441,7 @@ impl<'a> Turn<'a> {
     pub fn set_state(&mut self, key: &str, value: &[u8]) {
         let texts = key.len() + value.len();
         self.budget.row(Row::Write, texts);
+        self.writes += 1;
         self.treaty.set(self.group, key, value);
     }
 

@@ -35,7 +35,7 @@ use crate::processes::ranges::{DEFAULT, parse_range};
 use crate::processes::supplies::{parse_devices, parse_resource};
 use crate::verbs::version::VERSION;
 
-/// How long everything may take to come up; the first start compiles the scheduler.
+/// How long everything may take to come up; the first start compiles the schedulers.
 const RAISE: Duration = Duration::from_secs(120);
 /// A part that has died this often before all was ready will not come up; an earlier one that is
 /// about to end is waited for meanwhile.
@@ -472,11 +472,11 @@ pub(crate) fn address_of(line: &str) -> Result<SocketAddr> {
         .context("the kernel's address is none")
 }
 
-/// Waits until an agent is registered and the framework `service` is loaded; returns the agent's
+/// Waits until an agent is registered and the frameworks in the box are loaded; returns the agent's
 /// id.
 async fn ready(client: &Client) -> String {
     loop {
-        if let (Some(agent), true) = (ready_agent(client).await, is_service_loaded(client).await) {
+        if let (Some(agent), true) = (ready_agent(client).await, is_box_loaded(client).await) {
             return agent;
         }
         // Whatever changes next may be it; and a kernel that is away is asked again.
@@ -500,14 +500,19 @@ async fn ready_agent(client: &Client) -> Option<String> {
     Some(agents.find(|agent| agent.state == AgentState::Ready)?.id)
 }
 
-async fn is_service_loaded(client: &Client) -> bool {
+async fn is_box_loaded(client: &Client) -> bool {
     let Ok(list) = client
         .get_as::<List<FrameworkView>>("/v1/frameworks", &[])
         .await
     else {
         return false;
     };
-    list.items.iter().any(|framework| {
-        framework.kinds.iter().any(|kind| kind == "Service") && framework.fault.is_none()
+    kelson_plugins_bundle::ALL.iter().all(|bundled| {
+        let mut own = list.items.iter().filter(|it| it.name == bundled.name);
+        // One from git may have taken the kinds of another, and never those of `service`.
+        own.any(|it| match it.fault {
+            Some(_) => it.name != "service",
+            None => !it.kinds.is_empty(),
+        })
     })
 }

@@ -311,7 +311,11 @@ fn of_object(object: &ObjectStatus, what: Wanted, is_awaited: bool) -> Verdict {
         Some(RolloutState::Progressing | RolloutState::Complete) | None => {}
     }
     let is_so = match what {
-        Wanted::Healthy => object.health == Health::Healthy,
+        // What is suspended and waits for nobody is as it was asked for.
+        Wanted::Healthy => match object.rollout.map(|rollout| rollout.state) {
+            Some(RolloutState::Complete) if object.health == Health::Suspended => true,
+            _ => object.health == Health::Healthy,
+        },
         Wanted::Synced => object.sync == Sync::Synced,
         Wanted::Gone => false,
     };

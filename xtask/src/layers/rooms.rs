@@ -97,6 +97,8 @@ pub(crate) const ROOMS: &[Room] = &[
     room("kelson-plugins-builder", &[]),
     room("kelson-sdk", &[]),
     room("kelson-plugin-service", &["kelson-sdk"]),
+    room("kelson-plugin-batch", &["kelson-sdk"]),
+    room("kelson-plugin-daemon", &["kelson-sdk"]),
     room("kelson-example-http", &[]),
     above("kelson"),
     above("kelson-testkit"),

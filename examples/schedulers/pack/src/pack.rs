@@ -33,13 +33,7 @@ impl Scheduler for Pack {
             version: env!("CARGO_PKG_VERSION").into(),
             kinds: vec![Kind {
                 kind: "Training".into(),
-                schema: json!({
-                    "$schema": "https://json-schema.org/draft/2020-12/schema",
-                    "type": "object",
-                    "additionalProperties": false,
-                    "required": ["run"],
-                    "properties": template(json!({}))
-                }),
+                schema: template(json!({})),
                 templates: vec![String::new()],
                 count: None,
             }],

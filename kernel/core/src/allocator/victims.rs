@@ -490,7 +490,7 @@ impl Budgets {
         let object = state.object_of(workload)?;
         let had: BTreeSet<u32> = state.tasks_of(workload).map(TaskRef::slot).collect();
         let had = u64::try_from(had.len()).unwrap_or(u64::MAX);
-        let wanted = desired_count(state, object)?.min(had);
+        let wanted = desired_count(state, object).unwrap_or(had).min(had);
         let most = stated_part(object, "/update/maxUnavailable", wanted)?;
         let stays = |task: &TaskRef<'_>| serves(state, *task) && !self.leaving.contains(&task.id());
         let serving = state.live_tasks_of(workload).filter(stays).count();

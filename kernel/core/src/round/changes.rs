@@ -8,6 +8,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::task::TaskState;
 
 use super::memory::RoundMemory;
+use crate::per_agent::per_agent_objects;
 use crate::port::SeatId;
 use crate::rows::workload_row;
 use crate::state::{Farewell, RowKey, State};
@@ -26,17 +27,21 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
             seats.for_each(|seat| memory.note_seat(state, seat));
         }
     }
+    // Its last task has gone with it, and may have been the last on a drained agent.
+    let mut has_workload_gone = false;
     let unsure = match state.farewells_since(since) {
         Some(farewells) => {
             for (seat, farewell) in farewells {
                 memory.news(seat).gone.insert(farewell);
                 if let Farewell::Workload(workload) = farewell {
                     memory.seat(seat).rows.remove(&workload);
+                    has_workload_gone = true;
                 }
             }
             Vec::new()
         }
         None => {
+            has_workload_gone = true;
             let seats: Vec<SeatId> = state.seats.keys().cloned().collect();
             for seat in &seats {
                 memory.news(seat);
@@ -51,11 +56,16 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
         for task in state.tasks.iter() {
             memory.news(task.seat()).tasks.insert(task.id());
         }
+        note_fleet(state, memory);
         return unsure;
     };
     let keys: Vec<&RowKey> = keys.collect();
     if keys.iter().any(|key| matches!(key, RowKey::Framework(_))) {
         note_owners(state, memory);
+    }
+    let is_fleet_new = || has_workload_gone || keys.iter().any(|key| is_about_fleet(state, key));
+    if per_agent_objects(state).next().is_some() && is_fleet_new() {
+        note_fleet(state, memory);
     }
     let mut tasks: BTreeMap<&SeatId, Vec<TaskId>> = BTreeMap::new();
     for key in keys {
@@ -135,9 +145,36 @@ fn take_over(state: &State, memory: &mut RoundMemory) {
             }
         }
     }
+    // Nobody knows which agents they have seen; a turn that says nothing writes no entry.
+    note_fleet(state, memory);
     for (at, seat, farewell) in state.farewells().filter(|(at, ..)| *at > least) {
         if state.seats.contains_key(&**seat) && !memory.has_seen(seat, *at) {
             memory.news(seat).gone.insert(*farewell);
+        }
+    }
+}
+
+/// Whether a row that has changed may mean other agents for workloads that want a task on each.
+fn is_about_fleet(state: &State, key: &RowKey) -> bool {
+    match key {
+        RowKey::Agent(_) => true,
+        RowKey::Task(id) => state.tasks.get(*id).is_some_and(|task| {
+            let agent = || state.agents.get(&task.agent());
+            task.state().is_terminal() && agent().is_some_and(|agent| agent.drain.is_some())
+        }),
+        RowKey::Object(_)
+        | RowKey::Framework(_)
+        | RowKey::Source(_)
+        | RowKey::Drift
+        | RowKey::Event(..) => false,
+    }
+}
+
+/// Notes the workloads that want a task on each agent.
+fn note_fleet(state: &State, memory: &mut RoundMemory) {
+    for key in per_agent_objects(state) {
+        if let Some(seat) = state.seat_of(key) {
+            memory.news(&seat).objects.insert(key.clone());
         }
     }
 }

@@ -36,6 +36,7 @@ mod schema;
 mod sentence;
 mod surprise;
 mod syntax;
+mod template;
 mod tree;
 mod waiting;
 mod words;

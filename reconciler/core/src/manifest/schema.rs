@@ -70,12 +70,13 @@ pub(crate) struct Place<'a> {
 
 impl Schema {
     /// Compiles; the message of an error is for the author of the framework.
-    pub(crate) fn compile(json: Value) -> Result<Self, String> {
+    pub(crate) fn compile(mut json: Value) -> Result<Self, String> {
         if json.to_string().len() > MAX_SCHEMA_BYTES {
             return Err(format!(
                 "the schema is larger than {MAX_SCHEMA_BYTES} bytes"
             ));
         }
+        super::template::write_out(&mut json)?;
         let validator = jsonschema::options()
             .with_draft(Draft::Draft202012)
             .with_pattern_options(

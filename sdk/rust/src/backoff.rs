@@ -1,37 +1,61 @@
 //! How long a slot waits before it is tried again.
 
-use kelson_sdk::Task;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::describe::Problem;
+use crate::quantity::Span;
+use crate::rows::Task;
 
 /// After a healthy life of at least this long, in ms, a failure is the first of a new row, however
 /// many there were before.
 const STEADY: u64 = 60_000;
 
-/// The pace of restarts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The pauses before a slot is tried again after failures in a row.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
 pub struct Backoff {
-    /// The first pause, in ms.
-    pub initial: u64,
-    /// By what each further pause is longer, in thousandths.
-    pub factor: u64,
-    /// The longest pause, in ms.
-    pub max: u64,
+    /// The first pause.
+    pub initial: Span,
+    /// By what each further pause is longer.
+    #[schemars(range(min = 1, max = 100))]
+    pub factor: f64,
+    /// The longest pause.
+    pub max: Span,
+}
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self {
+            initial: Span(1000),
+            factor: 1.15,
+            max: Span(300_000),
+        }
+    }
 }
 
 impl Backoff {
     /// The pause after the `attempts`-th failure in a row, in ms.
     pub fn pause(&self, attempts: u32) -> u64 {
-        let mut pause = self.initial;
-        if self.factor <= 1000 {
-            return pause.min(self.max);
+        let (mut pause, max) = (self.initial.0, self.max.0);
+        let thousandths = (self.factor * 1000.0).round() as u64;
+        if thousandths <= 1000 {
+            return pause.min(max);
         }
         for _ in 1..attempts {
-            if pause == 0 || pause >= self.max {
+            if pause == 0 || pause >= max {
                 break;
             }
-            let longer = pause.saturating_mul(self.factor) / 1000;
+            let longer = pause.saturating_mul(thousandths) / 1000;
             pause = longer.max(pause.saturating_add(1));
         }
-        pause.min(self.max)
+        pause.min(max)
+    }
+
+    /// What is wrong with it, where it stands at this pointer.
+    pub fn problem(&self, pointer: &str) -> Option<Problem> {
+        let message = "must not be shorter than initial";
+        (self.max < self.initial).then(|| Problem::new(format!("{pointer}/max"), message))
     }
 
     /// From when on the slot of an ended task may be tried again, in cluster time.
@@ -61,9 +85,9 @@ mod tests {
     use super::*;
 
     const USUAL: Backoff = Backoff {
-        initial: 1000,
-        factor: 1150,
-        max: 300_000,
+        initial: Span(1000),
+        factor: 1.15,
+        max: Span(300_000),
     };
 
     #[test]
@@ -78,14 +102,14 @@ mod tests {
     #[test]
     fn a_tiny_pause_still_grows_and_a_factor_of_one_stays() {
         let tiny = Backoff {
-            initial: 1,
-            factor: 1150,
-            max: 10,
+            initial: Span(1),
+            factor: 1.15,
+            max: Span(10),
         };
         assert_eq!(tiny.pause(3), 3);
         assert_eq!(tiny.pause(u32::MAX), 10);
         let flat = Backoff {
-            factor: 1000,
+            factor: 1.0,
             ..USUAL
         };
         assert_eq!(flat.pause(u32::MAX), 1000);

@@ -1,9 +1,14 @@
 //! Amounts of instances: a number, or a percentage of them.
 
-use kelson_sdk::serde_json::Value;
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// `2` or `"25%"`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Value", into = "Value")]
 pub enum Amount {
     /// A number of tasks.
     Count(u32),
@@ -42,10 +47,40 @@ impl Amount {
     }
 }
 
+impl TryFrom<Value> for Amount {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        Self::read(&value).ok_or("write a number, or a percentage such as \"25%\"")
+    }
+}
+
+impl From<Amount> for Value {
+    fn from(amount: Amount) -> Self {
+        match amount {
+            Amount::Count(count) => count.into(),
+            Amount::Percent(percent) => format!("{percent}%").into(),
+        }
+    }
+}
+
+impl JsonSchema for Amount {
+    fn schema_name() -> Cow<'static, str> {
+        "Amount".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "type": ["integer", "string"], "minimum": 0, "maximum": 100_000,
+            "pattern": "^(100|[1-9]?[0-9])%$"
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kelson_sdk::serde_json::json;
+    use serde_json::json;
 
     #[test]
     fn a_percentage_is_rounded_as_asked() {

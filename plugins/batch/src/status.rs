@@ -1,0 +1,166 @@
+//! How a Job or CronJob does, in words.
+
+use kelson_sdk::{Health, Rollout, Status};
+
+use crate::after::{Hold, Last};
+use crate::ledger::Look;
+use crate::run::{Doing, Outcome, Run};
+
+/// When the next run of a CronJob begins.
+#[derive(Debug)]
+pub(crate) enum Next {
+    At(String),
+    /// As soon as others have ended.
+    Due,
+    Never,
+    /// Not before this instant, which clocks have shown before they were set back.
+    Behind(String),
+    Held(Hold),
+}
+
+/// Health, the word for it, and a sentence.
+type Said = (Health, &'static str, String);
+
+fn status(look: &Look<'_, '_, '_>, rollout: Rollout, (health, reason, message): Said) -> Status {
+    Status {
+        generation: look.work.row.generation,
+        health,
+        rollout,
+        reason: reason.to_owned(),
+        message,
+    }
+}
+
+pub(crate) fn of_job(look: &Look<'_, '_, '_>, hold: Option<Hold>, doing: &[Doing]) -> Status {
+    let run = look.ledger.runs.first().zip(doing.first());
+    let said = match (run, hold, &look.ledger.last) {
+        (Some((run, _)), ..) if look.suspended_by().is_some() && run.verdict.is_none() => {
+            of_hold(&Hold::Suspended, look)
+        }
+        (Some((run, doing)), ..) => of_run(run, *doing, look),
+        (None, Some(hold), _) => of_hold(&hold, look),
+        (None, None, Some(last)) => of_last(last),
+        (None, None, None) => (Health::Progressing, "", String::new()),
+    };
+    let rollout = match said.0 {
+        Health::Healthy => Rollout::Complete,
+        Health::Progressing => Rollout::Progressing,
+        Health::Degraded | Health::Suspended => Rollout::Paused,
+    };
+    status(look, rollout, said)
+}
+
+/// A CronJob is as its manifest says as soon as it is there; it is Degraded while the last run of
+/// its version has failed.
+pub(crate) fn of_cron_job(look: &Look<'_, '_, '_>, next: Next, doing: &[Doing]) -> Status {
+    let (mut health, mut reason, next) = match next {
+        Next::At(at) => (Health::Healthy, "", format!("next run at {at}")),
+        Next::Due => (Health::Healthy, "", "the next run is due".to_owned()),
+        Next::Never => (
+            Health::Healthy,
+            "Complete",
+            "its schedule is over".to_owned(),
+        ),
+        Next::Behind(at) => (
+            Health::Degraded,
+            "ClocksBehind",
+            format!(
+                "clocks were set back: no run before {at}, unless it is removed and added anew"
+            ),
+        ),
+        Next::Held(hold) => match of_hold(&hold, look) {
+            (Health::Progressing, reason, words) => (Health::Healthy, reason, words),
+            said => said,
+        },
+    };
+    let mut parts = Vec::new();
+    let runs = &look.ledger.runs;
+    if let Some((run, doing)) = runs.first().zip(doing.first()) {
+        parts.push(of_run(run, *doing, look).2);
+        parts.extend((runs.len() > 1).then(|| format!("{} more under way", runs.len() - 1)));
+    }
+    if let Some(last) = &look.ledger.last {
+        let has_failed = last.verdict.outcome == Outcome::Failed;
+        if has_failed && health == Health::Healthy && last.template_id == look.work.row.template_id
+        {
+            (health, reason) = (Health::Degraded, "Failed");
+        }
+        parts.extend((has_failed || runs.is_empty()).then(|| of_last(last).2));
+    }
+    parts.push(next);
+    status(look, Rollout::Complete, (health, reason, parts.join("; ")))
+}
+
+fn of_last(last: &Last) -> Said {
+    let (health, reason, what) = match last.verdict.outcome {
+        Outcome::Succeeded => (Health::Healthy, "Complete", "has succeeded"),
+        Outcome::Failed => (Health::Degraded, "Failed", "has failed"),
+        Outcome::Cancelled | Outcome::Replaced => (Health::Degraded, "Cancelled", "has ended"),
+    };
+    let (run, why) = (last.run, &last.verdict.message);
+    (health, reason, format!("run {run} {what}: {why}"))
+}
+
+fn of_hold(hold: &Hold, look: &Look<'_, '_, '_>) -> Said {
+    match hold {
+        Hold::Suspended => {
+            let by = look.suspended_by().unwrap_or_default();
+            (Health::Suspended, "Suspended", format!("suspended by {by}"))
+        }
+        Hold::Waits(name) => (Health::Progressing, "Waiting", format!("waits for {name}")),
+        Hold::Circle(name) => {
+            let words = format!("does not run: it comes after {name}, and that after it");
+            (Health::Degraded, "Circle", words)
+        }
+        Hold::Misses(name) => {
+            let words = format!("waits for {name}, which is not in this namespace");
+            (Health::Degraded, "NotFound", words)
+        }
+        Hold::Skipped(name) => {
+            let words = format!("does not run: {name} has not ended as `when` asks");
+            (Health::Healthy, "Skipped", words)
+        }
+        Hold::Blocked(name) => {
+            let words = format!("does not run before {name} has succeeded, which it has not");
+            (Health::Degraded, "Blocked", words)
+        }
+    }
+}
+
+fn of_run(run: &Run, doing: Doing, look: &Look<'_, '_, '_>) -> Said {
+    let (number, tasks) = (run.number, look.tasks_of(run));
+    let mut words = match &run.verdict {
+        Some(verdict) => format!("run {number} ends its tasks: {}", verdict.message),
+        None => format!(
+            "run {number}: {} of {} done",
+            run.succeeded, run.completions
+        ),
+    };
+    let shape = format!("waiting for {}", look.work.template.shape);
+    let counts = [
+        (usize::try_from(run.failed).unwrap_or(0), "given up"),
+        (doing.pausing, "pausing before a retry"),
+        (doing.waiting, &shape),
+    ];
+    for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
+        words += &format!(", {count} {what}");
+    }
+    if let Some(trouble) = run.trouble.as_ref().filter(|_| run.verdict.is_none()) {
+        words += &format!("; last failure: {trouble}");
+    }
+    let cluster = look.work.cluster;
+    let is_away = |agent: &u32| !cluster.is_reachable(*agent);
+    let reason = if let Some(agent) = tasks.iter().map(|task| task.agent).find(is_away) {
+        words += &format!("; it waits for agt_{agent} to come back, or for `kelson agents gone`");
+        "Unreachable"
+    } else if run.verdict.is_some() {
+        "Ending"
+    } else if tasks.is_empty() && doing.pausing > 0 {
+        "BackOff"
+    } else if tasks.is_empty() && doing.waiting > 0 {
+        "Waiting"
+    } else {
+        "Running"
+    };
+    (Health::Progressing, reason, words)
+}

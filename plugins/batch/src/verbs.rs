@@ -1,0 +1,116 @@
+//! What people ask of a Job or CronJob: `run`, `cancel`, `suspend`, `resume`; and `history`.
+
+use kelson_sdk::serde_json::{Value, json};
+use kelson_sdk::{Call, Health, Reads, Rollout, Status, Turn, Workload};
+
+use crate::cron_job::Concurrency;
+use crate::history::{HISTORY, History, Record};
+use crate::ledger::{LEDGER, Ledger};
+use crate::policy::Policy;
+use crate::run::{Outcome, Reason, short};
+use crate::{after, outputs};
+
+/// Whether a run may be asked for beside another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Beside {
+    Job,
+    CronJob(Concurrency),
+}
+
+/// Notes what is asked for in the ledger; the look that follows carries it out.
+pub(crate) fn call(
+    policy: &Policy,
+    beside: Beside,
+    row: &Workload,
+    turn: &mut Turn<'_>,
+    call: &Call,
+) -> Result<Value, String> {
+    let mut ledger: Ledger = turn.read.kept(row.id, LEDGER)?.unwrap_or_default();
+    // Of a turn that was full, the ledger may have counted without the answer.
+    if ledger.call == call.id {
+        return Ok(json!({"message": "is as it was asked for"}));
+    }
+    let by = short(&call.caller);
+    let message = match call.verb.as_str() {
+        "run" => {
+            let is_suspended = policy.suspend || ledger.suspended_by.is_some();
+            if beside == Beside::Job && is_suspended {
+                return Err("it is suspended: resume it first".to_owned());
+            }
+            let is_alone = matches!(beside, Beside::Job | Beside::CronJob(Concurrency::Forbid));
+            if let Some(run) = ledger.runs.first().filter(|_| is_alone) {
+                let number = run.number;
+                return Err(format!(
+                    "run {number} has not ended: wait for it, or cancel it"
+                ));
+            }
+            if ledger.asked.is_some() {
+                return Err("a run that was asked for before has not begun yet".to_owned());
+            }
+            let given = call.arguments.get("parameters").map(outputs::read);
+            let parameters = given
+                .transpose()
+                .map_err(|it| format!("its parameters: {it}"))?;
+            let parameters = parameters.unwrap_or_default();
+            after::check_size(&parameters)?;
+            ledger.asked = Some(Reason {
+                by,
+                planned: (beside != Beside::Job).then(|| turn.wall()),
+                parameters,
+            });
+            if beside == Beside::Job {
+                // Whoever waits for it after the answer does not take the run before for this one.
+                let status = Status {
+                    generation: row.generation,
+                    health: Health::Progressing,
+                    rollout: Rollout::Progressing,
+                    reason: "Waiting".to_owned(),
+                    message: format!("run {} is asked for", ledger.begun + 1),
+                };
+                turn.set_status(row.id, status);
+            }
+            match ledger.runs.is_empty() {
+                true => format!("begins run {}", ledger.begun + 1),
+                false => "begins a run as soon as it may".to_owned(),
+            }
+        }
+        "cancel" => {
+            if ledger.asked.take().is_none() && ledger.runs.is_empty() {
+                return Err("it has no run under way".to_owned());
+            }
+            for run in &mut ledger.runs {
+                run.end(Outcome::Cancelled, &format!("cancelled by {by}"));
+            }
+            "ends what is under way".to_owned()
+        }
+        "suspend" => {
+            ledger.suspended_by = Some(by);
+            "is suspended".to_owned()
+        }
+        "resume" if policy.suspend => {
+            return Err("its manifest says `suspend: true`: change that in git".to_owned());
+        }
+        "resume" => {
+            ledger.suspended_by = None;
+            "is not suspended any more".to_owned()
+        }
+        other => {
+            return Err(format!(
+                "there is no verb '{other}': run, cancel, suspend or resume"
+            ));
+        }
+    };
+    ledger.call = call.id;
+    turn.keep(row.id, LEDGER, &ledger);
+    Ok(json!({"message": message}))
+}
+
+pub(crate) fn query(row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String> {
+    if verb != "history" {
+        return Err(format!("there is no verb '{verb}': history"));
+    }
+    let ledger: Ledger = read.kept(row.id, LEDGER)?.unwrap_or_default();
+    let mut history: History = read.kept(row.id, HISTORY)?.unwrap_or_default();
+    history.items.extend(ledger.runs.iter().map(Record::of));
+    Ok(json!(history))
+}

@@ -1,0 +1,72 @@
+//! The manifest of a Daemon, and what follows from it.
+
+use kelson_sdk::serde_json::Value;
+use kelson_sdk::{Backoff, Problem, Rolling, Slots, Spec, Work};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Keeps one task running on each agent that meets its constraints, and rolls new versions out
+/// agent by agent. Of an agent that is drained, its task is the last to go.
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Daemon {
+    /// How a task that ended is replaced.
+    #[serde(default)]
+    restart: Restart,
+    #[serde(default)]
+    update: Rolling,
+    #[serde(default)]
+    #[expect(dead_code, reason = "the kernel reads it; here it gets its default")]
+    unreachable: Unreachable,
+}
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+struct Restart {
+    #[serde(default)]
+    backoff: Backoff,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+struct Unreachable {
+    /// After how long it counts as lost, at least 10s; it is ended and started anew when its agent
+    /// is back. With never it goes on.
+    replace_after: String,
+}
+
+impl Default for Unreachable {
+    fn default() -> Self {
+        Self {
+            replace_after: "never".to_owned(),
+        }
+    }
+}
+
+impl Spec for Daemon {
+    const IS_PER_AGENT: bool = true;
+
+    fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        let slots = Slots::per_agent(work).backoff(self.restart.backoff);
+        slots.rolling(self.update).keep(work);
+        Ok(())
+    }
+
+    fn problems(&self, whole: &Value) -> Vec<Problem> {
+        let constraints = whole.pointer("/placement/constraints");
+        let constraints = constraints.and_then(Value::as_array).into_iter().flatten();
+        let is_of_one_agent = |rule: &Value| {
+            let mut words = ["is", "like", "unlike"].into_iter();
+            words.any(|word| rule.get(word).is_some())
+        };
+        let others = constraints
+            .enumerate()
+            .filter(|(_, it)| !is_of_one_agent(it));
+        let others = others.map(|(place, _)| {
+            Problem::new(
+                format!("/placement/constraints/{place}"),
+                "a Daemon has a task on every agent that suits: say which do with is, like or unlike",
+            )
+        });
+        let backoff = self.restart.backoff.problem("/restart/backoff");
+        others.chain(backoff).collect()
+    }
+}

@@ -1,0 +1,340 @@
+//! A framework of kinds that are structs, and the scheduler that follows from it.
+
+use std::marker::PhantomData;
+use std::rc::Rc;
+
+use schemars::JsonSchema;
+use serde_json::Value;
+use serde_path_to_error::Segment;
+
+use crate::cluster::Cluster;
+use crate::describe::{Description, Kind, Problem};
+use crate::rows::{Call, Message, Workload};
+use crate::scheduler::Scheduler;
+use crate::spec::Spec;
+use crate::template::{self, Template};
+use crate::tending::Tending;
+use crate::treaty::Reads;
+use crate::turn::{Health, Rollout, Status, Turn};
+use crate::work::Work;
+use crate::{checks, schema};
+
+/// As how many rows it counts to read a specification.
+const ROWS_OF_A_SPEC: usize = 100;
+
+/// What answers a verb that is about no single workload.
+type Verb = fn(&mut Turn<'_>, &Call) -> Result<Value, String>;
+
+/// A name, kinds, and what else a framework has; [`crate::export_framework!`] makes a component of
+/// it.
+#[derive(Debug)]
+pub struct Framework {
+    name: &'static str,
+    version: &'static str,
+    kinds: Vec<Handled>,
+    config: Option<fn() -> Value>,
+    verbs: Vec<(&'static str, Verb)>,
+}
+
+/// A kind, without its type.
+#[derive(Debug)]
+struct Handled {
+    name: String,
+    kept_bytes: u64,
+    describe: fn() -> Kind,
+    read: fn(&Value) -> Result<Box<dyn AnySpec>, Problem>,
+    hear: fn(u64, &mut Turn<'_>, &[Message]),
+}
+
+/// A specification, without its type.
+trait AnySpec {
+    fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String>;
+    fn problems(&self, whole: &Value) -> Vec<Problem>;
+    fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String>;
+    fn query(&self, row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String>;
+}
+
+impl<S: Spec> AnySpec for S {
+    fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        Spec::tend(self, work)
+    }
+
+    fn problems(&self, whole: &Value) -> Vec<Problem> {
+        let mut problems = checks::problems(whole, &self.variables());
+        problems.extend(Spec::problems(self, whole));
+        problems
+    }
+
+    fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
+        Spec::call(self, row, turn, call)
+    }
+
+    fn query(&self, row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String> {
+        Spec::query(self, row, read, verb)
+    }
+}
+
+fn describe<S: Spec>() -> Kind {
+    let mut schema = schema::of_kind::<S>();
+    if let Some(schema) = schema.as_object_mut().filter(|_| S::IS_PER_AGENT) {
+        schema.insert("x-kelson-per-agent".to_owned(), true.into());
+    }
+    Kind {
+        kind: S::schema_name().into_owned(),
+        schema,
+        templates: vec![String::new()],
+        count: S::COUNT.map(|field| format!("/{field}")),
+    }
+}
+
+fn read<S: Spec>(whole: &Value) -> Result<Box<dyn AnySpec>, Problem> {
+    let step = |segment: &Segment| match segment {
+        Segment::Seq { index } => format!("/{index}"),
+        Segment::Map { key } => format!("/{}", key.replace('~', "~0").replace('/', "~1")),
+        Segment::Enum { .. } | Segment::Unknown => String::new(),
+    };
+    match serde_path_to_error::deserialize::<_, S>(whole) {
+        Ok(spec) => Ok(Box::new(spec)),
+        Err(error) => {
+            let pointer: String = error.path().iter().map(step).collect();
+            Err(Problem::new(pointer, error.inner().to_string()))
+        }
+    }
+}
+
+impl Framework {
+    /// A framework without kinds. `name`: 1 to 63 of a-z, 0-9 and -.
+    pub fn new(name: &'static str, version: &'static str) -> Self {
+        Self {
+            name,
+            version,
+            kinds: Vec::new(),
+            config: None,
+            verbs: Vec::new(),
+        }
+    }
+
+    /// Adds a kind.
+    #[must_use]
+    pub fn kind<S: Spec>(mut self) -> Self {
+        self.kinds.push(Handled {
+            name: S::schema_name().into_owned(),
+            kept_bytes: S::KEPT_BYTES,
+            describe: describe::<S>,
+            read: read::<S>,
+            hear: S::hear,
+        });
+        self
+    }
+
+    /// Says what `spec.config` of the Framework is; [`Reads::config`] tells it.
+    #[must_use]
+    pub fn config<C: JsonSchema>(mut self) -> Self {
+        self.config = Some(schema::of::<C>);
+        self
+    }
+
+    /// Adds a verb that changes something and is about no single workload.
+    #[must_use]
+    pub fn verb(mut self, name: &'static str, answer: Verb) -> Self {
+        self.verbs.push((name, answer));
+        self
+    }
+
+    fn kind_of(&self, row: &Workload) -> Option<&Handled> {
+        self.kinds.get(usize::try_from(row.kind).ok()?)
+    }
+
+    /// The newest specification of a workload.
+    fn spec(&self, row: &Workload, read: Reads<'_>) -> Result<Known, String> {
+        let whole = read.spec(row.id, row.generation);
+        let known = self.kind_of(row).zip(whole);
+        let (kind, whole) = known.ok_or("its specification is not there")?;
+        let spec = (kind.read)(&whole).map_err(|Problem { pointer, message }| {
+            format!("its specification cannot be read at '{pointer}': {message}")
+        })?;
+        Ok(Known {
+            generation: row.generation,
+            spec,
+            template: Rc::new(template::read(&whole)),
+        })
+    }
+
+    /// The workload that the arguments of a verb name: `{"name": "Job/backup"}`, or without its
+    /// kind.
+    fn named<'a>(&self, cluster: &'a Cluster, arguments: &Value) -> Result<&'a Workload, String> {
+        let asked = arguments.get("name").and_then(Value::as_str);
+        let asked = asked.ok_or(r#"say which workload is meant: {"name": "NAME"}"#)?;
+        let (kind, name) = asked.split_once('/').unwrap_or(("", asked));
+        let kinds = self.kinds.iter().zip(0..);
+        let kinds = kinds.filter(|(it, _)| kind.is_empty() || it.name.eq_ignore_ascii_case(kind));
+        let mut rows = kinds.filter_map(|(_, kind)| cluster.named(kind, name));
+        match (rows.next(), rows.next()) {
+            (Some(row), None) => Ok(row),
+            (Some(_), Some(_)) => Err(format!("'{name}' is of several kinds: write KIND/{name}")),
+            (None, _) => Err(format!("it has no '{asked}' in this namespace")),
+        }
+    }
+}
+
+/// A specification as it was read.
+struct Known {
+    generation: u64,
+    spec: Box<dyn AnySpec>,
+    template: Rc<Template>,
+}
+
+/// Names a framework by a type; [`crate::export_framework!`] implements it.
+pub trait Defined: 'static {
+    /// The framework.
+    fn framework() -> Framework;
+}
+
+/// The scheduler of a framework.
+pub struct Schedules<D> {
+    framework: Framework,
+    kinds: Rc<[String]>,
+    tending: Tending<Option<Known>>,
+    config: Option<Value>,
+    defined: PhantomData<D>,
+}
+
+impl<D: Defined> Default for Schedules<D> {
+    fn default() -> Self {
+        let framework = D::framework();
+        let mut tending = Tending::default();
+        let kinds = framework.kinds.iter();
+        tending.kept_bytes = kinds.clone().map(|it| it.kept_bytes).max().unwrap_or(0);
+        Self {
+            kinds: kinds.map(|kind| kind.name.clone()).collect(),
+            framework,
+            tending,
+            config: None,
+            defined: PhantomData,
+        }
+    }
+}
+
+impl<D: Defined> Schedules<D> {
+    fn hear(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) {
+        let mut messages = std::mem::take(&mut turn.messages);
+        messages.sort_by_key(|message| message.task);
+        for said in messages.chunk_by(|one, other| one.task == other.task) {
+            let task = said.first().and_then(|first| cluster.task(first.task));
+            let row = task.and_then(|task| cluster.workload(task.workload));
+            let row = row.filter(|row| !row.is_gone);
+            if let Some((row, kind)) = row.and_then(|row| Some((row, self.framework.kind_of(row)?)))
+            {
+                turn.together(|turn| (kind.hear)(row.id, turn, said));
+                self.tending.stir(row.id);
+            }
+        }
+    }
+
+    /// Has all workloads looked at where the framework's configuration is another.
+    fn follow_config(&mut self, cluster: &Cluster, turn: &Turn<'_>) {
+        let config = self.framework.config.map(|_| turn.read.config());
+        if self.config != config {
+            self.config = config;
+            cluster.workloads().for_each(|it| self.tending.stir(it.id));
+        }
+    }
+}
+
+fn tend(
+    framework: &Framework,
+    known: &mut Option<Known>,
+    work: &mut Work<'_, '_>,
+) -> Result<(), String> {
+    let known = match known.take_if(|known| known.generation == work.row.generation) {
+        Some(same) => known.insert(same),
+        None => {
+            work.spend(ROWS_OF_A_SPEC);
+            known.insert(framework.spec(&work.row, work.turn.read)?)
+        }
+    };
+    work.template = Rc::clone(&known.template);
+    let (before, writes) = (work.turn.begin_group(), work.turn.writes);
+    let outcome = known.spec.tend(work);
+    work.turn.set_group(before);
+    if work.turn.writes != writes && work.turn.read.state_left() == 0 {
+        let full = "its framework keeps as much in this namespace as it may: remove workloads";
+        return Err(full.to_owned());
+    }
+    outcome
+}
+
+impl<D: Defined> Scheduler for Schedules<D> {
+    fn describe() -> Description {
+        let framework = D::framework();
+        Description {
+            name: framework.name.to_owned(),
+            version: framework.version.to_owned(),
+            kinds: framework.kinds.iter().map(|it| (it.describe)()).collect(),
+            config_schema: framework.config.map(|schema| schema()),
+        }
+    }
+
+    fn validate(kind: &str, whole: &Value) -> Vec<Problem> {
+        let framework = D::framework();
+        let kind = framework.kinds.iter().find(|it| it.name == kind);
+        match kind.map(|kind| (kind.read)(whole)) {
+            Some(Ok(spec)) => spec.problems(whole),
+            Some(Err(problem)) => vec![problem],
+            None => Vec::new(),
+        }
+    }
+
+    fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {
+        self.hear(cluster, turn);
+        self.follow_config(cluster, turn);
+        self.tending.turn(cluster, turn, |known, work| {
+            work.kinds = Rc::clone(&self.kinds);
+            if let Err(message) = tend(&self.framework, known, work) {
+                work.say(Status {
+                    generation: work.row.generation,
+                    health: Health::Degraded,
+                    rollout: Rollout::Paused,
+                    reason: "NotScheduled".to_owned(),
+                    message,
+                });
+            }
+        });
+        Ok(())
+    }
+
+    fn call(
+        &mut self,
+        cluster: &Cluster,
+        turn: &mut Turn<'_>,
+        call: &Call,
+    ) -> Option<Result<Value, String>> {
+        if !self.tending.has_room(turn) {
+            turn.wake_at(turn.now);
+            return None;
+        }
+        let mut verbs = self.framework.verbs.iter();
+        if let Some((_, answer)) = verbs.find(|(name, _)| *name == call.verb) {
+            return Some(answer(turn, call));
+        }
+        let named = self.framework.named(cluster, &call.arguments);
+        let named = named.map_err(|error| format!("'{}': {error}", call.verb));
+        Some(named.and_then(|row| {
+            self.tending.stir(row.id);
+            self.tending.doubt_status(row.id);
+            let known = self.framework.spec(row, turn.read)?;
+            known.spec.call(row, turn, call)
+        }))
+    }
+
+    fn query(
+        &self,
+        cluster: &Cluster,
+        read: Reads<'_>,
+        verb: &str,
+        arguments: &Value,
+    ) -> Result<Value, String> {
+        let row = self.framework.named(cluster, arguments)?;
+        self.framework.spec(row, read)?.spec.query(row, read, verb)
+    }
+}

@@ -1,0 +1,357 @@
+//! Keeps a task running in each of some slots: restarts with pauses, rolls new versions out, moves
+//! tasks off agents that are drained, and says how that goes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::amount::Amount;
+use crate::backoff::Backoff;
+use crate::quantity::Span;
+use crate::rows::{Check, Task, TaskState};
+use crate::starts::Start;
+use crate::turn::{Health, KillReason, Rollout, Status};
+use crate::work::Work;
+
+/// The highest slot.
+const LAST_SLOT: u32 = 1_000_000;
+/// From which try in a row on a slot counts as failing.
+const FAILING: u32 = 3;
+
+/// How a new version is rolled out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Rolling {
+    /// How many tasks may be away meanwhile: a number, or a percentage such as "25%". At least 1
+    /// where there is no surge.
+    pub max_unavailable: Amount,
+    /// How many new tasks may run beside those that they replace: a number, or a percentage. None
+    /// do where tasks have volumes, or ask for a port by its number.
+    pub max_surge: Amount,
+    /// How long a new task must be healthy to count.
+    pub min_healthy_time: Span,
+}
+
+impl Default for Rolling {
+    fn default() -> Self {
+        Self {
+            max_unavailable: Amount::Count(0),
+            max_surge: Amount::Count(0),
+            min_healthy_time: Span(5000),
+        }
+    }
+}
+
+/// Slots that are to have one task each.
+#[derive(Debug, Clone)]
+pub struct Slots {
+    /// In order, each with whether anything is done about it now.
+    wanted: Vec<(Start, bool)>,
+    is_per_agent: bool,
+    backoff: Backoff,
+    rolling: Rolling,
+}
+
+/// What one slot holds.
+#[derive(Default)]
+struct Held<'a> {
+    /// A task that is as it should be, and one that is to be replaced.
+    fresh: Option<&'a Task>,
+    stale: Option<&'a Task>,
+    is_ending: bool,
+    /// The youngest task that has ended, where it ran the version that is wanted.
+    last_try: Option<&'a Task>,
+    is_proved: bool,
+    is_stale_working: bool,
+    has_tasks: bool,
+}
+
+impl Held<'_> {
+    /// Whether it counts against what may be away. A slot that never had room does not.
+    fn is_away(&self) -> bool {
+        self.has_tasks && !self.is_proved && !self.is_stale_working
+    }
+}
+
+/// How the slots do.
+#[derive(Default)]
+struct Tally<'a> {
+    open: usize,
+    proved: usize,
+    stale: usize,
+    waiting: usize,
+    failing: Option<&'a Task>,
+    /// The first slot that counts as away.
+    away: Option<u32>,
+}
+
+impl Slots {
+    /// The slots 0 to `count` - 1, on whichever agents. A turn's fuel is enough for 20,000.
+    pub fn count(count: u32) -> Self {
+        Self::of((0..count).map(|slot| (slot.into(), true)).collect())
+    }
+
+    /// A slot on each agent that suits the workload, whose kind says
+    /// [`IS_PER_AGENT`](crate::Spec::IS_PER_AGENT). It has the agent's number, where that is a
+    /// million at the most.
+    pub fn per_agent(work: &Work<'_, '_>) -> Self {
+        let agents = work.turn.read.suitable(work.row.id, work.row.generation);
+        let mut own = BTreeMap::new();
+        let mut taken = BTreeSet::new();
+        if agents.last().is_some_and(|(agent, _)| *agent > LAST_SLOT) {
+            let homes = work.turn.read.volumes(work.row.id, work.row.generation, 0);
+            own.extend(
+                homes
+                    .iter()
+                    .filter_map(|(slot, agent)| Some(((*agent)?, *slot))),
+            );
+            taken.extend(homes.into_keys());
+            own.extend(work.tasks.iter().map(|task| (task.agent, task.slot)));
+            taken.extend(work.tasks.iter().map(|task| task.slot));
+            taken.extend(agents.iter().map(|(agent, _)| *agent));
+        }
+        let mut free = (0..=LAST_SLOT).rev().filter(|slot| !taken.contains(slot));
+        let wanted = agents.into_iter().filter_map(|(agent, is_open)| {
+            let slot = match agent {
+                ..=LAST_SLOT => agent,
+                _ => own.get(&agent).copied().or_else(|| free.next())?,
+            };
+            let agent = Some(agent);
+            Some((Start { slot, agent }, is_open))
+        });
+        let mut wanted: Vec<(Start, bool)> = wanted.collect();
+        wanted.sort_by_key(|(start, _)| start.slot);
+        Self {
+            is_per_agent: true,
+            ..Self::of(wanted)
+        }
+    }
+
+    fn of(wanted: Vec<(Start, bool)>) -> Self {
+        Self {
+            wanted,
+            is_per_agent: false,
+            backoff: Backoff::default(),
+            rolling: Rolling::default(),
+        }
+    }
+
+    /// With these pauses before a slot is tried again.
+    #[must_use]
+    pub fn backoff(self, backoff: Backoff) -> Self {
+        Self { backoff, ..self }
+    }
+
+    /// With this pace of a rollout. A version that does not work stops it, with as many tasks away
+    /// as may be.
+    #[must_use]
+    pub fn rolling(self, rolling: Rolling) -> Self {
+        Self { rolling, ..self }
+    }
+
+    /// Does what is to be done now, ends the tasks of all other slots, and says the status. Each
+    /// of its operations stands alone: one that is refused holds up no other.
+    pub fn keep(&self, work: &mut Work<'_, '_>) {
+        let group = work.turn.set_group(0);
+        let tasks = Rc::clone(&work.tasks);
+        work.spend(self.wanted.len().saturating_sub(tasks.len()));
+        let mut slots = tasks
+            .chunk_by(|one, other| one.slot == other.slot)
+            .peekable();
+        let mut open = Vec::with_capacity(self.wanted.len());
+        // They count as away: it may be the new version that has cut their agents off.
+        let mut silent = Vec::new();
+        let slot_of = |tasks: &&[&Task]| tasks.first().map(|task| task.slot);
+        for (start, is_open) in &self.wanted {
+            while let Some(others) = slots.next_if(|it| slot_of(it) < Some(start.slot)) {
+                clear(others, work);
+            }
+            let own = slots.next_if(|it| slot_of(it) == Some(start.slot));
+            if *is_open {
+                open.push((*start, self.weed(*start, own.unwrap_or_default(), work)));
+            } else {
+                let is_new =
+                    |task: &&Task| task.template_id == work.row.template_id && task.is_live();
+                let new = own.into_iter().flatten().copied().find(is_new);
+                silent.extend(new.filter(|task| !work.cluster.is_reachable(task.agent)));
+            }
+        }
+        slots.for_each(|others| clear(others, work));
+        let starts = self.roll(&open, silent.len(), work);
+        let mut tally = Tally {
+            open: open.len(),
+            away: silent.first().map(|task| task.slot),
+            waiting: work.start(work.row.generation, &starts).slots.len(),
+            ..Tally::default()
+        };
+        for (start, held) in &open {
+            tally.away = tally.away.or(held.is_away().then_some(start.slot));
+            tally.proved += usize::from(held.is_proved);
+            tally.stale += usize::from(held.stale.is_some());
+            let failed = held.last_try.filter(|task| task.attempts >= FAILING);
+            tally.failing = tally.failing.or(failed.filter(|_| !held.is_proved));
+        }
+        work.say(self.status(&tally, work));
+        work.turn.set_group(group);
+    }
+
+    /// Ends what no slot may hold, and forgets what nobody needs to see.
+    fn weed<'a>(&self, start: Start, tasks: &[&'a Task], work: &mut Work<'_, '_>) -> Held<'a> {
+        let mut held = Held {
+            has_tasks: !tasks.is_empty(),
+            ..Held::default()
+        };
+        let cluster = work.cluster;
+        let can_move = start.agent.is_none() && !work.template.has_volumes;
+        let mut ended = None;
+        for task in tasks.iter().rev().copied() {
+            let is_current = task.template_id == work.row.template_id;
+            if task.state.is_terminal() {
+                if ended.get_or_insert(task).id != task.id {
+                    work.forget(task.id);
+                }
+                continue;
+            }
+            let has_to_go =
+                can_move && (task.deadline.is_some() || cluster.is_draining(task.agent));
+            let is_reachable = cluster.is_reachable(task.agent);
+            let place = match is_current && !has_to_go {
+                true => &mut held.fresh,
+                false => &mut held.stale,
+            };
+            if !task.is_live() {
+                held.is_ending = true;
+            } else if is_reachable && task.health == Check::Unhealthy {
+                work.kill(task.id, KillReason::Unhealthy);
+                held.is_ending = true;
+            } else if place.is_some() {
+                work.kill(task.id, KillReason::Replaced);
+                held.is_ending = true;
+            } else {
+                *place = Some(task);
+            }
+        }
+        let works = |task: &&Task| task.is_working() && cluster.is_reachable(task.agent);
+        let since = held.fresh.filter(works).and_then(|task| task.healthy_since);
+        let long = self.rolling.min_healthy_time;
+        held.is_proved = since.is_some_and(|since| work.has_passed(long, since));
+        held.is_stale_working = held.stale.filter(works).is_some();
+        if let Some(task) = ended.take_if(|_| held.is_proved) {
+            work.forget(task.id);
+        }
+        held.last_try = ended.filter(|task| task.template_id == work.row.template_id);
+        held
+    }
+
+    /// Ends the tasks that may be replaced now; gives the slots that are to start one.
+    fn roll(
+        &self,
+        open: &[(Start, Held<'_>)],
+        silent: usize,
+        work: &mut Work<'_, '_>,
+    ) -> Vec<Start> {
+        let all = u32::try_from(self.wanted.len()).unwrap_or(u32::MAX);
+        let is_alone = work.template.has_volumes || work.template.has_fixed_port;
+        let mut surge = if is_alone {
+            0
+        } else {
+            self.rolling.max_surge.ceil_of(all)
+        };
+        let mut away = self.rolling.max_unavailable.floor_of(all);
+        away = away.max(u32::from(surge == 0));
+        let silent = u32::try_from(silent).unwrap_or(u32::MAX);
+        (away, surge) = (away.saturating_sub(silent), surge.saturating_sub(silent));
+        for (_, held) in open {
+            away = away.saturating_sub(held.is_away().into());
+            let tasks = [held.fresh.is_some(), held.stale.is_some(), held.is_ending];
+            let has_two = tasks.into_iter().filter(|is| *is).count() > 1;
+            surge = surge.saturating_sub(has_two.into());
+        }
+        let take = |left: &mut u32| left.checked_sub(1).map(|less| *left = less).is_some();
+        let mut starts = Vec::new();
+        for (start, held) in open {
+            let is_empty = held.fresh.is_none() && !held.is_ending;
+            let is_due = match held.stale {
+                None => is_empty,
+                Some(task) if !work.cluster.is_reachable(task.agent) => false,
+                Some(task)
+                    if held.is_proved || !held.is_stale_working || is_empty && take(&mut away) =>
+                {
+                    work.kill(task.id, KillReason::Replaced);
+                    false
+                }
+                Some(_) => is_empty && take(&mut surge),
+            };
+            let healthy = self.rolling.min_healthy_time.0;
+            let retry_at = |ended| self.backoff.retry_at(ended, healthy);
+            if is_due && work.has_passed(Span(0), held.last_try.map_or(0, retry_at)) {
+                starts.push(*start);
+            }
+        }
+        starts
+    }
+
+    fn status(&self, tally: &Tally<'_>, work: &Work<'_, '_>) -> Status {
+        let Tally { open, proved, .. } = *tally;
+        let mut message = format!("{proved} of {open} tasks are healthy");
+        if tally.stale > 0 {
+            message += &format!(", {} to be replaced", tally.stale);
+            if let Some(slot) = tally.away {
+                message += &format!(" once {}.{slot} is healthy", work.name());
+            }
+        }
+        if tally.waiting > 0 {
+            let shape = &work.template.shape;
+            message += &format!(", {} waiting for {shape}", tally.waiting);
+        }
+        if self.wanted.len() > open {
+            let others = self.wanted.len() - open;
+            message += &format!("; on {others} more, unreachable or draining, nothing is changed");
+        }
+        let (health, reason) = if let Some(task) = tally.failing {
+            let end = work.turn.read.end_of(task.id).unwrap_or_default();
+            let (name, slot, tries) = (work.name(), task.slot, task.attempts);
+            let what = if task.state == TaskState::Finished {
+                "ended"
+            } else {
+                "failed"
+            };
+            message += &format!("; {name}.{slot} has {what} {tries} times in a row: {end}");
+            (Health::Degraded, "CrashLoop")
+        } else if tally.waiting > 0 {
+            (Health::Progressing, "Waiting")
+        } else if proved < open || tally.stale > 0 {
+            (Health::Progressing, "Starting")
+        } else if open == 0 && !self.wanted.is_empty() {
+            (Health::Progressing, "NoAgent")
+        } else if open == 0 && self.is_per_agent {
+            message = "no agent suits it".to_owned();
+            (Health::Healthy, "NoAgent")
+        } else {
+            (Health::Healthy, "")
+        };
+        Status {
+            generation: work.row.generation,
+            health,
+            rollout: match health {
+                Health::Healthy => Rollout::Complete,
+                Health::Progressing | Health::Degraded | Health::Suspended => Rollout::Progressing,
+            },
+            reason: reason.to_owned(),
+            message,
+        }
+    }
+}
+
+/// Ends and forgets the tasks of a slot that is not wanted.
+fn clear(tasks: &[&Task], work: &mut Work<'_, '_>) {
+    for task in tasks {
+        if task.state.is_terminal() {
+            work.forget(task.id);
+        } else if task.is_live() {
+            work.kill(task.id, KillReason::ScaledDown);
+        }
+    }
+}

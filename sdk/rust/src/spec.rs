@@ -1,0 +1,63 @@
+//! A kind as a struct: what its manifests say, and what is to be done about one.
+
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::describe::Problem;
+use crate::rows::{Call, Message, Workload};
+use crate::treaty::Reads;
+use crate::turn::Turn;
+use crate::work::Work;
+
+/// The specification of a kind, which has the name of the type.
+///
+/// Its fields stand beside those of a task template (`run`, `resources`, `ports` and so on), which
+/// the type need not know. Schema, defaults and the sentences for editors come from its derives and
+/// doc comments; what cannot be read into it is told with file, line and column.
+pub trait Spec: DeserializeOwned + JsonSchema + 'static {
+    /// The field that says how many tasks are to run, for `kelson status`.
+    const COUNT: Option<&'static str> = None;
+    /// Whether it wants a task on each agent: it is looked at whenever agents change.
+    const IS_PER_AGENT: bool = false;
+    /// How many bytes one look may keep, where that is more than 2,048; 200 KiB at the most.
+    const KEPT_BYTES: u64 = 0;
+
+    /// Says all that is wanted for one workload, whenever something about it has changed. What it
+    /// starts, ends, forgets and keeps becomes true together or not at all.
+    ///
+    /// # Errors
+    /// The workload is Degraded with this message; what was asked for until then holds.
+    fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String>;
+
+    /// What is wrong beyond the types of its fields; `whole` is all of the specification.
+    fn problems(&self, _whole: &Value) -> Vec<Problem> {
+        Vec::new()
+    }
+
+    /// The variables that it gives to tasks as it starts them, so that manifests may name them.
+    fn variables(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
+    /// Takes what one task has said, in its order. That is gone after this turn: keep what matters,
+    /// with one write. Where many tasks say much at once, the same may come again.
+    fn hear(_workload: u64, _turn: &mut Turn<'_>, _said: &[Message]) {}
+
+    /// Answers a verb that changes something of the workload that its argument `name` names. The
+    /// workload is looked at afterwards.
+    ///
+    /// # Errors
+    /// Says why nothing is done.
+    fn call(&self, _row: &Workload, _turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
+        Err(format!("there is no verb '{}'", call.verb))
+    }
+
+    /// Answers a verb that only reads, about the workload that its argument `name` names.
+    ///
+    /// # Errors
+    /// Says what is wrong with the question.
+    fn query(&self, _row: &Workload, _read: Reads<'_>, verb: &str) -> Result<Value, String> {
+        Err(format!("there is no verb '{verb}'"))
+    }
+}

@@ -1,0 +1,171 @@
+//! From slots that want a task to launches and demand. Keys of demand are made and read here alone.
+
+use std::collections::BTreeMap;
+
+use crate::place::place;
+use crate::rows::Offer;
+use crate::turn::Demand;
+use crate::work::{Work, room};
+
+/// Bytes that the variables of one launch may count in a turn.
+const VARIABLES: u64 = 6 << 10;
+const GENERATION_BITS: u32 = 10;
+/// From here on keys are of demand that one agent alone will do for.
+const PINNED: u64 = 1 << 52;
+
+/// The demand of one workload, by generation and the only agent that will do.
+pub(crate) type Wanted = BTreeMap<(u64, Option<u32>), Demand>;
+
+/// Gives keys to rows of demand.
+#[derive(Debug, Default)]
+pub(crate) struct Keys {
+    pinned: u64,
+}
+
+impl Keys {
+    /// The key of a row that is new.
+    pub(crate) fn of(&mut self, row: &Demand) -> u64 {
+        if row.agent.is_none() {
+            let generation = row.generation & ((1 << GENERATION_BITS) - 1);
+            return row.workload << GENERATION_BITS | generation;
+        }
+        self.pinned += 1;
+        PINNED | self.pinned
+    }
+}
+
+/// A slot that wants a task now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Start {
+    /// Which.
+    pub slot: u32,
+    /// The only agent that will do; absent: any, or the one that has the slot's volumes.
+    pub agent: Option<u32>,
+}
+
+impl From<u32> for Start {
+    fn from(slot: u32) -> Self {
+        Self { slot, agent: None }
+    }
+}
+
+/// What was not started.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Unmet {
+    /// The slots that still wait.
+    pub slots: Vec<u32>,
+    /// Whether something was offered, for these or others.
+    pub had_offers: bool,
+}
+
+/// Variables for the task of a slot.
+type Variables<'v> = &'v dyn Fn(u32) -> Vec<(&'v str, String)>;
+
+impl Work<'_, '_> {
+    /// Has tasks of a generation started in these slots, the most urgent first: launches where
+    /// there are offers, and states demand for the others.
+    pub fn start(&mut self, generation: u64, starts: &[Start]) -> Unmet {
+        self.start_with(generation, starts, &|_| Vec::new())
+    }
+
+    /// The same, with variables that go over those of the template: 32 for a task, of 4,096 bytes
+    /// together.
+    pub fn start_with(
+        &mut self,
+        generation: u64,
+        starts: &[Start],
+        variables: Variables<'_>,
+    ) -> Unmet {
+        let mut unmet = Unmet::default();
+        let may_have_volumes = self.template.has_volumes || generation != self.row.generation;
+        let homes = match may_have_volumes && !starts.is_empty() {
+            true => self.turn.read.volumes(self.row.id, generation, 0),
+            false => BTreeMap::new(),
+        };
+        let mut by_agent: BTreeMap<Option<u32>, Vec<u32>> = BTreeMap::new();
+        for start in starts {
+            let slots = match (start.agent, homes.get(&start.slot)) {
+                (_, Some(None)) => &mut unmet.slots,
+                (Some(only), Some(Some(home))) if only != *home => &mut unmet.slots,
+                (None, Some(home)) => by_agent.entry(*home).or_default(),
+                (agent, _) => by_agent.entry(agent).or_default(),
+            };
+            slots.push(start.slot);
+        }
+        // An offer is taken for what it is, whichever instance has asked for it.
+        let mut offers: BTreeMap<Option<u32>, Vec<Offer>> = BTreeMap::new();
+        let is_meant = |offer: &mut Offer| offer.generation == generation;
+        for offer in self.offers.extract_if(.., is_meant) {
+            let only = (offer.key & PINNED != 0).then_some(offer.agent);
+            offers.entry(only).or_default().push(offer);
+        }
+        for (agent, mut slots) in by_agent {
+            if let Some(offers) = offers.get_mut(&agent) {
+                unmet.had_offers = true;
+                let launched = self.launch(&slots, agent, offers, variables);
+                slots.drain(..launched);
+            }
+            self.want(generation, agent, slots.len());
+            unmet.slots.extend(slots);
+        }
+        self.offers.extend(offers.into_values().flatten());
+        unmet
+    }
+
+    /// Launches the first slots, as far as offers and the turn have room; returns how many.
+    fn launch(
+        &mut self,
+        slots: &[u32],
+        agent: Option<u32>,
+        offers: &mut [Offer],
+        variables: Variables<'_>,
+    ) -> usize {
+        let mut load: BTreeMap<u32, u32> = BTreeMap::new();
+        // Where one agent alone will do, it does not matter what others have.
+        if agent.is_none() {
+            for task in self.tasks.iter().filter(|task| task.is_live()) {
+                *load.entry(task.agent).or_default() += 1;
+            }
+        }
+        let places = place(slots.len(), offers, &load, self.template.placement);
+        let mut launched = 0;
+        for (slot, place) in slots.iter().zip(places) {
+            let variables = variables(*slot);
+            let beside = if variables.is_empty() { 0 } else { VARIABLES };
+            self.is_cut |= room(self.turn, self.words + beside) == 0;
+            let Some(offer) = offers.get_mut(place).filter(|_| !self.is_cut) else {
+                break;
+            };
+            let variables = variables.iter().map(|(name, it)| (*name, it.as_str()));
+            let variables: Vec<(&str, &str)> = variables.collect();
+            let (workload, generation) = (self.row.id, offer.generation);
+            self.turn
+                .launch_with(workload, generation, 0, *slot, offer, &variables);
+            offer.count -= 1;
+            launched += 1;
+        }
+        launched
+    }
+
+    fn want(&mut self, generation: u64, agent: Option<u32>, count: usize) {
+        if count == 0 {
+            return;
+        }
+        let row = self.memo.demand.entry((generation, agent));
+        let row = row.or_insert(Demand {
+            key: 0,
+            workload: self.row.id,
+            generation,
+            template: 0,
+            count: 0,
+            placement: self.template.placement,
+            priority: 0,
+            agent,
+            choices: 0,
+            together: None,
+            spares_others: false,
+        });
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        row.count = row.count.saturating_add(count);
+    }
+}

@@ -1,0 +1,244 @@
+//! From turns to workloads and back: which are looked at, and what becomes of their demand,
+//! statuses and wake-ups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::rc::Rc;
+
+use crate::cluster::Cluster;
+use crate::kept;
+use crate::rows::{Offer, Task};
+use crate::starts::{Keys, Wanted};
+use crate::turn::{Demand, Status, Turn};
+use crate::work::{Work, room};
+
+/// Slots and tasks looked at in one turn, at most; what a workload costs by itself is counted in
+/// them too. It is half of what the fuel of a turn is enough for. A single larger workload is
+/// looked at whole.
+const ROWS: usize = 12_000;
+const ROWS_OF_A_WORKLOAD: usize = 40;
+/// Bytes that are left for what one workload says beside the operations that can be cut: its
+/// status, notes, a little state.
+const WORDS: u64 = 4096;
+/// Where the seat's state has the workload that was looked at last, while there was no room for all
+/// that are due.
+const PLACE: &str = "place";
+
+/// Looks after the workloads of one seat, one at a time; `M` is what a scheduler caches of each.
+///
+/// *Flow*: a turn looks at workloads that were offered something, changed, were refused something,
+/// or are due by time. Where there is no room for all, those with offers come first, and the others
+/// go on in the next turn behind the one that was looked at last. Of a workload that was removed,
+/// tasks are ended and forgotten and what was kept is deleted; the scheduler is not asked.
+/// *Guarantees*: a workload with nothing to do costs nothing, and none starves, however many wait.
+/// *Caveats*: a restored instance may say a status once more.
+#[derive(Debug, Default)]
+pub struct Tending<M> {
+    memos: BTreeMap<u64, (M, Memo)>,
+    /// To be looked at in the next turn in any case.
+    pending: BTreeSet<u64>,
+    /// Asked for something in the last turn, which may have been refused.
+    asked: BTreeSet<u64>,
+    /// The workload that was looked at last when there was no room for all.
+    last: Option<u64>,
+    is_begun: bool,
+    keys: Keys,
+    /// When time alone changes something of a workload: cluster time, and wall time.
+    alarms: [BTreeSet<(u64, u64)>; 2],
+    /// Kind and name of a workload, and one that has read what it publishes.
+    watchers: BTreeSet<(u32, String, u64)>,
+    /// Bytes that one look at a workload may write of state, beside [`WORDS`].
+    pub(crate) kept_bytes: u64,
+}
+
+/// What a workload has asked for when it was last looked at.
+#[derive(Debug, Default)]
+pub(crate) struct Memo {
+    pub(crate) status: Option<Status>,
+    pub(crate) demand: Wanted,
+    pub(crate) alarms: [Option<u64>; 2],
+    pub(crate) watched: Vec<(u32, String)>,
+}
+
+impl<M: Default> Tending<M> {
+    /// Takes a turn: `tend` is called for each workload that is due, and says all that it wants.
+    pub fn turn(
+        &mut self,
+        cluster: &Cluster,
+        turn: &mut Turn<'_>,
+        mut tend: impl FnMut(&mut M, &mut Work<'_, '_>),
+    ) {
+        if !std::mem::replace(&mut self.is_begun, true) {
+            let place = turn.read.state(PLACE).unwrap_or_default();
+            self.last = String::from_utf8_lossy(&place).parse().ok();
+            turn.set_demand(Vec::new());
+            // Some may have been removed while there was no instance.
+            self.pending.extend(kept::owners(turn.read));
+        }
+        let mut offers: BTreeMap<u64, Vec<Offer>> = BTreeMap::new();
+        for offer in turn.offers() {
+            offers.entry(offer.workload).or_default().push(offer);
+        }
+        let mut due = self.due(cluster, turn);
+        due.retain(|id| !offers.contains_key(id));
+        let begin = self.last.unwrap_or(0);
+        let behind = due.range((Bound::Excluded(begin), Bound::Unbounded));
+        let others = behind.chain(due.range(..=begin));
+        let others = others.map(|id| (*id, Vec::new()));
+        let (mut rows, mut last, mut is_cut) = (0, self.last, false);
+        for (id, offers) in offers.into_iter().chain(others) {
+            is_cut = is_cut || rows >= ROWS || !self.has_room(turn);
+            let tasks = (!is_cut).then(|| cluster.tasks_of(id).collect::<Rc<[&Task]>>());
+            // A large one waits for a turn that has the fuel.
+            let Some(tasks) = tasks.filter(|tasks| rows == 0 || rows + tasks.len() <= 2 * ROWS)
+            else {
+                self.pending.insert(id);
+                is_cut = true;
+                continue;
+            };
+            last = if offers.is_empty() { Some(id) } else { last };
+            rows += ROWS_OF_A_WORKLOAD + self.look_at(id, tasks, offers, cluster, turn, &mut tend);
+        }
+        self.keep_place(last.filter(|_| is_cut), turn);
+        if !self.pending.is_empty() {
+            turn.wake_at(turn.now);
+        }
+        let [by_cluster, by_wall] = &self.alarms;
+        if let Some((at, _)) = by_cluster.first() {
+            turn.wake_at(*at);
+        }
+        if let Some((at, _)) = by_wall.first() {
+            turn.wake_at_wall(*at);
+        }
+    }
+
+    /// Has a workload looked at in the next call of [`Self::turn`].
+    pub(crate) fn stir(&mut self, workload: u64) {
+        self.pending.insert(workload);
+    }
+
+    /// Has the next status of a workload said in any case: another may have been in between.
+    pub(crate) fn doubt_status(&mut self, workload: u64) {
+        if let Some((_, memo)) = self.memos.get_mut(&workload) {
+            memo.status = None;
+        }
+    }
+
+    /// Whether a turn has room for what is done about one more workload.
+    pub(crate) fn has_room(&self, turn: &Turn<'_>) -> bool {
+        room(turn, WORDS.saturating_add(self.kept_bytes)) > 0
+    }
+
+    /// Finds the workloads to look at; leaves nothing pending.
+    fn due(&mut self, cluster: &Cluster, turn: &Turn<'_>) -> BTreeSet<u64> {
+        let changes = cluster.changes();
+        for (kind, name) in &changes.names {
+            self.stir_watchers(*kind, name);
+        }
+        let mut due = std::mem::take(&mut self.pending);
+        due.extend(&changes.workloads);
+        let asked = std::mem::take(&mut self.asked);
+        if !turn.refusals().is_empty() {
+            due.extend(asked);
+        }
+        for (alarms, now) in self.alarms.iter().zip([turn.now, turn.wall()]) {
+            due.extend(alarms.range(..=(now, u64::MAX)).map(|(_, id)| id));
+        }
+        if !changes.agents.is_empty() {
+            let tasks = cluster.tasks();
+            let touched = tasks.filter(|task| changes.agents.contains(&task.agent));
+            due.extend(touched.map(|task| task.workload));
+        }
+        due
+    }
+
+    fn stir_watchers(&mut self, kind: u32, name: &str) {
+        if !self.watchers.is_empty() {
+            let all = (kind, name.to_owned(), 0)..=(kind, name.to_owned(), u64::MAX);
+            let watchers = self.watchers.range(all).map(|(.., id)| id);
+            self.pending.extend(watchers);
+        }
+    }
+
+    /// Looks at one workload. Returns how many rows that was worth.
+    fn look_at(
+        &mut self,
+        id: u64,
+        tasks: Rc<[&Task]>,
+        offers: Vec<Offer>,
+        cluster: &Cluster,
+        turn: &mut Turn<'_>,
+        tend: &mut impl FnMut(&mut M, &mut Work<'_, '_>),
+    ) -> usize {
+        let (mut own, before) = self.memos.remove(&id).unwrap_or_default();
+        let words = WORDS.saturating_add(self.kept_bytes);
+        let bytes = turn.bytes_left();
+        // A workload without tasks may have left without a last row.
+        let row = cluster.workload(id);
+        let row = row.filter(|row| !row.is_gone && turn.read.is_known(id));
+        let mut work = Work::new(id, row, tasks, cluster, turn, offers, words);
+        match row {
+            Some(_) => tend(&mut own, &mut work),
+            None => work.clear_away(),
+        }
+        let (rows, is_cut, has_published) = (work.rows, work.is_cut, work.has_published);
+        let mut after = work.memo;
+        if is_cut {
+            self.pending.insert(id);
+        }
+        if turn.bytes_left() != bytes {
+            self.asked.insert(id);
+        }
+        if let Some(row) = row.filter(|_| has_published) {
+            self.stir_watchers(row.kind, cluster.name(id));
+        }
+        self.follow(id, before, &mut after, turn);
+        if row.is_some() {
+            self.memos.insert(id, (own, after));
+        }
+        rows
+    }
+
+    /// Says what a workload wants otherwise than before.
+    fn follow(&mut self, id: u64, before: Memo, after: &mut Memo, turn: &mut Turn<'_>) {
+        match &after.status {
+            Some(status) if before.status != after.status => turn.set_status(id, status.clone()),
+            Some(_) => {}
+            None => after.status = before.status,
+        }
+        let mut demand = before.demand;
+        for (place, row) in &mut after.demand {
+            let known = demand.remove(place);
+            row.key = (known.as_ref()).map_or_else(|| self.keys.of(row), |known| known.key);
+            if known.as_ref() != Some(row) {
+                turn.change_demand(row.clone());
+            }
+        }
+        for row in demand.into_values() {
+            turn.change_demand(Demand { count: 0, ..row });
+        }
+        let times = before.alarms.into_iter().zip(after.alarms);
+        for (alarms, (before, after)) in self.alarms.iter_mut().zip(times) {
+            if let Some(at) = before {
+                alarms.remove(&(at, id));
+            }
+            alarms.extend(after.map(|at| (at, id)));
+        }
+        for (kind, name) in before.watched {
+            self.watchers.remove(&(kind, name, id));
+        }
+        let watched = after.watched.iter().cloned();
+        self.watchers
+            .extend(watched.map(|(kind, name)| (kind, name, id)));
+    }
+
+    /// Keeps the place at which the next turn goes on, for an instance that knows nothing else.
+    fn keep_place(&mut self, last: Option<u64>, turn: &mut Turn<'_>) {
+        match last {
+            Some(id) if self.last != last => turn.set_state(PLACE, id.to_string().as_bytes()),
+            None if self.last.is_some() => turn.delete_state(PLACE),
+            Some(_) | None => {}
+        }
+        self.last = last;
+    }
+}
