@@ -110,6 +110,8 @@ pub(crate) enum Verb {
     Members(verbs::members::Members),
     /// Lists frameworks and their seats, or takes one out of its fault
     Frameworks(verbs::frameworks::Frameworks),
+    /// Promotes, pauses or resumes the rollout of a Service
+    Rollout(verbs::rollout::Rollout),
     /// Runs, cancels or suspends a Job or CronJob, or lists its runs
     Jobs(verbs::jobs::Jobs),
     /// Lists namespaces, with what each holds and may hold

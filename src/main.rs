@@ -81,6 +81,7 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Agents(agents) => runtime::of_verb(verbs::agents::run(&agents, context)),
         Verb::Members(members) => runtime::of_verb(verbs::members::run(&members, context)),
         Verb::Frameworks(list) => runtime::of_verb(verbs::frameworks::run(&list, context)),
+        Verb::Rollout(rollout) => runtime::of_verb(verbs::rollout::run(&rollout, context)),
         Verb::Jobs(jobs) => runtime::of_verb(verbs::jobs::run(&jobs, context)),
         Verb::Namespaces(list) => runtime::of_verb(verbs::namespaces::run(&list, context)),
         Verb::Volumes(volumes) => runtime::of_verb(verbs::volumes::run(&volumes, context)),

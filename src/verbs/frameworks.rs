@@ -18,7 +18,10 @@ use super::watching::Watching;
 use crate::client::{Client, Patience};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Cell, Palette, Table, Tint, emit, print, say};
+use crate::output::{Cell, Palette, Table, Tint, emit, plain, print, say};
+
+/// How long the answer of a framework in the box is waited for.
+const PATIENCE: Millis = Millis(30_000);
 
 /// What may be typed behind `frameworks`.
 #[derive(Debug, Args)]
@@ -196,12 +199,31 @@ fn parse_arguments(text: &str) -> Result<Value, Failure> {
         .map_err(|error| Failure::usage(format!("the arguments are not JSON: {error}")))
 }
 
+/// Calls a verb of a framework in the box about the workload that the argument `name` names, and
+/// prints the sentence that it answers with.
+pub(super) async fn call_about(
+    context: &Context,
+    framework: &str,
+    verb: &str,
+    arguments: Value,
+) -> Result<Exit> {
+    let word = |of: &Value, field: &str| plain(of.get(field).and_then(Value::as_str).unwrap_or(""));
+    let name = word(&arguments, "name");
+    let request = CallFramework {
+        framework: framework.to_owned(),
+        namespace: context.namespace()?,
+        verb: verb.to_owned(),
+        arguments,
+    };
+    let answer = call(&context.client().await?, request, PATIENCE).await?;
+    print(context.format(), &answer, |_| {
+        format!("{name} {}\n", word(&answer, "message"))
+    })?;
+    Ok(Exit::Done)
+}
+
 /// Has a call recorded, once, and waits for its answer, whichever member is there to tell it.
-pub(super) async fn call(
-    client: &Client,
-    request: CallFramework,
-    patience: Millis,
-) -> Result<Value> {
+async fn call(client: &Client, request: CallFramework, patience: Millis) -> Result<Value> {
     let (framework, namespace) = (request.framework.clone(), request.namespace.to_string());
     let recorded = client.submit(Request::CallFramework(request)).await?;
     let call = recorded.index.to_string();

@@ -2,19 +2,15 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_model::quantity::Millis;
-use kelson_model::request::CallFramework;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::frameworks::{call, query};
+use super::frameworks::{call_about, query};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, Tint, plain, print, say};
+use crate::output::{Cell, Palette, Table, Tint, print, say};
 
 const BATCH: &str = "batch";
-/// How long an answer is waited for.
-const PATIENCE: Millis = Millis(30_000);
 
 /// What may be typed behind `jobs`.
 #[derive(Debug, Args)]
@@ -79,9 +75,9 @@ struct Record {
 }
 
 pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
-    let client = context.client().await?;
     let (verb, Which { name }, parameters) = match &arguments.verb {
         JobVerb::History(Which { name }) => {
+            let client = context.client().await?;
             let answer = query(&client, context, BATCH, "history", json!({"name": name})).await?;
             let history = History::deserialize(&answer)?;
             print(context.format(), &answer, |_| {
@@ -97,21 +93,13 @@ pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
     };
     let parameters = parameters.iter().cloned();
     let parameters: Map<String, Value> = parameters.map(|(name, it)| (name, it.into())).collect();
-    let request = CallFramework {
-        framework: BATCH.to_owned(),
-        namespace: context.namespace()?,
-        verb: verb.to_owned(),
-        arguments: json!({"name": name, "parameters": parameters}),
-    };
-    let answer = call(&client, request, PATIENCE).await?;
-    let message = answer.get("message").and_then(Value::as_str);
-    print(context.format(), &answer, |_| {
-        format!(
-            "{}\n",
-            plain(&format!("{name} {}", message.unwrap_or_default()))
-        )
-    })?;
-    Ok(Exit::Done)
+    call_about(
+        context,
+        BATCH,
+        verb,
+        json!({"name": name, "parameters": parameters}),
+    )
+    .await
 }
 
 /// A length of time, as exactly as people care.

@@ -22,6 +22,7 @@ pub(crate) mod members;
 pub(crate) mod namespaces;
 pub(crate) mod plan;
 pub(crate) mod rebalance;
+pub(crate) mod rollout;
 pub(crate) mod schema;
 pub(crate) mod set;
 pub(crate) mod snapshot;

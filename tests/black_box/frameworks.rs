@@ -81,7 +81,7 @@ fn a_framework_from_the_repository_runs_its_kind_beside_the_one_in_the_box() {
     let swim = ["frameworks", "call", "birds", "swim", "-n", "data"];
     let outcome = cluster.dev.run(&swim).unwrap();
     assert_eq!(outcome.code, Some(5), "{outcome}");
-    assert!(outcome.to_string().contains("swim"), "{outcome}");
+    assert!(outcome.to_string().contains("no such verb"), "{outcome}");
     // Its kind is checked like any other, with positions.
     cluster
         .repo

@@ -56,9 +56,7 @@ impl Pace {
         } else {
             unproved().filter_map(pause_of).fold(from, u64::max)
         };
-        let is_done = seats
-            .iter()
-            .all(|seat| seat.is_fresh_proved && seat.stale.is_none());
+        let is_done = seats.iter().all(|seat| seat.is_done(view));
         let is_overdue = !is_done && tried_until >= from.saturating_add(view.spec.update.deadline);
         let is_rollout =
             !is_settled && !view.want.is_rollback && view.row.good_generation.is_some();

@@ -32,6 +32,8 @@ pub struct Plan {
     pub starts: Vec<Start>,
     /// When time alone would change the plan.
     pub wake_at: Option<u64>,
+    /// Whether each slot has what it wants.
+    pub is_done: bool,
     /// Whether the newest generation has proved itself.
     pub is_good: bool,
     /// Whether the newest generation is to be given up.
@@ -151,7 +153,7 @@ fn weed<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> Seat<'a> {
 /// Whether a slot loses something with a task that is to give way: one of an older version has
 /// become healthy, and one of the wanted version may.
 fn is_worth_keeping(view: &View<'_>, task: &Task) -> bool {
-    task.template_id == view.want.template_id
+    task.template_id == view.template_of(task.slot)
         || task.state == TaskState::Running && task.health == Check::Healthy
 }
 
@@ -164,7 +166,8 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
             seat.is_stale_working = false;
         }
     };
-    for seat in seats.iter_mut().filter(|seat| seat.is_fresh_proved) {
+    let is_replaced = |seat: &&mut Seat<'_>| seat.is_fresh_proved && !seat.is_done(view);
+    for seat in seats.iter_mut().filter(is_replaced) {
         end(seat, plan);
     }
     let away = seats
@@ -250,13 +253,12 @@ fn start(view: &View<'_>, pace: &Pace, seat: &Seat<'_>, plan: &mut Plan) {
 
 /// Finds out whether the Service is good, says how it does, and when to look again.
 fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
-    let is_done = plan.kills.is_empty()
-        && seats
-            .iter()
-            .all(|seat| seat.is_fresh_proved && seat.stale.is_none());
+    let is_done = plan.kills.is_empty() && seats.iter().all(|seat| seat.is_done(view));
     // Where nothing is wanted, nothing has shown that the version works, unless it did before.
     let has_run = !seats.is_empty() || view.row.good_template_id == Some(view.row.template_id);
+    plan.is_done = is_done;
     plan.is_good = is_done
+        && view.reach.is_none()
         && has_run
         && !view.want.is_rollback
         && view.row.good_generation != Some(view.row.generation);

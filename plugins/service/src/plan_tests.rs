@@ -25,6 +25,7 @@ fn spec(instances: u32) -> Spec {
             deadline: 600_000,
             on_failure: OnFailure::Rollback,
         },
+        steps: Vec::new(),
         ports: Ports::default(),
         template: Default::default(),
     }
@@ -121,6 +122,7 @@ fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>
         row,
         want: Want::of(row),
         spec,
+        reach: None,
         is_port_shared: false,
         is_port_fixed: !spec.ports.fixed.is_empty(),
         name: "web",

@@ -86,6 +86,30 @@ fn update() -> Value {
                 "description": "How long the rollout may go on without a task that becomes healthy.",
                 "type": "string", "format": "duration", "default": "10m"
             },
+            "steps": {
+                "description": "Where a new version waits on its way: canaries, or blue and green. Behind the last it goes to all instances.",
+                "type": "array", "maxItems": 16,
+                "items": {
+                    "type": "object",
+                    "additionalProperties": false,
+                    "required": ["share"],
+                    "properties": {
+                        "share": {
+                            "description": "How many instances get it: a number, or a percentage such as \"25%\".",
+                            "type": ["integer", "string"], "minimum": 0, "maximum": 100_000,
+                            "pattern": "^(100|[1-9]?[0-9])%$"
+                        },
+                        "soak": {
+                            "description": "For how long all must then be healthy before it goes on. Without it, it waits for `kelson rollout promote`.",
+                            "type": "string", "format": "duration"
+                        },
+                        "keepOld": {
+                            "description": "Whether the tasks that it replaces run on beside it until then.",
+                            "type": "boolean", "default": false
+                        }
+                    }
+                }
+            },
             "onFailure": {
                 "description": "What happens then: back to the version before, or stop and wait for a person.",
                 "type": "string", "enum": ["rollback", "pause"], "default": "rollback"

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::{Cluster, Description, Problem, Scheduler, Task, Tending, Turn, Work, Workload};
+use kelson_sdk::{
+    Call, Cluster, Description, Problem, Scheduler, Status, Task, Tending, Turn, Work, Workload,
+};
 
 use crate::plan::{Plan, plan_workload};
 use crate::spec::{Ports, Spec};
 use crate::status::unreadable;
+use crate::steps::{self, PROGRESS, Progress, Reach};
 use crate::view::{Start, View, Want};
 use crate::{schema, validate};
 
@@ -52,6 +55,16 @@ impl Scheduler for Service {
         });
         Ok(())
     }
+
+    fn call(
+        &mut self,
+        cluster: &Cluster,
+        turn: &mut Turn<'_>,
+        call: &Call,
+    ) -> Option<Result<Value, String>> {
+        let answer = |row: &Workload, turn: &mut Turn<'_>| steps::call(row, turn, call);
+        self.tending.call(&["Service"], cluster, turn, call, answer)
+    }
 }
 
 impl Memo {
@@ -59,7 +72,12 @@ impl Memo {
     fn tend(&mut self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let Workload { id, generation, .. } = work.row;
         let mut want = Want::of(&work.row);
-        let mut plan = self.plan(work, want)?;
+        let spec = self.spec(id, want.generation, work.turn)?;
+        let progress = Progress::of(&work.row, work.turn);
+        let mut reach =
+            (progress.as_ref()).and_then(|it| it.reach(&spec.steps, spec.instances, work));
+        let from = progress.as_ref().map(|it| it.counted_from(work.turn.now));
+        let mut plan = self.plan(work, want, reach.as_ref(), from)?;
         if plan.is_given_up {
             work.turn.quarantine(id, generation, "ProgressDeadline");
             work.row.quarantined_generation = Some(generation);
@@ -69,7 +87,8 @@ impl Memo {
                 "generation {generation} made no progress and is given up; going back to generation {good}"
             );
             work.turn.note(id, note);
-            plan = self.plan(work, want)?;
+            reach = None;
+            plan = self.plan(work, want, None, None)?;
         }
         let spec = self.spec(id, want.generation, work.turn)?;
         work.template = Rc::clone(&spec.template);
@@ -81,9 +100,17 @@ impl Memo {
         for (task, reason) in &plan.kills {
             work.kill(*task, *reason);
         }
-        let starts: Vec<_> = plan.starts.iter().map(|start| start.slot.into()).collect();
+        let slots = plan.starts.iter().map(|start| start.slot);
+        let is_new = |slot: &u32| reach.as_ref().is_none_or(|reach| reach.has(*slot));
+        let starts: Vec<_> = slots.clone().filter(is_new).map(Into::into).collect();
         let unmet = work.start(want.generation, &starts);
+        let mut had_offers = unmet.had_offers;
+        if let Some(reach) = &reach {
+            let others: Vec<_> = slots.filter(|it| !is_new(it)).map(Into::into).collect();
+            had_offers |= work.start(reach.good_generation, &others).had_offers;
+        }
         if plan.is_good || want.is_rollback {
+            work.turn.discard(id, PROGRESS);
             self.drop_waited(work);
         } else if let Some(from) = plan.counted_from
             // Where the old task has to end first, the new version is tried from then on.
@@ -96,20 +123,35 @@ impl Memo {
         for task in &plan.forgets {
             work.forget(*task);
         }
-        if !unmet.had_offers {
+        if !had_offers {
             let starts: Vec<Start> = std::mem::take(&mut plan.starts);
             plan.miss_offers(&starts, &spec.template.shape, work.turn.now);
         }
         if let Some(at) = plan.wake_at.filter(|at| *at > work.turn.now) {
             work.wake_at(at);
         }
-        if let Some(status) = plan.status {
-            work.say(status.into());
+        let mut status = plan.status.map(Status::from);
+        if let Some((mut progress, reach)) = progress.zip(reach) {
+            let new = (0..spec.instances).filter(|slot| reach.has(*slot)).count();
+            if let Some(status) = &mut status {
+                progress.tell(&spec.steps, plan.is_done, new, status);
+            }
+            progress.follow(&spec.steps, plan.is_done, work);
+        }
+        if let Some(status) = status {
+            work.say(status);
         }
         Ok(())
     }
 
-    fn plan(&mut self, work: &Work<'_, '_>, want: Want) -> Result<Plan, String> {
+    /// `from`: from when the deadline counts at the earliest.
+    fn plan(
+        &mut self,
+        work: &Work<'_, '_>,
+        want: Want,
+        reach: Option<&Reach>,
+        from: Option<u64>,
+    ) -> Result<Plan, String> {
         let (row, tasks, turn) = (&work.row, &*work.tasks, &*work.turn);
         let spec = self.spec(row.id, want.generation, turn)?;
         let is_settled = want.is_rollback || row.good_generation == Some(row.generation);
@@ -132,11 +174,12 @@ impl Memo {
             row,
             want,
             spec: &spec,
+            reach,
             is_port_shared,
             is_port_fixed,
             name: work.name(),
             now: turn.now,
-            counted_from: counted_from.map(|(_, from)| from),
+            counted_from: counted_from.map(|(_, from)| from).max(from),
             is_reachable: &|agent| work.cluster.is_reachable(agent),
             is_drained: &|agent| work.cluster.is_draining(agent),
             is_homeless: &|slot| homes.get(&slot) == Some(&None),

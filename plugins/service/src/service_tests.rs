@@ -17,6 +17,9 @@ mod world;
 #[path = "moving_tests.rs"]
 mod moving;
 
+#[path = "steps_tests.rs"]
+mod in_steps;
+
 #[path = "volume_tests.rs"]
 mod volumes;
 

@@ -48,7 +48,7 @@ impl<'a> Slot<'a> {
         for task in tasks {
             slot.moved_at = slot.moved_at.max(task.state_since);
             if task.state.is_terminal() {
-                if task.template_id == view.want.template_id {
+                if task.template_id == view.template_of(task.slot) {
                     slot.last_try = Some(task);
                 }
             } else if !task.is_live() && (view.spec.template.has_volumes || !view.is_stale(task)) {

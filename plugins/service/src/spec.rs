@@ -8,6 +8,8 @@ use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::{self, Template};
 use kelson_sdk::{Amount, Backoff, Span};
 
+use crate::steps::Step;
+
 /// What the scheduler reads of a Service.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Spec {
@@ -17,6 +19,8 @@ pub struct Spec {
     pub backoff: Backoff,
     /// How a new version is rolled out.
     pub update: Update,
+    /// Where a rollout waits on its way.
+    pub steps: Vec<Step>,
     /// The ports that it asks for.
     pub ports: Ports,
     /// What it says of its tasks.
@@ -149,6 +153,7 @@ impl Spec {
                 max: Span(duration(spec, "/restart/backoff/max")?),
             },
             update: Update::read(spec, instances)?,
+            steps: Step::all(spec)?,
             ports: Ports::read(spec),
             template: Rc::new(template::read(spec)),
         })

@@ -250,7 +250,7 @@ pub(crate) fn status_of(
         let serving = seats.iter().filter(|seat| seat.is_stale_working);
         let is_moving = |seat: &&Seat<'_>| {
             let stale = seat.stale.map(|task| task.template_id);
-            stale == Some(view.want.template_id)
+            stale == Some(view.template_of(seat.slot.number))
         };
         let moving = serving.clone().filter(is_moving).count();
         let old = serving.count() - moving;

@@ -4,6 +4,8 @@ use kelson_sdk::quantity::duration_ms;
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Amount, Problem, checks, template};
 
+use crate::steps::Step;
+
 /// Everything that is wrong with a normalised specification.
 pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
     let mut problems = checks::problems(spec, &[]);
@@ -21,6 +23,14 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
         |amount: Option<Amount>| matches!(amount, Some(Amount::Count(0) | Amount::Percent(0)));
     let (surge, unavailable) = (part("maxSurge"), part("maxUnavailable"));
     let template = template::read(spec);
+    let steps = Step::all(spec).unwrap_or_default();
+    let is_alone = template.has_volumes || template.has_fixed_port;
+    if let Some(place) = steps.iter().position(|step| step.keep_old && is_alone) {
+        problems.push(Problem::new(
+            format!("/update/steps/{place}/keepOld"),
+            "with volumes or a fixed port, no task runs beside the one that it replaces: drop keepOld",
+        ));
+    }
     if template.has_volumes {
         // As below.
         let is_wish = surge.is_some_and(|surge| surge != Amount::Count(1)) && !is_none(surge);
@@ -106,6 +116,9 @@ mod tests {
         );
         let surge = json!({"volumes": [{"name": "a", "path": "a"}], "update": {"maxSurge": 2}});
         only(surge, "/update/maxSurge", "one task at a time");
+        let green = json!({"steps": [{"share": 1, "keepOld": true}]});
+        let green = json!({"ports": [{"name": "a", "port": 80}], "update": green});
+        only(green, "/update/steps/0/keepOld", "fixed port");
         let fixed = |surge: Value| json!({"ports": [{"name": "a", "port": 80}], "update": {"maxSurge": surge, "maxUnavailable": 0}});
         only(fixed(json!(2)), "/update/maxSurge", "fixed port");
         assert_eq!(of(fixed(json!(1))), []);

@@ -4,6 +4,7 @@ use kelson_sdk::{Task, Workload};
 
 use crate::slots::Slot;
 use crate::spec::{Spec, Update};
+use crate::steps::Reach;
 
 /// Which generation is worked towards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +48,8 @@ pub struct View<'a> {
     pub want: Want,
     /// The specification of that generation.
     pub spec: &'a Spec,
+    /// How far it may go for now; absent: all the way.
+    pub reach: Option<&'a Reach>,
     /// Whether a task of another version may hold a port that this generation asks for by its
     /// number, so that it has to go first.
     pub is_port_shared: bool,
@@ -69,10 +72,22 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
+    /// Names the template that a slot wants.
+    pub(crate) fn template_of(&self, slot: u32) -> u64 {
+        let beyond = self.reach.filter(|reach| !reach.has(slot));
+        beyond.map_or(self.want.template_id, |reach| reach.good_template_id)
+    }
+
+    /// Whether a task of the good version runs on beside its successor for now.
+    pub(crate) fn is_kept(&self, task: &Task) -> bool {
+        let keeps = |reach: &Reach| reach.kept > 0 && task.template_id == reach.good_template_id;
+        self.reach.is_some_and(keeps) && !self.has_to_go(task)
+    }
+
     /// Whether another task is to take the place of this one: it runs another version, or is where
     /// tasks may not stay. One with a volume stays, since that does.
     pub(crate) fn is_stale(&self, task: &Task) -> bool {
-        task.template_id != self.want.template_id
+        task.template_id != self.template_of(task.slot)
             || self.has_to_go(task) && !self.spec.template.has_volumes
     }
 
@@ -92,6 +107,12 @@ impl View<'_> {
     pub(crate) fn update(&self) -> Update {
         if self.is_port_shared || self.spec.template.has_volumes {
             self.spec.update.without_surge()
+        } else if let Some(reach) = self.reach.filter(|reach| reach.kept > 0) {
+            Update {
+                max_surge: reach.kept.saturating_add(self.spec.update.max_surge),
+                max_unavailable: 0,
+                ..self.spec.update
+            }
         } else {
             self.spec.update
         }
@@ -134,6 +155,11 @@ pub(crate) struct Seat<'a> {
 impl Seat<'_> {
     pub(crate) fn is_served(&self) -> bool {
         self.is_fresh_proved || self.is_stale_working
+    }
+
+    /// Whether nothing is left to do here.
+    pub(crate) fn is_done(&self, view: &View<'_>) -> bool {
+        self.is_fresh_proved && self.stale.is_none_or(|task| view.is_kept(task))
     }
 
     /// Whether nothing of the wanted version is there, nor ends there.

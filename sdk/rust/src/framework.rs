@@ -13,7 +13,7 @@ use crate::rows::{Call, Message, Workload};
 use crate::scheduler::Scheduler;
 use crate::spec::Spec;
 use crate::template::{self, Template};
-use crate::tending::Tending;
+use crate::tending::{Tending, named};
 use crate::treaty::Reads;
 use crate::turn::{Health, Rollout, Status, Turn};
 use crate::work::Work;
@@ -159,22 +159,6 @@ impl Framework {
             template: Rc::new(template::read(&whole)),
         })
     }
-
-    /// The workload that the arguments of a verb name: `{"name": "Job/backup"}`, or without its
-    /// kind.
-    fn named<'a>(&self, cluster: &'a Cluster, arguments: &Value) -> Result<&'a Workload, String> {
-        let asked = arguments.get("name").and_then(Value::as_str);
-        let asked = asked.ok_or(r#"say which workload is meant: {"name": "NAME"}"#)?;
-        let (kind, name) = asked.split_once('/').unwrap_or(("", asked));
-        let kinds = self.kinds.iter().zip(0..);
-        let kinds = kinds.filter(|(it, _)| kind.is_empty() || it.name.eq_ignore_ascii_case(kind));
-        let mut rows = kinds.filter_map(|(_, kind)| cluster.named(kind, name));
-        match (rows.next(), rows.next()) {
-            (Some(row), None) => Ok(row),
-            (Some(_), Some(_)) => Err(format!("'{name}' is of several kinds: write KIND/{name}")),
-            (None, _) => Err(format!("it has no '{asked}' in this namespace")),
-        }
-    }
 }
 
 /// A specification as it was read.
@@ -309,22 +293,15 @@ impl<D: Defined> Scheduler for Schedules<D> {
         turn: &mut Turn<'_>,
         call: &Call,
     ) -> Option<Result<Value, String>> {
-        if !self.tending.has_room(turn) {
-            turn.wake_at(turn.now);
-            return None;
-        }
         let mut verbs = self.framework.verbs.iter();
         if let Some((_, answer)) = verbs.find(|(name, _)| *name == call.verb) {
             return Some(answer(turn, call));
         }
-        let named = self.framework.named(cluster, &call.arguments);
-        let named = named.map_err(|error| format!("'{}': {error}", call.verb));
-        Some(named.and_then(|row| {
-            self.tending.stir(row.id);
-            self.tending.doubt_status(row.id);
+        let answer = |row: &Workload, turn: &mut Turn<'_>| {
             let known = self.framework.spec(row, turn.read)?;
             known.spec.call(row, turn, call)
-        }))
+        };
+        self.tending.call(&self.kinds, cluster, turn, call, answer)
     }
 
     fn query(
@@ -334,7 +311,7 @@ impl<D: Defined> Scheduler for Schedules<D> {
         verb: &str,
         arguments: &Value,
     ) -> Result<Value, String> {
-        let row = self.framework.named(cluster, arguments)?;
+        let row = named(&self.kinds, cluster, arguments)?;
         self.framework.spec(row, read)?.spec.query(row, read, verb)
     }
 }

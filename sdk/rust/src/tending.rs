@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
 
+use serde_json::Value;
+
 use crate::cluster::Cluster;
 use crate::kept;
-use crate::rows::{Offer, Task};
+use crate::rows::{Call, Offer, Task, Workload};
 use crate::starts::{Keys, Wanted};
 use crate::turn::{Demand, Status, Turn};
 use crate::work::{Work, room};
@@ -117,15 +119,33 @@ impl<M: Default> Tending<M> {
         self.pending.insert(workload);
     }
 
-    /// Has the next status of a workload said in any case: another may have been in between.
-    pub(crate) fn doubt_status(&mut self, workload: u64) {
-        if let Some((_, memo)) = self.memos.get_mut(&workload) {
-            memo.status = None;
+    /// Answers a verb about the workload that its argument `name` names, which is looked at
+    /// afterwards; `kinds`: those of the framework, in their order. Nothing: the turn has no room,
+    /// and the call comes again in the next.
+    pub fn call(
+        &mut self,
+        kinds: &[impl AsRef<str>],
+        cluster: &Cluster,
+        turn: &mut Turn<'_>,
+        call: &Call,
+        answer: impl FnOnce(&Workload, &mut Turn<'_>) -> Result<Value, String>,
+    ) -> Option<Result<Value, String>> {
+        if !self.has_room(turn) {
+            turn.wake_at(turn.now);
+            return None;
         }
+        Some(named(kinds, cluster, &call.arguments).and_then(|row| {
+            self.stir(row.id);
+            // The answer may come with a status.
+            if let Some((_, memo)) = self.memos.get_mut(&row.id) {
+                memo.status = None;
+            }
+            answer(row, turn)
+        }))
     }
 
     /// Whether a turn has room for what is done about one more workload.
-    pub(crate) fn has_room(&self, turn: &Turn<'_>) -> bool {
+    fn has_room(&self, turn: &Turn<'_>) -> bool {
         room(turn, WORDS.saturating_add(self.kept_bytes)) > 0
     }
 
@@ -240,5 +260,28 @@ impl<M: Default> Tending<M> {
             Some(_) | None => {}
         }
         self.last = last;
+    }
+}
+
+/// The workload that the arguments of a verb name: `{"name": "Job/backup"}`, or without its kind.
+pub(crate) fn named<'a>(
+    kinds: &[impl AsRef<str>],
+    cluster: &'a Cluster,
+    arguments: &Value,
+) -> Result<&'a Workload, String> {
+    let asked = arguments.get("name").and_then(Value::as_str);
+    let asked = asked.ok_or(r#"no such verb, or it is about a workload: {"name": "NAME"}"#)?;
+    let (kind, name) = asked.split_once('/').unwrap_or(("", asked));
+    let kinds: Vec<&str> = kinds.iter().map(AsRef::as_ref).collect();
+    let meant = kinds.iter().zip(0..);
+    let meant = meant.filter(|(it, _)| kind.is_empty() || it.eq_ignore_ascii_case(kind));
+    let mut rows = meant.filter_map(|(_, kind)| cluster.named(kind, name));
+    match (rows.next(), rows.next()) {
+        (Some(row), None) => Ok(row),
+        (Some(_), Some(_)) => Err(format!("'{name}' is of several kinds: write KIND/{name}")),
+        (None, _) => Err(format!(
+            "there is no {} '{asked}' in this namespace",
+            kinds.join(" or ")
+        )),
     }
 }

@@ -43,6 +43,17 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
         "containerport" | "targetport" | "hostport" | "nodeport" | "published" | "expose" => {
             Named("ports[].port")
         }
+        "backofflimit" | "backofflimitperindex" | "attempts" => Named("retries"),
+        "activedeadlineseconds" => Reworded("deadline", "10m"),
+        "startingdeadlineseconds" | "epsilon" => Reworded("startingDeadline", "10m"),
+        "concurrencypolicy" | "prohibitoverlap" => Reworded("concurrency", "forbid"),
+        "successfuljobshistorylimit" | "failedjobshistorylimit" => Named("history"),
+        "podfailurepolicy" => Reworded("onFailure", "[{exitCodes: [2], then: failRun}]"),
+        "successpolicy" => Reworded("success", "{atLeast: 1}"),
+        "parents" => Reworded("after", "[{workload: Job/extract}]"),
+        "updatestrategy" => Named("update"),
+        "completionmode" => Otherwise("leave it out: each task of a Job has an index"),
+        "jobtemplate" => Otherwise("write what a Job says beside spec.schedule, spec.run first"),
         "protocol" => Otherwise("leave it out: a port is a number, whatever is spoken there"),
         "limits" | "requests" | "reservations" => Otherwise(
             "one amount is both what is taken and what is allowed: write spec.resources.cpus, \
@@ -63,8 +74,8 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
              spec.resources.disk, which goes with the task",
         ),
         "dependson" | "links" | "after" | "requires" => Otherwise(
-            "leave it out: nothing waits for another object; a program asks again until what it \
-             needs answers",
+            "only a Job or CronJob waits for others, by `after: [{workload: Job/NAME}]`; any other \
+             program asks again until what it needs answers",
         ),
         "networks" | "network" | "networkmode" | "hostnetwork" | "dns" => Otherwise(
             "leave it out: tasks use the network of their machine; their ports stand at spec.ports",

@@ -1,0 +1,210 @@
+//! A rollout in steps: how far the new version may go for now, and what it waits for there.
+//!
+//! Slots within reach want the new version and all others the good one, in one plan and so with
+//! one budget. What has been passed is kept, for the template that it was passed with.
+
+use kelson_sdk::serde_json::{Value, from_value, json};
+use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
+use serde::{Deserialize, Serialize};
+
+/// Under which name it is kept how far a rollout is.
+pub(crate) const PROGRESS: &str = "steps";
+
+/// A share of the instances, and when the rollout goes beyond it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Step {
+    /// How many slots get the new version.
+    pub share: Amount,
+    /// For how long all must then be healthy; absent: until a person promotes it.
+    pub soak: Option<Span>,
+    /// Whether their old tasks run on until then.
+    #[serde(default)]
+    pub keep_old: bool,
+}
+
+impl Step {
+    /// Reads the steps of a specification.
+    pub(crate) fn all(spec: &Value) -> Result<Vec<Self>, String> {
+        let steps = spec.pointer("/update/steps").cloned().map(from_value);
+        let steps = steps
+            .transpose()
+            .map_err(|_| "/update/steps are no steps")?;
+        Ok(steps.unwrap_or_default())
+    }
+}
+
+/// How far a rollout is.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Progress {
+    template_id: u64,
+    /// How many steps are behind it.
+    passed: usize,
+    /// Since when all is as the step or the pause asks, in cluster time.
+    reached: Option<u64>,
+    /// Since when it is on its way again: the deadline counts from then.
+    since: u64,
+    paused_by: Option<String>,
+}
+
+/// How far the new version may go for now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reach {
+    /// The slots below this one want it, and those that have it already, in order.
+    share: u32,
+    begun: Vec<u32>,
+    /// Beside how many old tasks new ones may run, which then stay; 0: they do not.
+    pub(crate) kept: u32,
+    /// What all other slots want.
+    pub(crate) good_generation: u64,
+    pub(crate) good_template_id: u64,
+}
+
+impl Reach {
+    /// Whether a slot wants the new version.
+    pub(crate) fn has(&self, slot: u32) -> bool {
+        slot < self.share || self.begun.binary_search(&slot).is_ok()
+    }
+}
+
+/// The good version of a Service, where another is being rolled out over it.
+fn good_of(row: &Workload) -> Option<(u64, u64)> {
+    let good = row.good_generation.zip(row.good_template_id)?;
+    let is_given_up = row.quarantined_generation == Some(row.generation);
+    (good.1 != row.template_id && !is_given_up).then_some(good)
+}
+
+impl Progress {
+    /// Of the rollout that is under way, where one is.
+    pub(crate) fn of(row: &Workload, turn: &Turn<'_>) -> Option<Self> {
+        good_of(row)?;
+        let kept: Option<Self> = turn.read.kept(row.id, PROGRESS).ok().flatten();
+        let kept = kept.filter(|kept| kept.template_id == row.template_id);
+        Some(kept.unwrap_or(Self {
+            template_id: row.template_id,
+            ..Self::default()
+        }))
+    }
+
+    /// Absent: there is nothing to wait for any more.
+    pub(crate) fn reach(
+        &self,
+        steps: &[Step],
+        instances: u32,
+        work: &Work<'_, '_>,
+    ) -> Option<Reach> {
+        let step = steps.get(self.passed);
+        if step.is_none() && self.paused_by.is_none() {
+            return None;
+        }
+        let (good_generation, good_template_id) = good_of(&work.row)?;
+        let share = step.map_or(0, |step| step.share.ceil_of(instances).min(instances));
+        let slots = work.tasks.chunk_by(|one, other| one.slot == other.slot);
+        let is_new = |task: &&&Task| task.template_id == self.template_id;
+        let begun = slots.filter_map(|tasks| tasks.last().filter(is_new));
+        Some(Reach {
+            share: if self.paused_by.is_some() { 0 } else { share },
+            begun: begun.map(|task| task.slot).collect(),
+            kept: step.filter(|step| step.keep_old).map_or(0, |_| share),
+            good_generation,
+            good_template_id,
+        })
+    }
+
+    /// From when the deadline counts at the earliest. To wait at a step is no lack of progress.
+    pub(crate) fn counted_from(&self, now: u64) -> u64 {
+        self.reached.map_or(self.since, |_| now)
+    }
+
+    /// Follows what a plan has found: whether all is as the step or the pause asks.
+    pub(crate) fn follow(&mut self, steps: &[Step], is_reached: bool, work: &mut Work<'_, '_>) {
+        let (before, now) = (self.clone(), work.turn.now);
+        if is_reached {
+            let since = *self.reached.get_or_insert(now);
+            let soak = steps.get(self.passed).and_then(|step| step.soak);
+            if self.paused_by.is_none() && soak.is_some_and(|soak| work.has_passed(soak, since)) {
+                self.passed += 1;
+                self.set_out(now);
+                work.wake_at(now);
+            }
+        } else if self.reached.is_some() {
+            self.set_out(now);
+        }
+        if *self != before {
+            work.keep(PROGRESS, self);
+        }
+    }
+
+    fn set_out(&mut self, now: u64) {
+        (self.reached, self.since) = (None, now);
+    }
+
+    /// Adds to a status what the rollout waits for; `new`: how many slots have the new version.
+    pub(crate) fn tell(&self, steps: &[Step], is_reached: bool, new: usize, status: &mut Status) {
+        let at = format!("step {} of {}", self.passed + 1, steps.len());
+        let soak = steps.get(self.passed).and_then(|step| step.soak);
+        let (reason, what) = match (&self.paused_by, soak) {
+            (Some(by), _) => (
+                "Paused",
+                format!("paused by {by} until `kelson rollout resume`"),
+            ),
+            (None, _) if !is_reached => ("", at),
+            (None, Some(soak)) => ("Soaking", format!("{at} is to stay healthy for {soak}")),
+            (None, None) => ("Canary", format!("{at} waits for `kelson rollout promote`")),
+        };
+        status.message = format!("{what}; the new version is for {new}, {}", status.message);
+        if is_reached {
+            (status.health, status.rollout) = match (&self.paused_by, soak) {
+                (None, Some(_)) => (Health::Progressing, Rollout::Progressing),
+                _ => (Health::Suspended, Rollout::Paused),
+            };
+            reason.clone_into(&mut status.reason);
+        }
+    }
+}
+
+/// Answers `pause`, `resume` and `promote`.
+///
+/// # Errors
+/// Says why nothing is done.
+pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
+    let mut progress = Progress::of(row, turn).ok_or("no new version is being rolled out")?;
+    let steps = Step::all(&turn.read.spec(row.id, row.generation).unwrap_or_default())?;
+    let message = match (call.verb.as_str(), &progress.paused_by) {
+        ("pause", _) => {
+            progress.paused_by = Some(call.caller.clone());
+            "begins the new version in no further slot".to_owned()
+        }
+        ("resume", Some(_)) => {
+            progress.paused_by = None;
+            "goes on".to_owned()
+        }
+        ("resume", None) => return Err("it is not paused; a step is passed by promote".to_owned()),
+        ("promote", Some(by)) => return Err(format!("{by} has paused it: resume it first")),
+        ("promote", None) if progress.reached.is_none() || progress.passed >= steps.len() => {
+            return Err("it waits at no step: not all that is begun is healthy yet".to_owned());
+        }
+        ("promote", None) => {
+            progress.passed += 1;
+            format!("goes beyond step {} of {}", progress.passed, steps.len())
+        }
+        (other, _) => {
+            return Err(format!(
+                "there is no verb '{other}': pause, resume or promote"
+            ));
+        }
+    };
+    progress.set_out(turn.now);
+    turn.keep(row.id, PROGRESS, &progress);
+    // Whoever waits for it after the answer does not see the hold that was.
+    let status = Status {
+        generation: row.generation,
+        health: Health::Progressing,
+        rollout: Rollout::Progressing,
+        reason: "Waiting".to_owned(),
+        message: format!("it {message}"),
+    };
+    turn.set_status(row.id, status);
+    Ok(json!({"message": message}))
+}

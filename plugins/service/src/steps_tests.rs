@@ -1,0 +1,165 @@
+//! Rollouts in steps, and by hand.
+
+use kelson_sdk::Call;
+use kelson_sdk::serde_json::{Value, from_str};
+
+use super::world::{Conduct, World, spec};
+use super::*;
+
+const WAITS: (u32, u32) = (3, 3);
+
+fn stepped(instances: u32, steps: &Value) -> String {
+    let mut spec: Value = from_str(&spec(instances, 1, 0)).unwrap();
+    spec["update"]["steps"] = steps.clone();
+    spec.to_string()
+}
+
+/// Four tasks of version 100, and a commit of version 200 with these steps.
+fn begun(steps: &Value) -> World {
+    let mut world = World::new(&[20, 20]);
+    world.commit(100, &stepped(4, steps));
+    world.run();
+    assert_eq!(said(&world), HEALTHY, "a first version has no steps");
+    world.commit(200, &stepped(4, steps));
+    world
+}
+
+fn said(world: &World) -> (u32, u32) {
+    (world.said().health, world.said().rollout)
+}
+
+/// The versions that run, by slot.
+fn versions(world: &World) -> Vec<u64> {
+    let mut tasks: Vec<_> = world.live().map(|it| (it.slot, it.template_id)).collect();
+    tasks.sort_unstable();
+    tasks.into_iter().map(|(_, version)| version).collect()
+}
+
+fn call(world: &mut World, verb: &str) -> Result<String, String> {
+    world.stage.calls = vec![Call {
+        id: world.turns,
+        since: world.now,
+        verb: verb.to_owned(),
+        arguments: json!({"name": "web1"}),
+        caller: "ada".to_owned(),
+    }];
+    world.turn().replies.remove(0).1
+}
+
+fn crash(world: &mut World, slot: u32) {
+    let id = world.live().find(|task| task.slot == slot).unwrap().id;
+    let task = world.tasks.get_mut(&id).unwrap();
+    (task.state, task.state_since) = (TaskState::Failed, world.now);
+    world.changed.insert(id);
+}
+
+#[test]
+fn a_canary_waits_for_a_person_however_long_and_the_others_keep_their_version() {
+    let mut world = begun(&json!([{"share": 1}, {"share": "75%"}]));
+    assert!(call(&mut world, "promote").is_err(), "it is not there yet");
+    world.run();
+    assert_eq!(
+        (versions(&world), said(&world)),
+        (vec![200, 100, 100, 100], WAITS)
+    );
+    world.now += 86_400_000;
+    world.forget_instance();
+    crash(&mut world, 2);
+    world.run();
+    assert_eq!(
+        (versions(&world), said(&world)),
+        (vec![200, 100, 100, 100], WAITS)
+    );
+    assert_eq!(world.rows[&1].good_generation, Some(1));
+    for expected in [[200, 200, 200, 100], [200; 4]] {
+        world.now += 86_400_000;
+        call(&mut world, "promote").unwrap();
+        world.run();
+        assert_eq!(versions(&world), expected);
+    }
+    assert_eq!(said(&world), HEALTHY);
+    assert!(call(&mut world, "pause").is_err());
+}
+
+#[test]
+fn a_step_that_soaks_is_passed_by_time_which_a_failure_begins_anew() {
+    let mut world = begun(&json!([{"share": "50%", "soak": "1h"}]));
+    world.run_until(world.now + 60_000);
+    assert_eq!(world.said().reason, "Soaking");
+    world.now += 3_000_000;
+    crash(&mut world, 0);
+    world.run_until(world.now + 3_000_000);
+    assert_eq!(versions(&world), [200, 200, 100, 100]);
+    world.run();
+    assert_eq!((versions(&world), said(&world)), (vec![200; 4], HEALTHY));
+}
+
+#[test]
+fn blue_and_green_both_run_until_a_person_promotes_or_git_goes_back() {
+    let steps = json!([{"share": "100%", "keepOld": true}]);
+    for is_promoted in [true, false] {
+        let mut world = begun(&steps);
+        world.run();
+        assert_eq!(
+            (versions(&world), said(&world)),
+            ([100, 200].repeat(4), WAITS)
+        );
+        match is_promoted {
+            true => drop(call(&mut world, "promote").unwrap()),
+            false => world.commit(100, &stepped(4, &steps)),
+        }
+        world.run();
+        assert_eq!(versions(&world), [if is_promoted { 200 } else { 100 }; 4]);
+        assert_eq!((world.launched, said(&world)), (8, HEALTHY));
+    }
+}
+
+#[test]
+fn a_canary_that_does_not_work_is_rolled_back_and_the_next_version_begins_at_the_first_step() {
+    let steps = json!([{"share": 1}, {"share": 2}]);
+    let mut world = begun(&steps);
+    world.conduct.insert(200, Conduct::Crashes);
+    world.run();
+    assert_eq!(
+        (versions(&world), said(&world)),
+        (vec![100; 4], ROLLED_BACK)
+    );
+    world.commit(300, &stepped(4, &steps));
+    world.run();
+    call(&mut world, "promote").unwrap();
+    world.run();
+    world.commit(400, &stepped(4, &steps));
+    world.run();
+    assert_eq!(versions(&world), [400, 100, 100, 100]);
+}
+
+#[test]
+fn a_drain_goes_on_beside_a_canary_and_more_instances_get_the_good_version() {
+    let steps = json!([{"share": 1}]);
+    let mut world = begun(&steps);
+    world.run();
+    moving::drain(&mut world, &[0]);
+    world.run();
+    assert!(world.live().all(|task| task.agent == 1));
+    assert_eq!((world.least_served, world.most_live), (4, 5));
+    world.commit(200, &stepped(5, &steps));
+    world.run();
+    assert_eq!(versions(&world), [200, 100, 100, 100, 100]);
+}
+
+#[test]
+fn a_rollout_without_steps_is_paused_where_it_is_and_resumed() {
+    let mut world = begun(&json!([]));
+    world.run_until(world.now + 1000);
+    call(&mut world, "pause").unwrap();
+    world.run();
+    assert_eq!(
+        (versions(&world), said(&world)),
+        (vec![200, 100, 100, 100], WAITS)
+    );
+    assert!(world.said().message.starts_with("paused by ada"));
+    world.now += 86_400_000;
+    call(&mut world, "resume").unwrap();
+    world.run();
+    assert_eq!((versions(&world), said(&world)), (vec![200; 4], HEALTHY));
+}
