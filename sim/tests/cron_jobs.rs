@@ -74,7 +74,7 @@ fn an_instant_has_one_run_however_clocks_are_set() {
 #[test]
 fn a_run_that_is_due_beside_another_is_left_out_waits_replaces_it_or_runs() {
     for (concurrency, slots, history) in [
-        ("forbid", vec![0], vec!["skipped", "running"]),
+        ("forbid", vec![0], vec!["running", "skipped"]),
         ("queue", vec![0], vec!["running"]),
         ("replace", vec![0], vec!["replaced", "replaced", "running"]),
         ("allow", vec![0, 1, 2], vec!["running"; 3]),
@@ -192,7 +192,7 @@ fn one_that_follows_others_answers_no_old_run_keeps_its_place_and_makes_no_circl
         hourly(world, json!({"retries": 0}));
         world.wait(3600);
         world.exit(CRON, 0, 0);
-        let next = json!({"after": [{"workload": CRON}], "concurrency": "queue"});
+        let next = json!({"after": [{"workload": CRON}], "concurrency": "queue", "startingDeadline": "9h"});
         world.commit(&[("CronJob/b", &next)]);
         assert_eq!(world.slots("CronJob/b"), NONE);
         for code in [0, 0, 1] {

@@ -95,6 +95,7 @@ fn page(
         let sync = status_verb::tint_of_sync(row.sync);
         let tasks = match row.is_done() {
             true => "its work is done".to_owned(),
+            false if row.tasks.desired == 0 => format!("{} tasks healthy", row.tasks.healthy),
             false => format!(
                 "{} of {} tasks healthy",
                 row.tasks.healthy, row.tasks.desired

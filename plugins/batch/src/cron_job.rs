@@ -26,7 +26,7 @@ const BEHIND: u64 = 60_000;
 /// As how many rows it counts to find the next instant, and the newest of many. Each three
 /// days that are looked through count as one more.
 const ROWS_OF_NEXT: usize = 60;
-const ROWS_OF_NEWEST: usize = 1500;
+const ROWS_OF_NEWEST: usize = 2000;
 
 /// Runs tasks until they have succeeded, again and again: by a schedule, or each time that those of
 /// `after` have all had a run.
@@ -102,7 +102,9 @@ impl Spec for CronJob {
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let mut progress: Progress = work.kept(PROGRESS)?.unwrap_or_default();
         let mut look = Look::open(work, &self.policy)?;
+        let ended = look.ledger.last.as_ref().map(|last| last.count);
         look.close_runs();
+        self.drop_lapsed(&mut look);
         if look.ledger.asked.is_some()
             && matches!(self.make_way(&mut look), Turnout::Begins)
             && let Some(reason) = look.ledger.asked.take()
@@ -114,6 +116,14 @@ impl Spec for CronJob {
             None => self.follow_others(&mut progress, &mut look),
         };
         look.work.keep(PROGRESS, &progress);
+        // Its rollout stays complete, so the kernel tells nobody.
+        let last = look.ledger.last.as_ref();
+        let last =
+            last.filter(|it| Some(it.count) != ended && it.verdict.outcome == Outcome::Failed);
+        if let Some(last) = last {
+            let note = format!("run {} has failed: {}", last.run, last.verdict.message);
+            look.work.turn.note(look.work.row.id, note);
+        }
         let hold = match &next {
             Next::Held(hold) => Some(hold.clone()),
             Next::At(_) | Next::Due | Next::Never | Next::Behind(_) => None,
@@ -179,6 +189,24 @@ impl Spec for CronJob {
 }
 
 impl CronJob {
+    /// Leaves out a run that has waited to follow others, where it is suspended or too late.
+    fn drop_lapsed(&self, look: &mut Look<'_, '_, '_>) {
+        let asked = look.ledger.asked.as_ref().filter(|it| it.may_lapse);
+        let Some(planned) = asked.and_then(|it| it.planned) else {
+            return;
+        };
+        let why = if look.suspended_by().is_some() {
+            "it was suspended".to_owned()
+        } else if look.work.turn.wall().saturating_sub(planned) > self.starting_deadline.0 {
+            format!("more than {} late", self.starting_deadline)
+        } else {
+            return;
+        };
+        look.ledger.asked = None;
+        look.history()
+            .add_gap("missed", "after", [planned; 2], &why);
+    }
+
     /// Decides what becomes of a run that is due, and ends those that it replaces.
     fn make_way(&self, look: &mut Look<'_, '_, '_>) -> Turnout {
         if self.concurrency == Concurrency::Replace {
@@ -196,17 +224,17 @@ impl CronJob {
     }
 
     /// Begins a run that is due, or leaves it out. Returns whether it is done with.
-    fn fire(&self, by: &str, planned: Option<u64>, look: &mut Look<'_, '_, '_>) -> bool {
+    fn fire(&self, by: &str, planned: u64, look: &mut Look<'_, '_, '_>) -> bool {
         match self.make_way(look) {
             Turnout::Waits => return false,
             Turnout::Begins => look.begin(Reason {
                 by: by.to_owned(),
-                planned,
+                planned: Some(planned),
                 ..Reason::default()
             }),
             Turnout::IsSkipped => {
                 let why = format!("run {} had not ended", look.ledger.begun);
-                look.history().add_gap("skipped", by, planned, &why);
+                look.history().add_gap("skipped", by, [planned; 2], &why);
             }
         }
         true
@@ -246,11 +274,18 @@ impl CronJob {
                 }
                 return Next::At(zone.show(first));
             }
+            // Leaves out all that are due until then.
+            let mut miss = |until: u64, why: &str| {
+                look.work.spend(ROWS_OF_NEWEST);
+                let gap = [first, schedule.newest(first, until, zone)];
+                look.history().add_gap("missed", "schedule", gap, why);
+                progress.cursor = until;
+            };
             if first <= too_late {
-                let why = format!("more than {} late", self.starting_deadline);
-                look.history()
-                    .add_gap("missed", "schedule", Some(first), &why);
-                progress.cursor = too_late;
+                miss(
+                    too_late,
+                    &format!("more than {} late", self.starting_deadline),
+                );
                 continue;
             }
             let planned = match self.missed {
@@ -258,13 +293,9 @@ impl CronJob {
                 Missed::Latest => schedule.newest(first, wall, zone),
             };
             if planned != first {
-                look.work.spend(ROWS_OF_NEWEST);
-                let why = "a later one was due as well";
-                look.history()
-                    .add_gap("missed", "schedule", Some(first), why);
-                progress.cursor = planned - 1;
+                miss(planned - 1, "a later one was due as well");
             }
-            if !self.fire("schedule", Some(planned), look) {
+            if !self.fire("schedule", planned, look) {
                 return Next::Due;
             }
             progress.cursor = planned;
@@ -301,7 +332,7 @@ impl CronJob {
         if let Some(hold) = hold {
             return Next::Held(hold);
         }
-        let planned = Some(look.work.turn.wall());
+        let planned = look.work.turn.wall();
         if !self.fire("after", planned, look) {
             if look.ledger.asked.is_some() {
                 return Next::Due;
@@ -314,8 +345,9 @@ impl CronJob {
             let by = "after".to_owned();
             look.ledger.asked = Some(Reason {
                 by,
-                planned,
+                planned: Some(planned),
                 parameters,
+                may_lapse: true,
             });
         }
         progress.seen = newest;

@@ -18,13 +18,13 @@ pub(crate) struct History {
     failed: u64,
     /// How long those that have succeeded took together, in ms.
     took_ms: u64,
-    pub(crate) items: Vec<Record>,
+    items: Vec<Record>,
 }
 
 /// A run, or instants of a schedule that had none. Times are RFC 3339.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Record {
+struct Record {
     run: Option<u64>,
     /// `running`, `ending`, an outcome, `skipped` or `missed`.
     state: String,
@@ -42,7 +42,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// Of a run that has not ended.
-    pub(crate) fn of(run: &Run) -> Self {
+    fn of(run: &Run) -> Self {
         let (state, message) = match &run.verdict {
             Some(verdict) => ("ending", verdict.message.clone()),
             None => ("running", run.trouble.clone().unwrap_or_default()),
@@ -93,19 +93,29 @@ impl History {
         });
     }
 
-    /// Adds what was due and had no run. Those in a row are one record.
-    pub(crate) fn add_gap(&mut self, state: &str, by: &str, planned: Option<u64>, why: &str) {
+    /// Adds what was due from one instant until another and had no run. Those in a row are one
+    /// record.
+    pub(crate) fn add_gap(&mut self, state: &str, by: &str, [first, last]: [u64; 2], why: &str) {
         match self.items.last_mut() {
-            Some(last) if last.state == state && last.message == why => {
-                last.until = planned.map(utc);
+            Some(known) if known.state == state && known.message == why => {
+                known.until = Some(utc(last));
             }
             _ => self.items.push(Record {
                 state: state.to_owned(),
                 by: by.to_owned(),
-                planned: planned.map(utc),
+                planned: Some(utc(first)),
+                until: (last != first).then(|| utc(last)),
                 message: why.to_owned(),
                 ..Record::default()
             }),
         }
+    }
+
+    /// The same with the runs that are under way, all in the order in which they were due.
+    pub(crate) fn with(mut self, runs: &[Run]) -> Self {
+        self.items.extend(runs.iter().map(Record::of));
+        let due = |record: &Record| record.planned.clone().or(record.began.clone());
+        self.items.sort_by_cached_key(due);
+        self
     }
 }

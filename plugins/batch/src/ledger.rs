@@ -32,7 +32,8 @@ pub(crate) struct Ledger {
     pub(crate) suspended_by: Option<String>,
     /// The last call that was carried out.
     pub(crate) call: u64,
-    /// The last task that has failed. It is counted, and stays for people to look at.
+    /// The last task that has failed. It is counted, and stays for people to look at until its slot
+    /// has had a better one.
     shown: Option<u64>,
 }
 
@@ -83,6 +84,11 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
             } else {
                 ledger.shown
             };
+            // Or it would be taken for the last word of its slot, once this one is dropped.
+            let shown = ledger.shown.and_then(|id| work.cluster.task(id));
+            if shown.is_some_and(|it| !has_failed && it.slot == task.slot && work.forget(it.id)) {
+                ledger.shown = None;
+            }
             let said = outputs::take(work, task.id);
             if let Some(run) = run {
                 run.count(task, said, policy, work);

@@ -46,6 +46,9 @@ pub(crate) struct Reason {
     /// The instant of the schedule that names it, in ms since 1970.
     pub(crate) planned: Option<u64>,
     pub(crate) parameters: Values,
+    /// Whether it is left out where it has waited for too long; not what a person asks for.
+    #[serde(default, rename = "mayLapse")]
+    pub(crate) may_lapse: bool,
 }
 
 /// Why the run has asked a task to end, where that is a failure. Rows do not tell.

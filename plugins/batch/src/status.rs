@@ -69,7 +69,9 @@ pub(crate) fn of_cron_job(look: &Look<'_, '_, '_>, next: Next, doing: &[Doing]) 
             ),
         ),
         Next::Held(hold) => match of_hold(&hold, look) {
-            (Health::Progressing, reason, words) => (Health::Healthy, reason, words),
+            (Health::Progressing, _, words) => {
+                (Health::Healthy, "", format!("its next run {words}"))
+            }
             said => said,
         },
     };

@@ -4,7 +4,7 @@ use kelson_sdk::serde_json::{Value, json};
 use kelson_sdk::{Call, Health, Reads, Rollout, Status, Turn, Workload};
 
 use crate::cron_job::Concurrency;
-use crate::history::{HISTORY, History, Record};
+use crate::history::{HISTORY, History};
 use crate::ledger::{LEDGER, Ledger};
 use crate::policy::Policy;
 use crate::run::{Outcome, Reason, short};
@@ -57,6 +57,7 @@ pub(crate) fn call(
                 by,
                 planned: (beside != Beside::Job).then(|| turn.wall()),
                 parameters,
+                may_lapse: false,
             });
             if beside == Beside::Job {
                 // Whoever waits for it after the answer does not take the run before for this one.
@@ -90,10 +91,10 @@ pub(crate) fn call(
         "resume" if policy.suspend => {
             return Err("its manifest says `suspend: true`: change that in git".to_owned());
         }
-        "resume" => {
-            ledger.suspended_by = None;
-            "is not suspended any more".to_owned()
-        }
+        "resume" => match ledger.suspended_by.take() {
+            Some(_) => "goes on".to_owned(),
+            None => "was not suspended".to_owned(),
+        },
         other => {
             return Err(format!(
                 "there is no verb '{other}': run, cancel, suspend or resume"
@@ -110,7 +111,6 @@ pub(crate) fn query(row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value
         return Err(format!("there is no verb '{verb}': history"));
     }
     let ledger: Ledger = read.kept(row.id, LEDGER)?.unwrap_or_default();
-    let mut history: History = read.kept(row.id, HISTORY)?.unwrap_or_default();
-    history.items.extend(ledger.runs.iter().map(Record::of));
-    Ok(json!(history))
+    let history: History = read.kept(row.id, HISTORY)?.unwrap_or_default();
+    Ok(json!(history.with(&ledger.runs)))
 }

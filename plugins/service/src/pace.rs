@@ -22,14 +22,18 @@ pub(crate) struct Pace {
     is_tried: bool,
     /// Whether the version has been good, or is the one that was gone back to.
     is_settled: bool,
+    /// Whether nothing is left to do where the version may go.
+    pub(crate) is_done: bool,
     pub(crate) is_overdue: bool,
     pub(crate) is_paused: bool,
 }
 
 impl Pace {
     pub(crate) fn of(view: &View<'_>, seats: &[Seat<'_>]) -> Self {
-        let healthy = seats
-            .iter()
+        // How slots do that keep the good version says nothing of the new one.
+        let is_meant = |seat: &&Seat<'_>| view.reach.is_none_or(|it| it.has(seat.slot.number));
+        let seats = || seats.iter().filter(is_meant);
+        let healthy = seats()
             .filter(|seat| seat.is_fresh_working)
             .filter_map(|seat| seat.fresh.and_then(|task| task.healthy_since));
         let counted_from = view.counted_from.unwrap_or(0);
@@ -37,13 +41,13 @@ impl Pace {
         // What was good once and is short of a task again is counted from when that began, not from
         // its rollout.
         let is_settled = view.row.good_generation == Some(view.row.generation);
-        let moved_at = seats.iter().map(|seat| seat.slot.moved_at);
+        let moved_at = seats().map(|seat| seat.slot.moved_at);
         let from = if is_settled || view.want.is_rollback {
             moved_at.fold(progress_at, u64::max)
         } else {
             progress_at
         };
-        let unproved = || seats.iter().filter(|seat| !seat.is_fresh_proved);
+        let unproved = || seats().filter(|seat| !seat.is_fresh_proved);
         let pause_of = |seat: &Seat<'_>| {
             let was_tried = seat.slot.last_try.is_some_and(|task| view.is_telling(task));
             view.retry_at(seat).filter(|_| was_tried)
@@ -56,7 +60,7 @@ impl Pace {
         } else {
             unproved().filter_map(pause_of).fold(from, u64::max)
         };
-        let is_done = seats.iter().all(|seat| seat.is_done(view));
+        let is_done = seats().all(|seat| seat.is_done(view));
         let is_overdue = !is_done && tried_until >= from.saturating_add(view.spec.update.deadline);
         let is_rollout =
             !is_settled && !view.want.is_rollback && view.row.good_generation.is_some();
@@ -65,6 +69,7 @@ impl Pace {
             tried_until,
             is_tried,
             is_settled: is_settled || view.want.is_rollback,
+            is_done,
             is_overdue,
             is_paused: is_overdue && is_rollout && view.spec.update.on_failure == OnFailure::Pause,
         }

@@ -32,8 +32,8 @@ pub struct Plan {
     pub starts: Vec<Start>,
     /// When time alone would change the plan.
     pub wake_at: Option<u64>,
-    /// Whether each slot has what it wants.
-    pub is_done: bool,
+    /// Whether all slots that want the newest version have it, and there are instances.
+    pub is_reached: bool,
     /// Whether the newest generation has proved itself.
     pub is_good: bool,
     /// Whether the newest generation is to be given up.
@@ -256,7 +256,7 @@ fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
     let is_done = plan.kills.is_empty() && seats.iter().all(|seat| seat.is_done(view));
     // Where nothing is wanted, nothing has shown that the version works, unless it did before.
     let has_run = !seats.is_empty() || view.row.good_template_id == Some(view.row.template_id);
-    plan.is_done = is_done;
+    plan.is_reached = pace.is_done && !seats.is_empty();
     plan.is_good = is_done
         && view.reach.is_none()
         && has_run
@@ -270,7 +270,10 @@ fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
             plan.wake(since.saturating_add(view.spec.update.min_healthy));
         }
     }
-    if let Some(deadline) = pace.deadline(view).filter(|_| !is_done) {
+    if let Some(deadline) = pace
+        .deadline(view)
+        .filter(|_| !is_done && (view.reach.is_none() || !pace.is_done))
+    {
         plan.wake(deadline);
     }
     plan.status = Some(status_of(view, pace, seats, &plan.starts, is_done));

@@ -100,7 +100,7 @@ fn update() -> Value {
                             "pattern": "^(100|[1-9]?[0-9])%$"
                         },
                         "soak": {
-                            "description": "For how long all must then be healthy before it goes on. Without it, it waits for `kelson rollout promote`.",
+                            "description": "For how long they must then be healthy before it goes on. Without it, it waits for `kelson rollout promote`.",
                             "type": "string", "format": "duration"
                         },
                         "keepOld": {

@@ -11,7 +11,7 @@ use kelson_sdk::{
 use crate::plan::{Plan, plan_workload};
 use crate::spec::{Ports, Spec};
 use crate::status::unreadable;
-use crate::steps::{self, PROGRESS, Progress, Reach};
+use crate::steps::{self, Progress, Reach};
 use crate::view::{Start, View, Want};
 use crate::{schema, validate};
 
@@ -29,6 +29,8 @@ pub struct Service {
 #[derive(Debug, Default)]
 struct Memo {
     spec: Option<(u64, Rc<Spec>)>,
+    /// The generation that was seen last, and whether it was being rolled out.
+    version: Option<(u64, bool)>,
     /// Ports of generations beside the wanted one, while tasks of them are there or the newest was
     /// given up. Absent: not kept any more.
     ports: BTreeMap<u64, Option<Ports>>,
@@ -73,7 +75,12 @@ impl Memo {
         let Workload { id, generation, .. } = work.row;
         let mut want = Want::of(&work.row);
         let spec = self.spec(id, want.generation, work.turn)?;
-        let progress = Progress::of(&work.row, work.turn);
+        let is_rollout = work.row.good_template_id != Some(work.row.template_id);
+        let version = Some((generation, is_rollout && !want.is_rollback));
+        if std::mem::replace(&mut self.version, version) != version {
+            Progress::tidy(work);
+        }
+        let progress = Progress::of(&work.row, &spec.steps, work.turn);
         let mut reach =
             (progress.as_ref()).and_then(|it| it.reach(&spec.steps, spec.instances, work));
         let from = progress.as_ref().map(|it| it.counted_from(work.turn.now));
@@ -110,7 +117,6 @@ impl Memo {
             had_offers |= work.start(reach.good_generation, &others).had_offers;
         }
         if plan.is_good || want.is_rollback {
-            work.turn.discard(id, PROGRESS);
             self.drop_waited(work);
         } else if let Some(from) = plan.counted_from
             // Where the old task has to end first, the new version is tried from then on.
@@ -134,9 +140,9 @@ impl Memo {
         if let Some((mut progress, reach)) = progress.zip(reach) {
             let new = (0..spec.instances).filter(|slot| reach.has(*slot)).count();
             if let Some(status) = &mut status {
-                progress.tell(&spec.steps, plan.is_done, new, status);
+                progress.tell(&spec.steps, plan.is_reached, new, status);
             }
-            progress.follow(&spec.steps, plan.is_done, work);
+            progress.follow(&spec.steps, plan.is_reached, work);
         }
         if let Some(status) = status {
             work.say(status);

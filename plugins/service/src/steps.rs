@@ -8,15 +8,15 @@ use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, 
 use serde::{Deserialize, Serialize};
 
 /// Under which name it is kept how far a rollout is.
-pub(crate) const PROGRESS: &str = "steps";
+const PROGRESS: &str = "steps";
 
 /// A share of the instances, and when the rollout goes beyond it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
     /// How many slots get the new version.
     pub share: Amount,
-    /// For how long all must then be healthy; absent: until a person promotes it.
+    /// For how long they must then be healthy; absent: until a person promotes it.
     pub soak: Option<Span>,
     /// Whether their old tasks run on until then.
     #[serde(default)]
@@ -39,8 +39,10 @@ impl Step {
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Progress {
     template_id: u64,
-    /// How many steps are behind it.
-    passed: usize,
+    /// The generation with which it began.
+    generation: u64,
+    /// The steps that are behind it.
+    passed: Vec<Step>,
     /// Since when all is as the step or the pause asks, in cluster time.
     reached: Option<u64>,
     /// Since when it is on its way again: the deadline counts from then.
@@ -76,15 +78,32 @@ fn good_of(row: &Workload) -> Option<(u64, u64)> {
 }
 
 impl Progress {
-    /// Of the rollout that is under way, where one is.
-    pub(crate) fn of(row: &Workload, turn: &Turn<'_>) -> Option<Self> {
+    /// Of the rollout that is under way, where one is. A step that was changed since it was passed
+    /// is to be passed again.
+    pub(crate) fn of(row: &Workload, steps: &[Step], turn: &Turn<'_>) -> Option<Self> {
+        good_of(row)?;
+        let mut progress = Self::kept(row, turn).unwrap_or(Self {
+            template_id: row.template_id,
+            generation: row.generation,
+            ..Self::default()
+        });
+        let same = progress.passed.iter().zip(steps);
+        let same = same.take_while(|(passed, step)| passed == step).count();
+        progress.passed.truncate(same);
+        Some(progress)
+    }
+
+    fn kept(row: &Workload, turn: &Turn<'_>) -> Option<Self> {
         good_of(row)?;
         let kept: Option<Self> = turn.read.kept(row.id, PROGRESS).ok().flatten();
-        let kept = kept.filter(|kept| kept.template_id == row.template_id);
-        Some(kept.unwrap_or(Self {
-            template_id: row.template_id,
-            ..Self::default()
-        }))
+        kept.filter(|kept| kept.template_id == row.template_id)
+    }
+
+    /// Deletes what is kept of a rollout that is not under way any more.
+    pub(crate) fn tidy(work: &mut Work<'_, '_>) {
+        if Self::kept(&work.row, work.turn).is_none() {
+            work.turn.discard(work.row.id, PROGRESS);
+        }
     }
 
     /// Absent: there is nothing to wait for any more.
@@ -94,14 +113,18 @@ impl Progress {
         instances: u32,
         work: &Work<'_, '_>,
     ) -> Option<Reach> {
-        let step = steps.get(self.passed);
+        let step = steps.get(self.passed.len());
         if step.is_none() && self.paused_by.is_none() {
             return None;
         }
         let (good_generation, good_template_id) = good_of(&work.row)?;
         let share = step.map_or(0, |step| step.share.ceil_of(instances).min(instances));
         let slots = work.tasks.chunk_by(|one, other| one.slot == other.slot);
-        let is_new = |task: &&&Task| task.template_id == self.template_id;
+        let is_new = |task: &&&Task| {
+            // What has ended of an earlier try of this version has begun nothing.
+            task.template_id == self.template_id
+                && (task.is_live() || task.generation >= self.generation)
+        };
         let begun = slots.filter_map(|tasks| tasks.last().filter(is_new));
         Some(Reach {
             share: if self.paused_by.is_some() { 0 } else { share },
@@ -122,9 +145,9 @@ impl Progress {
         let (before, now) = (self.clone(), work.turn.now);
         if is_reached {
             let since = *self.reached.get_or_insert(now);
-            let soak = steps.get(self.passed).and_then(|step| step.soak);
+            let soak = steps.get(self.passed.len()).and_then(|step| step.soak);
             if self.paused_by.is_none() && soak.is_some_and(|soak| work.has_passed(soak, since)) {
-                self.passed += 1;
+                self.passed.extend(steps.get(self.passed.len()));
                 self.set_out(now);
                 work.wake_at(now);
             }
@@ -142,8 +165,8 @@ impl Progress {
 
     /// Adds to a status what the rollout waits for; `new`: how many slots have the new version.
     pub(crate) fn tell(&self, steps: &[Step], is_reached: bool, new: usize, status: &mut Status) {
-        let at = format!("step {} of {}", self.passed + 1, steps.len());
-        let soak = steps.get(self.passed).and_then(|step| step.soak);
+        let at = format!("step {} of {}", self.passed.len() + 1, steps.len());
+        let soak = steps.get(self.passed.len()).and_then(|step| step.soak);
         let (reason, what) = match (&self.paused_by, soak) {
             (Some(by), _) => (
                 "Paused",
@@ -169,8 +192,9 @@ impl Progress {
 /// # Errors
 /// Says why nothing is done.
 pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
-    let mut progress = Progress::of(row, turn).ok_or("no new version is being rolled out")?;
     let steps = Step::all(&turn.read.spec(row.id, row.generation).unwrap_or_default())?;
+    let mut progress =
+        Progress::of(row, &steps, turn).ok_or("no new version is being rolled out")?;
     let message = match (call.verb.as_str(), &progress.paused_by) {
         ("pause", _) => {
             progress.paused_by = Some(call.caller.clone());
@@ -182,12 +206,16 @@ pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<V
         }
         ("resume", None) => return Err("it is not paused; a step is passed by promote".to_owned()),
         ("promote", Some(by)) => return Err(format!("{by} has paused it: resume it first")),
-        ("promote", None) if progress.reached.is_none() || progress.passed >= steps.len() => {
+        ("promote", None) if progress.reached.is_none() || progress.passed.len() >= steps.len() => {
             return Err("it waits at no step: not all that is begun is healthy yet".to_owned());
         }
         ("promote", None) => {
-            progress.passed += 1;
-            format!("goes beyond step {} of {}", progress.passed, steps.len())
+            progress.passed.extend(steps.get(progress.passed.len()));
+            format!(
+                "goes beyond step {} of {}",
+                progress.passed.len(),
+                steps.len()
+            )
         }
         (other, _) => {
             return Err(format!(
@@ -195,7 +223,9 @@ pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<V
             ));
         }
     };
-    progress.set_out(turn.now);
+    if progress.paused_by.is_none() {
+        progress.set_out(turn.now);
+    }
     turn.keep(row.id, PROGRESS, &progress);
     // Whoever waits for it after the answer does not see the hold that was.
     let status = Status {

@@ -163,3 +163,46 @@ fn a_rollout_without_steps_is_paused_where_it_is_and_resumed() {
     world.run();
     assert_eq!((versions(&world), said(&world)), (vec![200; 4], HEALTHY));
 }
+
+#[test]
+fn what_was_promoted_counts_for_nothing_after_a_revert_or_with_other_steps() {
+    let steps = json!([{"share": 1}, {"share": "100%", "keepOld": true}]);
+    let mut world = begun(&steps);
+    world.run();
+    call(&mut world, "promote").unwrap();
+    world.run();
+    for version in [100, 200] {
+        world.commit(version, &stepped(4, &steps));
+        world.run();
+    }
+    assert_eq!(versions(&world), [200, 100, 100, 100]);
+    call(&mut world, "promote").unwrap();
+    world.commit(200, &stepped(4, &json!([{"share": 2}])));
+    world.run();
+    assert_eq!(said(&world), WAITS);
+    assert!(versions(&world).contains(&100));
+}
+
+#[test]
+fn the_troubles_of_the_good_version_are_not_those_of_the_canary() {
+    let mut world = begun(&json!([{"share": 1}]));
+    world.run();
+    world.conduct.insert(100, Conduct::Crashes);
+    crash(&mut world, 3);
+    world.run_until(world.now + 1_000_000);
+    assert_eq!(versions(&world), [200, 100, 100]);
+    call(&mut world, "promote").unwrap();
+    world.run();
+    assert_eq!((versions(&world), said(&world)), (vec![200; 4], HEALTHY));
+}
+
+#[test]
+fn nothing_soaks_where_nothing_runs() {
+    let steps = json!([{"share": 1, "soak": "1m"}]);
+    let mut world = begun(&steps);
+    world.commit(200, &stepped(0, &steps));
+    world.run();
+    world.commit(200, &stepped(3, &steps));
+    world.run_until(world.now + 30_000);
+    assert_eq!(versions(&world), [200, 100, 100]);
+}

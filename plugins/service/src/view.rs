@@ -109,7 +109,7 @@ impl View<'_> {
             self.spec.update.without_surge()
         } else if let Some(reach) = self.reach.filter(|reach| reach.kept > 0) {
             Update {
-                max_surge: reach.kept.saturating_add(self.spec.update.max_surge),
+                max_surge: reach.kept.saturating_add(self.spec.update.max_surge.max(1)),
                 max_unavailable: 0,
                 ..self.spec.update
             }

@@ -226,9 +226,16 @@ impl Slots {
             } else if is_reachable && task.health == Check::Unhealthy {
                 work.kill(task.id, KillReason::Unhealthy);
                 held.is_ending = true;
-            } else if place.is_some() {
-                work.kill(task.id, KillReason::Replaced);
-                held.is_ending = true;
+            } else if let Some(younger) = *place {
+                // The one that works stays.
+                let is_better = task.is_working() && !younger.is_working();
+                let (stays, goes) = if is_better {
+                    (task, younger)
+                } else {
+                    (younger, task)
+                };
+                work.kill(goes.id, KillReason::Replaced);
+                (*place, held.is_ending) = (Some(stays), true);
             } else {
                 *place = Some(task);
             }

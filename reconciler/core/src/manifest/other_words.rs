@@ -52,6 +52,7 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
         "successpolicy" => Reworded("success", "{atLeast: 1}"),
         "parents" => Reworded("after", "[{workload: Job/extract}]"),
         "updatestrategy" => Named("update"),
+        "schedule" | "cron" => Otherwise("what runs by a schedule is a `kind: CronJob`"),
         "completionmode" => Otherwise("leave it out: each task of a Job has an index"),
         "jobtemplate" => Otherwise("write what a Job says beside spec.schedule, spec.run first"),
         "protocol" => Otherwise("leave it out: a port is a number, whatever is spoken there"),
