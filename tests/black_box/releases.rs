@@ -139,3 +139,28 @@ fn a_task_that_exits_by_itself_is_replaced_with_back_off_and_is_no_drift() {
         Vec::<serde_json::Value>::new()
     );
 }
+
+#[test]
+fn a_canary_waits_until_a_person_promotes_it() {
+    let cluster = Cluster::empty();
+    let commit = |seconds: u32| {
+        let manifest = format!(
+            "apiVersion: kelson/v1\nkind: Service\nmetadata: {{name: web}}\nspec:\n  instances: 2\n  run: {{command: sleep, args: [\"{seconds}\"]}}\n  update: {{minHealthyTime: 100ms, steps: [{{share: 1}}]}}\n"
+        );
+        cluster.repo.write("kelson/web.yaml", manifest).unwrap();
+        cluster.repo.commit("a version").unwrap();
+    };
+    let wait = ["wait", "web", "--revision", "HEAD"];
+    commit(600);
+    cluster.dev.ok(&wait).unwrap();
+    commit(700);
+    let outcome = cluster.dev.run(&wait).unwrap();
+    assert_eq!(outcome.code, Some(1), "{outcome}");
+    assert!(outcome.to_string().contains("rollout promote"), "{outcome}");
+    let said = cluster.dev.ok(&["rollout", "promote", "web"]).unwrap();
+    assert_eq!(said, "web goes beyond step 1 of 1\n");
+    cluster.dev.ok(&wait).unwrap();
+    let outcome = cluster.dev.run(&["rollout", "promote", "web"]).unwrap();
+    assert_eq!(outcome.code, Some(5), "{outcome}");
+    assert!(!outcome.to_string().contains("author"), "{outcome}");
+}

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::stage::Stage;
-use super::{drift_acts, fail_over, release_acts};
+use super::{drift_acts, fail_over, job_acts, release_acts};
 
 /// One thing to be seen.
 pub(crate) struct Act {
@@ -59,6 +59,12 @@ pub(crate) const ACTS: &[Act] = &[
         name: "prune",
         title: "a deleted manifest is pruned",
         play: release_acts::prune,
+        is_played: true,
+    },
+    Act {
+        name: "jobs",
+        title: "a job is tried again where it fails, and another follows it",
+        play: job_acts::jobs,
         is_played: true,
     },
     Act {

@@ -8,6 +8,7 @@
 mod acts;
 mod drift_acts;
 mod fail_over;
+mod job_acts;
 mod play;
 mod release_acts;
 mod stage;
