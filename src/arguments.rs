@@ -208,6 +208,8 @@ mod tests {
                 "agents",
                 "members",
                 "frameworks",
+                "rollout",
+                "jobs",
                 "namespaces",
                 "volumes",
                 "drift",

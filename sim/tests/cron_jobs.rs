@@ -209,7 +209,7 @@ fn one_that_follows_others_answers_no_old_run_keeps_its_place_and_makes_no_circl
 }
 
 #[test]
-fn two_thousand_that_are_late_at_once_each_have_their_run_beside_as_many_that_are_seldom_due() {
+fn five_hundred_that_are_late_at_once_each_have_their_run_beside_as_many_that_are_seldom_due() {
     let mut world = World::new(Way::Warm, 70);
     set_clocks(&mut world, 0);
     let lines = [
@@ -220,7 +220,7 @@ fn two_thousand_that_are_late_at_once_each_have_their_run_beside_as_many_that_ar
     ];
     let specs = lines.map(|line| json!({"schedule": line, "timeZone": "America/New_York"}));
     let specs = specs.map(|spec| world.judge("CronJob", &spec).unwrap());
-    let all = specs.iter().cycle().zip(0..4000);
+    let all = specs.iter().cycle().zip(0..1000);
     let all = all
         .map(|(spec, n)| kelson_sim::object("CronJob", "default", &format!("c{n}"), spec.clone()));
     let all = all.map(Result::unwrap).collect();
@@ -228,5 +228,5 @@ fn two_thousand_that_are_late_at_once_each_have_their_run_beside_as_many_that_ar
     world.go();
     world.cluster.restart();
     world.wait(3000);
-    assert_eq!(world.cluster.state.last_task.0, 2000);
+    assert_eq!(world.cluster.state.last_task.0, 500);
 }

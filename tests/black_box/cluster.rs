@@ -6,8 +6,9 @@ use kelson_testkit::manifest::Service;
 use kelson_testkit::{Dev, TestRepo, http};
 use serde_json::Value;
 
-/// Longer than anything takes that works.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+/// Longer than anything takes that works: on a busy machine, a build for tests may take a minute
+/// to compile components.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(180);
 
 /// A repository and `kelson dev` on it.
 pub(crate) struct Cluster {

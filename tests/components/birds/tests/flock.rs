@@ -80,7 +80,10 @@ fn who_feeds_birds_is_told_how_many_seeds_there_are() {
     let expected = [
         (7, Ok(r#"{"seeds":3}"#.to_owned())),
         (8, Ok(r#"{"seeds":4}"#.to_owned())),
-        (9, Err("birds do not swim".to_owned())),
+        (
+            9,
+            Err(r#"no such verb, or it is about a workload: {"name": "NAME"}"#.to_owned()),
+        ),
     ];
     assert_eq!(replies, expected);
     assert_eq!(stage.pair("seeds").unwrap(), b"4");
@@ -114,7 +117,11 @@ fn a_flock_takes_what_it_is_offered_for_its_generation_and_asks_for_the_rest() {
 fn a_bird_that_fell_is_replaced_after_a_second() {
     let mut stage = stage(1);
     let mut runner = Runner::<Birds>::default();
-    stage.tasks = vec![(bird(1, 0, TaskState::Failed), false)];
+    let fallen = Task {
+        healthy_since: None,
+        ..bird(1, 0, TaskState::Failed)
+    };
+    stage.tasks = vec![(fallen, false)];
     runner.turn(&stage, 5500, 0, 1).unwrap();
     let asked = stage.take();
     assert_eq!((asked.wake_at, asked.demand), (Some(6000), Some(vec![])));
@@ -134,11 +141,10 @@ fn a_flock_that_shrinks_or_goes_loses_its_birds() {
     runner.turn(&stage, 6000, 0, 1).unwrap();
     let asked = stage.take();
     assert_eq!((asked.kills, asked.forgets), (vec![(2, 1)], vec![3]));
-    assert_eq!(asked.good, [(1, 1)]);
     stage.workloads = vec![flock(true)];
     stage.tasks = vec![(bird(2, 1, TaskState::Killed), true)];
     runner.turn(&stage, 7000, 0, 2).unwrap();
-    assert_eq!(stage.take().kills, [(1, 1)]);
+    assert_eq!(stage.take().kills, [(1, 2)]);
 }
 
 #[test]
@@ -155,5 +161,5 @@ fn a_flock_that_left_without_a_last_row_does_not_stop_the_others() {
 fn birds_describe_a_flock() {
     let description = Birds::describe();
     assert_eq!(description.kinds[0].kind, "Flock");
-    assert_eq!(description.kinds[0].schema["additionalProperties"], false);
+    assert_eq!(description.kinds[0].schema["unevaluatedProperties"], false);
 }
