@@ -1,6 +1,6 @@
 //! Daemons: a task on each agent that suits, while agents come, go and are drained.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+#![expect(clippy::unwrap_used, reason = "tests")]
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;

@@ -40,6 +40,7 @@ use crate::client::{Address, Client};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tint, now};
+use crate::verbs::manifests::cache_dir;
 use crate::verbs::version::VERSION;
 
 /// Agents that share a connection, as on a rack with a relay.
@@ -373,7 +374,10 @@ impl Own {
             .context("no temporary folder")?;
         let program = std::env::current_exe().context("this program has no path")?;
         let mut arguments = vec!["kernel".into(), "--supervised".into()];
-        flag(&mut arguments, "--data-dir", folder.path().join("kernel"));
+        let data = folder.path().join("kernel");
+        // Without it the schedulers are compiled anew, and that is all.
+        let _is_shared = share_cache(&data);
+        flag(&mut arguments, "--data-dir", data);
         flag(&mut arguments, "--repo", source.path());
         flag(&mut arguments, "--branch", source.branch());
         flag(&mut arguments, "--listen", listen);
@@ -426,6 +430,16 @@ impl Own {
         self.kernel.signal(Signal::TERM);
         self.kernel.ended_within(FAREWELL).await;
     }
+}
+
+/// Has the kernel of a new data directory keep compiled components in the user's cache.
+fn share_cache(data: &Path) -> std::io::Result<()> {
+    use std::os::unix::fs::{DirBuilderExt as _, symlink};
+    let (cache, mut folders) = (cache_dir(), std::fs::DirBuilder::new());
+    folders.recursive(true).mode(0o700);
+    folders.create(&cache)?;
+    folders.create(data)?;
+    symlink(cache, data.join("components"))
 }
 
 #[cfg(test)]

@@ -210,7 +210,7 @@ pub(crate) fn ask(
 
 /// `$XDG_CACHE_HOME/kelson/components`, else `~/.cache/…`, else a folder of this user among the
 /// temporary files.
-fn cache_dir() -> PathBuf {
+pub(crate) fn cache_dir() -> PathBuf {
     let absolute = |name: &str| {
         std::env::var_os(name)
             .map(PathBuf::from)
