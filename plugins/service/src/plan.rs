@@ -40,7 +40,7 @@ pub struct Plan {
     pub is_given_up: bool,
     /// From when the deadline counts if something is started now, where it has waited for room.
     pub counted_from: Option<u64>,
-    /// What is said about it; absent: nothing (it is being removed).
+    /// What is said about it; absent until all else is planned.
     pub status: Option<Said>,
 }
 
@@ -50,7 +50,8 @@ impl Plan {
     }
 
     /// Whether nothing is to be done or asked for.
-    pub fn is_idle(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_idle(&self) -> bool {
         self.kills.is_empty()
             && self.forgets.is_empty()
             && self.starts.is_empty()

@@ -45,6 +45,8 @@ pub(crate) struct Progress {
     passed: Vec<Step>,
     /// Since when all is as the step or the pause asks, in cluster time.
     reached: Option<u64>,
+    /// The step that this is about.
+    awaited: Option<Step>,
     /// Since when it is on its way again: the deadline counts from then.
     since: u64,
     paused_by: Option<String>,
@@ -89,6 +91,11 @@ impl Progress {
         });
         let same = progress.passed.iter().zip(steps);
         let same = same.take_while(|(passed, step)| passed == step).count();
+        let is_changed =
+            same < progress.passed.len() || progress.awaited.as_ref() != steps.get(same);
+        if is_changed && progress.reached.is_some() {
+            progress.set_out(row.generation_since);
+        }
         progress.passed.truncate(same);
         Some(progress)
     }
@@ -145,7 +152,8 @@ impl Progress {
         let (before, now) = (self.clone(), work.turn.now);
         if is_reached {
             let since = *self.reached.get_or_insert(now);
-            let soak = steps.get(self.passed.len()).and_then(|step| step.soak);
+            self.awaited = steps.get(self.passed.len()).copied();
+            let soak = self.awaited.and_then(|step| step.soak);
             if self.paused_by.is_none() && soak.is_some_and(|soak| work.has_passed(soak, since)) {
                 self.passed.extend(steps.get(self.passed.len()));
                 self.set_out(now);
@@ -177,7 +185,8 @@ impl Progress {
             (None, None) => ("Canary", format!("{at} waits for `kelson rollout promote`")),
         };
         status.message = format!("{what}; the new version is for {new}, {}", status.message);
-        if is_reached {
+        // What is wrong with the good version is not hidden.
+        if is_reached && status.health != Health::Degraded {
             (status.health, status.rollout) = match (&self.paused_by, soak) {
                 (None, Some(_)) => (Health::Progressing, Rollout::Progressing),
                 _ => (Health::Suspended, Rollout::Paused),

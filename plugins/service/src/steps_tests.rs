@@ -191,6 +191,7 @@ fn the_troubles_of_the_good_version_are_not_those_of_the_canary() {
     crash(&mut world, 3);
     world.run_until(world.now + 1_000_000);
     assert_eq!(versions(&world), [200, 100, 100]);
+    assert_eq!(world.said().reason, "CrashLoop");
     call(&mut world, "promote").unwrap();
     world.run();
     assert_eq!((versions(&world), said(&world)), (vec![200; 4], HEALTHY));
@@ -205,4 +206,18 @@ fn nothing_soaks_where_nothing_runs() {
     world.commit(200, &stepped(3, &steps));
     world.run_until(world.now + 30_000);
     assert_eq!(versions(&world), [200, 100, 100]);
+}
+
+#[test]
+fn a_step_that_is_changed_soaks_anew_and_without_it_the_deadline_runs_again() {
+    let mut world = begun(&json!([{"share": 1}]));
+    world.run();
+    world.now += 86_400_000;
+    world.commit(200, &stepped(4, &json!([{"share": 1, "soak": "1h"}])));
+    world.run_until(world.now + 60_000);
+    assert_eq!(world.said().reason, "Soaking");
+    world.conduct.insert(200, Conduct::Crashes);
+    world.commit(200, &stepped(4, &json!([])));
+    world.run();
+    assert_eq!(said(&world), ROLLED_BACK);
 }
