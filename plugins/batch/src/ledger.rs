@@ -32,8 +32,8 @@ pub(crate) struct Ledger {
     pub(crate) suspended_by: Option<String>,
     /// The last call that was carried out.
     pub(crate) call: u64,
-    /// The last task that has failed. It is counted, and stays for people to look at until its slot
-    /// has had a better one.
+    /// The last task that has failed. It is counted, and stays for people to look at until another
+    /// of its slot has ended.
     shown: Option<u64>,
 }
 
