@@ -62,6 +62,30 @@ impl LogLevel {
     }
 }
 
+/// What the turns of one seat have used under this leader, GET /v1/frameworks/usage.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SeatUsage {
+    /// `service@shop`.
+    pub seat: String,
+    /// Its turns, void ones included.
+    pub turns: u64,
+    /// Those that were void.
+    pub void: u64,
+    /// Those for which an instance was restored.
+    pub restores: u64,
+    /// The refusals that they were told.
+    pub refusals: u64,
+    /// Fuel of those that were not void.
+    pub fuel: u64,
+    /// The most fuel of one of them.
+    pub most_fuel: u64,
+    /// How long they took, restores included, in microseconds.
+    pub micros: u64,
+    /// Bytes that its instance held after the last one.
+    pub memory: u64,
+}
+
 /// One kind of a framework.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -309,24 +309,33 @@ fn plan_turn(
     if known.pending.is_none() {
         known.seen = state.index;
     }
-    let changes = known.pending.take().unwrap_or_default();
+    let mut changes = known.pending.take().unwrap_or_default();
+    let hears = known.hears_at(&component, now) <= now;
+    let heard = match hears && record.is_called() {
+        true => record.told_until().unwrap_or(state.index),
+        false => Index(0),
+    };
+    let mut view = StateView::new(state, seat);
+    for (at, said) in record.messages.iter() {
+        // An end that is older than the words may have been shown, and is never taken back.
+        let speakers = said.iter().filter_map(|it| state.tasks.get(it.task));
+        let ended = speakers.filter(|task| task.state().is_terminal() && *at <= task.changed());
+        match *at <= heard {
+            true => changes.tasks.extend(ended.map(|task| task.id())),
+            false => view.unheard.extend(ended.map(|task| task.id())),
+        }
+    }
     let offered: Vec<AgentId> = offers.iter().map(|(offer, _)| offer.agent).collect();
-    let changed: SeatRows = rows_of(state, seat, &changes, &offered);
+    let changed = view.without_unheard_ends(rows_of(state, seat, &changes, &offered));
     let rooms = offered
         .iter()
         .filter_map(|id| state.agents.get(id))
         .map(|agent| (agent.id, agent.room_version))
         .collect();
-    let hears = known.hears_at(&component, now) <= now;
     let calls = record.waiting_calls(now).filter(|_| hears).map(call_row);
     let hears_tasks = hears && !known.gives_up(&component);
-    let messages = record.messages.values().filter(|_| hears_tasks);
-    let messages = messages.flat_map(|said| said.iter().cloned());
-    let heard = if hears && record.is_called() {
-        state.index
-    } else {
-        Index(0)
-    };
+    let messages = record.messages.range(..=heard).filter(|_| hears_tasks);
+    let messages = messages.flat_map(|(_, said)| said.iter().cloned());
     let turn_no = record.turn_no + 1;
     let request = TurnRequest {
         seat: seat.clone(),
@@ -343,10 +352,7 @@ fn plan_turn(
         calls: calls.collect(),
         messages: messages.collect(),
         pairs: record.pairs.clone(),
-        view: Arc::new(StateView {
-            state: state.clone(),
-            seat: seat.clone(),
-        }),
+        view: Arc::new(view),
         is_throw_away: false,
     };
     memory.begin_flight(&request, held_of(&record.demand, &offers));
@@ -417,10 +423,7 @@ pub fn plan_query(state: &State, seat: &SeatId, now: ClusterTime) -> Option<Turn
         pairs: record
             .map(|record| record.pairs.clone())
             .unwrap_or_default(),
-        view: Arc::new(StateView {
-            state: state.clone(),
-            seat: seat.clone(),
-        }),
+        view: Arc::new(StateView::new(state, seat)),
         is_throw_away: true,
     })
 }

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::placement::MACHINE;
 use kelson_model::resources::Amount;
-use kelson_model::task::{ExitCause, StopReason};
+use kelson_model::task::{ExitCause, StopReason, TaskState};
 
+use crate::allocator::attribute;
 use crate::devices::FreeDevices;
 use crate::object::Object;
 use crate::per_agent::{Suitable, suitable_agents};
@@ -27,11 +29,13 @@ pub struct StateView {
     pub state: State,
     /// Who reads.
     pub seat: SeatId,
+    /// Tasks that have said something which the seat is not told now.
+    pub unheard: BTreeSet<TaskId>,
 }
 
 impl SeatView for StateView {
     fn all_rows(&self) -> SeatRows {
-        all_rows(&self.state, &self.seat)
+        self.without_unheard_ends(all_rows(&self.state, &self.seat))
     }
 
     fn row_count(&self) -> usize {
@@ -52,7 +56,10 @@ impl SeatView for StateView {
     }
 
     fn attributes(&self, agent: AgentId) -> Option<Arc<Vec<(String, String)>>> {
-        Some(self.agent(agent)?.attributes.clone())
+        let agent = self.agent(agent)?;
+        let mut all: BTreeMap<String, String> = agent.attributes.iter().cloned().collect();
+        all.extend(attribute(agent, MACHINE).map(|name| (MACHINE.to_owned(), name.to_owned())));
+        Some(Arc::new(all.into_iter().collect()))
     }
 
     fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount> {
@@ -132,6 +139,28 @@ impl SeatView for StateView {
 }
 
 impl StateView {
+    /// What a seat reads to which nothing is kept back.
+    pub fn new(state: &State, seat: &SeatId) -> Self {
+        Self {
+            state: state.clone(),
+            seat: seat.clone(),
+            unheard: BTreeSet::new(),
+        }
+    }
+
+    /// Shows a task as stopping whose last words are not heard yet: what follows from its end may
+    /// depend on them.
+    pub(crate) fn without_unheard_ends(&self, mut rows: SeatRows) -> SeatRows {
+        for task in &self.unheard {
+            let place = rows.tasks.binary_search_by_key(task, |row| row.id);
+            let row = place.ok().and_then(|place| rows.tasks.get_mut(place));
+            if let Some(row) = row.filter(|row| row.state.is_terminal() && !row.is_gone) {
+                (row.state, row.exit_code) = (TaskState::Stopping, None);
+            }
+        }
+        rows
+    }
+
     /// An agent that may serve the seat that reads, or runs its tasks.
     fn agent(&self, id: AgentId) -> Option<&Arc<Agent>> {
         let agent = self.state.agents.get(&id)?;

@@ -19,6 +19,10 @@ use crate::refusal::{Objection, RefusalCode};
 /// What a message counts beside its text.
 const MESSAGE_BYTES: u64 = 256;
 
+/// Bytes of messages after which a turn is told no further entry of them: what a scheduler does
+/// about them has to fit into its answer.
+const TOLD_BYTES: u64 = 64 << 10;
+
 fn size(body: &str) -> u64 {
     u64::try_from(body.len()).map_or(u64::MAX, |length| length.saturating_add(MESSAGE_BYTES))
 }
@@ -47,6 +51,19 @@ impl Seat {
             let at = *at;
             self.messages.remove(&at);
         }
+    }
+
+    /// The last entry whose messages the next turn is told, where that is not all that wait.
+    pub(crate) fn told_until(&self) -> Option<Index> {
+        let (mut bytes, mut last) = (0, None);
+        for (at, said) in self.messages.iter() {
+            if bytes >= TOLD_BYTES {
+                return last;
+            }
+            bytes += said.iter().map(|it| size(&it.body)).sum::<u64>();
+            last = Some(*at);
+        }
+        None
     }
 
     /// The number of the last message of a task that is recorded, here or in the cluster before.

@@ -77,10 +77,7 @@ fn a_share_is_of_the_fullest_device_that_has_it_and_never_of_two() {
     );
     let other = world.launch(&service("large"), 1, agent);
     assert_eq!(given(&world, other), ["b"]);
-    let view = StateView {
-        state: world.state.clone(),
-        seat: seat("default"),
-    };
+    let view = StateView::new(&world.state, &seat("default"));
     assert_eq!(view.devices(agent, "gpus"), [Amount(100), Amount(400)]);
     assert!(view.devices(agent, "tapes").is_empty());
     // 0.5 are left in all, and 0.4 in the one that has the most.

@@ -41,10 +41,7 @@ fn a_try_that_found_its_ports_taken_is_no_attempt_of_the_program() {
         assert_eq!((found.attempts, found.refusals), (2, refusals));
         let seat = found.seat.clone();
         refuse_ports(&mut world, task, Vec::new());
-        let view = StateView {
-            state: world.state.clone(),
-            seat,
-        };
+        let view = StateView::new(&world.state, &seat);
         let rows = view.all_rows().tasks;
         let row = rows.iter().find(|row| row.id == task).unwrap();
         assert_eq!((row.is_port_taken, row.attempts), (true, refusals + 1));

@@ -542,10 +542,7 @@ fn all_rows_of_a_seat_are_its_own() {
         leader.world.serve(&key, spec("a", 1));
         leader.world.launch(&key, 0, agent);
     }
-    let view = StateView {
-        state: leader.world.state.clone(),
-        seat: seat("a"),
-    };
+    let view = StateView::new(&leader.world.state, &seat("a"));
     let rows = view.all_rows();
     assert_eq!(
         (rows.workloads.len(), rows.tasks.len(), rows.agents.len()),

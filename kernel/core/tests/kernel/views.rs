@@ -12,10 +12,7 @@ fn a_seat_reads_the_workloads_of_its_own_namespace_only() {
     let mut world = World::new();
     let mine = world.serve(&service_in("shop", "web"), spec("mine", 1));
     let other = world.serve(&service_in("data", "store"), spec("secret", 1));
-    let view = StateView {
-        state: world.state.clone(),
-        seat: seat("shop"),
-    };
+    let view = StateView::new(&world.state, &seat("shop"));
     assert_eq!(view.name(mine).as_deref(), Some("web"));
     assert!(view.spec(mine, 1).is_some_and(|spec| spec.contains("mine")));
     for workload in (1..100).map(WorkloadId).filter(|id| *id != mine) {
@@ -41,10 +38,7 @@ fn a_seat_reads_where_its_own_tasks_are_until_they_have_ended() {
         world.serve(&key, with_ports(spec("a", 1), ports));
         world.launch(&key, 0, agent)
     });
-    let view = |world: &World| StateView {
-        state: world.state.clone(),
-        seat: seat("shop"),
-    };
+    let view = |world: &World| StateView::new(&world.state, &seat("shop"));
     let [mine, other] = tasks;
     let endpoint = view(&world).endpoint(mine).unwrap();
     assert_eq!(endpoint.address, "10.0.0.7");
@@ -71,10 +65,7 @@ fn a_seat_reads_the_attributes_of_agents_that_may_serve_it_or_run_its_tasks() {
         world.launch(&key, 0, agent);
         world.set_agent(agent, AgentState::Unreachable);
     }
-    let view = StateView {
-        state: world.state.clone(),
-        seat: seat("shop"),
-    };
+    let view = StateView::new(&world.state, &seat("shop"));
     assert!(view.attributes(ready).is_some());
     assert!(view.attributes(mine).is_some());
     assert_eq!(view.attributes(other), None);

@@ -1,5 +1,5 @@
 use kelson_kernel_core::command::{Command, RecordWords, SetClusterVersion, TaskWords};
-use kelson_kernel_core::port::{Op, TurnOutcome};
+use kelson_kernel_core::port::{Op, TaskRow, TurnOutcome};
 use kelson_kernel_core::round::{PlannedTurn, says_nothing};
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::task::TaskState;
@@ -82,6 +82,28 @@ fn what_tasks_say_is_heard_in_their_order_by_one_turn_that_counts_whole() {
     commit(&mut leader, &turn, false);
     assert!(leader.is_quiet());
     assert_eq!(leader.world.state.talk_of(one).unwrap().said, 3);
+}
+
+#[test]
+fn a_burst_is_heard_in_parts_and_the_end_of_its_task_comes_with_the_last() {
+    let (mut leader, agent, [task, _]) = leader();
+    let body = format!("\"{}\"", "x".repeat(3838));
+    for number in 1..=40 {
+        record(&mut leader, agent, vec![words(task, number, &[&body], 0)]);
+    }
+    leader.world.say(task, TaskState::Finished);
+    let mut shown = Vec::new();
+    for _ in 0..3 {
+        let turn = leader.one();
+        let state = |rows: &[TaskRow]| rows.iter().find(|it| it.id == task).map(|it| it.state);
+        let warm = state(&turn.request.changed.tasks);
+        assert_eq!(warm, state(&turn.request.view.all_rows().tasks));
+        shown.push((heard(&turn).len(), warm.unwrap()));
+        commit(&mut leader, &turn, false);
+    }
+    let (stopping, finished) = (TaskState::Stopping, TaskState::Finished);
+    assert_eq!(shown, [(16, stopping), (16, stopping), (8, finished)]);
+    assert!(leader.is_quiet());
 }
 
 #[test]

@@ -45,10 +45,7 @@ impl World {
     }
 
     fn homes(&self, workload: WorkloadId) -> Vec<(u32, Option<AgentId>)> {
-        let view = StateView {
-            state: self.state.clone(),
-            seat: seat("default"),
-        };
+        let view = StateView::new(&self.state, &seat("default"));
         let generation = self.object(&service("db")).generation;
         view.volumes(workload, generation, 0)
     }
