@@ -108,7 +108,8 @@ pub(crate) enum Verb {
     Agents(verbs::agents::Agents),
     /// Lists the members of the kernel, or changes who they are
     Members(verbs::members::Members),
-    /// Lists frameworks and their seats, or takes one out of its fault
+    /// Lists and asks the frameworks of a cluster; makes, builds, tests and certifies your own
+    #[command(visible_alias = "framework")]
     Frameworks(verbs::frameworks::Frameworks),
     /// Promotes, pauses or resumes the rollout of a Service
     Rollout(verbs::rollout::Rollout),

@@ -80,7 +80,7 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Tasks(tasks) => runtime::of_verb(verbs::tasks::run(&tasks, context)),
         Verb::Agents(agents) => runtime::of_verb(verbs::agents::run(&agents, context)),
         Verb::Members(members) => runtime::of_verb(verbs::members::run(&members, context)),
-        Verb::Frameworks(list) => runtime::of_verb(verbs::frameworks::run(&list, context)),
+        Verb::Frameworks(list) => verbs::frameworks::run(&list, context),
         Verb::Rollout(rollout) => runtime::of_verb(verbs::rollout::run(&rollout, context)),
         Verb::Jobs(jobs) => runtime::of_verb(verbs::jobs::run(&jobs, context)),
         Verb::Namespaces(list) => runtime::of_verb(verbs::namespaces::run(&list, context)),

@@ -14,9 +14,10 @@ const SCHEDULERS: [(&str, &str); 3] = [
     ("daemon", "kelson-plugin-daemon"),
 ];
 /// What the schedulers are made from.
-const SOURCES: [&str; 10] = [
+const SOURCES: [&str; 11] = [
     "wit",
-    "sdk/rust",
+    "sdk/rust/src",
+    "sdk/rust/Cargo.toml",
     "plugins/service/src",
     "plugins/service/Cargo.toml",
     "plugins/batch/src",

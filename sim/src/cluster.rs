@@ -19,9 +19,9 @@ use kelson_kernel_core::preemption::Lookout;
 use kelson_kernel_core::round::{
     PlannedTurn, Round, RoundMemory, overlooked_seats, plan_round, says_nothing,
 };
-use kelson_kernel_core::{Entry, Reply, State, apply, broken_invariants};
-use kelson_model::agent::{AgentDescription, Devices, PortRange};
-use kelson_model::framework::Limits;
+use kelson_kernel_core::{Entry, Reply, State, TaskRef, apply, broken_invariants};
+use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
+use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
 use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin};
 use kelson_model::preview::{PlanRequest, Preview};
@@ -38,6 +38,8 @@ use serde_json::{Value, json};
 pub enum Fault {
     /// The scheduler traps after it has written and asked.
     Trap,
+    /// The same, and nobody ends the pause that follows.
+    TrapAndPause,
     /// The turn ran; its entry never reached the log (the leader died).
     LostProposal,
     /// The entry was applied; nobody heard of it (the kernel died between commit and reply).
@@ -52,7 +54,11 @@ pub struct Cluster {
     pub state: State,
     /// Cluster time.
     pub now: ClusterTime,
+    /// When the next round is due though nothing changes, as the last one has said.
+    pub wake_at: Option<ClusterTime>,
     host: Arc<dyn SchedulerHost>,
+    /// What a new leader remembers.
+    blank: fn() -> RoundMemory,
     memory: RoundMemory,
     lookout: Lookout,
     revision: u64,
@@ -111,7 +117,9 @@ impl Cluster {
         let mut cluster = Self {
             state: State::default(),
             now: ClusterTime(1000),
+            wake_at: None,
             host,
+            blank: RoundMemory::default,
             memory: RoundMemory::default(),
             lookout: Lookout::default(),
             revision: 0,
@@ -123,12 +131,23 @@ impl Cluster {
         cluster
     }
 
+    /// One in which no seat waits because it has had many turns: how many there are then changes
+    /// nothing of when things happen.
+    #[must_use]
+    pub fn unpaced(self) -> Self {
+        Self {
+            blank: RoundMemory::unpaced,
+            memory: RoundMemory::unpaced(),
+            ..self
+        }
+    }
+
     /// Applies one command, as the kernel itself.
     pub fn apply(&mut self, command: Command) -> Reply {
         let entry = Entry {
             principal: Principal::kernel(),
             at: self.now,
-            wall: WallTime(self.now.0),
+            wall: self.state.wall_at(self.now),
             term: 1,
             client: None,
             since: None,
@@ -157,18 +176,30 @@ impl Cluster {
     pub fn install(&mut self, name: &str, component: &[u8]) -> Result<()> {
         let (digest, limits) = (Digest::of(component), Limits::default());
         let description = self.host.load(&digest, component, &limits)?;
+        self.put_in_force(name, digest, description, limits, &Value::Null);
+        Ok(())
+    }
+
+    /// Installs a framework whose scheduler the host has loaded.
+    pub fn put_in_force(
+        &mut self,
+        name: &str,
+        component: Digest,
+        description: Description,
+        limits: Limits,
+        config: &Value,
+    ) {
         self.apply(Command::InstallFramework(Box::new(InstallFramework {
             key: framework_key(name),
-            component: digest,
+            component,
             description,
             namespaces: Vec::new(),
             limits,
-            config: "null".to_owned(),
+            config: config.to_string(),
             is_built_in: true,
             ceiling: None,
             generation: None,
         })));
-        Ok(())
     }
 
     /// Attaches an agent with this many cpus, and 1 GiB of memory for each.
@@ -191,7 +222,7 @@ impl Cluster {
         resources: Resources,
         devices: Devices,
     ) -> Result<AgentId> {
-        let description = AgentDescription {
+        self.attach_as(AgentDescription {
             name: name.to_owned(),
             address: "127.0.0.1".to_owned(),
             resources: resources.with_devices(&devices),
@@ -203,10 +234,17 @@ impl Cluster {
             attributes: BTreeMap::new(),
             pid: 1,
             version: "0.1.0".to_owned(),
-        };
+        })
+    }
+
+    /// Attaches an agent that says this of itself.
+    ///
+    /// # Errors
+    /// It is refused.
+    pub fn attach_as(&mut self, description: AgentDescription) -> Result<AgentId> {
         let register = RegisterAgent {
             agent: None,
-            token: name.to_owned(),
+            token: description.name.clone(),
             incarnation: 1,
             description,
             cluster: String::new(),
@@ -262,9 +300,9 @@ impl Cluster {
         self.run(round, fault)
     }
 
-    /// Runs one round for its speed: nobody asks whether it has overlooked a seat, which takes as
-    /// long as there is much.
-    pub fn measured_round(&mut self) -> usize {
+    /// Runs one for its speed: nobody asks whether it has overlooked a seat, which takes as long as
+    /// there is much.
+    pub fn quick_round(&mut self) -> usize {
         let round = plan_round(&self.state, &mut self.memory, self.now);
         self.run(round, None)
     }
@@ -273,6 +311,7 @@ impl Cluster {
         for seat in &round.unsure {
             self.host.drop_instance(seat);
         }
+        self.wake_at = round.wake_at;
         let count = round.turns.len();
         for turn in round.turns {
             match self.host.turn(&turn.request) {
@@ -307,13 +346,15 @@ impl Cluster {
                 let (memory, now) = (&mut self.memory, self.now);
                 memory.turn_committed(&turn, &self.state, is_full, &reply, now);
             }
-            Some(Fault::Trap) => {
+            Some(kind @ (Fault::Trap | Fault::TrapAndPause)) => {
                 let trap = TurnFault::Trapped {
                     call: "turn",
                     message: "injected".to_owned(),
                 };
                 self.void(&turn, &trap);
-                self.memory.reset(&seat);
+                if kind == Fault::Trap {
+                    self.memory.reset(&seat);
+                }
             }
             Some(Fault::LostProposal) => {
                 self.host.drop_instance(&seat);
@@ -343,7 +384,7 @@ impl Cluster {
         for seat in seats {
             self.host.drop_instance(&seat);
         }
-        self.memory = RoundMemory::default();
+        self.memory = (self.blank)();
         self.lookout = Lookout::default();
     }
 
@@ -353,9 +394,10 @@ impl Cluster {
         for preempt in self.lookout.look(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
         }
+        let are_held = self.state.losses().are_held();
         let due = self.state.unsettled_agents().filter(|agent| {
             let at = self.state.settles_at(agent);
-            at.is_some_and(|at| at <= self.now)
+            at.is_some_and(|at| at <= self.now) && !(are_held && agent.state != AgentState::Ready)
         });
         let agents: Vec<AgentId> = due.map(|agent| agent.id).collect();
         if !agents.is_empty() {
@@ -366,6 +408,11 @@ impl Cluster {
     /// Lets every simulated agent do what it was told: tasks run and are healthy, those asked to
     /// end have ended. Returns how many moved.
     pub fn agents_obey(&mut self) -> usize {
+        self.agents_obey_about(|_, _| true)
+    }
+
+    /// The same for some of the tasks.
+    pub fn agents_obey_about(&mut self, is_meant: impl Fn(&State, TaskRef<'_>) -> bool) -> usize {
         let mut by_agent: BTreeMap<AgentId, Vec<TaskStatus>> = BTreeMap::new();
         for task in self
             .state
@@ -374,7 +421,7 @@ impl Cluster {
             .filter(|task| !task.state().is_terminal())
         {
             let is_ending = task.stop().is_some();
-            if is_ending || task.state() != TaskState::Running {
+            if (is_ending || task.state() != TaskState::Running) && is_meant(&self.state, task) {
                 let end = is_ending.then(|| Exit {
                     by_agent: true,
                     reason: "stopped".to_owned(),
@@ -400,10 +447,6 @@ impl Cluster {
 
     /// Ends a task as if its program had exited with this status.
     pub fn exit(&mut self, task: TaskId, code: i32) {
-        let Some(known) = self.state.tasks.get(task) else {
-            return;
-        };
-        let (agent, sequence) = (known.agent(), known.sequence() + 1);
         let exit = Exit {
             code: Some(code),
             reason: format!("exited with status {code}"),
@@ -414,7 +457,25 @@ impl Cluster {
         } else {
             TaskState::Failed
         };
-        let statuses = vec![status(task, sequence, Some((state, exit)))];
+        self.report(status(task, 0, Some((state, exit))));
+    }
+
+    /// Has a task run whose health check fails.
+    pub fn sicken(&mut self, task: TaskId) {
+        self.report(TaskStatus {
+            health: CheckState::Unhealthy,
+            ready: false,
+            ..status(task, 0, None)
+        });
+    }
+
+    /// Has the agent of a task send this as its next status update.
+    fn report(&mut self, status: TaskStatus) {
+        let Some(known) = self.state.tasks.get(status.task) else {
+            return;
+        };
+        let (agent, sequence) = (known.agent(), known.sequence() + 1);
+        let statuses = vec![TaskStatus { sequence, ..status }];
         self.apply(Command::RecordStatuses(RecordStatuses {
             agent,
             incarnation: 1,

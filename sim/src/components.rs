@@ -3,7 +3,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use kelson_kernel_core::port::SchedulerHost;
@@ -31,12 +30,8 @@ impl Components {
     /// The sandbox or its folder cannot be made.
     pub fn showing(unknown: bool) -> Result<Self> {
         let (_, target) = folders()?;
-        let mut config = HostConfig::new(target.join("tmp/compiled"));
-        // Fuel decides; the machine may be as busy as it likes.
-        config.turn_guard = Duration::from_secs(600);
-        config.restore_guard = Duration::from_secs(600);
-        config.shows_unknown = unknown;
-        let host = WasmHost::new(config)?;
+        let host = WasmHost::new(HostConfig::new(target.join("tmp/compiled")).patient())?;
+        host.show_unknown(unknown);
         Ok(Self {
             host: Arc::new(host),
         })

@@ -2,8 +2,8 @@
 //! agents that only pretend.
 //!
 //! Nothing here does I/O but the compile cache of the sandbox; time moves only when it is told to,
-//! so every run is the same. It serves tests and benchmarks, and shows a fault at the exact step
-//! where it is wanted. Read `cluster.rs`.
+//! so every run is the same. It serves the authors of frameworks, tests and benchmarks, and shows a
+//! fault at the exact step where it is wanted. Read `cluster.rs`.
 
 mod cluster;
 mod components;

@@ -255,6 +255,21 @@ fn a_job_follows_others_as_their_ends_say_and_gets_their_outputs() {
 }
 
 #[test]
+fn the_last_words_of_a_task_count_though_the_turn_that_shows_them_with_its_end_is_void() {
+    let world = &mut World::new(Way::Warm, 1);
+    let next = json!({"after": [{"workload": JOB, "outputs": ["ROWS"]}]});
+    world.commit(&[(JOB, &json!({})), ("Job/next", &next)]);
+    say(world, JOB, &json!({"outputs": {"ROWS": 7}}));
+    world.cluster.exit(world.task(JOB, 0), 0);
+    world.cluster.round(Some(kelson_sim::Fault::TrapAndPause));
+    // The next turn is told nothing that was said.
+    world.wait(1);
+    world.says(JOB, "Progressing");
+    world.wait(60);
+    assert_eq!(world.variable("Job/next", 0, "ROWS"), "7");
+}
+
+#[test]
 fn a_job_does_not_take_the_old_success_of_one_that_changes_with_it() {
     each_way(1, |world| {
         // The one that waits is looked at first.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_model::code::Code;
-use kelson_model::quantity::Millis;
+use kelson_model::framework::SeatUsage;
+use kelson_model::quantity::{Bytes, Millis};
 use kelson_model::request::{CallFramework, CallReport, Request};
 use kelson_model::view::{
     FrameworkView, List, LogLineView, QueryReport, QueryRequest, ResetReport, ResetRequest,
@@ -14,12 +15,14 @@ use kelson_model::view::{
 use serde_json::Value;
 use tokio::time::timeout;
 
+use super::authoring::{self, Authoring};
 use super::freshness::Freshness;
 use super::watching::Watching;
 use crate::client::{Client, Patience};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, Tint, emit, plain, print, say};
+use crate::runtime;
 
 /// How long the answer of a framework in the box is waited for.
 const PATIENCE: Millis = Millis(30_000);
@@ -28,7 +31,7 @@ const PATIENCE: Millis = Millis(30_000);
 #[derive(Debug, Args)]
 pub(crate) struct Frameworks {
     #[command(subcommand)]
-    verb: Option<FrameworkVerb>,
+    verb: Option<Verb>,
     #[command(flatten)]
     listing: Listing,
 }
@@ -43,6 +46,15 @@ struct Listing {
 }
 
 /// What to do with frameworks; otherwise they are listed.
+#[derive(Debug, Subcommand)]
+enum Verb {
+    #[command(flatten)]
+    OfCluster(FrameworkVerb),
+    #[command(flatten)]
+    Authoring(Authoring),
+}
+
+/// What to do with those of a cluster.
 #[derive(Debug, Subcommand)]
 enum FrameworkVerb {
     /// Lists frameworks and their seats
@@ -60,6 +72,8 @@ enum FrameworkVerb {
         #[arg(long, default_value_t = 200, value_name = "LINES")]
         tail: usize,
     },
+    /// Shows what each seat's turns have used: time, fuel, memory; and what was void or refused
+    Top,
     /// Asks a framework's scheduler something; nothing is changed
     Query {
         /// The framework's name
@@ -85,9 +99,21 @@ enum FrameworkVerb {
     },
 }
 
-pub(crate) async fn run(arguments: &Frameworks, context: &Context) -> Result<Exit> {
+pub(crate) fn run(arguments: &Frameworks, context: &Context) -> Result<Exit> {
+    match &arguments.verb {
+        Some(Verb::Authoring(verb)) => authoring::run(verb, context),
+        Some(Verb::OfCluster(verb)) => runtime::of_verb(ask(arguments, Some(verb), context)),
+        None => runtime::of_verb(ask(arguments, None, context)),
+    }
+}
+
+async fn ask(
+    arguments: &Frameworks,
+    verb: Option<&FrameworkVerb>,
+    context: &Context,
+) -> Result<Exit> {
     let client = context.client().await?;
-    let listing = match &arguments.verb {
+    let listing = match verb {
         Some(FrameworkVerb::Reset { framework }) => {
             let namespace = context.namespace()?;
             let question = ResetRequest {
@@ -102,6 +128,13 @@ pub(crate) async fn run(arguments: &Frameworks, context: &Context) -> Result<Exi
         }
         Some(FrameworkVerb::Logs { framework, tail }) => {
             return logs(&client, context, framework, *tail).await;
+        }
+        Some(FrameworkVerb::Top) => {
+            let list: List<SeatUsage> = client.get_as("/v1/frameworks/usage", &[]).await?;
+            print(context.format(), &list, |_| {
+                top(&list.items, context.palette())
+            })?;
+            return Ok(Exit::Done);
         }
         Some(FrameworkVerb::Query {
             framework,
@@ -166,6 +199,35 @@ async fn logs(client: &Client, context: &Context, framework: &str, tail: usize) 
         ));
     }
     Ok(Exit::Done)
+}
+
+fn top(seats: &[SeatUsage], palette: Palette) -> String {
+    let mut table = Table::new([
+        "SEAT",
+        "TURNS",
+        "TIME",
+        "FUEL",
+        "MOST FUEL",
+        "MEMORY",
+        "RESTORES",
+        "VOID",
+        "REFUSALS",
+    ]);
+    for usage in seats {
+        let cells = [
+            usage.seat.clone(),
+            usage.turns.to_string(),
+            Millis(usage.micros.div_ceil(1000)).for_people().to_string(),
+            usage.fuel.to_string(),
+            usage.most_fuel.to_string(),
+            Bytes(usage.memory).for_people(),
+            usage.restores.to_string(),
+            usage.void.to_string(),
+            usage.refusals.to_string(),
+        ];
+        table.push(cells.map(Cell::plain));
+    }
+    table.render(palette)
 }
 
 fn log_line(line: &LogLineView) -> String {

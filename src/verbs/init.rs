@@ -79,7 +79,7 @@ pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
     std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
     let is_new = !git(folder, &["rev-parse", "--git-dir"])?.status.success();
     if is_new {
-        succeed(folder, &["init", "-q", "-b", "main"])?;
+        make_repository(folder)?;
     }
     let top = succeed(folder, &["rev-parse", "--show-toplevel"])?;
     let top = PathBuf::from(top.trim_end());
@@ -116,6 +116,11 @@ pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
         "look at what is new, commit it, and `kelson dev` raises it"
     });
     Ok(Exit::Done)
+}
+
+/// Makes a folder a repository of its own.
+pub(super) fn make_repository(folder: &Path) -> Result<()> {
+    succeed(folder, &["init", "-q", "-b", "main"]).map(drop)
 }
 
 fn files() -> Result<Vec<(&'static str, String)>> {

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod agents;
 pub(crate) mod audit;
+mod authoring;
 pub(crate) mod ca;
 pub(crate) mod completions;
 pub(crate) mod confirm;

@@ -146,6 +146,8 @@ struct Reader {
     told: Vec<String>,
     /// The commands whose output is not what the document shows, with what it is.
     differences: Vec<String>,
+    /// The folder of programs that the reader has installed.
+    tools: Option<PathBuf>,
     home: tempfile::TempDir,
 }
 
@@ -159,6 +161,7 @@ impl Reader {
             is_as_shown: has_program("python3"),
             told: Vec::new(),
             differences: Vec::new(),
+            tools: None,
             home,
         }
     }
@@ -223,6 +226,7 @@ impl Reader {
     fn run(&self, command: &str, exits: i32) -> String {
         let kelson = programs::kelson().unwrap();
         let mut path = vec![kelson.parent().unwrap().to_owned()];
+        path.extend(self.tools.clone());
         path.extend(std::env::split_paths(
             &std::env::var_os("PATH").unwrap_or_default(),
         ));
@@ -267,12 +271,26 @@ fn identify(command: &mut Command) {
 }
 
 fn follow(document: &str) {
+    follow_with(document, None);
+}
+
+#[test]
+fn the_page_of_schedulers_leads_from_an_empty_folder_to_a_framework_that_runs() {
+    if let Some(tools) = programs::Package::find("pypi").unwrap() {
+        follow_with("docs/schedulers/README.md", Some(tools.file("bin")));
+    }
+}
+
+fn follow_with(document: &str, tools: Option<PathBuf>) {
     let steps = steps(document);
     assert!(
         steps.iter().any(|step| step.typed == "kelson dev"),
         "{document} raises no cluster"
     );
-    let mut reader = Reader::new();
+    let mut reader = Reader {
+        tools,
+        ..Reader::new()
+    };
     for step in &steps {
         reader.follow(step);
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::cluster::{Cluster, DEADLINE, text};
 
 /// The component of a guest package, built from source.
-fn component(package: &str) -> Vec<u8> {
+pub(crate) fn component(package: &str) -> Vec<u8> {
     let workspace = programs::workspace().unwrap();
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| workspace.join("target"), PathBuf::from);

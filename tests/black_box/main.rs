@@ -19,6 +19,7 @@ mod founded;
 mod frameworks;
 mod git;
 mod jobs;
+mod languages;
 mod machine;
 mod members;
 mod namespaces;

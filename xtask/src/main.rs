@@ -11,6 +11,7 @@ mod packages;
 mod setup;
 mod shell;
 mod test;
+mod toolchains;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

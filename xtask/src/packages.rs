@@ -1,5 +1,5 @@
 //! Unmodified servers of the distribution for the tests: Debian packages, fetched and unpacked
-//! under `target/test-packages`, never installed.
+//! under `target/test-packages`, never installed. The toolchains of the SDKs lie beside them.
 //!
 //! *Flow*: for each server, fetch its packages, unpack them, and fetch the libraries that they name
 //! until the program finds all of its own. *Guarantees*: a folder has the file `unpacked` only when
@@ -12,7 +12,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::shell;
+use crate::{shell, toolchains};
 
 /// How far libraries of libraries are followed.
 const DEPTH: usize = 4;
@@ -48,24 +48,31 @@ pub(crate) fn ensure_all(root: &Path) -> Result<()> {
     std::fs::create_dir_all(&folder)
         .with_context(|| format!("cannot make {}", folder.display()))?;
     let mut missing = Vec::new();
+    // The mark tells what a folder holds: with other versions it is made anew.
+    let mut ensure = |name: &'static str, held: &[String], fill: &dyn Fn(&Path) -> Result<()>| {
+        let (own, reason_file) = (folder.join(name), folder.join(format!("{name}.reason")));
+        let (mark, held) = (own.join("unpacked"), held.join("\n"));
+        if std::fs::read_to_string(&mark).is_ok_and(|there| there == held) {
+            return Ok(());
+        }
+        if own.exists() {
+            std::fs::remove_dir_all(&own)?;
+        }
+        std::fs::create_dir_all(&own)?;
+        let Err(error) = fill(&own) else {
+            drop(std::fs::remove_file(reason_file));
+            return std::fs::write(mark, held);
+        };
+        eprintln!("{name} cannot be had, and its tests will be skipped: {error:#}");
+        missing.push(name);
+        std::fs::write(reason_file, format!("{error:#}"))
+    };
     for server in SERVERS {
-        let reason_file = folder.join(format!("{}.reason", server.name));
-        if folder.join(server.name).join("unpacked").is_file() {
-            continue;
-        }
-        match unpack(&folder, server) {
-            Ok(()) => drop(std::fs::remove_file(reason_file)),
-            Err(error) => {
-                let reason = format!("{error:#}");
-                eprintln!(
-                    "{} cannot be had, and its tests will be skipped: {reason}",
-                    server.name
-                );
-                std::fs::write(reason_file, &reason)?;
-                missing.push(server.name);
-            }
-        }
+        ensure(server.name, &[], &|_| unpack(&folder, server))?;
     }
+    let (pypi, npm) = (toolchains::of_pypi(root)?, toolchains::of_npm(root)?);
+    ensure("pypi", &pypi, &|own| toolchains::pip(own, &pypi))?;
+    ensure("npm", &npm, &|own| toolchains::npm(own, &npm))?;
     if !missing.is_empty() && std::env::var("CI").is_ok_and(|ci| ci == "true") {
         bail!("in CI these must be there: {}", missing.join(", "));
     }
@@ -79,12 +86,8 @@ fn unpack(folder: &Path, server: &Server) -> Result<()> {
         }
     }
     let root = folder.join(server.name);
-    if root.exists() {
-        std::fs::remove_dir_all(&root)?;
-    }
     let archives = folder.join("archives").join(server.name);
     std::fs::create_dir_all(&archives)?;
-    std::fs::create_dir_all(&root)?;
     let apt = Apt::with_lists(folder, server)?;
 
     let mut fetched = BTreeSet::new();
@@ -108,7 +111,7 @@ fn unpack(folder: &Path, server: &Server) -> Result<()> {
             std::fs::remove_file(archive)?;
         }
         let Err(problem) = starts(&root, server) else {
-            return std::fs::write(root.join("unpacked"), "").context("cannot write the mark");
+            return Ok(());
         };
         wanted = apt
             .libraries_of(&fetched)?

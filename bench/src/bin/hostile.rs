@@ -116,7 +116,7 @@ fn turn_of(name: &str, component: &[u8], wanted: DesiredObject) -> Result<Durati
     let mut cluster = kelson_sim::Cluster::new(components.host.clone());
     cluster.install(name, component)?;
     cluster.accept(vec![wanted], Vec::new())?;
-    let (turns, took, _) = timed(|| cluster.measured_round());
+    let (turns, took, _) = timed(|| cluster.quick_round());
     ensure!(turns == 1, "{name} had {turns} turns");
     Ok(took)
 }

@@ -107,11 +107,11 @@ fn decline(agents: usize, seats: usize, rounds: usize) -> Result<(Series, f64)> 
     let objects: Vec<DesiredObject> = objects.collect::<Result<_>>()?;
     cluster.accept(objects, Vec::new())?;
     // In this one they say what they want.
-    cluster.measured_round();
+    cluster.quick_round();
     let mut turns = 0;
     let series = Series::take(rounds, |_| {
         cluster.pass(Millis(100));
-        let (count, took, _) = timed(|| cluster.measured_round());
+        let (count, took, _) = timed(|| cluster.quick_round());
         turns += count;
         anyhow::Ok(took)
     })?;

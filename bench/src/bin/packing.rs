@@ -110,8 +110,8 @@ fn place(trace: &OpenB, seed: u64, tasks: &[GpuTask], component: &[u8]) -> Resul
         let key = training.key.clone();
         cluster.accept(vec![training], std::mem::take(&mut given_up))?;
         // In one round the scheduler says what it wants, in the next it chooses.
-        cluster.measured_round();
-        cluster.measured_round();
+        cluster.quick_round();
+        cluster.quick_round();
         if cluster.state.last_task > before {
             held += task.gpus;
         } else {

@@ -96,6 +96,7 @@ const ROUTES: &[Route] = &[
     route("/v1/frameworks", READER, Scope::Everywhere),
     route("/v1/frameworks/reset", OPERATOR, Scope::Everywhere),
     route("/v1/frameworks/logs", READER, Scope::Everywhere),
+    route("/v1/frameworks/usage", READER, Scope::Everywhere),
     route("/v1/frameworks/query", READER, Scope::Everywhere),
     route("/v1/frameworks/call", OPERATOR, Scope::Namespace),
     route("/v1/rebalance", READER, Scope::Everywhere),

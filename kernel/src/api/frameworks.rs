@@ -79,6 +79,16 @@ fn view(line: LogLine, at: WallTime) -> LogLineView {
     }
 }
 
+/// What the turns of each seat have used, those that took longest first.
+pub(super) async fn usage(Shared(kernel): Shared<Kernel>) -> Answered {
+    let state = kernel.state();
+    let all = kernel.host().usage().into_iter();
+    let there = all.filter_map(|(seat, usage)| state.seats.contains_key(&seat).then_some(usage));
+    let mut items: Vec<_> = there.collect();
+    items.sort_by_key(|usage| std::cmp::Reverse(usage.micros));
+    list("SeatUsageList", items)
+}
+
 /// Lets a framework's paused seats try again at once.
 pub(super) async fn reset(
     Shared(kernel): Shared<Kernel>,

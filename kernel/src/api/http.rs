@@ -47,6 +47,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/v1/frameworks", get(list_frameworks))
         .route("/v1/frameworks/reset", post(frameworks::reset))
         .route("/v1/frameworks/logs", get(frameworks::logs))
+        .route("/v1/frameworks/usage", get(frameworks::usage))
         .route("/v1/frameworks/query", post(frameworks::query))
         .route("/v1/why", get(why))
         .route("/v1/plan", post(plan))

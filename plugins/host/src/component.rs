@@ -1,7 +1,7 @@
 //! A component that is ready to be instantiated: compiled, its imports looked at, its exports
 //! found.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_kernel_core::port::LoadFault;
 use kelson_model::framework::{Description, Limits};
@@ -12,6 +12,7 @@ use wasmtime::component::{Component, HasSelf, Linker};
 use crate::bindings::{Framework, FrameworkPre};
 use crate::instance::Instance;
 use crate::limits;
+use crate::native::Native;
 use crate::sandbox::Sandbox;
 use crate::text;
 
@@ -25,9 +26,15 @@ const GIVEN: [&str; 6] = [
     "kelson:scheduler/log",
 ];
 
-/// A component that was described.
+/// What instances are made of.
+pub(crate) enum Code {
+    Component(FrameworkPre<Sandbox>),
+    Native(Arc<dyn Native>),
+}
+
+/// A scheduler that was described.
 pub(crate) struct Loaded {
-    pub(crate) pre: FrameworkPre<Sandbox>,
+    pub(crate) code: Code,
     /// What it may use where no turn's limits are at hand.
     pub(crate) limits: Limits,
     pub(crate) description: Description,

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kelson_kernel_core::port::{
     ForkTurns, LoadFault, LogLine, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome,
     TurnRequest,
 };
-use kelson_model::framework::{Description, Limits, LogLevel};
+use kelson_model::framework::{Description, Limits, LogLevel, SeatUsage};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::text;
@@ -18,14 +19,16 @@ use wasmtime::component::Component;
 
 use crate::cache::{CompileCache, Verdict};
 use crate::compiler::{CompileFault, Compiler};
-use crate::component::{self, Loaded};
+use crate::component::{self, Code, Loaded};
 use crate::description;
 use crate::engine::{self, Ticker};
 use crate::instance::{Budget, Instance, Warm};
 use crate::limits;
 use crate::lines::Lines;
+use crate::native::Native;
 use crate::seats::Seats;
 use crate::trusted;
+use crate::usage::{Usage, Used};
 
 /// What a host is made with.
 #[derive(Debug, Clone)]
@@ -46,9 +49,6 @@ pub struct HostConfig {
     pub warm_instances: usize,
     /// Where components are compiled.
     pub compiler: Compiler,
-    /// Whether schedulers are shown numbers and flags that the treaty does not list, as a later
-    /// kernel may: for whoever tries them.
-    pub shows_unknown: bool,
 }
 
 impl HostConfig {
@@ -63,7 +63,16 @@ impl HostConfig {
             tick: limits::TICK,
             warm_instances: limits::WARM_INSTANCES,
             compiler: Compiler::Here,
-            shows_unknown: false,
+        }
+    }
+
+    /// With guards so far off that fuel alone decides, however busy the machine is.
+    #[must_use]
+    pub fn patient(self) -> Self {
+        Self {
+            turn_guard: Duration::from_secs(600),
+            restore_guard: Duration::from_secs(600),
+            ..self
         }
     }
 }
@@ -95,9 +104,10 @@ pub struct WasmHost {
     components: Mutex<BTreeMap<Digest, Arc<Place>>>,
     seats: Seats,
     lines: Mutex<Lines>,
+    usage: Usage,
     turn: Budget,
     restore: Budget,
-    shows_unknown: bool,
+    shows_unknown: AtomicBool,
     _ticker: Ticker,
 }
 
@@ -124,10 +134,11 @@ impl WasmHost {
             seats: Seats::new(config.warm_instances),
             components: Mutex::default(),
             lines: Mutex::default(),
+            usage: Usage::default(),
             engine,
             cache,
             compiler: config.compiler,
-            shows_unknown: config.shows_unknown,
+            shows_unknown: AtomicBool::new(false),
             _ticker: ticker,
         })
     }
@@ -160,13 +171,44 @@ impl WasmHost {
             None => self.compile(digest, content, &terms)?,
         };
         let pre = component::link(&self.engine, &compiled)?;
-        let described = Instance::start(&self.engine, &pre, limits, self.restore)
+        self.described(Code::Component(pre), limits)
+    }
+
+    /// Loads a scheduler that runs outside the sandbox, as the component of this digest.
+    ///
+    /// # Errors
+    /// It does not describe itself.
+    pub fn load_native(
+        &self,
+        digest: &Digest,
+        native: Arc<dyn Native>,
+    ) -> Result<Description, LoadFault> {
+        let loaded = self.described(Code::Native(native), &Limits::default())?;
+        let description = loaded.description.clone();
+        let place = Arc::new(Mutex::new(Some(Arc::new(loaded))));
+        self.components().insert(digest.clone(), place);
+        Ok(description)
+    }
+
+    /// Says whether new instances are shown numbers and flags that the treaty does not list, as a
+    /// later kernel may: for whoever tries a scheduler.
+    pub fn show_unknown(&self, shows: bool) {
+        self.shows_unknown.store(shows, Ordering::Relaxed);
+    }
+
+    /// Forgets what schedulers have written so far.
+    pub fn forget_lines(&self) {
+        *self.lines.lock().unwrap_or_else(PoisonError::into_inner) = Lines::default();
+    }
+
+    fn described(&self, code: Code, limits: &Limits) -> Result<Loaded, LoadFault> {
+        let described = Instance::start(&self.engine, &code, limits, self.restore)
             .and_then(|mut instance| instance.describe(self.restore))
             .map_err(|fault| LoadFault::BadDescription(fault.to_string()))?;
         let description = description::parse(&described)
             .map_err(|reason| LoadFault::BadDescription(text::message(&reason)))?;
         Ok(Loaded {
-            pre,
+            code,
             limits: limits.clone(),
             description,
             judges: Mutex::default(),
@@ -188,7 +230,7 @@ impl WasmHost {
         if let Some(Ok(problems)) = warm.map(ask) {
             return Ok(problems);
         }
-        let fresh = Instance::start(&self.engine, &loaded.pre, &loaded.limits, self.restore)?;
+        let fresh = Instance::start(&self.engine, &loaded.code, &loaded.limits, self.restore)?;
         ask(fresh)
     }
 
@@ -199,6 +241,7 @@ impl WasmHost {
         seats: &Seats,
         request: &TurnRequest,
         keeps_lines: bool,
+        used: &mut Used,
     ) -> Result<TurnOutcome, TurnFault> {
         let loaded = self.loaded(&request.component, "turn")?;
         if request.is_throw_away {
@@ -209,9 +252,14 @@ impl WasmHost {
         let mut lease = seats.lease(&request.seat);
         let mut instance = match lease.take() {
             Some(warm) if warm.is_fit_for(request) => warm.instance,
-            _ => self.restored(&loaded, request, keeps_lines)?,
+            _ => {
+                used.is_restored = true;
+                self.restored(&loaded, request, keeps_lines)?
+            }
         };
         let outcome = instance.turn(request, self.turn);
+        used.fuel = outcome.as_ref().ok().map(|outcome| outcome.fuel);
+        used.memory = instance.memory();
         if keeps_lines {
             match &outcome {
                 Ok(outcome) => self.keep_lines(request, outcome.log.clone(), None),
@@ -270,8 +318,8 @@ impl WasmHost {
         keeps_lines: bool,
     ) -> Result<Instance, TurnFault> {
         let mut instance =
-            Instance::start(&self.engine, &loaded.pre, &request.limits, self.restore)?;
-        instance.show_unknown(self.shows_unknown);
+            Instance::start(&self.engine, &loaded.code, &request.limits, self.restore)?;
+        instance.show_unknown(self.shows_unknown.load(Ordering::Relaxed));
         if let Err(fault) = instance.restore(request, self.restore) {
             if keeps_lines {
                 self.keep_lines(request, instance.take_lines(), Some(&fault));
@@ -345,7 +393,16 @@ impl SchedulerHost for WasmHost {
     }
 
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
-        self.turn_among(&self.seats, request, true)
+        let (began, mut used) = (Instant::now(), Used::default());
+        let outcome = self.turn_among(&self.seats, request, true, &mut used);
+        if !request.is_throw_away {
+            self.usage.add(request, &used, began.elapsed());
+        }
+        outcome
+    }
+
+    fn usage(&self) -> Vec<(SeatId, SeatUsage)> {
+        self.usage.all()
     }
 
     fn query(
@@ -384,6 +441,6 @@ struct OnFork<'a> {
 
 impl ForkTurns for OnFork<'_> {
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
-        self.host.turn_among(&self.seats, request, false)
+        (self.host).turn_among(&self.seats, request, false, &mut Used::default())
     }
 }

@@ -1,4 +1,4 @@
-//! One instance of a component, and one call of it.
+//! One instance of a scheduler: what is laid out for each call, and what is taken from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,14 +6,12 @@ use std::time::Duration;
 use kelson_kernel_core::port::{Op, Problem, SeatRows, TurnFault, TurnOutcome, TurnRequest};
 use kelson_model::framework::{Limits, LogLevel};
 use kelson_model::id::Digest;
-use kelson_model::quantity::Bytes;
 use kelson_model::time::ClusterTime;
-use wasmtime::{Engine, Store, Trap, UpdateDeadline};
+use wasmtime::Engine;
 
-use crate::bindings::{Framework, FrameworkPre};
 use crate::clock::Clock;
-use crate::cpu_limit::CpuLimit;
-use crate::fault::{self, Ended};
+use crate::component::Code;
+use crate::guest::{Export, Guest};
 use crate::limits;
 use crate::outcome::Outcome;
 use crate::question::{Question, UNKNOWN, about_spec, about_verb, problems};
@@ -47,8 +45,7 @@ impl Budget {
 
 /// An instance. After a fault it must not be called again.
 pub(crate) struct Instance {
-    store: Store<Sandbox>,
-    exports: Framework,
+    guest: Guest,
     limits: Limits,
     /// Rows that it was restored from and has taken no turn on: all of them are news to that one.
     news: usize,
@@ -60,25 +57,12 @@ impl Instance {
     /// Makes an instance that has not been called.
     pub(crate) fn start(
         engine: &Engine,
-        pre: &FrameworkPre<Sandbox>,
+        code: &Code,
         limits: &Limits,
         budget: Budget,
     ) -> Result<Self, TurnFault> {
-        let mut store = Store::new(engine, Sandbox::new(limits));
-        store.limiter(|sandbox| &mut sandbox.memory);
-        // Every tick of the guard's clock it is looked what the call has used.
-        store.epoch_deadline_callback(|context| match context.data().cpu.is_over() {
-            true => Err(Trap::Interrupt.into()),
-            false => Ok(UpdateDeadline::Continue(1)),
-        });
-        store.set_hostcall_fuel(crate::limits::HANDED_OVER_BYTES);
-        let exports = run(&mut store, Call::Start, budget, |store| {
-            pre.instantiate(store)
-        })?
-        .0;
         Ok(Self {
-            store,
-            exports,
+            guest: Guest::start(engine, code, Sandbox::new(limits), budget)?,
             limits: limits.clone(),
             news: 0,
             is_full: false,
@@ -87,18 +71,12 @@ impl Instance {
 
     /// Says whether it is shown numbers and flags that the treaty does not list.
     pub(crate) fn show_unknown(&mut self, shows: bool) {
-        self.store.data_mut().unknown = Unknown(shows);
+        self.guest.sandbox().unknown = Unknown(shows);
     }
 
-    /// Calls one export; returns its answer and the fuel that it took.
-    fn call<R>(
-        &mut self,
-        call: Call,
-        budget: Budget,
-        body: impl FnOnce(&Framework, &mut Store<Sandbox>) -> wasmtime::Result<R>,
-    ) -> Result<(R, u64), TurnFault> {
-        let exports = &self.exports;
-        run(&mut self.store, call, budget, |store| body(exports, store))
+    /// How many bytes of memory it holds.
+    pub(crate) fn memory(&mut self) -> usize {
+        self.guest.sandbox().memory.held()
     }
 
     /// Asks a question about the framework.
@@ -109,11 +87,7 @@ impl Instance {
         budget: Budget,
     ) -> Result<String, TurnFault> {
         let call = Call::Ask(question);
-        let (answer, _) = self.call(call, budget, |exports, store| {
-            exports
-                .kelson_scheduler_scheduler()
-                .call_ask(store, question.name(), arguments)
-        })?;
+        let (answer, _) = self.guest.call(Export::Ask(question, arguments), budget)?;
         let answer = answer.map_err(|message| failed(call, &message))?;
         let (bytes, most) = (answer.len(), limits::ANSWER_BYTES);
         if bytes > most {
@@ -155,15 +129,14 @@ impl Instance {
         budget: Budget,
     ) -> Result<(), TurnFault> {
         self.lay_out(request, request.view.all_rows());
-        let rows = self.store.data().tables.row_count();
-        let (answer, fuel) =
-            self.call(Call::Restore, budget.with_rows(rows), |exports, store| {
-                exports.kelson_scheduler_scheduler().call_restore(store)
-            })?;
+        let rows = self.guest.sandbox().tables.row_count();
+        let (answer, fuel) = self.guest.call(Export::Restore, budget.with_rows(rows))?;
         self.clear();
         self.news = rows;
         tracing::debug!(seat = %request.seat, rows, fuel, "restored a scheduler's instance");
-        answer.map_err(|message| failed(Call::Restore, &message))
+        answer
+            .map(drop)
+            .map_err(|message| failed(Call::Restore, &message))
     }
 
     /// Carries out one turn.
@@ -173,7 +146,7 @@ impl Instance {
         budget: Budget,
     ) -> Result<TurnOutcome, TurnFault> {
         self.lay_out(request, request.changed.clone());
-        let sandbox = self.store.data_mut();
+        let sandbox = self.guest.sandbox();
         sandbox.tables.offers = request.offers.clone();
         sandbox.tables.refusals = request.refusals.clone();
         sandbox.tables.calls = request.calls.clone();
@@ -181,16 +154,10 @@ impl Instance {
         sandbox.outcome = Outcome::new(&request.offers, request.limits.operations);
         sandbox.said = Said::default();
         let rows = sandbox.tables.row_count() + std::mem::take(&mut self.news);
-        let (answer, fuel) = self.call(Call::Turn, budget.with_rows(rows), |exports, store| {
-            exports.kelson_scheduler_scheduler().call_turn(
-                store,
-                request.now.0,
-                request.seed,
-                request.turn_no,
-            )
-        })?;
+        let export = Export::Turn(request.now.0, request.seed, request.turn_no);
+        let (answer, fuel) = self.guest.call(export, budget.with_rows(rows))?;
         answer.map_err(|message| failed(Call::Turn, &message))?;
-        let sandbox = self.store.data_mut();
+        let sandbox = self.guest.sandbox();
         let outcome = std::mem::take(&mut sandbox.outcome);
         let state = std::mem::take(&mut sandbox.state);
         let said = std::mem::take(&mut sandbox.said);
@@ -209,7 +176,7 @@ impl Instance {
         if let Some(limit) = said.full() {
             cut(&mut outcome, &said, limit, request.now)?;
         }
-        let log = self.store.data_mut().log.take();
+        let log = self.guest.sandbox().log.take();
         outcome.log.splice(0..0, log);
         self.clear();
         Ok(outcome)
@@ -217,7 +184,7 @@ impl Instance {
 
     /// Takes the lines that it wrote in a call which was void.
     pub(crate) fn take_lines(&mut self) -> Vec<(LogLevel, String)> {
-        self.store.data_mut().log.take()
+        self.guest.sandbox().log.take()
     }
 
     /// Asks a read-only verb; it sees all rows.
@@ -229,7 +196,7 @@ impl Instance {
         budget: Budget,
     ) -> Result<String, TurnFault> {
         self.lay_out(request, request.view.all_rows());
-        let budget = budget.with_rows(self.store.data().tables.row_count());
+        let budget = budget.with_rows(self.guest.sandbox().tables.row_count());
         let answer = self.ask(Question::Query, &about_verb(verb, arguments), budget)?;
         serde_json::from_str::<serde::de::IgnoredAny>(&answer)
             .map_err(|error| unreadable(Question::Query, &format!("is not JSON: {error}")))?;
@@ -237,7 +204,7 @@ impl Instance {
     }
 
     fn lay_out(&mut self, request: &TurnRequest, rows: SeatRows) {
-        let sandbox = self.store.data_mut();
+        let sandbox = self.guest.sandbox();
         sandbox.memory.set_view(Some(Arc::clone(&request.view)));
         sandbox.tables = Tables {
             rows,
@@ -251,7 +218,7 @@ impl Instance {
 
     /// Leaves nothing of the call behind, so that an idle instance holds no rows.
     fn clear(&mut self) {
-        let sandbox = self.store.data_mut();
+        let sandbox = self.guest.sandbox();
         sandbox.memory.set_view(None);
         sandbox.tables = Tables::default();
         sandbox.state = State::default();
@@ -302,42 +269,6 @@ fn failed(call: Call, message: &str) -> TurnFault {
     TurnFault::Failed {
         call: call.name(),
         message: text::message(message, limits::MESSAGE_BYTES),
-    }
-}
-
-/// Runs `body` within `budget`, and says why if it ends without an answer.
-fn run<R>(
-    store: &mut Store<Sandbox>,
-    call: Call,
-    budget: Budget,
-    body: impl FnOnce(&mut Store<Sandbox>) -> wasmtime::Result<R>,
-) -> Result<(R, u64), TurnFault> {
-    let sandbox = store.data_mut();
-    sandbox.call = call;
-    sandbox.memory.forgive();
-    sandbox.meter = crate::meter::Meter::new(budget.fuel);
-    sandbox.cpu = CpuLimit::begin(budget.cpu);
-    store.set_epoch_deadline(1);
-    let answer = store
-        .set_fuel(budget.fuel)
-        .and_then(|()| body(store))
-        .and_then(|answer| Ok((answer, store.get_fuel()?)));
-    match answer {
-        Ok((answer, left)) => {
-            let fuel = budget.fuel.saturating_sub(left);
-            Ok((answer, fuel.saturating_add(store.data().meter.used())))
-        }
-        Err(error) => {
-            let sandbox = store.data_mut();
-            let memory = u64::try_from(sandbox.memory.allowed()).unwrap_or(u64::MAX);
-            let ended = Ended {
-                call: call.name(),
-                memory: Bytes(memory),
-                is_denied: sandbox.memory.is_denied(),
-                last_words: sandbox.log.last_words(),
-            };
-            Err(fault::classify(&error, &ended))
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! This room decides what a scheduler component can see, use and wish for, and turns one call of it
 //! into a value: an outcome, or the reason why there is none. It is the only user of wasmtime for
 //! schedulers. It never decides what becomes of an outcome (that is `apply` in the kernel), keeps
-//! nothing but caches, reads no clock and hands out no randomness: time and seed come with the
+//! nothing but caches, and shows schedulers no clock and no randomness: time and seed come with the
 //! request.
 //!
 //! *Flow.* [`WasmHost::load`](kelson_kernel_core::port::SchedulerHost::load) compiles a component
@@ -30,6 +30,7 @@ mod cpu_limit;
 mod description;
 mod engine;
 mod fault;
+mod guest;
 mod host;
 mod instance;
 mod limits;
@@ -37,6 +38,7 @@ mod lines;
 mod log;
 mod memory;
 mod meter;
+mod native;
 mod outcome;
 mod question;
 mod sandbox;
@@ -45,6 +47,8 @@ mod state;
 mod tables;
 mod text;
 mod trusted;
+mod usage;
 
 pub use compiler::{ChildCompiler, CompileError, CompileLimits, Compiler, compile_file};
 pub use host::{HostConfig, HostError, WasmHost};
+pub use native::{Imports, Native};

@@ -49,6 +49,8 @@ pub(crate) const LOG_LINES: usize = 100;
 pub(crate) const KEPT_LINES: usize = 300;
 /// Bytes of the kept lines of all seats; those of the seat that wrote longest ago go first.
 pub(crate) const KEPT_LINE_BYTES: usize = 16 << 20;
+/// Seats of which it is kept what their turns have used.
+pub(crate) const ACCOUNTS: usize = 65_536;
 /// Bytes of one line, message, note or error.
 pub(crate) const MESSAGE_BYTES: usize = kelson_model::text::MESSAGE_BYTES;
 /// Bytes of a reason, which is one word.

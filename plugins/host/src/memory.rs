@@ -38,6 +38,11 @@ impl MemoryLimit {
         self.is_denied
     }
 
+    /// How many bytes are held.
+    pub(crate) fn held(&self) -> usize {
+        self.held
+    }
+
     /// Says whose rows count, for the calls that follow.
     pub(crate) fn set_view(&mut self, view: Option<Arc<dyn SeatView>>) {
         self.view = view;

@@ -65,19 +65,23 @@ impl Backoff {
     /// these. Everything else pauses, a death by a signal from nowhere included: a program that
     /// faults looks the same.
     pub fn retry_at(&self, ended: &Task, min_healthy: u64) -> u64 {
-        let healthy_for = ended
-            .healthy_since
-            .map(|since| ended.state_since.saturating_sub(since));
-        let is_by_order = ended.is_ended_by_hand && ended.is_stop_asked;
-        let was_healthy =
-            healthy_for.is_some_and(|ms| ms >= STEADY || ms >= min_healthy && ended.attempts <= 1);
-        if is_by_order || ended.is_agent_lost || was_healthy {
-            return ended.state_since;
-        }
-        ended
-            .state_since
-            .saturating_add(self.pause(ended.attempts.max(1)))
+        let pause = match is_forgiven(ended, min_healthy) {
+            true => 0,
+            false => self.pause(ended.attempts.max(1)),
+        };
+        ended.state_since.saturating_add(pause)
     }
+}
+
+/// Whether the end of a task is no part of a loop, as [`Backoff::retry_at`] tells it.
+pub(crate) fn is_forgiven(ended: &Task, min_healthy: u64) -> bool {
+    let healthy_for = ended
+        .healthy_since
+        .map(|since| ended.state_since.saturating_sub(since));
+    let is_by_order = ended.is_ended_by_hand && ended.is_stop_asked;
+    let was_healthy =
+        healthy_for.is_some_and(|ms| ms >= STEADY || ms >= min_healthy && ended.attempts <= 1);
+    is_by_order || ended.is_agent_lost || was_healthy
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@
 #[doc(hidden)]
 pub mod generated {
     wit_bindgen::generate!({
-        path: "../../wit",
+        path: "wit",
+        additional_derives: [serde::Deserialize],
         world: "framework",
         pub_export_macro: true,
         default_bindings_module: "kelson_sdk::__generated",

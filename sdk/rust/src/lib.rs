@@ -6,10 +6,10 @@
 //! tasks are kept running ([`Slots`]), what is wrong with a task template ([`checks`]). Whoever
 //! wants whole turns implements [`Scheduler`], which all that is made of. It has no clock,
 //! randomness or I/O: a scheduler is a function of what it is shown. All of it but the exported
-//! functions compiles natively as well, so that a scheduler's logic is tested with `cargo test` on
-//! a [`testing::Stage`].
+//! functions compiles natively as well, so that a scheduler's logic is tested with `cargo test` in
+//! a simulated cluster ([`harness`]), or turn by turn on a [`testing::Stage`].
 //!
-//! Read next: `docs/guides/write-a-framework.md`, [`Spec`], `wit/` (the treaty).
+//! Read next: `guide.md`, [`Spec`], `wit/` (the treaty).
 
 mod amount;
 mod backoff;
@@ -21,6 +21,8 @@ mod columns;
 mod describe;
 mod export;
 mod framework;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod harness;
 mod kept;
 mod last_words;
 mod place;
@@ -73,5 +75,5 @@ pub use work::{OPERATIONS, Work};
 
 /// The guide's examples, compiled and run.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/write-a-framework.md")]
+#[doc = include_str!("../guide.md")]
 mod guide {}

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::amount::Amount;
-use crate::backoff::Backoff;
+use crate::backoff::{Backoff, is_forgiven};
 use crate::quantity::Span;
 use crate::rows::{Check, Task, TaskState};
 use crate::starts::Start;
@@ -190,7 +190,8 @@ impl Slots {
             tally.away = tally.away.or(held.is_away().then_some(start.slot));
             tally.proved += usize::from(held.is_proved);
             tally.stale += usize::from(held.stale.is_some());
-            let failed = held.last_try.filter(|task| task.attempts >= FAILING);
+            let is_looping = |task: &&Task| task.attempts >= FAILING && !is_forgiven(task, 0);
+            let failed = held.last_try.filter(is_looping);
             tally.failing = tally.failing.or(failed.filter(|_| !held.is_proved));
         }
         work.say(self.status(&tally, work));

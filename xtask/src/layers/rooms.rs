@@ -96,13 +96,36 @@ pub(crate) const ROOMS: &[Room] = &[
     room("kelson-plugins-bundle", &["kelson-plugins-builder"]),
     room("kelson-plugins-builder", &[]),
     room("kelson-sdk", &[]),
+    room("kelson-sdk-bindings", &[]),
+    // The bundle and the builder give the schedulers of its tests, and of others'.
+    room(
+        "kelson-sim",
+        &[
+            "kelson-model",
+            "kelson-kernel-core",
+            "kelson-kernel",
+            "kelson-reconciler-core",
+            "kelson-plugin-host",
+            "kelson-plugins-bundle",
+            "kelson-plugins-builder",
+        ],
+    ),
+    room(
+        "kelson-workbench",
+        &[
+            "kelson-model",
+            "kelson-kernel-core",
+            "kelson-reconciler-core",
+            "kelson-plugin-host",
+            "kelson-sim",
+        ],
+    ),
     room("kelson-plugin-service", &["kelson-sdk"]),
     room("kelson-plugin-batch", &["kelson-sdk"]),
     room("kelson-plugin-daemon", &["kelson-sdk"]),
     room("kelson-example-http", &[]),
     above("kelson"),
     above("kelson-testkit"),
-    above("kelson-sim"),
     above("kelson-bench"),
     above("xtask"),
 ];

@@ -113,6 +113,9 @@ fn every(folder: &Path, into: &mut Vec<PathBuf>) -> Result<()> {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str());
         let ending = path.extension().and_then(|ending| ending.to_str());
+        if path.is_symlink() {
+            continue;
+        }
         if path.is_dir() {
             if name.is_some_and(|name| name != "target" && !name.starts_with('.')) {
                 every(&path, into)?;

@@ -293,6 +293,12 @@ impl Kinds {
         }
     }
 
+    /// The first thing that the schema of a framework finds wrong with a configuration.
+    pub fn unfit_config(&self, framework: &str, config: &Value) -> Option<Unfit> {
+        let problems = self.config(framework)?.problems(config, "/config");
+        problems.into_iter().next().map(|(_, unfit)| unfit)
+    }
+
     /// Judges a change by hand of a specification that is in force: by what it adds to what was
     /// wrong before.
     pub fn judge_change(&self, kind: &str, before: &Value, after: &Value) -> Changed {

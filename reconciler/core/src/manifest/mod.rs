@@ -65,4 +65,4 @@ pub use resource::check_resource;
 pub use schema::{Changed, Unfit};
 pub use tree::{Position, Spans};
 pub use waiting::Waiting;
-pub use yaml::{MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, read_value};
+pub use yaml::{MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, read_document, read_value};

@@ -15,7 +15,7 @@ use super::flaw::Flaw;
 use super::lines::Lines;
 use super::surprise;
 use super::syntax;
-use super::tree::{Content, Meaning, Node, Position, cut};
+use super::tree::{Content, Meaning, Node, Position, Spans, cut};
 
 /// Largest file, in bytes.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
@@ -137,9 +137,19 @@ fn next_document(lines: &Lines<'_>, from: usize) -> Option<usize> {
 /// # Errors
 /// Says what is wrong and what to do, in one sentence.
 pub fn read_value(text: &str) -> Result<serde_json::Value, String> {
+    let read = read_document(text).map_err(|(_, words)| words);
+    read.map(|(value, _)| value)
+}
+
+/// Reads a file of one document that is no manifest, in the same way, and says where its values
+/// stand.
+///
+/// # Errors
+/// Says where something is wrong, and in one sentence what and what to do.
+pub fn read_document(text: &str) -> Result<(serde_json::Value, Spans), (Position, String)> {
     let told = |flaw: Flaw| match flaw.hint.as_str() {
-        "" => flaw.message,
-        hint => format!("{}; {hint}", flaw.message),
+        "" => (flaw.position, flaw.message),
+        hint => (flaw.position, format!("{}; {hint}", flaw.message)),
     };
     let read = read(text_of(text.as_bytes()).map_err(told)?);
     if let Some(flaw) = read
@@ -150,9 +160,12 @@ pub fn read_value(text: &str) -> Result<serde_json::Value, String> {
         return Err(told(flaw));
     }
     match read.documents.as_slice() {
-        [] => Ok(serde_json::Value::Null),
-        [value] => Ok(super::normal::of_node(&serde_json::Value::Bool(true), value, "").value),
-        _ => Err("there is more than one value".to_owned()),
+        [] => Ok((serde_json::Value::Null, Spans::default())),
+        [node] => {
+            let normal = super::normal::of_node(&serde_json::Value::Bool(true), node, "");
+            Ok((normal.value, Spans::of(node)))
+        }
+        [_, second, ..] => Err((second.position, "there is more than one value".to_owned())),
     }
 }
 

@@ -1,0 +1,167 @@
+"""`kind: Crontab`: starts a task whenever a cron line fires, at most once and never two at a time.
+
+All of that rests on one kept value, `Book`. It is written in the same look as a launch, so both
+become true or neither does, whichever leader, instance or clock comes after.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Annotated
+
+from kelson import (
+    Call,
+    Change,
+    Field,
+    Framework,
+    Health,
+    Json,
+    Problem,
+    Refused,
+    Rollout,
+    Spec,
+    Task,
+    TaskState,
+    View,
+    Work,
+    call,
+    query,
+)
+
+from schedule import parse_schedule
+
+
+@dataclass
+class Book:
+    """What is kept of a Crontab."""
+
+    settled: datetime = datetime.min.replace(tzinfo=UTC)
+    """No firing up to this instant is ever started again. It only goes forward."""
+    asked: datetime | None = None
+    """When somebody has asked for a run that has not started yet."""
+    running: datetime | None = None
+    """The planned instant of the run that goes on."""
+    last: str = ""
+    """What has come of the last firing."""
+    has_failed: bool = False
+
+
+@dataclass(frozen=True)
+class Crontab(Spec):
+    """Starts a task whenever a cron line fires: at most once, and never two at a time."""
+
+    schedule: Annotated[
+        str, Field("Minute, hour, day, month and weekday, in UTC: '30 2 * * mon-fri'.")
+    ]
+    start_within: Annotated[
+        timedelta, Field("A firing that has not started so long after its instant is skipped.")
+    ] = timedelta(minutes=5)
+    timeout: Annotated[
+        timedelta | None, Field("A run that takes longer is ended. Absent: none is.")
+    ] = None
+    suspend: Annotated[bool, Field("Whether firings are skipped. `run` still works.")] = False
+
+    def validate(self, whole: Json) -> Iterator[Problem]:
+        try:
+            parse_schedule(self.schedule)
+        except ValueError as error:
+            yield Problem("/schedule", str(error))
+        if self.start_within < timedelta(seconds=10):
+            yield Problem("/startWithin", "must be 10s at least, or firings are lost to a failover")
+        if whole.get("volumes"):
+            yield Problem("/volumes", "belong to a slot, and each run has another: remove them")
+
+    def tend(self, work: Work) -> None:
+        book = work.kept("book", Book) or Book()
+        for task in work.tasks:
+            if not task.has_ended:
+                self._watch(work, task, book)
+                return
+            if work.forget(task):
+                _close(work, task, book)
+        # Not in the same look as the end of a run, which a refused launch would undo.
+        if not work.tasks:
+            self._fire(work, book)
+        if book != Book():
+            work.keep("book", book)
+
+    def _watch(self, work: Work, task: Task, book: Book) -> None:
+        """Looks after a run. Firings meanwhile need no look: its end settles them."""
+        if self.timeout and task.is_live:
+            if work.has_passed(self.timeout, task.state_since) and work.kill(task):
+                work.note(f"the run of {_text(book.running)} takes too long and is ended")
+        _say(work, book, f"the run of {_text(book.running)} goes on", "Running")
+
+    def _fire(self, work: Work, book: Book) -> None:
+        """Starts what is due, or waits for the next firing."""
+        wall, schedule = work.seat.wall, parse_schedule(self.schedule)
+        # A line says nothing about the time before it was written.
+        planned = schedule.after(max(book.settled, _wall_of(work, work.row.generation_since)))
+        if not self.suspend and wall - planned >= self.start_within:
+            book.settled = wall - self.start_within
+            book.last, book.has_failed = f"{_text(planned)} was missed", True
+            planned = schedule.after(book.settled)
+        if book.asked and wall - book.asked >= self.start_within:
+            book.asked, book.last, book.has_failed = None, f"{_text(book.asked)} was missed", True
+        due = book.asked or (planned if planned <= wall and not self.suspend else None)
+        if due is None and self.suspend:
+            _say(work, book, "no firing is started", "Suspended", Health.SUSPENDED)
+        elif due is None:
+            work.wake_at(planned)
+            _say(work, book, f"the next run is at {_text(planned)}", "Idle")
+        elif work.start([_slot(due)], variables={"CRON_PLANNED_AT": _text(due)}).launched:
+            book.settled, book.asked, book.running = max(book.settled, wall), None, due
+        else:
+            work.wake_at(due + self.start_within)
+            waits = f"the run of {_text(due)} waits for {work.template.shape}"
+            _say(work, book, waits, "Waiting", Health.PROGRESSING)
+
+    @call
+    def run(self, change: Change, call: Call) -> Json:
+        """Runs it now, beside its schedule."""
+        book = change.kept("book", Book) or Book()
+        if change.tasks or book.asked:
+            raise Refused(f"the run of {_text(book.asked or book.running)} is not over yet")
+        book.asked = change.seat.wall
+        change.keep("book", book)
+        change.note(f"{call.caller} has asked for a run")
+        return {"plannedAt": _text(book.asked)}
+
+    @query
+    def next(self, view: View, arguments: Json) -> list[str]:
+        """The next three instants of its line."""
+        instants = [view.seat.wall]
+        for _ in range(3):
+            instants.append(parse_schedule(self.schedule).after(instants[-1]))
+        return [_text(instant) for instant in instants[1:]]
+
+
+def _close(work: Work, task: Task, book: Book) -> None:
+    """Writes down how a run has ended, and skips the firings that came while it ran."""
+    book.has_failed = task.state is not TaskState.FINISHED
+    how = f"has failed: {work.seat.end_of(task)}" if book.has_failed else "has succeeded"
+    book.last, book.running = f"{_text(book.running)} {how}", None
+    book.settled = max(book.settled, _wall_of(work, task.state_since))
+
+
+def _say(work: Work, book: Book, now: str, reason: str, health: Health = Health.HEALTHY) -> None:
+    if book.has_failed and reason == "Idle":
+        health, reason = Health.DEGRADED, "LastRunFailed"
+    message = f"{now}; that of {book.last}" if book.last else now
+    work.say(health, message, reason=reason, rollout=Rollout.COMPLETE)
+
+
+def _wall_of(work: Work, cluster_time: int) -> datetime:
+    return work.seat.wall - timedelta(milliseconds=work.seat.now - cluster_time)
+
+
+def _slot(planned: datetime) -> int:
+    """Day of the month, hour and minute: `backup.140230` is the run of the 14th at 02:30."""
+    return planned.day * 10_000 + planned.hour * 100 + planned.minute
+
+
+def _text(instant: datetime | None) -> str:
+    return f"{instant.isoformat()[:16]}Z" if instant else "an unknown time"
+
+
+framework = Framework("cron", "0.1.0", kinds=[Crontab])

@@ -1,0 +1,55 @@
+//! What the turns of each seat have used, kept for people.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kelson_kernel_core::port::{SeatId, TurnRequest};
+use kelson_model::framework::SeatUsage;
+
+use crate::limits;
+
+/// What one turn has used.
+#[derive(Debug, Default)]
+pub(crate) struct Used {
+    pub(crate) is_restored: bool,
+    /// Absent: it was void.
+    pub(crate) fuel: Option<u64>,
+    pub(crate) memory: usize,
+}
+
+/// The accounts of all seats. Where there are too many, a new one takes the place of another.
+#[derive(Debug, Default)]
+pub(crate) struct Usage(Mutex<BTreeMap<SeatId, SeatUsage>>);
+
+impl Usage {
+    fn seats(&self) -> MutexGuard<'_, BTreeMap<SeatId, SeatUsage>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn add(&self, request: &TurnRequest, used: &Used, took: Duration) {
+        let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        let mut seats = self.seats();
+        if seats.len() >= limits::ACCOUNTS && !seats.contains_key(&request.seat) {
+            seats.pop_last();
+        }
+        let usage = seats.entry(request.seat.clone()).or_default();
+        let fuel = used.fuel.unwrap_or(0);
+        usage.turns += 1;
+        usage.void += u64::from(used.fuel.is_none());
+        usage.restores += u64::from(used.is_restored);
+        usage.refusals += number(request.refusals.len());
+        usage.fuel = usage.fuel.saturating_add(fuel);
+        usage.most_fuel = usage.most_fuel.max(fuel);
+        usage.micros += u64::try_from(took.as_micros()).unwrap_or(0);
+        usage.memory = number(used.memory);
+    }
+
+    pub(crate) fn all(&self) -> Vec<(SeatId, SeatUsage)> {
+        let mut all: Vec<_> = self.seats().clone().into_iter().collect();
+        for (seat, usage) in &mut all {
+            usage.seat = seat.to_string();
+        }
+        all
+    }
+}

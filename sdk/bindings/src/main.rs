@@ -1,0 +1,73 @@
+//! Generates from `wit/` what the SDKs for C and Go stand on: `cargo run -p kelson-sdk-bindings`.
+//!
+//! What it writes is checked in, so that an author needs no generator; its test says when that is
+//! not what the treaty gives any more.
+
+mod go;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use wit_bindgen_core::wit_parser::Resolve;
+use wit_bindgen_core::{Files, WorldGenerator};
+
+fn main() -> Result<()> {
+    for (path, content) in generated()? {
+        let folder = path.parent().context("a file has a folder")?;
+        std::fs::create_dir_all(folder)?;
+        std::fs::write(&path, content)?;
+    }
+    Ok(())
+}
+
+/// Each file with what it is to hold.
+fn generated() -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let c = wit_bindgen_c::Opts {
+        no_object_file: true,
+        ..Default::default()
+    };
+    let go = wit_bindgen_go::Opts {
+        format: wit_bindgen_go::Format::False,
+        pkg_name: Some("github.com/kelson/kelson/sdk/go/internal/generated".to_owned()),
+        ..Default::default()
+    };
+    let generators: [(&str, Box<dyn WorldGenerator>); 2] = [
+        ("c/generated", c.build()),
+        ("go/internal/generated", go.build()),
+    ];
+    let mut all = BTreeMap::new();
+    for (folder, mut generator) in generators {
+        let mut resolve = Resolve::default();
+        let (package, _) = resolve.push_path(sdk.join("../wit"))?;
+        let world = resolve.select_world(&[package], Some("framework"))?;
+        let mut files = Files::default();
+        generator.generate(&mut resolve, world, &mut files)?;
+        for (name, content) in files.iter() {
+            if folder.starts_with("go/") {
+                for (name, content) in go::files(name, std::str::from_utf8(content)?)? {
+                    all.insert(sdk.join(folder).join(name), content.into_bytes());
+                }
+            } else {
+                all.insert(sdk.join(folder).join(name), content.to_vec());
+            }
+        }
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn what_is_checked_in_is_what_the_treaty_gives() -> anyhow::Result<()> {
+        for (path, content) in super::generated()? {
+            assert!(
+                std::fs::read(&path).is_ok_and(|there| there == content),
+                "{} is behind wit/: cargo run -p kelson-sdk-bindings",
+                path.display()
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,313 @@
+// What a turn may still say, what it wishes for, and how that and the seat's demand cross.
+#include "internal.h"
+
+enum {
+    // Launches, kills and forgets of one turn; the rest waits for the next, which comes at once.
+    OPERATIONS = 2000,
+    // Operations and writes that those leave for a status, notes and what is kept.
+    SPARE = 8,
+    // Bytes that they leave for the same; of these, state may take KEPT_BYTES.
+    WORDS = 5120,
+    KEPT_BYTES = 2048,
+    // What an author leaves of that for the SDK: bytes of a status, and two writes.
+    OWN_BYTES = 1280,
+    OWN_WRITES = 2,
+    // The host cuts texts for people, and counts what is left.
+    TEXT_BYTES = 1024,
+    // A demand of at most this many rows is stated anew whole where it has changed.
+    SMALL_DEMAND = 100,
+};
+
+// In the order of `outcome.prices`.
+typedef enum {
+    PRICE_LAUNCH, PRICE_KILL, PRICE_FORGET, PRICE_STATUS, PRICE_GOOD, PRICE_QUARANTINE, PRICE_NOTE,
+    PRICE_DEMAND, PRICE_WRITE, PRICES,
+} price;
+
+kl_account kl_turn;
+uint32_t kl_group;
+static uint32_t groups, prices[PRICES];
+static uint64_t kept_bytes, state_writes;
+static kl_list wishes;
+
+// ---- The account --------------------------------------------------------------------------------
+
+void kl_begin_turn(void) {
+    uint32_t operations = kelson_scheduler_outcome_operations_left();
+    kl_turn = (kl_account){
+        .bytes_left = kelson_scheduler_outcome_bytes_left(),
+        .operations_left = operations,
+        .writes_left = operations,
+    };
+    framework_list_u32_t told;
+    kelson_scheduler_outcome_prices(&told);
+    memcpy(prices, told.ptr, KL_MIN(told.len, PRICES) * sizeof *prices);
+    for (const kelson_kind *kind = kelson_this_framework.kinds; kind && kind->name; kind++)
+        kept_bytes = KL_MAX(kept_bytes, kind->kept_bytes);
+    kl_group = groups = 0;
+    state_writes = 0;
+    wishes = (kl_list){0};
+}
+
+void kl_begin_group(void) {
+    kl_group = ++groups;
+}
+
+static size_t size_of(const char *text) {
+    return text ? strlen(text) : 0;
+}
+
+static uint64_t bytes_of(const kl_wish *wish) {
+    static const price of_type[] = {
+        [KL_GOOD] = PRICE_GOOD,      [KL_QUARANTINE] = PRICE_QUARANTINE, [KL_KILL] = PRICE_KILL,
+        [KL_VARIABLE] = PRICE_WRITE, [KL_LESS_OF] = PRICE_WRITE,         [KL_LAUNCH] = PRICE_LAUNCH,
+        [KL_FORGET] = PRICE_FORGET,  [KL_STATUS] = PRICE_STATUS,         [KL_NOTE] = PRICE_NOTE,
+        [KL_REPLY] = PRICE_NOTE,     [KL_SEND] = PRICE_NOTE,
+    };
+    size_t texts = size_of(wish->text) + size_of(wish->more);
+    if (wish->type == KL_STATUS) texts = KL_MIN(texts, TEXT_BYTES + 64);
+    if (wish->type == KL_NOTE || wish->type == KL_QUARANTINE) texts = KL_MIN(texts, TEXT_BYTES);
+    return prices[of_type[wish->type]] + texts;
+}
+
+bool kl_has_room(uint64_t beside) {
+    return kl_turn.bytes_left >= WORDS + kept_bytes + beside + prices[PRICE_LAUNCH] &&
+           kl_turn.operations_left > SPARE && kl_turn.operations < OPERATIONS;
+}
+
+// The first write of a turn is always tried: one that is too large for any turn is told by the
+// kernel, and not put off for ever.
+static bool may_write(uint64_t bytes) {
+    if (!kl_turn.written_bytes) return true;
+    if (!state_writes) state_writes = kelson_limit("state-writes");
+    return kl_turn.written_bytes + bytes <= state_writes;
+}
+
+bool kl_has_room_for_work(uint64_t beside) {
+    return kl_has_room(beside) && kl_turn.writes_left >= SPARE &&
+           may_write(KEPT_BYTES + kept_bytes + beside + 64);
+}
+
+bool kl_has_spare_room(const kl_wish *wish) {
+    return kl_turn.operations_left > 1 && kl_turn.bytes_left >= bytes_of(wish) + OWN_BYTES;
+}
+
+bool kl_leaves_spare_bytes(const kl_wish *wish) {
+    return kl_turn.bytes_left >= bytes_of(wish) + WORDS + kept_bytes;
+}
+
+bool kl_has_room_to_write(size_t bytes) {
+    return kl_turn.writes_left > OWN_WRITES && may_write(bytes + 64) &&
+           kl_turn.bytes_left >= prices[PRICE_WRITE] + bytes + OWN_BYTES;
+}
+
+void kl_write(const char *key, const char *value) {
+    size_t bytes = strlen(key) + size_of(value);
+    kl_turn.bytes_left = KL_LESS(kl_turn.bytes_left, prices[PRICE_WRITE] + bytes);
+    kl_turn.writes_left = KL_LESS(kl_turn.writes_left, 1);
+    kl_turn.written_bytes += bytes;
+    framework_list_u8_t content = {(uint8_t *)value, size_of(value)};
+    if (value) kelson_scheduler_state_set(kl_group, KL_STRING(key), &content);
+    else kelson_scheduler_state_delete(kl_group, KL_STRING(key));
+}
+
+void kl_wish_for(kl_wish wish) {
+    uint64_t bytes = bytes_of(&wish);
+    kl_turn.bytes_left = KL_LESS(kl_turn.bytes_left, bytes);
+    if (wish.type != KL_VARIABLE && wish.type != KL_LESS_OF) {
+        kl_turn.operations++;
+        kl_turn.operations_left = KL_LESS(kl_turn.operations_left, 1);
+    }
+    wish.group = kl_group;
+    if (wish.text) wish.text = kl_copy(&kl_lasting, wish.text, strlen(wish.text));
+    if (wish.more) wish.more = kl_copy(&kl_lasting, wish.more, strlen(wish.more));
+    wishes.count = kl_turn.wishes++;
+    *(kl_wish *)kl_push(&kl_lasting, &wishes, sizeof wish) = wish;
+}
+
+// ---- Demand -------------------------------------------------------------------------------------
+
+typedef struct {
+    kl_demand row; // For no task: the kernel holds it, and is to be told that it has ended.
+    bool is_held;
+} stated_row;
+
+// All rows, and those of which the kernel may hold something else; by key.
+static kl_tree stated, touched;
+static size_t wanted_rows;
+// Whether this instance has stated the whole demand; until then the kernel holds that of another.
+static bool is_stated;
+
+static void drop_row(uint64_t key) {
+    kl_remove(&touched, key, 0);
+    free(kl_remove(&stated, key, 0));
+}
+
+void kl_change_demand(kl_demand row) {
+    kl_node *node = kl_put(&stated, row.key, 0);
+    stated_row *it = node->value ? node->value : (node->value = kl_new(sizeof *it));
+    wanted_rows = wanted_rows + (row.count > 0) - (it->row.count > 0);
+    it->row = row;
+    if (row.count || it->is_held) kl_put(&touched, row.key, 0)->value = it;
+    else drop_row(row.key);
+}
+
+static uint64_t price_of_row(const kl_demand *row) {
+    return prices[PRICE_DEMAND] + (row->together ? prices[PRICE_WRITE] : 0);
+}
+
+// Says what holds of some rows beside their columns.
+static void say_beforehand(const kl_demand *rows, size_t count) {
+    KL_COLUMN(u64, pinned, count);
+    KL_COLUMN(u32, agent, count);
+    for (size_t place = 0; place < count; place++) {
+        kl_demand row = rows[place];
+        framework_list_u64_t key = {&row.key, 1}, until = {&row.until, 1};
+        framework_list_u32_t most = {&row.choices, 1}, min = {&row.together, 1};
+        if (row.agent) KL_ADD(pinned, row.key), KL_ADD(agent, row.agent);
+        if (row.choices) kelson_scheduler_outcome_demand_choices(&key, &most);
+        if (row.together) kelson_scheduler_outcome_demand_together(&key, &min, &until);
+        if (row.is_sparing) kelson_scheduler_outcome_demand_sparing(&key);
+    }
+    if (pinned.len) kelson_scheduler_outcome_demand_agent(&pinned, &agent);
+}
+
+static void say_demand(const kl_demand *rows, size_t size, bool is_whole) {
+    KL_COLUMN(u64, key, size);
+    KL_COLUMN(u64, workload, size);
+    KL_COLUMN(u64, generation, size);
+    KL_COLUMN(u32, template, size);
+    KL_COLUMN(u32, count, size);
+    KL_COLUMN(u32, placement, size);
+    KL_COLUMN(s32, priority, size);
+    for (size_t place = 0; place < size; place++) {
+        KL_ADD(key, rows[place].key);
+        KL_ADD(workload, rows[place].workload);
+        KL_ADD(generation, rows[place].generation);
+        KL_ADD(template, 0);
+        KL_ADD(count, rows[place].count);
+        KL_ADD(placement, rows[place].is_packed);
+        KL_ADD(priority, rows[place].priority);
+    }
+    say_beforehand(rows, size);
+    (is_whole ? kelson_scheduler_outcome_demand : kelson_scheduler_outcome_change_demand)(
+        &key, &workload, &generation, &template, &count, &placement, &priority);
+}
+
+static bool fits_whole(void) {
+    if (wanted_rows > SMALL_DEMAND) return false;
+    uint64_t bytes = 0;
+    for (kl_node **node = kl_nodes(&stated); *node; node++) {
+        const stated_row *it = (*node)->value;
+        if (it->row.count) bytes += price_of_row(&it->row);
+    }
+    return bytes <= kl_turn.bytes_left;
+}
+
+// Sends what the kernel does not hold yet, as far as the turn has room.
+static void send_demand(void) {
+    if (is_stated && !touched.count) return;
+    bool is_whole = !is_stated || fits_whole();
+    kl_list rows = {0};
+    // Those that end come first.
+    for (int is_wanted = 0; is_wanted <= 1; is_wanted++) {
+        for (kl_node **node = kl_nodes(is_whole ? &stated : &touched); *node; node++) {
+            stated_row *it = (*node)->value;
+            if ((it->row.count > 0) != is_wanted) continue;
+            if (is_wanted || !is_whole) {
+                if (kl_turn.bytes_left < price_of_row(&it->row)) break;
+                kl_turn.bytes_left -= price_of_row(&it->row);
+                *KL_PUSH(&rows, kl_demand) = it->row;
+            }
+            it->is_held = true;
+            if (is_wanted) kl_remove(&touched, it->row.key, 0);
+            else drop_row(it->row.key);
+        }
+    }
+    if (is_whole || rows.count) say_demand(rows.items, rows.count, is_whole);
+    is_stated = true;
+    if (touched.count) kelson_scheduler_outcome_wake_at(kl_call.now);
+}
+
+// ---- Wishes -------------------------------------------------------------------------------------
+
+#define EACH_WISH(wish)                                                                            \
+    for (kl_wish *wish = wishes.items, *end = wish + kl_turn.wishes; wish < end; wish++)
+
+static void send_kills_or_forgets(kl_wish_type type) {
+    KL_COLUMN(u32, group, kl_turn.operations);
+    KL_COLUMN(u64, task, kl_turn.operations);
+    KL_COLUMN(u32, reason, kl_turn.operations);
+    EACH_WISH(wish) {
+        if (wish->type != type) continue;
+        KL_ADD(group, wish->group);
+        KL_ADD(task, wish->subject);
+        KL_ADD(reason, wish->first);
+    }
+    if (task.len && type == KL_KILL) kelson_scheduler_outcome_kill(&group, &task, &reason);
+    if (task.len && type == KL_FORGET) kelson_scheduler_outcome_forget(&group, &task);
+}
+
+static void send_launches(void) {
+    KL_COLUMN(u32, group, kl_turn.operations);
+    KL_COLUMN(u64, workload, kl_turn.operations);
+    KL_COLUMN(u64, generation, kl_turn.operations);
+    KL_COLUMN(u32, template, kl_turn.operations);
+    KL_COLUMN(u32, slot, kl_turn.operations);
+    KL_COLUMN(u32, offer, kl_turn.operations);
+    EACH_WISH(wish) {
+        if (wish->type == KL_VARIABLE || wish->type == KL_LESS_OF) {
+            // It is about the launch that comes next.
+            framework_list_u32_t row = {&(uint32_t){offer.len}, 1};
+            framework_list_string_t name = {KL_STRING(wish->text), 1};
+            framework_list_string_t value = {KL_STRING(wish->more ? wish->more : ""), 1};
+            framework_list_u64_t amount = {&wish->number, 1};
+            if (wish->more) kelson_scheduler_outcome_launch_environment(&row, &name, &value);
+            else kelson_scheduler_outcome_launch_resources(&row, &name, &amount);
+        }
+        if (wish->type != KL_LAUNCH) continue;
+        KL_ADD(group, wish->group);
+        KL_ADD(workload, wish->subject);
+        KL_ADD(generation, wish->number);
+        KL_ADD(template, 0);
+        KL_ADD(slot, wish->first);
+        KL_ADD(offer, wish->second);
+    }
+    if (offer.len)
+        kelson_scheduler_outcome_launch(&group, &workload, &generation, &template, &slot, &offer);
+}
+
+// Sends the wishes of a type that crosses one by one.
+static void send_each(kl_wish_type type) {
+    EACH_WISH(it) {
+        if (it->type != type) continue;
+        framework_string_t *text = KL_STRING(it->text ? it->text : "");
+        kelson_scheduler_outcome_result_string_string_t answer = {it->first, {*text}};
+        switch (type) {
+        case KL_GOOD:
+            kelson_scheduler_outcome_set_good_generation(it->group, it->subject, it->number);
+            break;
+        case KL_QUARANTINE:
+            kelson_scheduler_outcome_quarantine(it->group, it->subject, it->number, text);
+            break;
+        case KL_STATUS:
+            kelson_scheduler_outcome_set_status(it->group, it->subject, it->number, it->first,
+                                                it->second, text, KL_STRING(it->more));
+            break;
+        case KL_NOTE: kelson_scheduler_outcome_note(it->subject, text); break;
+        case KL_REPLY: kelson_scheduler_outcome_reply(it->group, it->subject, &answer); break;
+        default: kelson_scheduler_outcome_send(it->group, it->subject, text); break;
+        }
+    }
+}
+
+void kl_flush(void) {
+    send_demand();
+    if (!kl_turn.wishes) return;
+    send_each(KL_GOOD);
+    send_each(KL_QUARANTINE);
+    send_kills_or_forgets(KL_KILL);
+    send_launches();
+    send_kills_or_forgets(KL_FORGET);
+    for (kl_wish_type type = KL_STATUS; type <= KL_SEND; type++) send_each(type);
+}

@@ -1,0 +1,3 @@
+module github.com/kelson/kelson/sdk/go
+
+go 1.27

@@ -1,0 +1,328 @@
+package kelson
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/kelson/kelson/sdk/go/internal/generated/tables"
+)
+
+const (
+	lastSlot    = 1_000_000
+	mostChoices = 64
+)
+
+// StartOptions says how tasks are started. Calls of one look for the same generation and agent
+// wait as one, with the options of the first.
+type StartOptions struct {
+	// Generation is the one to start; 0: the newest.
+	Generation uint64
+	// Agent is the only one that will do; 0: any, or the one that has the slot's volumes.
+	Agent AgentID
+	// Env returns variables that go over those of the template: 32, of 4,096 bytes together.
+	Env func(slot int) map[string]string
+	// Takes returns how much a task takes of resources, where that is less than its template asks
+	// for: bytes of "memory" and "disk", thousandths of "cpus" and all others.
+	Takes func(slot int) map[string]uint64
+	// Choices is on how many agents there is to be room to choose among, 64 at the most; 0: on no
+	// more than the tasks need.
+	Choices int
+	// Choose returns the agent for a slot, of those that are offered and have room left, or 0 to
+	// leave it waiting. Nil: they are spread or packed as the template says.
+	Choose func(slot int, offers []Offer) AgentID
+	// Together has the tasks start together or not at all; nil: each starts when it has a place.
+	Together *Together
+	// Sparing says that nobody is to give way to the tasks, whatever their priority.
+	Sparing bool
+	// Priority says who comes first within the seat: higher before lower.
+	Priority int32
+}
+
+// Together is about tasks that are of no use in parts.
+//
+// They are launched in one turn, so the workload is Degraded where they are more than a turn holds:
+// 2,000, and fewer with many variables or where the Framework allows few operations. Slots whose
+// volumes are on different agents start together on each of them, not across them, and
+// a slot for whose volumes no agent will do now holds up no other.
+type Together struct {
+	// Min is how many must have a place at once; 0, or more than there are: all.
+	Min int
+	// Until is up to when the kernel may hold room back for them; 0: not at all. It must stay the
+	// same from look to look, or they lose their place in the queue.
+	Until Time
+}
+
+// Offer is room for so many tasks on one agent, in this turn.
+type Offer struct {
+	Agent AgentID
+	Count int
+}
+
+type offer struct {
+	Offer
+	id         uint32
+	generation uint64
+	// only is its agent where it answers demand for that one alone.
+	only AgentID
+}
+
+func compareOffers(a, b offer) int {
+	return cmp.Or(cmp.Compare(a.generation, b.generation), cmp.Compare(a.only, b.only))
+}
+
+// readOffers returns those of each workload, with those for one row of demand side by side. An
+// offer is taken for what it is, whichever instance has asked for it.
+func readOffers() map[WorkloadID][]offer {
+	all := map[WorkloadID][]offer{}
+	for page := uint32(0); ; page++ {
+		rows := tables.Offers(page)
+		if len(rows.Offer) == 0 {
+			break
+		}
+		demands := tables.OfferDemands(page)
+		for i, id := range rows.Offer {
+			room := Offer{AgentID(rows.Agent[i]), int(rows.Count[i])}
+			one := offer{Offer: room, id: id, generation: demands.Generation[i]}
+			if rows.Key[i]&pinned != 0 {
+				one.only = one.Agent
+			}
+			workload := WorkloadID(demands.Workload[i])
+			all[workload] = append(all[workload], one)
+		}
+	}
+	for _, offers := range all {
+		slices.SortStableFunc(offers, compareOffers)
+	}
+	return all
+}
+
+// start is a slot that wants a task now, and the only agent that will do.
+type start struct {
+	slot  int
+	agent AgentID
+}
+
+// Start has a task started in each of these slots, the most urgent first; only in Tend. It launches
+// where room is offered, asks for room for the others, and returns the slots that still wait.
+//
+// Slots go from 0 to 1,000,000, and nobody looks whether one has a task already. A slot that is not
+// named again in the next look waits no more. options may be nil.
+func (w *Work) Start(slots []int, options *StartOptions) (waiting []int) {
+	w.mustTend("Start")
+	if options == nil {
+		options = &StartOptions{}
+	}
+	starts := make([]start, len(slots))
+	for i, slot := range slots {
+		if slot < 0 || slot > lastSlot {
+			panic(fmt.Sprintf("slot %d is not among 0 to %d", slot, lastSlot))
+		}
+		starts[i] = start{slot, options.Agent}
+	}
+	w.Spend(len(slots) / 10)
+	return w.start(starts, *options)
+}
+
+func (w *Work) start(starts []start, options StartOptions) (waiting []int) {
+	options.Generation = cmp.Or(options.Generation, w.Generation)
+	if len(starts) > 0 && (w.Template.HasVolumes || options.Generation != w.Generation) {
+		homes, possible := w.volumes(options.Generation), starts[:0]
+		for _, one := range starts {
+			home, hasHome := homes[one.slot]
+			if hasHome && (home == 0 || one.agent != 0 && one.agent != home) {
+				waiting = append(waiting, one.slot)
+			} else {
+				possible = append(possible, start{one.slot, cmp.Or(one.agent, home)})
+			}
+		}
+		starts = possible
+	}
+	slices.SortStableFunc(starts, func(a, b start) int { return cmp.Compare(a.agent, b.agent) })
+	for len(starts) > 0 {
+		agent, slots := starts[0].agent, []int(nil)
+		for ; len(starts) > 0 && starts[0].agent == agent; starts = starts[1:] {
+			slots = append(slots, starts[0].slot)
+		}
+		waiting = append(waiting, w.startOn(agent, slots, &options)...)
+	}
+	return waiting
+}
+
+// startOn launches what it can on one agent or any, and asks for room for the rest.
+func (w *Work) startOn(agent AgentID, slots []int, options *StartOptions) (waiting []int) {
+	row := demand{
+		workload:   w.ID,
+		generation: options.Generation,
+		agent:      agent,
+		choices:    uint32(min(max(options.Choices, 0), mostChoices)),
+		priority:   options.Priority,
+		isPacked:   w.Template.IsPacked,
+		isSparing:  options.Sparing,
+	}
+	// gang are the launches that must all be made, or none.
+	var gang []launch
+	if together := options.Together; together != nil {
+		least := len(slots)
+		if together.Min > 0 {
+			least = min(least, together.Min)
+		}
+		row.together, row.until = uint32(least), max(together.Until, 0)
+		for _, slot := range slots[:least] {
+			gang = append(gang, w.newLaunch(slot, options))
+		}
+		if all := w.wishes().all; !w.fits(gang, all) {
+			w.fault = fmt.Errorf("%d tasks that start together are more than a turn holds: "+
+				"%d operations and %d bytes", least, min(all.operations, mostOperations), all.bytes)
+			return slots
+		}
+	}
+	waiting = slots
+	if p := w.placerFor(options.Generation, agent); p != nil {
+		waiting = w.launchAll(p, slots, gang, options)
+	}
+	if row.count = uint32(len(waiting)); row.count > 0 {
+		if i, ok := slices.BinarySearchFunc(w.memo.demand, row, compareDemand); ok {
+			w.memo.demand[i].count += row.count
+		} else {
+			w.memo.demand = slices.Insert(w.memo.demand, i, row)
+		}
+	}
+	return waiting
+}
+
+// placerFor returns nil where nothing is offered.
+func (w *Work) placerFor(generation uint64, agent AgentID) *placer {
+	meant := offer{generation: generation, only: agent}
+	i, ok := slices.BinarySearchFunc(w.offers, meant, compareOffers)
+	if !ok {
+		return nil
+	}
+	var offers []*offer
+	for ; i < len(w.offers) && compareOffers(w.offers[i], meant) == 0; i++ {
+		offers = append(offers, &w.offers[i])
+	}
+	var load map[AgentID]int
+	// Where one agent alone will do, it does not matter what others have.
+	if agent == 0 {
+		load = map[AgentID]int{}
+		for i := range w.record.tasks {
+			if task := &w.record.tasks[i]; task.IsLive() {
+				load[task.Agent]++
+			}
+		}
+	}
+	return newPlacer(offers, load, w.Template.IsPacked)
+}
+
+// launchAll launches slots as far as offers and the turn have room, and returns the others. The
+// first of them are the gang.
+func (w *Work) launchAll(p *placer, slots []int, gang []launch, options *StartOptions) []int {
+	if len(gang) > 0 {
+		if w.isCut = w.isCut || !w.fits(gang, w.wishes().left); w.isCut {
+			return slots
+		}
+		for i := range gang {
+			at := w.choose(p, gang[i].slot, options)
+			if at < 0 {
+				return slots
+			}
+			gang[i].offer = p.take(at)
+		}
+		for _, one := range gang {
+			w.launch(one)
+		}
+	}
+	var waiting []int
+	for slots = slots[len(gang):]; len(slots) > 0 && p.Len() > 0; slots = slots[1:] {
+		at := w.choose(p, slots[0], options)
+		if at < 0 {
+			waiting = append(waiting, slots[0])
+			continue
+		}
+		one := w.newLaunch(slots[0], options)
+		if !w.hasRoom(one.bytes) {
+			break
+		}
+		one.offer = p.take(at)
+		w.launch(one)
+	}
+	return append(waiting, slots...)
+}
+
+// choose returns the candidate that a slot takes, or -1.
+func (w *Work) choose(p *placer, slot int, options *StartOptions) int {
+	if p.Len() == 0 {
+		return -1
+	}
+	if options.Choose == nil {
+		return 0
+	}
+	w.Spend(1 + p.Len()/4)
+	offers := make([]Offer, p.Len())
+	for i, c := range p.candidates {
+		offers[i] = c.Offer
+	}
+	slices.SortFunc(offers, func(a, b Offer) int { return cmp.Compare(a.Agent, b.Agent) })
+	agent := options.Choose(slot, offers)
+	return slices.IndexFunc(p.candidates, func(c candidate) bool { return c.Agent == agent })
+}
+
+// launch is one task to start.
+type launch struct {
+	slot  int
+	env   map[string]string
+	takes map[string]uint64
+	// bytes is what env and takes count in a turn.
+	bytes int
+	offer *offer
+}
+
+func (w *Work) newLaunch(slot int, options *StartOptions) launch {
+	one, out := launch{slot: slot}, w.wishes()
+	if options.Env != nil {
+		one.env = maps.Clone(options.Env(slot))
+	}
+	if options.Takes != nil {
+		one.takes = maps.Clone(options.Takes(slot))
+	}
+	for name, value := range one.env {
+		one.bytes += out.price(priceWrite, len(name)+len(value))
+	}
+	for name := range one.takes {
+		one.bytes += out.price(priceWrite, len(name))
+	}
+	w.Spend(len(one.env) + len(one.takes))
+	return one
+}
+
+// fits reports whether a gang leaves enough of an allowance for a note, a status and what is kept.
+func (w *Work) fits(gang []launch, in allowance) bool {
+	bytes := w.turn.words
+	for _, one := range gang {
+		bytes += w.wishes().price(priceLaunch, one.bytes)
+	}
+	return len(gang) <= min(in.operations-2, mostOperations) && bytes <= in.bytes
+}
+
+func (w *Work) launch(one launch) {
+	out := w.wishes()
+	out.count(priceLaunch, one.bytes)
+	l, v, s := &out.launches, &out.variables, &out.sizes
+	row := uint32(len(l.offer))
+	l.group, l.workload = append(l.group, w.group), append(l.workload, uint64(w.ID))
+	l.generation, l.template = append(l.generation, one.offer.generation), append(l.template, 0)
+	l.slot, l.offer = append(l.slot, uint32(one.slot)), append(l.offer, one.offer.id)
+	if one.bytes == 0 {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(one.env)) {
+		v.row, v.name = append(v.row, row), append(v.name, name)
+		v.value = append(v.value, one.env[name])
+	}
+	for _, name := range slices.Sorted(maps.Keys(one.takes)) {
+		s.row, s.name = append(s.row, row), append(s.name, name)
+		s.amount = append(s.amount, one.takes[name])
+	}
+}

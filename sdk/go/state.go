@@ -1,0 +1,167 @@
+package kelson
+
+import (
+	"bytes"
+	"fmt"
+	"iter"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/kelson/kelson/sdk/go/internal/generated/state"
+)
+
+const (
+	keptPrefix = "of/"
+	mapPrefix  = "map/"
+	// lastWritten is what the SDK itself may still write after a look: its place.
+	lastWritten = 32
+)
+
+// Kept names a value that each workload may have. It is kept as JSON, outlives instances and
+// leaders, and is deleted with its workload. Writes of the same turn are seen.
+//
+//	const tries = kelson.Kept[int]("tries")
+type Kept[T any] string
+
+// Get returns the value, or the zero value where none is kept. It fails where what is kept is no T.
+func (k Kept[T]) Get(work *Work) (T, error) {
+	return read[T](&work.Seat, keptKey(work.ID, string(k)))
+}
+
+// Has reports whether a value is kept.
+func (k Kept[T]) Has(work *Work) bool { return has(&work.Seat, keptKey(work.ID, string(k))) }
+
+// Set keeps a value, and reports whether the turn had room. What is there already is not written
+// again. A look always has room for a few writes of 2,048 bytes together, or [Kind.KeptBytes].
+func (k Kept[T]) Set(work *Work, value T) bool {
+	return work.write(keptKey(work.ID, string(k)), encode(value))
+}
+
+// Delete drops the value, and reports whether the turn had room.
+func (k Kept[T]) Delete(work *Work) bool { return work.write(keptKey(work.ID, string(k)), nil) }
+
+// Scope is a *[Seat] or a *[Work].
+type Scope interface{ seat() *Seat }
+
+func (s *Seat) seat() *Seat { return s }
+
+// Map names values by key that belong to the whole seat, and stay until they are deleted. In all
+// else they are as a [Kept]. Name and key have 250 bytes together at the most. A change does not
+// have workloads looked at: [Seat.Wake] does.
+//
+//	const owners = kelson.Map[string]("owners")
+type Map[T any] string
+
+func (m Map[T]) key(key string) string {
+	if strings.Contains(string(m), "/") {
+		panic(fmt.Sprintf("the name of a Map has no slash: %q", string(m)))
+	}
+	return mapPrefix + string(m) + "/" + key
+}
+
+// Get returns the value, or the zero value where there is none. It fails where what is there is no
+// T.
+func (m Map[T]) Get(in Scope, key string) (T, error) { return read[T](in.seat(), m.key(key)) }
+
+// Has reports whether there is a value.
+func (m Map[T]) Has(in Scope, key string) bool { return has(in.seat(), m.key(key)) }
+
+// Set keeps a value, and reports whether the turn had room.
+func (m Map[T]) Set(in Scope, key string, value T) bool {
+	return in.seat().write(m.key(key), encode(value))
+}
+
+// Delete drops a value, and reports whether the turn had room.
+func (m Map[T]) Delete(in Scope, key string) bool { return in.seat().write(m.key(key), nil) }
+
+// Keys returns all keys in order.
+func (m Map[T]) Keys(in Scope) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for key := range keysBehind(m.key("")) {
+			if in.seat().Spend(1); !yield(key) {
+				return
+			}
+		}
+	}
+}
+
+// keysBehind returns the keys with a prefix, without it.
+func keysBehind(prefix string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for keys := state.List(prefix, ""); len(keys) > 0; {
+			for _, key := range keys {
+				if !yield(key[len(prefix):]) {
+					return
+				}
+			}
+			keys = state.List(prefix, keys[len(keys)-1])
+		}
+	}
+}
+
+func keptKey(workload WorkloadID, name string) string {
+	return keptPrefix + strconv.FormatUint(uint64(workload), 10) + "/" + name
+}
+
+// keptOwners returns the workloads of which something is kept.
+func keptOwners() (owners []WorkloadID) {
+	for key := range keysBehind(keptPrefix) {
+		digits, _, _ := strings.Cut(key, "/")
+		if id, err := strconv.ParseUint(digits, 10, 64); err == nil {
+			owners = append(owners, WorkloadID(id))
+		}
+	}
+	return owners
+}
+
+func (s *Seat) get(key string) ([]byte, bool) {
+	if len(key) > keyBytes || !utf8.ValidString(key) {
+		panic(fmt.Sprintf("the key %q is no UTF-8 of %d bytes at the most", key, keyBytes))
+	}
+	s.Spend(2)
+	return state.Get(key).Get()
+}
+
+func has(s *Seat, key string) bool {
+	_, ok := s.get(key)
+	return ok
+}
+
+func read[T any](s *Seat, key string) (value T, err error) {
+	if text, ok := s.get(key); ok {
+		if err = s.decode(text, &value); err != nil {
+			name := key[strings.LastIndex(key, "/")+1:]
+			err = fmt.Errorf("what is kept as '%s' cannot be read: %w", name, err)
+		}
+	}
+	return value, err
+}
+
+// write sets a pair, or with nil deletes it, and reports whether the turn had room.
+func (s *Seat) write(key string, value []byte) bool {
+	out, size := s.wishes(), len(key)+len(value)
+	s.Spend(len(value) / bytesOfARow)
+	if before, ok := s.get(key); ok == (value != nil) && bytes.Equal(before, value) {
+		return true
+	}
+	writable, price := out.writable()-lastWritten, out.price(priceWrite, size)
+	if most := min(out.all.bytes-wordsOfALook, writable+out.written); price > most {
+		// Another look would not help.
+		panic(fmt.Sprintf("'%s' has %d bytes, and a turn may write %d", key, size, most))
+	}
+	// Two writes are the SDK's own: its place, and messages that wait.
+	if out.left.writes <= 2 || size+s.unheard > writable ||
+		price > out.left.bytes-s.reserve-lastWords {
+		s.isCut = true
+		return false
+	}
+	out.countWrite(size)
+	if value == nil {
+		state.Delete(s.group, key)
+	} else {
+		s.hasWritten = true
+		state.Set(s.group, key, value)
+	}
+	return true
+}

@@ -1,0 +1,75 @@
+// The SDK inside a component: the kernel's imports as componentize-qjs hands them over.
+
+import clock from "kelson:scheduler/clock@0.1.0";
+import limits from "kelson:scheduler/limits@0.1.0";
+import log from "kelson:scheduler/log@0.1.0";
+import outcome from "kelson:scheduler/outcome@0.1.0";
+import state from "kelson:scheduler/state@0.1.0";
+import tables from "kelson:scheduler/tables@0.1.0";
+import { takeOver } from "./ambient.js";
+import { locate } from "./origins.js";
+import { schedulerOf } from "./scheduler.js";
+
+/** @import { Origins } from "./origins.js" */
+/** @import { Treaty } from "./treaty.js" */
+
+/** How many places of a stack are told: the kernel keeps 1,000 bytes of an error. */
+const PLACES = 6;
+
+// QuickJS has no TextEncoder, and a loop over bytes costs ten times the fuel of these detours.
+/** @type {(text: string) => Uint8Array} */
+const encode = (text) =>
+  /** @type {any} */ (Uint8Array).fromBase64(btoa(unescape(encodeURIComponent(text))));
+/** @type {(bytes: { toBase64(): string }) => string} */
+const decode = (bytes) => decodeURIComponent(escape(atob(bytes.toBase64())));
+
+// componentize-qjs takes a u32 as a signed number, and the numbers of agents may have all 32 bits.
+/** @type {Treaty} */
+const treaty = {
+  tables: {
+    ...tables,
+    agentAttributes: (agent) => tables.agentAttributes(agent | 0),
+    agentDevices: (agents, name) => tables.agentDevices(new Uint32Array(agents), name),
+    suitableAgents: (workload, generation, template, after) =>
+      tables.suitableAgents(workload, generation, template, after | 0),
+  },
+  outcome: {
+    ...outcome,
+    demandAgent: (keys, agents) => outcome.demandAgent(keys, new Uint32Array(agents)),
+  },
+  state: {
+    ...state,
+    get(key) {
+      const bytes = state.get(key);
+      return bytes === null ? null : decode(bytes);
+    },
+    set: (group, key, text) => state.set(group, key, encode(text)),
+  },
+  clock,
+  limits,
+  log,
+};
+
+takeOver();
+
+/**
+ * Makes what the component exports.
+ * @param {unknown} framework
+ * @param {() => Origins} origins
+ */
+export function exportsOf(framework, origins) {
+  const scheduler = schedulerOf(framework, treaty, (stack) => {
+    const all = locate(stack, origins()).trim().split(/\n\s*/);
+    const own = all.filter((place) => !/\.kelson\/|\(native\)/.test(place));
+    return ` ${(own.length > 0 ? own : all).slice(0, PLACES).join(", ")}`;
+  });
+  return {
+    ...scheduler,
+    /** @type {typeof scheduler.ask} */
+    ask(question, json) {
+      // Later versions hand over each u64 as a BigInt, which doubles what a row costs.
+      if (typeof clock.now() !== "number") throw "build this with componentize-qjs 0.4.5";
+      return scheduler.ask(question, json);
+    },
+  };
+}

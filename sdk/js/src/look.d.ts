@@ -1,0 +1,33 @@
+// One look at one workload: what it is given, and what it leaves behind.
+
+import type { Row } from "./demand.js";
+import type { Offer } from "./inbox.js";
+import type { Workload } from "./rows.js";
+import type { Status, Template } from "./types.js";
+
+/** A specification as it was read. */
+export interface Known {
+  generation: number;
+  spec: unknown;
+  template: Template;
+}
+
+/** What a workload has asked for. Most ask for little, and a field that is absent costs nothing. */
+export interface Memo {
+  known?: Known;
+  status?: Required<Status> & { generation: number };
+  demand?: Map<string, Row>;
+  wakeAt?: number;
+  wakeAtWall?: number;
+  /** What it has read of others. */
+  topics?: string[];
+}
+
+export interface Look extends Memo {
+  workload: Workload;
+  known: Known;
+  /** Whether it is `tend` that looks, and not a verb or `hear`. */
+  isTending: boolean;
+  offers?: Offer[];
+  offersByName?: Map<string, Offer[]>;
+}

@@ -1,0 +1,2 @@
+// Lets index.js pass on what types.d.ts declares.
+export {};

@@ -1,0 +1,233 @@
+"""From the exported functions to a framework: questions, restore, and the parts of a turn."""
+
+import json
+from collections.abc import Callable
+from functools import partial
+
+from . import _ambient
+from ._cluster import pages, rows
+from ._codec import Json, Refused, dumps
+from ._framework import Framework
+from ._host import Host
+from ._rows import Call, Message, Refusal, Workload
+from ._seat import Seat
+from ._tending import FUEL_OF_A_LOOK, Known, Tending
+from ._turn import REPLY, TooMuch, Turn, size
+from ._work import Change, View
+
+# What a row takes beyond the fuel that it brings: the bindings need 1,000 units for each cell.
+_FUEL_OF_A_ROW = 10_000
+# Where the seat's state has the messages that a turn had no room to hear.
+_UNHEARD = "unheard"
+
+# Task, number and body of a message.
+_Said = tuple[int, int, str]
+
+
+class Failed(Exception):
+    """An export returns this error."""
+
+
+class Runner:
+    """One instance of a scheduler.
+
+    *Flow*: `restore` once, then `turn` again and again. *Assumes*: the host drops the instance
+    after a void turn, so that what is cached here is what the kernel holds.
+    """
+
+    def __init__(self, framework: Framework, host: Host) -> None:
+        self._framework, self._host = framework, host
+        self._seat = Seat(host)
+        self._tending = Tending(self._seat, framework._kinds)
+        self._unheard: list[_Said] = []
+        self._state_writes = 0
+
+    def ask(self, question: str, arguments: str) -> str:
+        """Answers a question of the treaty."""
+        if question == "describe":
+            return self._framework._description
+        answer = {"validate": self._validate, "query": self._query}.get(question)
+        if answer is None:
+            # The kernel goes by these words.
+            raise Failed("unknown question")
+        clock = self._host.clock
+        times = clock.now(), clock.seed(), clock.turn_no()
+        return self._run(lambda: dumps(answer(json.loads(arguments))), *times) or ""
+
+    def restore(self) -> None:
+        """Reads all tables."""
+        self._run(self._restore, 0, 0, 0)
+
+    def turn(self, now: int, seed: int, turn_no: int) -> None:
+        """Takes one turn."""
+        self._run(self._turn, now, seed, turn_no)
+
+    def _run(self, body: Callable[[], str | None], now: int, seed: int, turn_no: int) -> str | None:
+        self._seat._begin(now, seed, turn_no)
+        _ambient.enter(self._seat)
+        try:
+            return body()
+        except Refused as refused:
+            raise Failed(str(refused)) from refused
+        except (Exception, SystemExit) as error:
+            raise Failed(_explain(error)) from error
+        finally:
+            _ambient.leave()
+            self._seat._turn = None
+
+    def _validate(self, about: Json) -> Json:
+        kinds = [kind for kind in self._framework._kinds if kind.name == about["kind"]]
+        return {"problems": kinds[0].validate(about["spec"]) if kinds else []}
+
+    def _query(self, about: Json) -> object:
+        verb, arguments = about["verb"], about["arguments"]
+        if own := self._framework._queries.get(verb):
+            return own(self._seat, arguments)
+        row, known, method = self._verb("query", verb, arguments)
+        return method(known.spec, View(self._seat, row, known.template), arguments)
+
+    def _restore(self) -> None:
+        self._seat._cluster.read(self._host.tables)
+        self._tending.restore()
+        self._unheard = json.loads(self._host.state.get(_UNHEARD) or b"[]")
+        self._state_writes = self._seat.limits()["state-writes"]
+
+    def _turn(self) -> None:
+        seat, tables = self._seat, self._host.tables
+        turn = seat._turn = Turn(self._host, self._state_writes)
+        turn.fuel = _FUEL_OF_A_ROW * seat._cluster.read(tables)
+        for number, page in pages(tables.refusals, "subject"):
+            about = tables.refusal_details(number)
+            columns = page.subject, page.reason, about.slot, about.operation, about.code
+            seat.refusals += rows(Refusal, *columns)
+        if self._framework._config and seat._follow_config():
+            self._tending.pending.update(seat._cluster.workloads)
+        # Calls wait in the kernel, and messages do not: so these come first.
+        is_heard = self._hear(turn)
+        if not (self._answer_calls(turn) and is_heard):
+            self._host.outcome.wake_at(seat.now)
+        self._tending.turn(turn)
+        turn.flush()
+
+    def _hear(self, turn: Turn) -> bool:
+        """Hands messages to their workloads, and keeps the rest. Returns whether all are heard."""
+        cluster = self._seat._cluster
+        said = self._unheard.copy()
+        for _, page in pages(self._host.tables.messages, "task"):
+            said += zip(page.task, page.message, page.body)
+        by_workload: dict[int, list[_Said]] = {}
+        for message in said:
+            if task := cluster.tasks.get(message[0]):
+                by_workload.setdefault(task.workload, []).append(message)
+        unheard: list[_Said] = []
+        for workload, own in by_workload.items():
+            row = cluster.workloads.get(workload)
+            if row and not row.is_gone and self._framework._kinds[row.raw_kind].hears:
+                unheard += own[self._hear_of(row, own, turn) :]
+        if unheard or self._unheard:
+            turn.write(_UNHEARD, dumps(unheard).encode() if unheard else None)
+            turn.commit()
+        if unheard:
+            # Nobody is to act on the end of a task before its last words.
+            turn.close()
+        self._unheard = unheard
+        return not unheard
+
+    def _hear_of(self, row: Workload, said: list[_Said], turn: Turn) -> int:
+        """Hands over as many of the first messages as the turn has room for; returns how many."""
+        seat, count = self._seat, len(said)
+
+        def hear() -> None:
+            known, tasks = self._tending.known(row), seat._cluster.tasks
+            messages = [Message(tasks[task], number, text) for task, number, text in said[:count]]
+            known.spec.hear(Change(seat, row, known.template, turn), messages)
+
+        while count and turn.has_room():
+            turn.fuel += FUEL_OF_A_LOOK + _FUEL_OF_A_ROW * count
+            try:
+                if turn.attempt(hear):
+                    self._tending.pending.add(row.id)
+                    return count
+            except Refused as refused:
+                if count == 1 or not isinstance(refused, TooMuch):
+                    _ambient.log.warning(f"{seat.name_of(row)} drops {count} messages: {refused}")
+                    return count
+            count //= 2
+        return 0
+
+    def _answer_calls(self, turn: Turn) -> bool:
+        """Answers calls, each in a group of its own. Returns whether there was room for all."""
+        tables = self._host.tables
+        for _, page in pages(tables.calls, "call"):
+            for number, since, verb, caller in zip(
+                page.call, page.call_since, page.verb, page.caller
+            ):
+                if not turn.has_room():
+                    return False
+                text = tables.call_arguments(number) or "null"
+                turn.fuel += FUEL_OF_A_LOOK + 200 * len(text)
+                call = Call(number, since, verb, caller, json.loads(text))
+                try:
+                    if not turn.attempt(partial(self._answer, call, turn)):
+                        return False
+                except Refused as refused:
+                    why = str(refused)[:500]
+                    turn.say(REPLY, (0, number, self._host.err(why)), size(why))
+        return True
+
+    def _answer(self, call: Call, turn: Turn) -> None:
+        if own := self._framework._calls.get(call.verb):
+            answer = own(self._seat, call)
+            self._tending.pending.update(self._seat._cluster.workloads)
+        else:
+            row, known, method = self._verb("call", call.verb, call.arguments)
+            answer = method(known.spec, Change(self._seat, row, known.template, turn), call)
+            self._tending.pending.add(row.id)
+        text = dumps(answer)
+        turn.say(REPLY, (turn.group, call.id, self._host.ok(text)), size(text))
+
+    def _verb(
+        self, sort: str, verb: str, arguments: Json
+    ) -> tuple[Workload, Known, Callable[..., object]]:
+        row = self._named(arguments)
+        known = self._tending.known(row)
+        method = known.kind.verbs.get((sort, verb))
+        if method is None:
+            raise Refused(f"there is no verb '{verb}'")
+        return row, known, method
+
+    def _named(self, arguments: Json) -> Workload:
+        """The workload that a verb is about: `{"name": "Job/backup"}`, or without its kind."""
+        asked = arguments.get("name") if isinstance(arguments, dict) else None
+        if not isinstance(asked, str):
+            raise Refused('no such verb, or it is about a workload: {"name": "NAME"}')
+        meant, name = asked.split("/", 1) if "/" in asked else ("", asked)
+        cluster, kinds = self._seat._cluster, [kind.name for kind in self._framework._kinds]
+        found = [
+            cluster.ids[number, name]
+            for number, kind in enumerate(kinds)
+            if meant.lower() in ("", kind.lower()) and (number, name) in cluster.ids
+        ]
+        if len(found) > 1:
+            raise Refused(f"'{name}' is of several kinds: write KIND/{name}")
+        if not found:
+            raise Refused(f"there is no {' or '.join(kinds)} '{asked}' in this namespace")
+        return cluster.workloads[found[0]]
+
+
+def _explain(error: BaseException) -> str:
+    """An exception and the author's lines that led to it, the innermost first.
+
+    `traceback` would read the sources, and a component has no files.
+    """
+    own, all_places = [], []
+    step = error.__traceback__
+    while step:
+        code, module = step.tb_frame.f_code, step.tb_frame.f_globals.get("__name__", "")
+        place = f"{code.co_filename.rpartition('/')[2]}:{step.tb_lineno} in {code.co_name}"
+        all_places.append(place)
+        if module.partition(".")[0] != __package__:
+            own.append(place)
+        step = step.tb_next
+    places = ", from ".join((own or all_places)[:-6:-1])
+    return f"{type(error).__name__}: {str(error)[:500]} (at {places})"

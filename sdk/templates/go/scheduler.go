@@ -1,0 +1,26 @@
+// The scheduler of my-framework.
+package main
+
+import kelson "github.com/kelson/kelson/sdk/go"
+
+// MyKind is what a manifest says beside run, resources and all else that a task may have.
+type MyKind struct {
+	Count int `json:"count" default:"1" min:"0" max:"1000" doc:"How many tasks are to run."`
+}
+
+// Tend is called for one workload whenever something about it has changed.
+func (spec MyKind) Tend(work *kelson.Work) error {
+	kelson.Slots{Count: spec.Count}.Keep(work)
+	return nil
+}
+
+var framework = &kelson.Framework{
+	Name:    "my-framework",
+	Version: "0.1.0",
+	Kinds:   []kelson.Kind{{Spec: MyKind{}, Doc: "Keeps some tasks running.", Count: "count"}},
+}
+
+func init() { kelson.Export(framework) }
+
+// A component never runs main.
+func main() {}

@@ -1,0 +1,300 @@
+//! A framework in each language, from an empty folder to a cluster: what `kelson framework new`
+//! writes, the examples, and the probes in `tests/languages`.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use kelson_sdk::harness::Harness;
+use kelson_testkit::programs::{self, Package};
+use kelson_testkit::{Cli, Dev, status};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::cluster::DEADLINE;
+
+/// An author's machine.
+struct Desk {
+    home: TempDir,
+    path: OsString,
+    /// Where commands are run.
+    folder: PathBuf,
+}
+
+impl Desk {
+    /// One with the tools of a language; nothing, and why, where they could not be had.
+    fn of(language: &str) -> Option<Self> {
+        let mut path: Vec<PathBuf> = std::env::split_paths(&programs::path().unwrap()).collect();
+        let tools = match language {
+            "rust" => None,
+            "js" | "ts" => Some(("npm", "node_modules/.bin")),
+            _ => Some(("pypi", "bin")),
+        };
+        if let Some((package, programs)) = tools {
+            path.insert(0, Package::find(package).unwrap()?.file(programs));
+        }
+        let home = tempfile::tempdir().unwrap();
+        // What is compiled here, the kernels of tests find compiled.
+        let cache = home.path().join("kelson");
+        std::fs::create_dir_all(target().join("tmp/compiled")).unwrap();
+        std::fs::create_dir(&cache).unwrap();
+        std::os::unix::fs::symlink(target().join("tmp/compiled"), cache.join("components"))
+            .unwrap();
+        Some(Self {
+            folder: home.path().to_owned(),
+            path: std::env::join_paths(path).unwrap(),
+            home,
+        })
+    }
+
+    fn command(&self, program: &str, arguments: &[&str]) -> Command {
+        let mut command = Cli::new(program, None, &self.folder).command(arguments);
+        command
+            .env("PATH", &self.path)
+            .env("XDG_CACHE_HOME", self.home.path())
+            .env("GOCACHE", target().join("tmp/go"))
+            .env("ZIG_GLOBAL_CACHE_DIR", target().join("tmp/zig"))
+            .env("ROOT", programs::workspace().unwrap());
+        command
+    }
+
+    /// Runs a line as a shell would; gives its exit code and all that it has printed.
+    fn attempt(&self, line: &str) -> (Option<i32>, String) {
+        let both = format!("exec 2>&1\n{line}");
+        let output = self.command("bash", &["-ec", &both]).output().unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        (output.status.code(), printed.into_owned())
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        let (code, printed) = self.attempt(line);
+        assert_eq!(code, Some(0), "$ {line}\n{printed}");
+        printed
+    }
+
+    /// Goes into a project. One in Rust finds built what the schedulers in the box stand on.
+    fn enter(&mut self, name: &str) {
+        self.folder = self.home.path().join(name);
+        if self.folder.join("Cargo.toml").is_file() {
+            let guests = target().join("guests").display().to_string();
+            self.run(&format!(
+                "cp $ROOT/Cargo.lock . && mkdir -p .kelson && ln -s '{guests}' .kelson/build"
+            ));
+        }
+    }
+
+    /// Goes into a copy of a project of this repository.
+    fn copy(&mut self, project: &str) {
+        self.folder = self.home.path().to_owned();
+        self.run(&format!(
+            "cp -r $ROOT/{project} copy && rm -rf copy/.kelson copy/frameworks"
+        ));
+        self.enter("copy");
+    }
+
+    /// Has the project's own test runner play its scenarios, with which its component must agree.
+    fn test_natively(&self) {
+        let toolchain = std::fs::read(self.folder.join(".kelson/sdk/toolchain.json")).unwrap();
+        let toolchain: Value = serde_json::from_slice(&toolchain).unwrap();
+        if let Some(tests) = toolchain["tests"].as_str() {
+            self.run(&format!(
+                "KELSON_COMPONENT=$(echo $PWD/frameworks/*.wasm) {tests}"
+            ));
+        }
+    }
+}
+
+fn target() -> PathBuf {
+    let programs = programs::folder().unwrap();
+    programs.parent().map(Path::to_owned).unwrap()
+}
+
+/// A new project is certified, does as those of all other languages do, and runs under git.
+fn from_an_empty_folder(language: &str) -> Option<Desk> {
+    let mut desk = Desk::of(language)?;
+    desk.run(&format!("kelson framework new --lang {language} my-kind"));
+    desk.enter("my-kind");
+    println!(
+        "{}",
+        desk.run("kelson framework certify --level production")
+    );
+    desk.run(
+        "kelson framework test --component frameworks/my-kind.wasm \
+         $ROOT/tests/languages/scenarios/*.yaml",
+    );
+    desk.run("git add -A && git -c user.name=Ada -c user.email=ada@example.org commit -qm first");
+    let dev = Dev::builder().repo(&desk.folder).start().unwrap();
+    let is_healthy = |now: &Value| {
+        let first = status::object(now, "MyKind/first");
+        first.is_some_and(|it| it["health"] == "Healthy" && it["tasks"]["running"] == 2)
+    };
+    dev.wait_until("two tasks run", DEADLINE, is_healthy)
+        .unwrap();
+    let top = dev.cli().json(&["framework", "top"]).unwrap();
+    let seat = &top["items"][0];
+    assert_eq!(
+        (&seat["seat"], &seat["void"]),
+        (&json!("my-kind@default"), &json!(0))
+    );
+    for figure in ["turns", "fuel", "memory", "restores"] {
+        assert!(seat[figure].as_u64() > Some(0), "{top}");
+    }
+    Some(desk)
+}
+
+fn certify_example(language: &str, example: &str) {
+    if let Some(mut desk) = Desk::of(language) {
+        desk.copy(&format!("examples/schedulers/{example}"));
+        println!(
+            "{}",
+            desk.run("kelson framework certify --level production")
+        );
+    }
+}
+
+/// Its scenario has it call each function of the treaty.
+fn probe(language: &str, checks: &str) {
+    if let Some(mut desk) = Desk::of(language) {
+        desk.copy(&format!("tests/languages/{language}"));
+        desk.run("kelson framework test");
+        desk.test_natively();
+        desk.run(checks);
+    }
+}
+
+/// Both in one: they are built in the same place, under the same name.
+#[test]
+fn rust_goes_from_an_empty_folder_to_a_cluster_and_its_example_is_certified() {
+    let desk = from_an_empty_folder("rust").unwrap();
+    let inspected = desk.run("kelson framework inspect frameworks/my-kind.wasm");
+    assert!(
+        inspected.contains("kind       MyKind: count"),
+        "{inspected}"
+    );
+    let (code, said) = desk.attempt(
+        "sed -i s/m2/m1/ scenarios/restart.out
+         kelson framework test --component frameworks/my-kind.wasm",
+    );
+    assert_eq!(code, Some(1), "{said}");
+    assert!(
+        said.contains("restart.out: line 4 of the transcript"),
+        "{said}"
+    );
+    certify_example("rust", "farm");
+}
+
+#[test]
+fn a_scheduler_in_rust_is_played_natively_and_its_component_must_agree() {
+    let desk = Desk::of("rust").unwrap();
+    let with = |package: &str| {
+        let file = desk.folder.join(package);
+        std::fs::write(&file, crate::frameworks::component(package)).unwrap();
+        let mut kelson = desk.command("kelson", &[]);
+        kelson.env("KELSON_COMPONENT", file);
+        Harness::start_with(kelson).unwrap()
+    };
+    let scenario = |running: u32| {
+        json!({"steps": [
+            {"agents": {}},
+            {"apply": {"kind": "Flock", "name": "tits", "spec": {"birds": 2}}},
+            {"invalid": {"kind": "Flock", "spec": {"run": {"command": "ostrich"}}, "says": "fly"}},
+            {"call": {"verb": "feed", "arguments": {"seeds": 3}, "answer": {"seeds": 3}}},
+            {"expect": {"workload": "tits", "running": running}},
+        ]})
+    };
+    let play =
+        |harness: &Harness, running| harness.play::<kelson_test_birds::Birds>(&scenario(running));
+    let harness = with("kelson-test-birds");
+    assert!(play(&harness, 2).unwrap().contains("tits.1 starts on m1"));
+    let failure = play(&harness, 3).unwrap_err();
+    assert_eq!(
+        failure,
+        "the scenario/steps/4: of tits, `running` is 2, not 3"
+    );
+    let failure = play(&with("kelson-test-songbirds"), 2).unwrap_err();
+    assert!(failure.contains("does not agree"), "{failure}");
+}
+
+#[test]
+fn a_tool_that_is_missing_is_named_with_the_command_that_brings_it() {
+    let desk = Desk::of("rust").unwrap();
+    let (code, said) = desk.attempt(
+        "kelson framework new --lang python lamps && cd lamps
+         PATH=$(dirname $(command -v kelson)) kelson framework build",
+    );
+    assert_eq!(code, Some(2), "{said}");
+    let told = "componentize-py is missing: pip install componentize-py==";
+    assert!(said.contains(told), "{said}");
+}
+
+#[test]
+fn python_goes_from_an_empty_folder_to_a_cluster() {
+    from_an_empty_folder("python").inspect(Desk::test_natively);
+}
+
+#[test]
+fn javascript_goes_from_an_empty_folder_to_a_cluster() {
+    from_an_empty_folder("js").inspect(Desk::test_natively);
+}
+
+#[test]
+fn typescript_goes_from_an_empty_folder_to_a_cluster() {
+    from_an_empty_folder("ts").inspect(Desk::test_natively);
+}
+
+#[test]
+fn go_goes_from_an_empty_folder_to_a_cluster() {
+    from_an_empty_folder("go").inspect(Desk::test_natively);
+}
+
+#[test]
+fn c_goes_from_an_empty_folder_to_a_cluster() {
+    from_an_empty_folder("c");
+}
+
+#[test]
+fn the_example_in_python_is_certified() {
+    certify_example("python", "cron");
+}
+
+#[test]
+fn the_example_in_typescript_is_certified() {
+    certify_example("ts", "night-shift");
+}
+
+#[test]
+fn the_example_in_go_is_certified() {
+    certify_example("go", "gang");
+}
+
+#[test]
+fn the_example_in_c_is_certified() {
+    certify_example("c", "sentinel");
+}
+
+#[test]
+fn the_probe_in_python_calls_all_of_the_treaty() {
+    probe("python", "mypy && mypy --strict .kelson/sdk/kelson");
+}
+
+#[test]
+fn the_probe_in_javascript_calls_all_of_the_treaty() {
+    probe(
+        "js",
+        "types=$(dirname $(command -v tsc))/../@types
+         tsc --typeRoots $types && tsc --typeRoots $types -p .kelson/sdk",
+    );
+}
+
+#[test]
+fn the_probe_in_go_calls_all_of_the_treaty() {
+    probe("go", "go vet ./... && cd .kelson/sdk && go vet ./...");
+}
+
+#[test]
+fn the_probe_in_c_calls_all_of_the_treaty() {
+    let sources = "*.c .kelson/sdk/{src,libc}/*.c .kelson/sdk/generated/framework.c";
+    let strict = "python-zig cc @compile_flags.txt -Werror -nostdlib -s -Wl,--no-entry";
+    probe("c", &format!("{strict} -o strict.wasm {sources}"));
+}

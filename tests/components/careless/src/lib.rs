@@ -1,0 +1,89 @@
+//! Keeps twenty tasks running, and fails the check of certification that its configuration names.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kelson_sdk::{
+    Backoff, Framework, Imports, KillReason, Slots, Span, Spec, Task, TaskState, Treaty, Work,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// Whether this instance has looked at a workload.
+static HAS_LOOKED: AtomicBool = AtomicBool::new(false);
+
+#[derive(Deserialize, JsonSchema)]
+struct Careless {}
+
+#[derive(JsonSchema)]
+struct Config {
+    /// The check.
+    #[expect(dead_code, reason = "it is read as JSON")]
+    fails: String,
+}
+
+impl Spec for Careless {
+    fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        let is_first = !HAS_LOOKED.swap(true, Ordering::Relaxed);
+        let (id, tasks, cluster) = (work.row.id, work.tasks.clone(), work.cluster);
+        let is_crowded = cluster.workloads().nth(100).is_some();
+        let has_to_go = |task: &&Task| {
+            task.is_agent_lost || task.deadline.is_some() || cluster.is_draining(task.agent)
+        };
+        let mut slots = Slots::count(20);
+        let config = work.turn.read.config();
+        match config.get("fails").and_then(|it| it.as_str()).unwrap_or("") {
+            "scenarios" => return Ok(()),
+            "rests" => work.wake_at(work.turn.now + 500),
+            "restored" if is_first => work.turn.note(id, "hello"),
+            "unknown-numbers" if Imports.workloads(0).workload_flags.iter().any(|it| *it > 1) => {
+                work.turn.note(id, "it is gone");
+            }
+            "no-launch-too-many" => {
+                let first = tasks.first().filter(|it| it.state == TaskState::Staging);
+                if first.is_some_and(|it| work.has_passed(Span(2000), it.state_since)) {
+                    work.start(work.row.generation, &[0.into()]);
+                    return Ok(());
+                }
+            }
+            "refusals" => {
+                if !work.turn.refusals().is_empty() {
+                    work.keep("sulks", &true);
+                }
+                if work.kept::<bool>("sulks")?.is_some() {
+                    return Ok(());
+                }
+            }
+            "backs-off" => {
+                slots = slots.backoff(Backoff {
+                    max: Span(1000),
+                    ..Backoff::default()
+                });
+            }
+            "no-leaks" if tasks.is_empty() => work.turn.set_state(work.name(), b"seen"),
+            "drain" | "preemption" if tasks.iter().any(has_to_go) => return Ok(()),
+            "low-limits" if work.turn.read.limit("operations") < Some(100) => return Ok(()),
+            "many-rows" if is_crowded => std::process::abort(),
+            "entry-sizes"
+                if is_crowded && id == 1 && tasks.is_empty() && work.turn.offers().count() > 0 =>
+            {
+                slots.keep(work);
+                (0..300).for_each(|_| work.turn.note(id, "x".repeat(1000)));
+                return Ok(());
+            }
+            "upgrade" if is_first => {
+                for task in tasks.iter().filter(|task| task.is_live()) {
+                    work.kill(task.id, KillReason::Replaced);
+                }
+            }
+            _ => {}
+        }
+        slots.keep(work);
+        Ok(())
+    }
+}
+
+kelson_sdk::export_framework!(
+    Carelessness = Framework::new("careless", "1")
+        .kind::<Careless>()
+        .config::<Config>()
+);

@@ -1,0 +1,209 @@
+// What the SDK promises beyond the scenarios that all languages share.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Backoff, Slots, UserError, framework, ms, s } from "#kelson";
+import { play } from "#kelson/testing";
+import { Alarms } from "./.kelson/sdk/src/alarms.js";
+import { Cluster } from "./.kelson/sdk/src/cluster.js";
+import { FUEL } from "./.kelson/sdk/src/fuel.js";
+
+/** @import { Kind } from "#kelson" */
+
+// These frameworks are not the probe, so its component cannot agree with them.
+delete process.env.KELSON_COMPONENT;
+
+const spec = { count: s.integer({ default: 1 }) };
+const agents = { agents: { count: 2 } };
+
+/** @param {Omit<Kind<typeof spec, {}>, "spec">} kind */
+const lamps = (kind) => framework({ name: "lamps", version: "1" }).kind("Lamp", { spec, ...kind });
+/** @param {string} name */
+const apply = (name, count = 1) => ({ apply: { kind: "Lamp", name, spec: { count } } });
+
+test("an exception says what, about which workload, and where", () => {
+  const broken = lamps({ tend: (work) => void work.tasks[0].id });
+  assert.throws(
+    () => play(broken, { steps: [apply("hall")] }),
+    /TypeError: .* \(about Lamp\/hall\) at .*sdk\.test\.js:\d+/,
+  );
+});
+
+test("an async tend is refused", () => {
+  const late = lamps({ async tend() {} });
+  assert.throws(() => play(late, { steps: [apply("hall")] }), /tend must not be async/);
+});
+
+test("validate has no clock", () => {
+  const timed = lamps({ tend() {}, validate: () => void Date.now() });
+  assert.throws(() => play(timed, { steps: [apply("hall")] }), /Date works in turns and verbs/);
+});
+
+test("a look that the turn cannot hold is taken back, and comes again whole", () => {
+  const wordy = lamps({
+    tend(work) {
+      if (!work.kept("told", s.boolean()).set(true)) return;
+      for (let line = 0; line < work.spec.count; line++) work.note(`line ${line}`);
+    },
+  });
+  const bell = wordy.call("ring", (seat) => {
+    for (const workload of seat.workloads()) seat.keptOf(workload, "told", s.boolean()).delete();
+  });
+  const transcript = play(bell, {
+    limits: { operations: 16 },
+    steps: [apply("a", 5), apply("b", 13), { call: { verb: "ring" } }],
+  });
+  assert.equal(transcript.match(/line 12/g)?.length, 2);
+  assert.equal(transcript.match(/line 4/g)?.length, 4);
+});
+
+test("a look that no turn can hold makes its workload Degraded", () => {
+  const wordy = lamps({
+    tend(work) {
+      for (let line = 0; line < 17; line++) work.note("line");
+    },
+  });
+  const expect = { workload: "hall", health: "Degraded", says: "more than one turn holds" };
+  play(wordy, { limits: { operations: 16 }, steps: [apply("hall"), { expect }] });
+});
+
+test("tasks that cannot start together in any turn do not start in parts", () => {
+  const gang = lamps({
+    tend: (work) => void Slots.count(work.spec.count).startWith({ together: {} }).keep(work),
+  });
+  const expect = { workload: "hall", running: 0, says: "20 tasks cannot start together" };
+  play(gang, { limits: { operations: 16 }, steps: [agents, apply("hall", 20), { expect }] });
+});
+
+test("rows that a turn has no fuel for wait, and no task is started twice meanwhile", (t) => {
+  const usual = { ...FUEL };
+  t.after(() => Object.assign(FUEL, usual));
+  // Launches cost nothing, so that all rows come at once; a turn takes one part of them in.
+  Object.assign(FUEL, { turn: 100 * FUEL.newRow, wish: 0 });
+  const catchUp = t.mock.method(Cluster.prototype, "catchUp");
+  const eager = lamps({
+    tend(work) {
+      const { length } = work.tasks;
+      const slots = Array.from({ length: work.spec.count - length }, (_, at) => length + at);
+      work.start(slots, { together: {} });
+    },
+  });
+  const expect = { workload: "hall", started: 300 };
+  const large = { agents: { cpus: 64, memory: "64Gi" } };
+  play(eager, { steps: [large, apply("hall", 300), { expect }] });
+  assert.ok(catchUp.mock.calls.some(({ result }) => result === 128 * FUEL.newRow));
+});
+
+test("a workload that has read another is tended when that one changes", () => {
+  const follower = lamps({
+    tend(work) {
+      const leader = work.seat.workload("Lamp/leader");
+      const count = leader && work.name !== "leader" ? work.seat.tasksOf(leader).length : 0;
+      Slots.count(work.spec.count + count).keep(work);
+    },
+  });
+  const expect = { workload: "hall", running: 3 };
+  play(follower, { steps: [agents, apply("hall", 0), apply("leader", 3), { expect }] });
+});
+
+test("nothing is done of a call that ends in a UserError", () => {
+  const torn = lamps({
+    tend() {},
+    calls: {
+      dim(work) {
+        work.kept("dimmed", s.boolean()).set(true);
+        throw new UserError("it is too dark");
+      },
+    },
+    queries: { dimmed: (work) => work.kept("dimmed", s.boolean()).get() ?? false },
+  });
+  const steps = [
+    apply("hall"),
+    { call: { verb: "dim", arguments: { name: "hall" }, error: "it is too dark" } },
+    { query: { verb: "dimmed", arguments: { name: "lamp/hall" }, answer: false } },
+  ];
+  play(torn, { steps });
+});
+
+test("a launch whose kept value has no room rests until it has", () => {
+  const bulky = lamps({
+    tend(work) {
+      if (work.tasks.length > 0 || work.start([0]).started.length === 0) return;
+      work.kept("launched", s.string()).set("x".repeat(600));
+    },
+  });
+  const steps = [
+    { agents: { count: 1 } },
+    apply("a"),
+    apply("b"),
+    { expect: { workload: "b", started: 0, says: "remove workloads" } },
+    { remove: "a" },
+    { expect: { workload: "b", started: 1 } },
+  ];
+  play(bulky, { limits: { state: "1Ki" }, steps });
+});
+
+test("a message to a task that has ended does not undo a hearing", () => {
+  const polite = lamps({
+    tend(work) {
+      if (work.tasks.length === 0) work.start([0, 1]);
+      work.say({ health: "healthy", message: `heard ${work.kept("heard", s.boolean()).get()}` });
+    },
+    hear(work) {
+      work.kept("heard", s.boolean()).set(true);
+      for (const task of work.tasks) work.send(task, "thanks");
+    },
+  });
+  const steps = [
+    agents,
+    apply("hall"),
+    { exit: { task: "hall.0", code: 0 } },
+    { say: { task: "hall.1", body: 5 } },
+    { expect: { workload: "hall", says: "heard true" } },
+  ];
+  play(polite, { steps });
+});
+
+test("slots that wait together do so with the priority of the first start", () => {
+  const ranked = lamps({
+    tend(work) {
+      if (work.tasks.length > 0) return;
+      const priorities = work.name === "urgent" ? [9, -9] : [0];
+      priorities.forEach((priority, slot) => work.start([slot], { priority }));
+    },
+  });
+  const large = ["usual", "urgent"].map((name) => ({
+    apply: { kind: "Lamp", name, spec: { resources: { cpus: 4 } } },
+  }));
+  const expect = { workload: "urgent", slots: [0] };
+  play(ranked, { steps: [...large, { agents: { count: 1 } }, { expect }] });
+});
+
+test("an alarm that has rung is set again where the clock went back before the look", () => {
+  const alarms = new Alarms();
+  alarms.follow(1, undefined, 100);
+  assert.deepEqual(alarms.take(100), [1]);
+  alarms.follow(1, 100, 100);
+  assert.equal(alarms.next, 100);
+});
+
+test("pauses grow by the factor up to the longest", () => {
+  const usual = new Backoff();
+  const pauses = [3, 1, 2, 1000, 2 ** 32].map((attempts) => usual.pause(attempts));
+  assert.deepEqual(pauses, [1322, 1000, 1150, 300_000, 300_000]);
+  assert.equal(new Backoff({ initial: 1, max: 10 }).pause(3), 3);
+  assert.equal(new Backoff({ factor: 1 }).pause(2 ** 32), 1000);
+});
+
+test("a schema fills in defaults, reads quantities, and says where a value is wrong", () => {
+  const schema = s.object({
+    every: s.duration({ default: "1m30s" }),
+    sizes: s.record(s.array(s.bytes())),
+    backoff: s.backoff(),
+  });
+  const { every, sizes, backoff } = schema.parse({ sizes: { a: ["2Ki"] } });
+  assert.deepEqual([every, sizes, backoff.max], [90_000, { a: [2048] }, ms("5m")]);
+  assert.throws(() => schema.parse({}), { message: "/sizes: is missing" });
+  assert.throws(() => schema.parse({ sizes: { "a/b": ["2"] } }), /\/sizes\/a~1b\/0: write a size/);
+  assert.throws(() => schema.parse({ sizes: {}, backoff: { max: "5ms" } }), /\/backoff\/max: must/);
+});

@@ -1,0 +1,113 @@
+"""What the SDK does where a turn has too little room, or the author's code fails."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import pytest
+from kelson import Change, Framework, Health, Json, Message, Spec, Together, Work, testing
+
+
+@dataclass(frozen=True)
+class Eager(Spec):
+    keys: int = 0
+    gang: int = 0
+    divisor: int = 1
+
+    def tend(self, work: Work) -> None:
+        for key in range(self.keys // self.divisor):
+            work.keep(str(key), key)
+        if not work.tasks:
+            work.start(range(self.gang), together=Together(self.gang))
+        work.say(Health.HEALTHY, f"heard {work.kept('heard', list[int])}")
+
+    def hear(self, change: Change, messages: Sequence[Message]) -> None:
+        heard = change.kept("heard", list[int]) or []
+        change.keep("heard", heard + [message.number for message in messages])
+        for message in messages:
+            change.send(message.task, message.number)
+
+
+def play_with_16_operations(*steps: Json) -> str:
+    scenario = {"limits": {"operations": 16}, "steps": [{"agents": {"cpus": 64}}, *steps]}
+    return testing.play(Framework("eager", "1", kinds=[Eager]), scenario)
+
+
+def apply(**spec: int) -> Json:
+    return {"apply": {"kind": "Eager", "name": "one", "spec": spec}}
+
+
+def test_a_look_may_take_most_of_a_turn_and_is_cleared_away_in_parts() -> None:
+    play_with_16_operations(
+        apply(keys=12, gang=12),
+        {"expect": {"workload": "one", "running": 12, "health": "Healthy"}},
+        {"remove": "one"},
+    )
+
+
+@pytest.mark.parametrize("spec", [{"keys": 17}, {"gang": 17}], ids=str)
+def test_a_look_that_no_turn_holds_says_so(spec: dict[str, int]) -> None:
+    assert "more at once than a turn" in play_with_16_operations(apply(**spec))
+
+
+def test_messages_that_a_turn_has_no_room_for_are_heard_once_and_in_order(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    exchange, numbers = testing._Session._exchange, list(range(1, 41))
+
+    # A scenario says one thing in a step.
+    def multiply(session: testing._Session, line: Json) -> Json:
+        answer = exchange(session, line)
+        if line.get("import") == "tables.messages" and (tasks := answer["result"]["task"]):
+            return {"result": {"task": tasks * 40, "message": numbers, "body": ["null"] * 40}}
+        return answer
+
+    monkeypatch.setattr(testing._Session, "_exchange", multiply)
+    transcript = play_with_16_operations(
+        apply(gang=1),
+        {"say": {"task": "one.0", "body": 0}},
+        {"expect": {"workload": "one", "says": f"heard {numbers}"}},
+    )
+    assert transcript.count("is told") == 40
+
+
+def test_an_exception_is_told_with_its_place() -> None:
+    told = r"ZeroDivisionError.*\(at test_turns.py:\d+ in tend\)"
+    with pytest.raises(AssertionError, match=told) as failure:
+        play_with_16_operations(apply(divisor=0))
+    assert isinstance(failure.value.__cause__, ZeroDivisionError)
+
+
+@dataclass(frozen=True)
+class Bulky(Spec):
+    def tend(self, work: Work) -> None:
+        if not work.tasks and work.start([0, 1]).launched:
+            work.keep("launched", "x" * 600)
+        work.say(Health.HEALTHY, f"heard {work.kept('heard', int)}")
+
+    def hear(self, change: Change, messages: Sequence[Message]) -> None:
+        change.keep("heard", messages[-1].body)
+        for task in change.tasks:
+            change.send(task, "thanks")
+
+
+def play_with_little_state(*steps: Json) -> None:
+    first: list[Json] = [{"agents": {}}, {"apply": {"kind": "Bulky", "name": "one", "spec": {}}}]
+    scenario = {"limits": {"state": "1Ki"}, "steps": [*first, *steps]}
+    testing.play(Framework("bulky", "1", kinds=[Bulky]), scenario)
+
+
+def test_a_launch_whose_kept_value_has_no_room_rests_until_it_has() -> None:
+    play_with_little_state(
+        {"apply": {"kind": "Bulky", "name": "two", "spec": {}}},
+        {"expect": {"workload": "two", "started": 0, "says": "remove workloads"}},
+        {"remove": "one"},
+        {"expect": {"workload": "two", "started": 2}},
+    )
+
+
+def test_a_message_to_a_task_that_has_ended_does_not_undo_a_hearing() -> None:
+    play_with_little_state(
+        {"exit": {"task": "one.0", "code": 0}},
+        {"say": {"task": "one.1", "body": 5}},
+        {"expect": {"workload": "one", "says": "heard 5"}},
+    )

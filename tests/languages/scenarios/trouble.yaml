@@ -1,0 +1,28 @@
+# What `Slots` does about tasks and machines that fail, which is the same in every language.
+steps:
+  - agents: {count: 3}
+  - refuse: 1
+  - apply: {kind: MyKind, name: hall, spec: {count: 2, resources: {cpus: 1}}}
+  - wait: 10s
+  - exit: {task: hall.0, code: 3}
+  - wait: 2s
+  - exit: {task: hall.0, code: 3}
+  - wait: 2s
+  - exit: {task: hall.0, code: 3}
+  - expect: {workload: hall, health: Degraded, reason: CrashLoop}
+  - failover
+  - wait: 2m
+  - sick: hall.1
+  - wait: 10s
+  - drain: m1
+  - wait: 30s
+  - resume: m1
+  - cut: m2
+  - wait: 10s
+  - mend: m2
+  - wait: 10s
+  - preempt: m2
+  - wait: 1m
+  - lose: m3
+  - wait: 10s
+  - expect: {workload: hall, agents: [m1, m1], health: Healthy}

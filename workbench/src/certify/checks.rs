@@ -1,0 +1,429 @@
+//! The checks. Each says why it does not hold.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kelson_kernel_core::TaskRef;
+use kelson_kernel_core::port::SchedulerHost as _;
+use kelson_kernel_core::round::plan_query;
+use kelson_model::object::ObjectKey;
+use kelson_model::quantity::{Bytes, Millis};
+
+use super::certificate::{Cost, Terms};
+use super::sample::{Sample, follow};
+use crate::scenario::{Manifest, Play, Scenario, Step, Subject, Way};
+
+const MINUTE: Millis = Millis(60_000);
+/// Turns in an hour in which nothing happens.
+const IDLE_TURNS: u64 = 3600;
+/// Tries in ten minutes, for each task that a workload has at a time.
+const TRIES: usize = 200;
+/// Agents of one sample that are taken away, one after the other.
+const TAKEN: usize = 3;
+const LOW_OPERATIONS: u32 = 16;
+const ROWS: usize = 5000;
+/// Classes of memory, in MiB.
+const MEMORY: [u64; 6] = [4, 16, 64, 128, 256, 512];
+
+type Finding = Result<(), String>;
+
+/// One component under its checks.
+pub(super) struct Trial<'a> {
+    subject: &'a Subject,
+    terms: Terms<'a>,
+    samples: Vec<Sample>,
+    /// What came of many rows, and how many of the turns were full.
+    crowd: OnceCell<Result<(Cost, u64), String>>,
+}
+
+impl<'a> Trial<'a> {
+    pub(super) fn new(subject: &'a Subject, terms: Terms<'a>) -> Self {
+        let samples = terms.scenarios.iter();
+        Self {
+            subject,
+            terms,
+            samples: samples.flat_map(|it| Sample::of(subject, it)).collect(),
+            crowd: OnceCell::new(),
+        }
+    }
+
+    /// The sample of a kind that takes the least time.
+    fn quickest(&self, kind: &str) -> Option<&Sample> {
+        let samples = self.samples.iter().filter(|it| it.kinds.contains(kind));
+        // A verb reaches one workload, and none of its copies.
+        let calls = |it: &Sample| {
+            it.scenario
+                .steps
+                .iter()
+                .any(|it| matches!(it, Step::Call(_)))
+        };
+        samples.min_by_key(|sample| (calls(sample), sample.span))
+    }
+
+    fn in_ways(&self, ways: &[Way]) -> Finding {
+        let mut scenarios = self.terms.scenarios.iter();
+        let failure = scenarios.find_map(|it| self.subject.compare(it, ways).failure);
+        failure.map_or(Ok(()), Err)
+    }
+
+    fn of_each_sample(&self, check: impl Fn(&Sample) -> Finding) -> Finding {
+        self.samples.iter().try_for_each(|sample| {
+            let last = sample.scenario.steps.len().saturating_sub(1);
+            let place = sample.scenario.place(&format!("/steps/{last}"));
+            check(sample).map_err(|why| format!("played up to {place}: {why}"))
+        })
+    }
+
+    fn performed(&self, scenario: &'a Scenario) -> Result<Play<'a>, String> {
+        let mut play = Play::new(self.subject, scenario, Way::Warm);
+        play.perform().map(|()| play)
+    }
+
+    pub(super) fn scenarios(&self) -> Finding {
+        for scenario in self.terms.scenarios {
+            let verdict = self.subject.compare(scenario, &[]);
+            verdict
+                .against_golden(scenario)
+                .failure
+                .map_or(Ok(()), Err)?;
+        }
+        let kinds = self.subject.description.kinds.iter();
+        match kinds
+            .map(|it| &it.kind)
+            .find(|it| self.quickest(it).is_none())
+        {
+            Some(kind) => Err(format!(
+                "in no scenario a task of a {kind} runs after a step"
+            )),
+            None if self.samples.is_empty() => Err("in no scenario a task runs".to_owned()),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn deterministic(&self) -> Finding {
+        self.terms.scenarios.iter().try_for_each(|scenario| {
+            let end = || self.performed(scenario).map(|play| play.cluster.hash());
+            let place = scenario.place("");
+            ensure(end()? == end()?, || {
+                format!("{place}: two plays end otherwise")
+            })
+        })
+    }
+
+    pub(super) fn rests(&self) -> Finding {
+        self.of_each_sample(|sample| {
+            let mut play = sample.play(self.subject, |_| ())?;
+            play.witness.seen().turns = 0;
+            for minutes in 1..=60 {
+                play.pass(MINUTE)?;
+                let turns = play.witness.seen().turns;
+                ensure(turns <= IDLE_TURNS, || {
+                    format!("left alone, it takes {turns} turns in {minutes} minutes")
+                })?;
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn restored(&self) -> Finding {
+        let sometimes = (1..=self.terms.seeds).map(Way::Sometimes);
+        self.in_ways(
+            &[Way::Restored]
+                .into_iter()
+                .chain(sometimes)
+                .collect::<Vec<_>>(),
+        )
+    }
+
+    pub(super) fn unknown_numbers(&self) -> Finding {
+        self.in_ways(&[Way::Unknown])
+    }
+
+    pub(super) fn no_launch_too_many(&self) -> Finding {
+        self.of_each_sample(|sample| {
+            let peaks = |slow| -> Result<BTreeMap<ObjectKey, usize>, String> {
+                let mut play = sample.play(self.subject, |play| play.slow = slow)?;
+                play.pass(MINUTE)?;
+                let count = play.witness.seen().unoffered;
+                ensure(count == 0, || format!("{count} launches are not what was offered"))?;
+                Ok(play.transcript.peaks)
+            };
+            let meant = peaks(Millis(0))?;
+            peaks(Millis(5000))?.into_iter().try_for_each(|(key, found)| {
+                let (name, meant) = (&key.name, meant.get(&key).copied().unwrap_or(0));
+                ensure(found <= meant, || {
+                    format!("where they start slowly, {name} has {found} tasks at a time, not {meant}")
+                })
+            })
+        })
+    }
+
+    pub(super) fn refusals(&self) -> Finding {
+        self.of_each_sample(|sample| {
+            let tasks = |refusals| -> Result<(usize, usize), String> {
+                let mut play =
+                    sample.play(self.subject, |it| it.witness.seen().refusals = refusals)?;
+                play.pass(minutes(5))?;
+                Ok((
+                    play.transcript.started.values().sum(),
+                    play.running().count(),
+                ))
+            };
+            let ((started, running), (meant, meant_running)) = (tasks(3)?, tasks(0)?);
+            ensure(started >= meant || running >= meant_running, || {
+                format!(
+                    "{running} tasks run, not {meant_running}, after three launches were refused"
+                )
+            })
+        })
+    }
+
+    pub(super) fn backs_off(&self) -> Finding {
+        self.of_each_sample(|sample| {
+            let mut play = sample.play(self.subject, |_| ())?;
+            play.transcript.started.clear();
+            play.is_crashing = true;
+            for _ in 0..10 {
+                let passed = play.pass(MINUTE);
+                for (key, peak) in &play.transcript.peaks {
+                    let (name, tries) = (&key.name, play.transcript.started_of(key));
+                    ensure(tries <= TRIES * peak, || {
+                        format!("all tasks of {name} fail, and {tries} are started for its {peak}")
+                    })?;
+                }
+                passed?;
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn no_leaks(&self) -> Finding {
+        let emptied = |play: &mut Play<'_>| -> Result<Vec<String>, String> {
+            play.remove(play.workloads())?;
+            play.pass(minutes(10))?;
+            let seat = play.record();
+            let wanted = seat.map_or(0, |seat| seat.demand.len());
+            ensure(wanted == 0, || {
+                "offers are wanted for workloads that are gone".to_owned()
+            })?;
+            Ok(seat
+                .iter()
+                .flat_map(|seat| seat.pairs.keys().cloned())
+                .collect())
+        };
+        self.of_each_sample(|sample| {
+            let mut play = sample.play(self.subject, |_| ())?;
+            let before = emptied(&mut play)?;
+            let again = sample.scenario.steps.iter().filter_map(|step| match step {
+                Step::Apply(manifest) => Some(Step::Apply(Manifest {
+                    name: format!("{:.50}-again", manifest.name),
+                    ..manifest.clone()
+                })),
+                other => matches!(other, Step::Wait(_)).then(|| other.clone()),
+            });
+            let same = sample.scenario.steps.iter().cloned();
+            let same = same.filter(|step| !matches!(step, Step::Agents(_)));
+            follow(&mut play, same)?;
+            emptied(&mut play)?;
+            follow(&mut play, again)?;
+            let after = emptied(&mut play)?;
+            let new = after.iter().find(|key| !before.contains(key));
+            match new.filter(|_| after.len() > before.len()) {
+                Some(key) => Err(format!(
+                    "the key '{key}' of its state outlives its workload"
+                )),
+                None => Ok(()),
+            }
+        })
+    }
+
+    pub(super) fn drain(&self) -> Finding {
+        self.taking_agents(Step::Drain, minutes(15))
+    }
+
+    pub(super) fn preemption(&self) -> Finding {
+        self.taking_agents(Step::Preempt, minutes(5))
+    }
+
+    /// Whoever loses tasks with an agent replaces them, or says something new.
+    fn taking_agents(&self, step: fn(String) -> Step, span: Millis) -> Finding {
+        self.of_each_sample(|sample| {
+            let mut play = sample.play(self.subject, |_| ())?;
+            let busy: BTreeSet<_> = play.running().map(TaskRef::agent).collect();
+            for agent in busy.into_iter().take(TAKEN) {
+                let agent = play.cluster.state.agents.get(&agent);
+                let Some(agent) = agent.map(|it| Arc::clone(&it.description)) else {
+                    continue;
+                };
+                let before = running(&play);
+                play.attach_like(&agent)?;
+                play.pass(MINUTE)?;
+                let said = play.transcript.statuses.clone();
+                follow(&mut play, [step(agent.name.clone()), Step::Wait(span)].into_iter())?;
+                let after = running(&play);
+                for (key, count) in before {
+                    let left = after.get(&key).copied().unwrap_or(0);
+                    let status = play.transcript.statuses.get(&key);
+                    ensure(left >= count || status != said.get(&key), || {
+                        let (name, status) = (&key.name, status.map_or("", String::as_str));
+                        format!(
+                            "without {}, {name} has {left} of its {count} tasks, and still is {status}",
+                            agent.name
+                        )
+                    })?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn low_limits(&self) -> Finding {
+        self.of_each_sample(|sample| {
+            let tasks = |sample: &Sample| -> Result<(usize, u32), String> {
+                let mut play = sample.play(self.subject, |play| play.copies = 3)?;
+                play.pass(minutes(5))?;
+                let together = play.witness.seen().together;
+                Ok((play.running().count(), together))
+            };
+            let (meant, together) = tasks(sample)?;
+            let operations = LOW_OPERATIONS + together.saturating_sub(1);
+            let mut low = sample.clone();
+            low.scenario.limits.operations = operations;
+            let (found, _) = tasks(&low)?;
+            ensure(found >= meant, || {
+                format!("with {operations} operations a turn {found} tasks run, not {meant}")
+            })
+        })
+    }
+
+    /// Has each kind crowded; gives the cost of the dearest.
+    fn crowd(&self) -> Result<(Cost, u64), String> {
+        let tried = self.crowd.get_or_init(|| {
+            let kinds = self.subject.description.kinds.iter();
+            let mut samples: Vec<_> = kinds.filter_map(|it| self.quickest(&it.kind)).collect();
+            samples.dedup_by(|one, other| std::ptr::eq(*one, *other));
+            let all: Result<Vec<_>, _> = samples.into_iter().map(|it| self.crowd_of(it)).collect();
+            let (costs, full): (Vec<Cost>, Vec<u64>) = all?.into_iter().unzip();
+            let dearest = costs.into_iter().max_by_key(|cost| cost.fuel_per_task);
+            Ok((
+                dearest.ok_or("in no scenario a task runs")?,
+                full.iter().sum(),
+            ))
+        });
+        tried.clone()
+    }
+
+    fn crowd_of(&self, sample: &Sample) -> Result<(Cost, u64), String> {
+        let copies = u32::try_from(ROWS.div_ceil(sample.rows)).unwrap_or(1);
+        let mut play = sample.play(self.subject, |play| play.copies = copies)?;
+        let seen = play.witness.seen().clone();
+        let (tasks, workloads) = (play.running().count(), play.workloads());
+        // A new leader, to whose instance all of it is news once a task has failed.
+        play.take(&Step::Failover)?;
+        let first = play.running().next().map(TaskRef::id);
+        first.into_iter().for_each(|it| play.cluster.exit(it, 1));
+        play.pass(Millis(0))?;
+        let state = &play.cluster.state;
+        let is_unanswered = |key: &&ObjectKey| {
+            let said = state.objects.get(*key).map_or(0, |it| it.status.generation);
+            said == 0 && play.transcript.started_of(key) == 0
+        };
+        if let Some(key) = workloads.iter().find(is_unanswered) {
+            return Err(format!("{} gets neither a task nor a status", key.name));
+        }
+        let memory = least_memory(&play).ok_or("no instance can be restored from them")?;
+        let started = play.transcript.started.values().sum::<usize>().max(1);
+        let cost = Cost {
+            rows: tasks + workloads.len(),
+            fuel_per_task: seen.fuel / u64::try_from(started).unwrap_or(1),
+            memory,
+        };
+        let full = play.witness.seen().full;
+        Ok((cost, full))
+    }
+
+    pub(super) fn many_rows(&self) -> Finding {
+        self.crowd().map(drop)
+    }
+
+    pub(super) fn entry_sizes(&self) -> Finding {
+        let (_, full) = self.crowd().map_err(|_| "many-rows has to hold first")?;
+        ensure(full == 0, || {
+            format!("{full} turns say more than an entry holds")
+        })
+    }
+
+    pub(super) fn cost(&self) -> Option<Cost> {
+        Some(self.crowd.get()?.as_ref().ok()?.0)
+    }
+
+    pub(super) fn upgrade(&self) -> Finding {
+        let previous = self.terms.previous.unwrap_or(self.subject);
+        let (old, new) = (&previous.description.name, &self.subject.description.name);
+        ensure(old == new, || format!("the one before is {old}, not {new}"))?;
+        ensure(previous.digest != self.subject.digest, || {
+            "the one before is this very component; copy it aside before a build".to_owned()
+        })?;
+        // A scenario may use what the one before does not know.
+        let is_known = |sample: &Sample| {
+            let play = sample.play(previous, |_| ());
+            play.is_ok_and(|play| play.running().next().is_some())
+        };
+        ensure(self.samples.iter().any(is_known), || {
+            "under the one before, no scenario comes to run a task".to_owned()
+        })?;
+        self.of_each_sample(|sample| {
+            if !is_known(sample) {
+                return Ok(());
+            }
+            let under = |next: &Subject| -> Result<(usize, usize), String> {
+                let mut play = sample.play(previous, |_| ())?;
+                play.install(next);
+                let framework = play.cluster.state.frameworks.get(&play.seat.framework);
+                if let Some((_, why)) = framework.and_then(|it| it.fault.as_ref()) {
+                    return Err(format!("it cannot take over: {why}"));
+                }
+                play.pass(MINUTE)?;
+                Ok((
+                    play.transcript.stopped,
+                    play.transcript.started.values().sum(),
+                ))
+            };
+            let (found, meant) = (under(self.subject)?, under(previous)?);
+            let (ended, started) = (
+                found.0.saturating_sub(meant.0),
+                found.1.saturating_sub(meant.1),
+            );
+            ensure(ended + started == 0, || {
+                format!("it ends {ended} tasks and starts {started} as it takes over")
+            })
+        })
+    }
+}
+
+/// The least of the classes of memory in which an instance is restored and takes a turn.
+pub(crate) fn least_memory(play: &Play<'_>) -> Option<Bytes> {
+    let mut request = plan_query(&play.cluster.state, &play.seat, play.cluster.now)?;
+    MEMORY.into_iter().map(|it| Bytes(it << 20)).find(|memory| {
+        request.limits.memory = *memory;
+        play.subject.host.turn(&request).is_ok()
+    })
+}
+
+/// How many tasks each workload has that have not ended.
+fn running(play: &Play<'_>) -> BTreeMap<ObjectKey, usize> {
+    let mut counts = BTreeMap::new();
+    for task in play.running() {
+        *counts.entry(task.object().clone()).or_default() += 1;
+    }
+    counts
+}
+
+fn minutes(count: u64) -> Millis {
+    Millis(count * MINUTE.0)
+}
+
+fn ensure(holds: bool, why_not: impl FnOnce() -> String) -> Finding {
+    holds.then_some(()).ok_or_else(why_not)
+}

@@ -1,0 +1,9 @@
+//! Certification: what a component must bear for each level. `docs/schedulers/certification.md`
+//! tells each check in a sentence.
+
+mod certificate;
+mod checks;
+mod sample;
+
+pub use certificate::{Certificate, Check, Cost, Level, Terms, certify};
+pub(crate) use checks::least_memory;

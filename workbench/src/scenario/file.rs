@@ -1,0 +1,256 @@
+//! What a scenario says, and how it is read. `docs/schedulers/scenarios.md` tells each step.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use kelson_model::framework::{Ceiling, Limits};
+use kelson_model::object::Health;
+use kelson_model::quantity::{Bytes, Millis};
+use kelson_reconciler_core::manifest::{MAX_FILE_BYTES, Spans, read_document};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use serde_path_to_error::Segment;
+
+/// Steps of one scenario.
+const MOST_STEPS: usize = 10_000;
+
+/// A scenario that was read.
+#[derive(Debug, Clone)]
+pub struct Scenario {
+    /// Its file, and where things stand there.
+    source: Option<(PathBuf, Spans)>,
+    pub(crate) config: Value,
+    pub(crate) limits: Limits,
+    /// Wall time at its start, in ms since 1970.
+    pub(crate) begins: u64,
+    pub(crate) steps: Vec<Step>,
+    /// Each step as a transcript tells it.
+    pub(crate) words: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    #[serde(default)]
+    config: Map<String, Value>,
+    #[serde(default)]
+    limits: Limits,
+    begins: Option<String>,
+    steps: Vec<Step>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) enum Step {
+    Agents(Agents),
+    Apply(Manifest),
+    Invalid {
+        kind: String,
+        spec: Value,
+        says: String,
+    },
+    Remove(String),
+    Wait(Millis),
+    Exit {
+        task: String,
+        #[serde(default)]
+        code: i32,
+    },
+    Sick(String),
+    Say {
+        task: String,
+        body: Value,
+    },
+    Slow(Millis),
+    Drain(String),
+    Resume(String),
+    Cut(String),
+    Mend(String),
+    Lose(String),
+    Preempt(String),
+    Refuse(u32),
+    Failover,
+    Call(Verb),
+    Query(Verb),
+    Expect(Expected),
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Agents {
+    pub(crate) count: u32,
+    pub(crate) cpus: u32,
+    pub(crate) memory: Bytes,
+    pub(crate) gpus: u8,
+    pub(crate) attributes: BTreeMap<String, String>,
+}
+
+impl Default for Agents {
+    fn default() -> Self {
+        Self {
+            count: 1,
+            cpus: 4,
+            memory: Bytes(8 << 30),
+            gpus: 0,
+            attributes: BTreeMap::new(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Manifest {
+    pub(crate) kind: String,
+    pub(crate) name: String,
+    #[serde(default)]
+    pub(crate) spec: Value,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Verb {
+    pub(crate) verb: String,
+    #[serde(default)]
+    pub(crate) arguments: Value,
+    pub(crate) answer: Option<Value>,
+    pub(crate) error: Option<String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Expected {
+    pub(crate) workload: String,
+    pub(crate) running: Option<usize>,
+    pub(crate) slots: Option<Vec<u32>>,
+    pub(crate) agents: Option<Vec<String>>,
+    pub(crate) started: Option<usize>,
+    pub(crate) health: Option<Health>,
+    pub(crate) reason: Option<String>,
+    pub(crate) says: Option<String>,
+}
+
+impl Scenario {
+    /// Reads a file of YAML, of 1 MiB at the most.
+    ///
+    /// # Errors
+    /// Says what is wrong, behind file, line and column.
+    pub fn read(file: &Path) -> Result<Self, String> {
+        let name = file.display();
+        let most = u64::try_from(MAX_FILE_BYTES).unwrap_or(u64::MAX);
+        let mut text = String::new();
+        std::fs::File::open(file)
+            .and_then(|open| open.take(most + 1).read_to_string(&mut text))
+            .map_err(|error| format!("cannot read {name}: {error}"))?;
+        let (value, spans) = read_document(&text)
+            .map_err(|(at, words)| format!("{name}:{}:{}: {words}", at.line, at.column))?;
+        Self::of(&value, Some((file.to_owned(), spans)))
+    }
+
+    /// Reads one that stands in no file.
+    pub(crate) fn of_value(value: &Value) -> Result<Self, String> {
+        Self::of(value, None)
+    }
+
+    fn of(value: &Value, source: Option<(PathBuf, Spans)>) -> Result<Self, String> {
+        let wrong = |pointer: &str, words: &str| format!("{}: {words}", place(&source, pointer));
+        let written: Written = serde_path_to_error::deserialize(value).map_err(|error| {
+            let part = |segment: &Segment| match segment {
+                Segment::Seq { index } => format!("/{index}"),
+                Segment::Map { key } | Segment::Enum { variant: key } => format!("/{key}"),
+                Segment::Unknown => String::new(),
+            };
+            let pointer: String = error.path().iter().map(part).collect();
+            let words = error.inner().to_string();
+            wrong(&pointer, &words.replace("unknown variant", "unknown word"))
+        })?;
+        if written.steps.len() > MOST_STEPS {
+            return Err(wrong("/steps", &format!("more than {MOST_STEPS} steps")));
+        }
+        if let Some(words) = Ceiling::default().objection(&written.limits, std::iter::empty()) {
+            return Err(wrong("/limits", &words));
+        }
+        let begins = written.begins.as_deref().unwrap_or("2026-01-01T00:00:00Z");
+        let begins = begins.parse::<jiff::Timestamp>().ok();
+        let begins = begins.and_then(|time| u64::try_from(time.as_millisecond()).ok());
+        let begins = begins.ok_or_else(|| wrong("/begins", "no time like 2026-01-01T00:00:00Z"))?;
+        let steps = value.get("steps").and_then(Value::as_array).into_iter();
+        let words = steps.flatten().zip(&written.steps).map(words).collect();
+        Ok(Self {
+            source,
+            config: written.config.into(),
+            limits: written.limits,
+            begins,
+            steps: written.steps,
+            words,
+        })
+    }
+
+    /// Its file, where it has one.
+    pub fn file(&self) -> Option<&Path> {
+        self.source.as_ref().map(|(file, _)| file.as_path())
+    }
+
+    /// Where something stands in it: `restart.yaml:7:5`.
+    pub(crate) fn place(&self, pointer: &str) -> String {
+        place(&self.source, pointer)
+    }
+}
+
+fn place(source: &Option<(PathBuf, Spans)>, pointer: &str) -> String {
+    match source {
+        Some((file, spans)) => {
+            let at = spans.key(pointer);
+            format!("{}:{}:{}", file.display(), at.line, at.column)
+        }
+        None => format!("the scenario{pointer}"),
+    }
+}
+
+fn words((written, step): (&Value, &Step)) -> String {
+    if let Step::Apply(Manifest { kind, name, .. }) = step {
+        return format!("apply {kind}/{name}");
+    }
+    match written.as_object().and_then(|step| step.iter().next()) {
+        Some((name, Value::String(text))) => format!("{name} {text}"),
+        Some((name, value)) => format!("{name} {value}"),
+        None => written.as_str().unwrap_or_default().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_is_wrong_is_told_with_line_and_column() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("a.yaml");
+        let long = format!("# {}", "x".repeat(2 * MAX_FILE_BYTES));
+        for (text, told) in [
+            (
+                "steps:\n  - wait: 1s\n  - wiat: 1s",
+                "a.yaml:3:5: unknown word `wiat`",
+            ),
+            (
+                "steps:\n  - expect: {workload: a, runing: 1}",
+                "a.yaml:2:27: unknown field",
+            ),
+            ("steps:\n  - wait: soon", "a.yaml:2:5: "),
+            ("begins: noon\nsteps: []", "a.yaml:1:1: no time"),
+            ("steps: []\nlimits: {memory: 8Gi}", "a.yaml:2:1: "),
+            ("steps: [", "a.yaml:"),
+            (long.as_str(), "at most 1048576"),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let fault = Scenario::read(&file).unwrap_err();
+            assert!(fault.contains(told), "{fault}");
+        }
+        let many = json!({"steps": vec!["failover"; 2 * MOST_STEPS]});
+        let fault = Scenario::of_value(&many).unwrap_err();
+        assert_eq!(fault, "the scenario/steps: more than 10000 steps");
+    }
+}

@@ -1,0 +1,178 @@
+//! What has happened in a play, as people read it. It is told from the state, not from what the
+//! scheduler says: what is refused or lost has not happened.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+
+use kelson_kernel_core::port::SeatId;
+use kelson_kernel_core::report::object_status;
+use kelson_kernel_core::{State, TaskRef};
+use kelson_model::id::{Index, TaskId};
+use kelson_model::object::ObjectKey;
+use kelson_model::quantity::Millis;
+use kelson_model::task::TaskState;
+use kelson_model::time::ClusterTime;
+
+/// Lines of one transcript; the play fails beyond.
+pub(super) const MOST_LINES: usize = 200_000;
+
+/// By how much a thing may come sooner or later: a new instance may need more turns for it.
+const SAME_TIME: Millis = Millis(500);
+
+/// The lines so far, and what they have told.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Transcript {
+    /// Each with its time; a step has none.
+    lines: Vec<(Option<ClusterTime>, String)>,
+    last_task: TaskId,
+    /// Tasks that have not ended, with their names and whether they were asked to.
+    live: BTreeMap<TaskId, (String, bool)>,
+    pub(crate) statuses: BTreeMap<ObjectKey, String>,
+    statuses_at: Index,
+    /// How many tasks each slot has had.
+    pub(crate) started: BTreeMap<(ObjectKey, u32), usize>,
+    /// How many were asked to end.
+    pub(crate) stopped: usize,
+    /// The most tasks that each workload has had at a time which were not asked to end.
+    pub(crate) peaks: BTreeMap<ObjectKey, usize>,
+}
+
+impl Transcript {
+    pub(super) fn step(&mut self, words: &str) {
+        self.lines.push((None, words.to_owned()));
+    }
+
+    pub(super) fn tell(&mut self, now: ClusterTime, line: String) {
+        self.lines.push((Some(now), line));
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lines.len()
+    }
+
+    /// How many tasks a workload has had.
+    pub(crate) fn started_of(&self, key: &ObjectKey) -> usize {
+        let slots = (key.clone(), 0)..=(key.clone(), u32::MAX);
+        self.started.range(slots).map(|(_, count)| count).sum()
+    }
+
+    /// Tells what has become of the tasks of a seat.
+    pub(super) fn follow_tasks(&mut self, state: &State, seat: &SeatId, now: ClusterTime) {
+        let lines = &mut self.lines;
+        self.live.retain(|id, (name, is_asked)| {
+            let task = state.tasks.get(*id);
+            if let Some(stop) = task.and_then(TaskRef::stop).filter(|_| !*is_asked) {
+                *is_asked = true;
+                self.stopped += 1;
+                lines.push((
+                    Some(now),
+                    format!("{name} is ended: {}", stop.reason.word()),
+                ));
+            }
+            if task.is_some_and(|task| task.state() == TaskState::Lost) {
+                lines.push((Some(now), format!("{name} is lost")));
+            }
+            task.is_some_and(|task| !task.state().is_terminal())
+        });
+        let mut grown = BTreeSet::new();
+        let new = state.tasks.since(TaskId(self.last_task.0 + 1));
+        for task in new.filter(|task| task.seat() == seat) {
+            self.last_task = task.id();
+            self.live.insert(task.id(), (task.name(), false));
+            let slot = (task.object().clone(), task.slot());
+            *self.started.entry(slot).or_default() += 1;
+            if grown.insert(task.workload()) {
+                let live = state.live_tasks_of(task.workload());
+                let peak = self.peaks.entry(task.object().clone()).or_default();
+                *peak = live.filter(|it| it.stop().is_none()).count().max(*peak);
+            }
+            let agent = state.agents.get(&task.agent());
+            let agent = agent.map_or("", |agent| agent.description.name.as_str());
+            let mut line = format!("{} starts on {agent}", task.name());
+            let _ = write!(line, ", generation {}", task.generation());
+            for (name, value) in task.environment() {
+                let _ = write!(line, ", {name}={value}");
+            }
+            self.tell(now, line);
+        }
+    }
+
+    /// Tells the statuses that have changed. Those that last for no time are not worth a line.
+    pub(super) fn follow_statuses(&mut self, state: &State, seat: &SeatId, now: ClusterTime) {
+        if std::mem::replace(&mut self.statuses_at, state.index) == state.index {
+            return;
+        }
+        let mut before = std::mem::take(&mut self.statuses);
+        for (key, object) in state.objects.iter() {
+            if state.seat_of(key).as_ref() != Some(seat) {
+                continue;
+            }
+            let status = object_status(state, object);
+            let reason = status.reason.map(|it| format!(" ({it})"));
+            let message = status.message.map(|it| format!(": {it}"));
+            let (reason, message) = (reason.unwrap_or_default(), message.unwrap_or_default());
+            let said = format!("{}{reason}{message}", status.health);
+            if before.remove(key).as_ref() != Some(&said) {
+                self.tell(now, format!("{} is {said}", key.name));
+            }
+            self.statuses.insert(key.clone(), said);
+        }
+        for key in before.keys() {
+            self.tell(now, format!("{} is gone", key.name));
+        }
+    }
+
+    /// All of it; `began`: the time that is told as 0:00:00.
+    pub(super) fn text(&self, began: ClusterTime) -> String {
+        let mut text = String::new();
+        for (at, line) in &self.lines {
+            if let Some(seconds) = at.map(|at| at.since(began).0 / 1000) {
+                let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+                let _ = write!(text, "  {hours}:{minutes:02}:{:02} ", seconds % 60);
+            }
+            text.push_str(&line.replace('\n', "\\n"));
+            text.push('\n');
+        }
+        text
+    }
+
+    /// The first thing that happens otherwise in another one, or at another time.
+    pub(super) fn difference(&self, other: &Self) -> Option<String> {
+        difference(self.untimed(), other.untimed()).or_else(|| {
+            let mut both = self.lines.iter().zip(&other.lines).zip(1_usize..);
+            both.find_map(|(((meant, line), (found, _)), number)| {
+                let (meant, found) = (meant.as_ref()?.0, found.as_ref()?.0);
+                let when = if found < meant { "earlier" } else { "later" };
+                let by = Millis(meant.abs_diff(found));
+                (by > SAME_TIME)
+                    .then(|| format!("line {number} of the transcript, `{line}`, is {by} {when}"))
+            })
+        })
+    }
+
+    fn untimed(&self) -> impl Iterator<Item = &str> {
+        self.lines.iter().map(|(_, line)| line.as_str())
+    }
+}
+
+/// The first line in which what was found is not what was meant.
+pub(super) fn difference<'a>(
+    mut meant: impl Iterator<Item = &'a str>,
+    mut found: impl Iterator<Item = &'a str>,
+) -> Option<String> {
+    let quoted =
+        |line: Option<&str>| line.map_or("nothing".into(), |it| format!("`{}`", it.trim()));
+    for number in 1_usize.. {
+        match (meant.next(), found.next()) {
+            (None, None) => break,
+            (meant, found) if meant == found => {}
+            (meant, found) => {
+                let (meant, found) = (quoted(meant), quoted(found));
+                return Some(format!(
+                    "line {number} of the transcript is {found}, not {meant}"
+                ));
+            }
+        }
+    }
+    None
+}

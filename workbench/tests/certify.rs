@@ -1,0 +1,100 @@
+//! Each check of certification finds the fault that it is for, and none finds one where there is
+//! none. And what was built once goes on working.
+
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+use std::path::Path;
+use std::sync::Arc;
+
+use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_workbench::{Certificate, Level, Scenario, Subject, Terms, certify};
+
+fn host() -> Arc<WasmHost> {
+    let cache = concat!(env!("CARGO_TARGET_TMPDIR"), "/compiled");
+    Arc::new(WasmHost::new(HostConfig::new(cache).patient()).unwrap())
+}
+
+/// What comes of `tests/components/careless` with one of its switches.
+fn certified(fails: &str, level: Level) -> Certificate {
+    let host = host();
+    let component = kelson_sim::guest("kelson-test-careless").unwrap();
+    // An empty section of its own makes another version of it.
+    let before = [component.as_slice(), &[0, 2, 1, b'x']].concat();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let steps = "[{agents: {count: 2}}, {apply: {kind: Careless, name: a}}]";
+    std::fs::write(&file, format!("config: {{fails: {fails}}}\nsteps: {steps}")).unwrap();
+    let terms = Terms {
+        scenarios: &[Scenario::read(file.path()).unwrap()],
+        level,
+        seeds: 2,
+        previous: Some(&Subject::load(&host, &before).unwrap()),
+    };
+    certify(&Subject::load(&host, &component).unwrap(), terms, |_| ())
+}
+
+/// Each of these checks fails with these words, and its level is not awarded.
+fn fail(level: Level, checks: &[(&str, &str)]) {
+    for (name, words) in checks {
+        let certificate = certified(name, level);
+        let check = certificate.checks.iter().find(|it| it.name == *name);
+        let why = check.unwrap().why.as_deref().unwrap_or("it holds");
+        assert!(why.contains(words), "{name}: {why}");
+        assert!(certificate.level < Some(level), "{name}");
+    }
+}
+
+#[test]
+fn without_a_fault_all_holds_and_the_same_is_said_again() {
+    let certificate = certified("nothing", Level::Production);
+    for check in &certificate.checks {
+        assert_eq!(check.holds, Some(true), "{check:?}");
+    }
+    assert_eq!(certificate.level, Some(Level::Production));
+    assert!(certificate.cost.unwrap().rows >= 5000);
+    assert_eq!(certificate, certified("nothing", Level::Production));
+}
+
+/// No component can fail `deterministic`: that one tries the sandbox.
+#[test]
+fn alpha_and_beta_are_refused_for_each_of_their_faults() {
+    fail(
+        Level::Alpha,
+        &[("scenarios", "in no scenario"), ("rests", "left alone")],
+    );
+    fail(
+        Level::Beta,
+        &[
+            ("restored", "a notes: hello"),
+            ("unknown-numbers", "it is gone"),
+            ("no-launch-too-many", "tasks at a time, not 20"),
+            ("refusals", "17 tasks run, not 20"),
+            ("backs-off", "all tasks of a fail"),
+            ("no-leaks", "the key 'a-again'"),
+        ],
+    );
+}
+
+#[test]
+fn production_is_refused_for_each_of_its_faults() {
+    fail(
+        Level::Production,
+        &[
+            ("drain", "has 10 of its 20 tasks, and still is Healthy"),
+            ("preemption", "has 10 of its 20 tasks"),
+            ("low-limits", "0 tasks run, not 60"),
+            ("many-rows", "a turn is void"),
+            ("entry-sizes", "say more than an entry holds"),
+            ("upgrade", "it ends 20 tasks"),
+        ],
+    );
+}
+
+/// It was built from `tests/languages/c` when the treaty 0.1 was frozen, and is never built again.
+#[test]
+fn a_component_of_the_frozen_treaty_calls_all_of_it_and_does_as_it_did() {
+    let frozen = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frozen");
+    let component = std::fs::read(frozen.join("probe.wasm")).unwrap();
+    let scenario = Scenario::read(&frozen.join("everything.yaml")).unwrap();
+    let verdict = Subject::load(&host(), &component).unwrap().test(&scenario);
+    assert_eq!(verdict.against_golden(&scenario).failure, None);
+}
