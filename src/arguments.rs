@@ -108,7 +108,7 @@ pub(crate) enum Verb {
     Agents(verbs::agents::Agents),
     /// Lists the members of the kernel, or changes who they are
     Members(verbs::members::Members),
-    /// Lists and asks the frameworks of a cluster; makes, builds, tests and certifies your own
+    /// Lists and asks frameworks; makes, tests and certifies yours
     #[command(visible_alias = "framework")]
     Frameworks(verbs::frameworks::Frameworks),
     /// Promotes, pauses or resumes the rollout of a Service

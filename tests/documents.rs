@@ -111,7 +111,8 @@ fn every_link_leads_to_a_file_and_a_heading() {
             .skip(1)
             .filter_map(|rest| rest.split(')').next())
         {
-            if link.contains("://") {
+            // In Go, `f[T]("name")` is a call.
+            if link.contains("://") || link.starts_with('"') {
                 continue;
             }
             let (file, heading) = link.split_once('#').unwrap_or((link, ""));

@@ -289,7 +289,9 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
         }
     });
     print(format, &certificate, |_| award(&certificate))?;
-    let is_reached = certificate.level >= arguments.level.or(Some(Level::Alpha));
+    let fails = |it: &Check| it.name == Check::UPGRADE && it.holds == Some(false);
+    let is_reached = certificate.level >= arguments.level.or(Some(Level::Alpha))
+        && !certificate.checks.iter().any(fails);
     Ok(if is_reached { Exit::Done } else { Exit::No })
 }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_model::code::Code;
 use kelson_model::framework::SeatUsage;
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_model::request::{CallFramework, CallReport, Request};
@@ -278,21 +277,11 @@ pub(super) async fn call_about(
         verb: verb.to_owned(),
         arguments,
     };
-    let answer = call(&context.client().await?, request, PATIENCE).await;
-    let answer = answer.map_err(as_it_is)?;
+    let answer = call(&context.client().await?, request, PATIENCE).await?;
     print(context.format(), &answer, |_| {
         format!("{name} {}\n", word(&answer, "message"))
     })?;
     Ok(Exit::Done)
-}
-
-/// Leaves out the hint to ask a framework's author: those in the box say what to do themselves.
-pub(super) fn as_it_is(mut error: anyhow::Error) -> anyhow::Error {
-    let failure = error.downcast_mut::<Failure>();
-    if let Some(failure) = failure.filter(|it| it.code == Some(Code::NoQueryAnswer.into())) {
-        failure.hint = None;
-    }
-    error
 }
 
 /// Has a call recorded, once, and waits for its answer, whichever member is there to tell it.

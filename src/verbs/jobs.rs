@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::frameworks::{as_it_is, call_about, query};
+use super::frameworks::{call_about, query};
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, print, say};
@@ -78,8 +78,7 @@ pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
     let (verb, Which { name }, parameters) = match &arguments.verb {
         JobVerb::History(Which { name }) => {
             let client = context.client().await?;
-            let answer = query(&client, context, BATCH, "history", json!({"name": name})).await;
-            let answer = answer.map_err(as_it_is)?;
+            let answer = query(&client, context, BATCH, "history", json!({"name": name})).await?;
             let history = History::deserialize(&answer)?;
             print(context.format(), &answer, |_| {
                 table(&history, context.palette())

@@ -150,15 +150,17 @@ fn certify_example(language: &str, example: &str) {
             "{}",
             desk.run("kelson framework certify --level production")
         );
+        if language != "rust" {
+            desk.test_natively();
+        }
     }
 }
 
-/// Its scenario has it call each function of the treaty.
+/// Its scenario has it call each function of the treaty. `checks`: the SDK's own tests and lints.
 fn probe(language: &str, checks: &str) {
     if let Some(mut desk) = Desk::of(language) {
         desk.copy(&format!("tests/languages/{language}"));
         desk.run("kelson framework test");
-        desk.test_natively();
         desk.run(checks);
     }
 }
@@ -275,7 +277,10 @@ fn the_example_in_c_is_certified() {
 
 #[test]
 fn the_probe_in_python_calls_all_of_the_treaty() {
-    probe("python", "mypy && mypy --strict .kelson/sdk/kelson");
+    probe(
+        "python",
+        "pytest && mypy && mypy --strict .kelson/sdk/kelson",
+    );
 }
 
 #[test]
@@ -283,13 +288,16 @@ fn the_probe_in_javascript_calls_all_of_the_treaty() {
     probe(
         "js",
         "types=$(dirname $(command -v tsc))/../@types
-         tsc --typeRoots $types && tsc --typeRoots $types -p .kelson/sdk",
+         npm test && tsc --typeRoots $types && tsc --typeRoots $types -p .kelson/sdk",
     );
 }
 
 #[test]
 fn the_probe_in_go_calls_all_of_the_treaty() {
-    probe("go", "go vet ./... && cd .kelson/sdk && go vet ./...");
+    probe(
+        "go",
+        "go test ./... && go vet ./... && cd .kelson/sdk && go vet ./...",
+    );
 }
 
 #[test]

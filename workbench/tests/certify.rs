@@ -36,7 +36,10 @@ fn certified(fails: &str, level: Level) -> Certificate {
 fn fail(level: Level, checks: &[(&str, &str)]) {
     for (name, words) in checks {
         let certificate = certified(name, level);
-        let check = certificate.checks.iter().find(|it| it.name == *name);
+        let check = certificate
+            .checks
+            .iter()
+            .find(|it| name.starts_with(it.name));
         let why = check.unwrap().why.as_deref().unwrap_or("it holds");
         assert!(why.contains(words), "{name}: {why}");
         assert!(certificate.level < Some(level), "{name}");
@@ -85,6 +88,7 @@ fn production_is_refused_for_each_of_its_faults() {
             ("many-rows", "a turn is void"),
             ("entry-sizes", "say more than an entry holds"),
             ("upgrade", "it ends 20 tasks"),
+            ("upgrade/state", "as it takes over, a is Degraded"),
         ],
     );
 }

@@ -217,14 +217,9 @@ pub(super) async fn call(
     }
 }
 
-/// What a scheduler says where it does not do what is asked.
+/// What a scheduler says where it does not do what is asked. Only it knows what to do instead.
 fn unanswered(message: String) -> Failure {
-    Failure::new(
-        StatusCode::CONFLICT,
-        Code::NoQueryAnswer,
-        message,
-        "ask the framework's author which verbs it answers",
-    )
+    Failure::new(StatusCode::CONFLICT, Code::NoQueryAnswer, message, "")
 }
 
 /// The frameworks of a name, of which each namespace may have one.

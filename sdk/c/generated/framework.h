@@ -356,11 +356,11 @@ extern void kelson_scheduler_tables_calls(uint32_t page, kelson_scheduler_tables
 // The arguments of such a call as JSON, 65,536 bytes at the most; none where it is no call of
 // this turn.
 extern bool kelson_scheduler_tables_call_arguments(uint64_t call, framework_string_t *ret);
-// What tasks have said since the last turn that counts, those of each task in their order; the
-// task may have ended since. A message that a turn was shown which was void or full comes
-// again. None during `restore`, nor in the first turns after a void one that had some: a task
-// that has ended is stopping until what it has said is shown. Where eight turns in a row are
-// void over them, they are lost.
+// What tasks have said and no turn that counts was shown, those of each task in their order.
+// Of more than about 64 KiB the rest comes in the next turns. A message that a turn was shown
+// which was void or full comes again. None during `restore`, nor in the first turns after a
+// void one that had some. Where eight turns in a row are void over them, they are lost. The
+// task may have ended since; it is stopping until all is shown that was recorded before.
 extern void kelson_scheduler_tables_messages(uint32_t page, kelson_scheduler_tables_message_columns_t *ret);
 // The framework's `spec.config` as JSON; `null` where there is none.
 extern void kelson_scheduler_tables_config(framework_string_t *ret);

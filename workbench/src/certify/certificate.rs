@@ -66,6 +66,11 @@ pub struct Check {
     pub why: Option<String>,
 }
 
+impl Check {
+    /// The name of the one that needs the version before.
+    pub const UPGRADE: &str = "upgrade";
+}
+
 /// What 5,000 rows have cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -126,7 +131,7 @@ const CHECKS: [(Level, &str, Checker); 15] = [
     (Level::Production, "low-limits", |it| it.low_limits()),
     (Level::Production, "many-rows", |it| it.many_rows()),
     (Level::Production, "entry-sizes", |it| it.entry_sizes()),
-    (Level::Production, "upgrade", |it| it.upgrade()),
+    (Level::Production, Check::UPGRADE, |it| it.upgrade()),
 ];
 
 /// Tries a component; `told` hears of each check as it ends.
@@ -136,7 +141,7 @@ pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)
     for (level, name, check) in CHECKS.into_iter().filter(|it| it.0 <= terms.level) {
         let (holds, why) = if checks.first().is_some_and(|it| it.holds == Some(false)) {
             (None, Some("the scenarios have to pass first".to_owned()))
-        } else if name == "upgrade" && terms.previous.is_none() {
+        } else if name == Check::UPGRADE && terms.previous.is_none() {
             (None, Some("no version before it is named".to_owned()))
         } else {
             let why = check(&trial).err();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kelson_kernel_core::TaskRef;
 use kelson_kernel_core::port::SchedulerHost as _;
 use kelson_kernel_core::round::plan_query;
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Health, ObjectKey};
 use kelson_model::quantity::{Bytes, Millis};
 
 use super::certificate::{Cost, Terms};
@@ -377,7 +377,7 @@ impl<'a> Trial<'a> {
             if !is_known(sample) {
                 return Ok(());
             }
-            let under = |next: &Subject| -> Result<(usize, usize), String> {
+            let under = |next: &Subject| -> Result<(usize, usize, Vec<String>), String> {
                 let mut play = sample.play(previous, |_| ())?;
                 play.install(next);
                 let framework = play.cluster.state.frameworks.get(&play.seat.framework);
@@ -385,12 +385,20 @@ impl<'a> Trial<'a> {
                     return Err(format!("it cannot take over: {why}"));
                 }
                 play.pass(MINUTE)?;
-                Ok((
-                    play.transcript.stopped,
-                    play.transcript.started.values().sum(),
-                ))
+                let state = &play.cluster.state;
+                let said = play.transcript.statuses.iter().filter(|(key, _)| {
+                    let object = state.objects.get(*key);
+                    object.is_some_and(|it| it.status.health == Health::Degraded)
+                });
+                let degraded = said.map(|(key, said)| format!("{} is {said}", key.name));
+                let started = play.transcript.started.values().sum();
+                Ok((play.transcript.stopped, started, degraded.collect()))
             };
             let (found, meant) = (under(self.subject)?, under(previous)?);
+            let new = found.2.iter().find(|it| !meant.2.contains(it));
+            if let Some(status) = new.filter(|_| found.2.len() > meant.2.len()) {
+                return Err(format!("as it takes over, {status}"));
+            }
             let (ended, started) = (
                 found.0.saturating_sub(meant.0),
                 found.1.saturating_sub(meant.1),

@@ -83,8 +83,8 @@ impl Project {
             marks.push(toolchain.marks);
         }
         bail!(
-            "{} is no project of a framework, which has scenarios/ and one of {}; \
-             `kelson framework new` makes one",
+            "{} is not the folder of a framework, which has scenarios/ and one of {}; \
+             go there, or make one with `kelson framework new`",
             folder.display(),
             marks.join(", ")
         )
@@ -119,8 +119,6 @@ impl Project {
         }
         let output = self.folder.join(&self.toolchain.output);
         std::fs::create_dir_all(self.folder.join(".kelson/build"))?;
-        // A step that makes nothing must not pass for one that has.
-        let _was_there = std::fs::remove_file(&output);
         for step in &self.toolchain.steps {
             let env: Vec<_> = step.iter().map_while(|word| word.split_once('=')).collect();
             let mut words = step

@@ -15,6 +15,14 @@ use serde_path_to_error::Segment;
 /// Steps of one scenario.
 const MOST_STEPS: usize = 10_000;
 
+/// What the reader says, and what people are told for it.
+const OUR_WORDS: [(&str, &str); 4] = [
+    ("unknown variant", "unknown step"),
+    ("map with a single key", "one step behind each dash"),
+    ("expected unit", "expected nothing behind it: `- failover`"),
+    ("expected a string", "expected a text, such as m1 or 30s"),
+];
+
 /// A scenario that was read.
 #[derive(Debug, Clone)]
 pub struct Scenario {
@@ -30,7 +38,7 @@ pub struct Scenario {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "`steps:` and a list of them")]
 struct Written {
     #[serde(default)]
     config: Map<String, Value>,
@@ -45,23 +53,12 @@ struct Written {
 pub(crate) enum Step {
     Agents(Agents),
     Apply(Manifest),
-    Invalid {
-        kind: String,
-        spec: Value,
-        says: String,
-    },
+    Invalid(Invalid),
     Remove(String),
     Wait(Millis),
-    Exit {
-        task: String,
-        #[serde(default)]
-        code: i32,
-    },
+    Exit(Exit),
     Sick(String),
-    Say {
-        task: String,
-        body: Value,
-    },
+    Say(Say),
     Slow(Millis),
     Drain(String),
     Resume(String),
@@ -77,7 +74,39 @@ pub(crate) enum Step {
 }
 
 #[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "something like {kind: Lamp, spec: {}, says: why}"
+)]
+pub(crate) struct Invalid {
+    pub(crate) kind: String,
+    pub(crate) spec: Value,
+    pub(crate) says: String,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "something like {task: hall.0, code: 1}"
+)]
+pub(crate) struct Exit {
+    pub(crate) task: String,
+    #[serde(default)]
+    pub(crate) code: i32,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "something like {task: hall.0, body: {}}"
+)]
+pub(crate) struct Say {
+    pub(crate) task: String,
+    pub(crate) body: Value,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields, default, expecting = "something like {count: 2}")]
 pub(crate) struct Agents {
     pub(crate) count: u32,
     pub(crate) cpus: u32,
@@ -99,7 +128,10 @@ impl Default for Agents {
 }
 
 #[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "something like {kind: Lamp, name: hall}"
+)]
 pub(crate) struct Manifest {
     pub(crate) kind: String,
     pub(crate) name: String,
@@ -108,7 +140,10 @@ pub(crate) struct Manifest {
 }
 
 #[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "something like {verb: dim, arguments: {}}"
+)]
 pub(crate) struct Verb {
     pub(crate) verb: String,
     #[serde(default)]
@@ -118,7 +153,10 @@ pub(crate) struct Verb {
 }
 
 #[derive(Debug, Clone, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "something like {workload: hall, running: 2}"
+)]
 pub(crate) struct Expected {
     pub(crate) workload: String,
     pub(crate) running: Option<usize>,
@@ -161,8 +199,12 @@ impl Scenario {
                 Segment::Unknown => String::new(),
             };
             let pointer: String = error.path().iter().map(part).collect();
-            let words = error.inner().to_string();
-            wrong(&pointer, &words.replace("unknown variant", "unknown word"))
+            let said = error.inner().to_string();
+            let words = OUR_WORDS.iter();
+            wrong(
+                &pointer,
+                &words.fold(said, |it, (old, new)| it.replace(old, new)),
+            )
         })?;
         if written.steps.len() > MOST_STEPS {
             return Err(wrong("/steps", &format!("more than {MOST_STEPS} steps")));
@@ -201,7 +243,7 @@ fn place(source: &Option<(PathBuf, Spans)>, pointer: &str) -> String {
     match source {
         Some((file, spans)) => {
             let at = spans.key(pointer);
-            format!("{}:{}:{}", file.display(), at.line, at.column)
+            format!("{}:{}:{}", file.display(), at.line.max(1), at.column.max(1))
         }
         None => format!("the scenario{pointer}"),
     }
@@ -233,7 +275,7 @@ mod tests {
         for (text, told) in [
             (
                 "steps:\n  - wait: 1s\n  - wiat: 1s",
-                "a.yaml:3:5: unknown word `wiat`",
+                "a.yaml:3:5: unknown step `wiat`",
             ),
             (
                 "steps:\n  - expect: {workload: a, runing: 1}",
@@ -242,6 +284,15 @@ mod tests {
             ("steps:\n  - wait: soon", "a.yaml:2:5: "),
             ("begins: noon\nsteps: []", "a.yaml:1:1: no time"),
             ("steps: []\nlimits: {memory: 8Gi}", "a.yaml:2:1: "),
+            (
+                "steps: [{exit: a.0}]",
+                "expected something like {task: hall.0",
+            ),
+            (
+                "steps: [{wait: 1s, drain: m1}]",
+                "one step behind each dash",
+            ),
+            ("", "a.yaml:1:1: invalid type: null, expected `steps:`"),
             ("steps: [", "a.yaml:"),
             (long.as_str(), "at most 1048576"),
         ] {

@@ -242,6 +242,13 @@ impl<'a> Play<'a> {
         let void = void.take_while(|line| line.is_void);
         let mut void: Vec<String> = void.map(|it| format!("\n  log: {}", it.text)).collect();
         void.reverse();
+        if self.witness.seen().is_out_of_fuel {
+            void.push(
+                "\n  A loop does not end, or one look does too much: keep many small values in \
+                 place of a large one, do a part, and ask to be woken at once."
+                    .to_owned(),
+            );
+        }
         void.concat()
     }
 

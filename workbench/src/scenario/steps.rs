@@ -17,7 +17,7 @@ use kelson_model::volume::KEEPS_VOLUMES;
 use kelson_sim::object;
 use serde_json::{Value, json};
 
-use super::file::{Agents, Expected, Manifest, Step, Verb};
+use super::file::{Agents, Exit, Expected, Invalid, Manifest, Say, Step, Verb};
 use super::intruder;
 use super::play::Play;
 
@@ -48,7 +48,7 @@ impl Play<'_> {
         let Some((step, words)) = scenario.steps.get(number).zip(scenario.words.get(number)) else {
             return Ok(());
         };
-        if !matches!(step, Step::Expect(_) | Step::Invalid { .. }) {
+        if !matches!(step, Step::Expect(_) | Step::Invalid(_)) {
             self.transcript.step(words);
         }
         let place = || scenario.place(&format!("/steps/{number}"));
@@ -69,9 +69,11 @@ impl Play<'_> {
             Step::Remove(name) => self.remove(vec![self.workload(name)?])?,
             Step::Wait(span) if *span > YEAR => return Err("wait a year at the most".to_owned()),
             Step::Wait(span) => return Ok(Some(*span)),
-            Step::Exit { task, code } => self.cluster.exit(self.task(task)?, *code),
+            Step::Exit(Exit { task, code }) => self.cluster.exit(self.task(task)?, *code),
             Step::Sick(task) => self.cluster.sicken(self.task(task)?),
-            Step::Say { task, body } => self.speak(self.task(task)?, vec![body.to_string()], 0),
+            Step::Say(Say { task, body }) => {
+                self.speak(self.task(task)?, vec![body.to_string()], 0)
+            }
             Step::Slow(span) => self.slow = *span,
             Step::Drain(agent) => self.request(Request::DrainAgent(DrainAgent {
                 agent: self.agent(agent)?,
@@ -96,11 +98,11 @@ impl Play<'_> {
             Step::Call(verb) => return self.call(verb).map(|()| None),
             Step::Query(verb) => return self.query(verb).map(|()| None),
             Step::Expect(expected) => return self.expect(expected).map(|()| None),
-            Step::Invalid { kind, spec, says } => {
+            Step::Invalid(Invalid { kind, spec, says }) => {
                 return match self.judge(kind, spec) {
                     Err(why) if why.contains(says) => Ok(None),
                     Err(why) => Err(format!("it is refused with other words: {why}")),
-                    Ok(_) => Err("it is taken".to_owned()),
+                    Ok(_) => Err("this manifest is not refused".to_owned()),
                 };
             }
         }
@@ -176,7 +178,9 @@ impl Play<'_> {
         let subject = self.subject;
         let mut kinds = subject.description.kinds.iter();
         let Some(described) = kinds.find(|it| it.kind == kind) else {
-            return Err(format!("the framework has no kind {kind}"));
+            let kinds = subject.description.kinds.iter().map(|it| it.kind.as_str());
+            let kinds = kinds.collect::<Vec<_>>().join(", ");
+            return Err(format!("the framework has no kind {kind}, but: {kinds}"));
         };
         let mut spec = if spec.is_null() {
             json!({})

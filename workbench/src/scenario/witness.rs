@@ -21,6 +21,8 @@ const NOWHERE: AgentId = AgentId(u32::MAX as u64);
 pub(crate) struct Seen {
     pub(crate) turns: u64,
     pub(crate) fuel: u64,
+    /// Whether the last one was.
+    pub(crate) is_out_of_fuel: bool,
     /// How many said more than an entry holds.
     pub(crate) full: u64,
     /// How many launches were not what their offers were for.
@@ -55,8 +57,9 @@ impl SchedulerHost for Witness {
         if intruder::takes(request) {
             return Ok(intruder::turn(request));
         }
-        let mut outcome = self.host.turn(request)?;
-        let mut seen = self.seen();
+        let (outcome, mut seen) = (self.host.turn(request), self.seen());
+        seen.is_out_of_fuel = matches!(outcome, Err(TurnFault::OutOfFuel { .. }));
+        let mut outcome = outcome?;
         seen.turns += 1;
         seen.fuel = seen.fuel.saturating_add(outcome.fuel);
         seen.full += u64::from(outcome.is_full);

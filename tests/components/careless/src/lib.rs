@@ -75,6 +75,7 @@ impl Spec for Careless {
                     work.kill(task.id, KillReason::Replaced);
                 }
             }
+            "upgrade/state" if is_first && !tasks.is_empty() => return Err("it is strange".into()),
             _ => {}
         }
         slots.keep(work);
