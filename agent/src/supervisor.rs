@@ -568,11 +568,13 @@ impl Supervisor {
         if let Some(volumes) = self.take_volume_news() {
             return Some(agent_message::Message::Volumes(volumes));
         }
-        // Before statuses: of tasks that end, the kernel hears the last words before their end.
         if let Some(words) = self.words.take_unsent() {
             return Some(agent_message::Message::Words(words));
         }
-        let statuses = self.queue.take_unsent(clock::now(), STATUSES_AT_ONCE);
+        let is_said = |task| self.words.is_said_of(task);
+        let statuses = self
+            .queue
+            .take_unsent(clock::now(), STATUSES_AT_ONCE, is_said);
         if !statuses.is_empty() {
             return Some(agent_message::Message::Statuses(v1::StatusUpdates {
                 statuses: statuses.iter().map(v1::TaskStatus::from).collect(),

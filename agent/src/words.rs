@@ -246,6 +246,12 @@ impl Words {
         }
     }
 
+    /// Whether the kernel has all that one task has said.
+    pub(crate) fn is_said_of(&self, task: TaskId) -> bool {
+        let desk = self.desks.get(&task);
+        desk.is_none_or(|(desk, _)| lock(&desk.mailbox).is_said())
+    }
+
     /// Whether the kernel has all that tasks have said.
     pub(crate) fn is_said(&self) -> bool {
         let mut desks = self.desks.values();

@@ -4,7 +4,7 @@
 use crate::support;
 
 use kelson_agent::ShutdownMode;
-use kelson_model::task::TaskState;
+use kelson_model::task::{TaskState, TaskStatus};
 use kelson_proto::v1::{self, kernel_message};
 use support::{FakeKernel, script, shim_exe, start, wait_for};
 
@@ -62,5 +62,26 @@ async fn what_a_script_has_said_outlives_the_agent_and_it_hears_what_it_is_told(
         (left == 0).then_some(())
     })
     .await;
+    agent.stop(ShutdownMode::StopTasks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_task_waits_until_the_kernel_has_its_last_words() {
+    let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
+    kernel.acknowledge(false);
+    let agent = start(directory.path(), &kernel).await;
+    let talk = format!("{} talk", shim_exe().display());
+    kernel.run(1, &script(&format!("echo '{{\"body\": 1}}' | {talk}")));
+    let said = kernel.wait("what it says", |seen| seen.words.first().cloned());
+    said.await;
+    // Another one begins after that, and its end is told.
+    kernel.run(2, &script("true"));
+    kernel.wait_over(2).await;
+    let is_over = |status: &TaskStatus| status.task.0 == 1 && status.state.is_terminal();
+    assert!(!kernel.seen().statuses.iter().any(is_over));
+    agent.stop(ShutdownMode::LeaveTasks).await;
+    kernel.acknowledge(true);
+    let agent = start(directory.path(), &kernel).await;
+    assert_eq!(kernel.wait_over(1).await.state, TaskState::Finished);
     agent.stop(ShutdownMode::StopTasks).await;
 }

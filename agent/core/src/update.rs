@@ -3,9 +3,14 @@
 use std::collections::BTreeMap;
 
 use kelson_model::id::TaskId;
-use kelson_model::task::TaskStatus;
+use kelson_model::quantity::Millis;
+use kelson_model::task::{TaskState, TaskStatus};
 
 use crate::moment::Moment;
+
+/// How long the end of a task waits for its last words: longer than a kernel takes to give up on a
+/// scheduler that does not hear.
+const LONGEST_HOLD: Millis = Millis(300_000);
 
 /// One status, with the moment from which `healthy_for` is counted when it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +26,8 @@ struct Slot {
     last_sequence: u64,
     pending: Option<Report>,
     is_sent: bool,
+    /// Since when its end waits for its last words.
+    held_since: Option<Moment>,
 }
 
 /// The newest status of each task, kept until the kernel has acknowledged it.
@@ -66,14 +73,30 @@ impl UpdateQueue {
     }
 
     /// Gives at most `limit` statuses that this session has not carried yet, with `healthy_for` as
-    /// of `now`.
-    pub fn take_unsent(&mut self, now: Moment, limit: usize) -> Vec<TaskStatus> {
+    /// of `now`. That a task has ended by itself waits until the kernel has all that it has said,
+    /// for five minutes at the most: what follows from its end may depend on its last words.
+    pub fn take_unsent(
+        &mut self,
+        now: Moment,
+        limit: usize,
+        is_said: impl Fn(TaskId) -> bool,
+    ) -> Vec<TaskStatus> {
         let unsent = self
             .slots
             .values_mut()
             .filter(|slot| !slot.is_sent && slot.pending.is_some());
         let mut out = Vec::new();
-        for slot in unsent.take(limit) {
+        let may_go = |slot: &mut Slot| {
+            let status = slot.pending.as_ref().map(|report| &report.status);
+            let is_over =
+                |it: &&TaskStatus| matches!(it.state, TaskState::Finished | TaskState::Failed);
+            status.filter(is_over).is_none_or(|it| is_said(it.task))
+                || now.since(*slot.held_since.get_or_insert(now)) >= LONGEST_HOLD
+        };
+        for slot in unsent
+            .filter_map(|slot| may_go(slot).then_some(slot))
+            .take(limit)
+        {
             slot.is_sent = true;
             if let Some(report) = &slot.pending {
                 let mut status = report.status.clone();
@@ -127,7 +150,7 @@ impl UpdateQueue {
 mod tests {
     #![expect(clippy::indexing_slicing, reason = "tests")]
     use super::*;
-    use kelson_model::task::{CheckState, TaskState};
+    use kelson_model::task::CheckState;
     use proptest::prelude::*;
 
     fn report(task: u64, state: TaskState) -> Report {
@@ -150,27 +173,51 @@ mod tests {
     }
 
     #[test]
+    fn an_end_by_itself_waits_for_the_last_words_and_not_for_ever() {
+        let mut queue = UpdateQueue::new(1);
+        let states = [
+            TaskState::Finished,
+            TaskState::Failed,
+            TaskState::Killed,
+            TaskState::Running,
+        ];
+        for (task, state) in (1..).zip(states) {
+            queue.push(report(task, state));
+        }
+        let mut sent = |now, said: u64| -> Vec<u64> {
+            let sent = queue.take_unsent(Moment(now), 2, |task| task.0 == said);
+            sent.iter().map(|status| status.task.0).collect()
+        };
+        assert_eq!(sent(0, 0), [3, 4]);
+        assert_eq!(sent(299_999, 2), [2]);
+        assert_eq!(sent(300_000, 0), [1]);
+    }
+
+    #[test]
     fn what_is_not_acknowledged_is_sent_again_by_the_next_session() {
         let mut queue = UpdateQueue::new(1);
         queue.push(report(1, TaskState::Starting));
-        assert_eq!(queue.take_unsent(Moment(15), 10)[0].healthy_for, 5);
+        assert_eq!(
+            queue.take_unsent(Moment(15), 10, |_| true)[0].healthy_for,
+            5
+        );
         assert!(
-            queue.take_unsent(Moment(15), 10).is_empty(),
+            queue.take_unsent(Moment(15), 10, |_| true).is_empty(),
             "once per session"
         );
         queue.push(report(1, TaskState::Running));
-        let sent = queue.take_unsent(Moment(20), 10);
+        let sent = queue.take_unsent(Moment(20), 10, |_| true);
         assert_eq!((sent.len(), sent[0].sequence), (1, 2));
         assert!(
             !queue.acknowledge(TaskId(1), 1),
             "the newer one is still open"
         );
         queue.resend_all();
-        let again = queue.take_unsent(Moment(40), 10);
+        let again = queue.take_unsent(Moment(40), 10, |_| true);
         assert_eq!((again[0].sequence, again[0].healthy_for), (2, 30));
         assert!(queue.acknowledge(TaskId(1), 2));
         queue.resend_all();
-        assert!(queue.take_unsent(Moment(50), 10).is_empty());
+        assert!(queue.take_unsent(Moment(50), 10, |_| true).is_empty());
         assert_eq!(queue.pending(), 0);
     }
 
@@ -197,7 +244,7 @@ mod tests {
                     }
                     1 => queue.resend_all(),
                     2 => {
-                        for status in queue.take_unsent(Moment(0), 100) {
+                        for status in queue.take_unsent(Moment(0), 100, |_| true) {
                             prop_assert_eq!(newest[&status.task.0], status.sequence);
                         }
                     }
@@ -210,7 +257,7 @@ mod tests {
                 }
             }
             queue.resend_all();
-            let left: BTreeMap<u64, u64> = queue.take_unsent(Moment(0), 100).iter().map(|s| (s.task.0, s.sequence)).collect();
+            let left: BTreeMap<u64, u64> = queue.take_unsent(Moment(0), 100, |_| true).iter().map(|s| (s.task.0, s.sequence)).collect();
             for (task, sequence) in &newest {
                 let is_acknowledged = acknowledged.get(task) == Some(sequence);
                 prop_assert_eq!(left.get(task) == Some(sequence), !is_acknowledged);

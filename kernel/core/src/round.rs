@@ -311,8 +311,12 @@ fn plan_turn(
     }
     let mut changes = known.pending.take().unwrap_or_default();
     let hears = known.hears_at(&component, now) <= now;
+    let gives_up = known.gives_up(&component);
     let heard = match hears && record.is_called() {
-        true => record.told_until().unwrap_or(state.index),
+        true => record
+            .told_until()
+            .filter(|_| !gives_up)
+            .unwrap_or(state.index),
         false => Index(0),
     };
     let mut view = StateView::new(state, seat);
@@ -320,7 +324,8 @@ fn plan_turn(
         // An end that is older than the words may have been shown, and is never taken back.
         let speakers = said.iter().filter_map(|it| state.tasks.get(it.task));
         let ended = speakers.filter(|task| task.state().is_terminal() && *at <= task.changed());
-        match *at <= heard {
+        // Nor is one kept from a scheduler whose turns are full: it may never get to the words.
+        match *at <= heard || known.full.is_some() {
             true => changes.tasks.extend(ended.map(|task| task.id())),
             false => view.unheard.extend(ended.map(|task| task.id())),
         }
@@ -333,7 +338,7 @@ fn plan_turn(
         .map(|agent| (agent.id, agent.room_version))
         .collect();
     let calls = record.waiting_calls(now).filter(|_| hears).map(call_row);
-    let hears_tasks = hears && !known.gives_up(&component);
+    let hears_tasks = hears && !gives_up;
     let messages = record.messages.range(..=heard).filter(|_| hears_tasks);
     let messages = messages.flat_map(|(_, said)| said.iter().cloned());
     let turn_no = record.turn_no + 1;

@@ -1,8 +1,8 @@
 //! Scenarios: what happens to a framework in a simulated cluster, and what is to come of it.
 //!
 //! A file is read (`file`), its steps are carried out (`steps`) in a cluster (`play`) whose turns
-//! are watched (`witness`) and written down (`transcript`), in each way that a scheduler has to bear
-//! (`subject`). `serve` does that for a scheduler in another process.
+//! are watched (`witness`) and written down (`transcript`), in each way that a scheduler has to
+//! bear (`subject`). `serve` does that for a scheduler in another process.
 
 mod file;
 mod intruder;

@@ -3,7 +3,7 @@
 //! *Flow:* at each moment the scheduler takes turns until it has no more, then agents do what they
 //! were told. Where anything happened the next moment is 10 ms later, otherwise when something is
 //! due. *Guarantees:* the same steps in the same way give the same state; every call ends.
-//! *Caveats:* seats are not paced, so that what befalls turns changes nothing of when things happen.
+//! *Caveats:* seats are not paced, so that what befalls turns does not move things in time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
