@@ -377,35 +377,50 @@ impl<'a> Trial<'a> {
             if !is_known(sample) {
                 return Ok(());
             }
-            let under = |next: &Subject| -> Result<(usize, usize, Vec<String>), String> {
-                let mut play = sample.play(previous, |_| ())?;
-                play.install(next);
-                let framework = play.cluster.state.frameworks.get(&play.seat.framework);
-                if let Some((_, why)) = framework.and_then(|it| it.fault.as_ref()) {
-                    return Err(format!("it cannot take over: {why}"));
-                }
-                play.pass(MINUTE)?;
-                let state = &play.cluster.state;
-                let said = play.transcript.statuses.iter().filter(|(key, _)| {
-                    let object = state.objects.get(*key);
-                    object.is_some_and(|it| it.status.health == Health::Degraded)
-                });
-                let degraded = said.map(|(key, said)| format!("{} is {said}", key.name));
-                let started = play.transcript.started.values().sum();
-                Ok((play.transcript.stopped, started, degraded.collect()))
-            };
-            let (found, meant) = (under(self.subject)?, under(previous)?);
-            let new = found.2.iter().find(|it| !meant.2.contains(it));
-            if let Some(status) = new.filter(|_| found.2.len() > meant.2.len()) {
+            let found = Succession::of(sample, previous, self.subject)?;
+            let meant = Succession::of(sample, previous, previous)?;
+            let new = found
+                .degraded
+                .iter()
+                .find(|it| !meant.degraded.contains(it));
+            if let Some(status) = new.filter(|_| found.degraded.len() > meant.degraded.len()) {
                 return Err(format!("as it takes over, {status}"));
             }
-            let (ended, started) = (
-                found.0.saturating_sub(meant.0),
-                found.1.saturating_sub(meant.1),
-            );
+            let ended = found.ended.saturating_sub(meant.ended);
+            let started = found.started.saturating_sub(meant.started);
             ensure(ended + started == 0, || {
                 format!("it ends {ended} tasks and starts {started} as it takes over")
             })
+        })
+    }
+}
+
+/// What has come of a sample, a minute after one scheduler has taken over from another.
+struct Succession {
+    ended: usize,
+    started: usize,
+    /// The statuses of the workloads that are Degraded.
+    degraded: Vec<String>,
+}
+
+impl Succession {
+    fn of(sample: &Sample, previous: &Subject, next: &Subject) -> Result<Self, String> {
+        let mut play = sample.play(previous, |_| ())?;
+        play.install(next);
+        let framework = play.cluster.state.frameworks.get(&play.seat.framework);
+        if let Some((_, why)) = framework.and_then(|it| it.fault.as_ref()) {
+            return Err(format!("it cannot take over: {why}"));
+        }
+        play.pass(MINUTE)?;
+        let said = play.transcript.statuses.iter().filter(|(key, _)| {
+            let object = play.cluster.state.objects.get(*key);
+            object.is_some_and(|it| it.status.health == Health::Degraded)
+        });
+        let degraded = said.map(|(key, said)| format!("{} is {said}", key.name));
+        Ok(Self {
+            ended: play.transcript.stopped,
+            started: play.transcript.started.values().sum(),
+            degraded: degraded.collect(),
         })
     }
 }

@@ -20,7 +20,7 @@ pub(super) const MOST_LINES: usize = 200_000;
 const SAME_TIME: Millis = Millis(500);
 
 /// The lines so far, and what they have told.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Transcript {
     /// Each with its time; a step has none.
     lines: Vec<(Option<ClusterTime>, String)>,
@@ -29,8 +29,8 @@ pub(crate) struct Transcript {
     live: BTreeMap<TaskId, (String, bool)>,
     pub(crate) statuses: BTreeMap<ObjectKey, String>,
     statuses_at: Index,
-    /// How many tasks each slot has had.
-    pub(crate) started: BTreeMap<(ObjectKey, u32), usize>,
+    /// How many tasks each workload has had.
+    pub(crate) started: BTreeMap<ObjectKey, usize>,
     /// How many were asked to end.
     pub(crate) stopped: usize,
     /// The most tasks that each workload has had at a time which were not asked to end.
@@ -52,8 +52,7 @@ impl Transcript {
 
     /// How many tasks a workload has had.
     pub(crate) fn started_of(&self, key: &ObjectKey) -> usize {
-        let slots = (key.clone(), 0)..=(key.clone(), u32::MAX);
-        self.started.range(slots).map(|(_, count)| count).sum()
+        self.started.get(key).copied().unwrap_or(0)
     }
 
     /// Tells what has become of the tasks of a seat.
@@ -79,8 +78,7 @@ impl Transcript {
         for task in new.filter(|task| task.seat() == seat) {
             self.last_task = task.id();
             self.live.insert(task.id(), (task.name(), false));
-            let slot = (task.object().clone(), task.slot());
-            *self.started.entry(slot).or_default() += 1;
+            *self.started.entry(task.object().clone()).or_default() += 1;
             if grown.insert(task.workload()) {
                 let live = state.live_tasks_of(task.workload());
                 let peak = self.peaks.entry(task.object().clone()).or_default();

@@ -21,7 +21,7 @@ const NOWHERE: AgentId = AgentId(u32::MAX as u64);
 pub(crate) struct Seen {
     pub(crate) turns: u64,
     pub(crate) fuel: u64,
-    /// Whether the last one was.
+    /// Whether the last turn has run out of fuel.
     pub(crate) is_out_of_fuel: bool,
     /// How many said more than an entry holds.
     pub(crate) full: u64,
