@@ -96,7 +96,7 @@ pub struct KindDescription {
     /// `cpus`: those that the reconciler knows.
     pub schema: Value,
     /// JSON pointers into the specification where task templates stand; a launch names one by its
-    /// place in this list.
+    /// place in this list, as [`crate::template::places`] writes it out.
     pub templates: Vec<String>,
     /// A JSON pointer to the wished number of tasks, for `status`; absent: unknown.
     #[serde(default)]

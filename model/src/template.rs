@@ -309,7 +309,51 @@ impl TryFrom<String> for ReplaceAfter {
     }
 }
 
+/// Most templates of one specification.
+pub const MOST_TEMPLATES: usize = 64;
+
+/// Where the list stands that a pointer of a kind names by a last step `*`.
+pub fn list_of(pointer: &str) -> Option<&str> {
+    pointer.strip_suffix("/*")
+}
+
+/// Where the templates of one specification stand, in the order by which launches name them: a
+/// pointer to a list is written out to one for each item, and to none where there is no list. One
+/// more than [`MOST_TEMPLATES`] at the most, so that too many can be told.
+pub fn places(pointers: &[String], spec: &serde_json::Value) -> Vec<String> {
+    let written_out = |pointer: &String| match list_of(pointer) {
+        None => vec![pointer.clone()],
+        Some(list) => {
+            let items = spec.pointer(list).and_then(serde_json::Value::as_array);
+            let count = items.map_or(0, Vec::len).min(MOST_TEMPLATES + 1);
+            (0..count).map(|item| format!("{list}/{item}")).collect()
+        }
+    };
+    let all = pointers.iter().flat_map(written_out);
+    all.take(MOST_TEMPLATES + 1).collect()
+}
+
 impl TaskTemplate {
+    /// Reads all templates of a normalised specification, by the pointers of its kind.
+    ///
+    /// # Errors
+    /// The place of each that cannot be read or is one too many, and why.
+    pub fn all_from_spec(
+        spec: &serde_json::Value,
+        pointers: &[String],
+    ) -> impl Iterator<Item = Result<Self, (String, String)>> {
+        let places = places(pointers, spec).into_iter().enumerate();
+        places.map(move |(before, place)| {
+            let read = match before {
+                0..MOST_TEMPLATES => Self::from_spec(spec, &place),
+                _ => Err(format!(
+                    "a workload has {MOST_TEMPLATES} templates at the most"
+                )),
+            };
+            read.map_err(|why| (place, why))
+        })
+    }
+
     /// Most volumes of one template.
     pub const MOST_VOLUMES: usize = 16;
 
@@ -460,5 +504,23 @@ mod tests {
                 .unwrap_err()
                 .contains("shell")
         );
+    }
+
+    #[test]
+    fn a_list_of_templates_stands_for_its_items_and_has_a_limit() {
+        let pointers = ["", "/gates/*", "/sidecars/*"].map(str::to_owned);
+        let one = serde_json::json!({"run": {"command": "true"}});
+        let spec = |sidecars: usize| serde_json::json!({"run": one["run"], "sidecars": vec![&one; sidecars]});
+        assert_eq!(
+            places(&pointers, &spec(2)),
+            ["", "/sidecars/0", "/sidecars/1"]
+        );
+        let refused = |sidecars: usize| {
+            let spec = spec(sidecars);
+            let mut all = TaskTemplate::all_from_spec(&spec, &pointers);
+            all.find_map(Result::err).map(|(place, _)| place)
+        };
+        assert_eq!(refused(MOST_TEMPLATES - 1), None);
+        assert_eq!(refused(2 * MOST_TEMPLATES).unwrap(), "/sidecars/63");
     }
 }

@@ -35,7 +35,7 @@ impl State {
             return component(spec).into_iter().collect();
         }
         let spec = spec.value();
-        let pointers = self.template_pointers(key);
+        let pointers = kelson_model::template::places(&self.template_pointers(key), &spec);
         let files = pointers.iter().filter_map(|pointer| {
             let files = spec.pointer(&format!("{pointer}/run/files"))?;
             files.as_array()

@@ -271,9 +271,8 @@ impl Object {
     pub(crate) fn bind_templates(&mut self, pointers: &[String]) {
         // A template is named by its place: where one cannot be read, none is known.
         let spec = self.spec.value();
-        let templates: Vec<Arc<TaskTemplate>> = pointers
-            .iter()
-            .map(|pointer| TaskTemplate::from_spec(&spec, pointer).map(Arc::new))
+        let templates: Vec<Arc<TaskTemplate>> = TaskTemplate::all_from_spec(&spec, pointers)
+            .map(|template| template.map(Arc::new))
             .collect::<Result<_, _>>()
             .unwrap_or_default();
         let template_ids = templates

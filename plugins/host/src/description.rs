@@ -6,15 +6,13 @@ use kelson_kernel_core::port::Problem;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::is_valid_name;
-use kelson_model::template::TaskTemplate;
+use kelson_model::template::{MOST_TEMPLATES, TaskTemplate, list_of};
 use serde_json::Value;
 
 use crate::limits;
 
 /// Kinds of one framework.
 const KINDS: usize = 64;
-/// Templates of one kind.
-const TEMPLATES: usize = 64;
 /// Bytes of a JSON pointer.
 const POINTER_BYTES: usize = 256;
 /// Bytes of a version.
@@ -78,23 +76,28 @@ pub(crate) fn unreadable_templates(
     kind: &str,
     spec: &str,
 ) -> Vec<Problem> {
-    let described = description.kinds.iter().filter(|it| it.kind == kind);
-    let pointers = described.flat_map(|it| &it.templates);
-    let is_readable = |pointer: &String| pointer.is_empty() && TaskTemplate::is_whole(spec);
-    let mut pointers = pointers.filter(|pointer| !is_readable(pointer)).peekable();
-    if pointers.peek().is_none() {
+    let Some(described) = description.kinds.iter().find(|it| it.kind == kind) else {
+        return Vec::new();
+    };
+    // Most specifications are one template, and no tree is made of those.
+    let is_readable = |pointer: &String| match list_of(pointer) {
+        Some(list) => list.rsplit('/').next().is_some_and(|name| {
+            let is_plain = name.bytes().all(|it| it.is_ascii_alphabetic());
+            is_plain && !name.is_empty() && !spec.contains(&format!("\"{name}\""))
+        }),
+        None => pointer.is_empty() && TaskTemplate::is_whole(spec),
+    };
+    if described.templates.iter().all(is_readable) {
         return Vec::new();
     }
     let spec: Value = serde_json::from_str(spec).unwrap_or_default();
-    let problem = |pointer: &String| {
-        let reason = TaskTemplate::from_spec(&spec, pointer).err()?;
+    let problem = |(pointer, reason)| {
         let message = format!("no task can be made of this: {reason}");
-        Some(Problem {
-            pointer: pointer.clone(),
-            message: crate::text::message(&message, limits::MESSAGE_BYTES),
-        })
+        let message = crate::text::message(&message, limits::MESSAGE_BYTES);
+        Problem { pointer, message }
     };
-    pointers.filter_map(problem).collect()
+    let all = TaskTemplate::all_from_spec(&spec, &described.templates);
+    all.filter_map(Result::err).map(problem).collect()
 }
 
 fn check_kind(description: &KindDescription) -> Result<(), String> {
@@ -116,8 +119,8 @@ fn check_kind(description: &KindDescription) -> Result<(), String> {
     if !schema.is_object() {
         return Err(format!("the schema of {kind} is not an object"));
     }
-    if templates.len() > TEMPLATES {
-        return Err(format!("{kind} has more than {TEMPLATES} templates"));
+    if templates.len() > MOST_TEMPLATES {
+        return Err(format!("{kind} has more than {MOST_TEMPLATES} templates"));
     }
     for pointer in templates.iter().chain(count) {
         if !is_pointer(pointer) {
@@ -219,10 +222,10 @@ mod tests {
             let kinds: Vec<Value> = (0..kinds).map(kind).collect();
             read(&json!({"name": "birds", "version": "1".repeat(version), "kinds": kinds})).is_ok()
         };
-        assert!(described(KINDS, TEMPLATES, 8, VERSION_BYTES));
+        assert!(described(KINDS, MOST_TEMPLATES, 8, VERSION_BYTES));
         assert!(described(1, 1, POINTER_BYTES, 1));
         assert!(!described(KINDS + 1, 1, 1, 1));
-        assert!(!described(1, TEMPLATES + 1, 1, 1));
+        assert!(!described(1, MOST_TEMPLATES + 1, 1, 1));
         assert!(!described(1, 1, POINTER_BYTES + 1, 1));
         assert!(!described(1, 1, 1, VERSION_BYTES + 1));
         assert!(!described(1, 1, 1, 0));

@@ -15,6 +15,7 @@ use kelson_model::text;
 use serde::Deserialize;
 
 use crate::context::Context;
+use crate::form::waits_for_lists;
 use crate::leaving::{is_leaving, objects_of};
 use crate::object::Object;
 use crate::record::Framework;
@@ -143,7 +144,8 @@ pub fn framework_objection(
             return Some(not_allowed(reason));
         }
     }
-    held_kind(state, command).map(|reason| (FaultCause::Held, reason))
+    let held = held_kind(state, command).or_else(|| waits_for_lists(state, &command.description));
+    held.map(|reason| (FaultCause::Held, reason))
 }
 
 /// What a framework has that no other may have.

@@ -59,8 +59,8 @@ pub(super) fn apply(
         )
     })?;
     let pointers = state.template_pointers(&command.object);
-    for (place, pointer) in pointers.iter().enumerate() {
-        let template = TaskTemplate::from_spec(&spec, pointer).map_err(|error| {
+    for (place, template) in TaskTemplate::all_from_spec(&spec, &pointers).enumerate() {
+        let template = template.map_err(|(_, error)| {
             refusal(
                 Code::UnsettableField,
                 format!("{} would not be a task any more: {error}", command.object),

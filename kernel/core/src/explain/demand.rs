@@ -75,9 +75,10 @@ fn explain_unknown(state: &State, demand: &Demand) -> Explanation {
     };
     let spec = generation.spec.value();
     let pointers = state.template_pointers(&object.key);
-    let mut pointers = pointers.iter();
-    let why = pointers.find_map(|pointer| TaskTemplate::from_spec(&spec, pointer).err());
-    let why = why.unwrap_or_else(|| format!("there is no template {}", demand.template));
+    let why = match TaskTemplate::all_from_spec(&spec, &pointers).find_map(Result::err) {
+        Some((_, why)) => why,
+        None => format!("there is no template {}", demand.template),
+    };
     let number = generation.number;
     line(
         "NoTemplate",

@@ -52,4 +52,5 @@ pub use hash::{HASHING, Hashed, StateHash};
 pub use rebuild::Rebuild;
 pub use reply::{decode_reply, encode_reply};
 pub use table::{CHUNK_BYTES, Chunk, MAX_ROW_BYTES, TABLES, Table, TableForm, chunks};
+pub(crate) use templates::waits_for_lists;
 pub use version::{CLUSTER_VERSION, FORM, keep_up, too_old};

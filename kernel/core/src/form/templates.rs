@@ -4,19 +4,30 @@
 //! read the template at all, and would have another state from then on.
 
 use kelson_model::code::Code;
+use kelson_model::framework::Description;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, SetField};
-use kelson_model::template::TaskTemplate;
+use kelson_model::template::{TaskTemplate, list_of};
 use serde_json::Value;
 
 use crate::command::{Command, set_at};
 use crate::reply::refusal;
 use crate::state::State;
 
-/// Since which version of a cluster all members know `placement`, `volumes`, `priority`, and
-/// resources beside [`ALWAYS`].
+/// Since which version of a cluster all members know `placement`, `volumes`, `priority`, resources
+/// beside [`ALWAYS`], and lists of templates.
 const SINCE: u32 = 2;
 const ALWAYS: [&str; 3] = ["cpus", "memory", "disk"];
+
+/// Why a framework has to wait: a member that does not know lists would find no template at all in
+/// the workloads of such a kind.
+pub(crate) fn waits_for_lists(state: &State, description: &Description) -> Option<String> {
+    let mut pointers = description.kinds.iter().flat_map(|kind| &kind.templates);
+    let waits = state.cluster_version < SINCE && pointers.any(|it| list_of(it).is_some());
+    waits.then(|| {
+        format!("it has lists of templates, which are known since cluster version {SINCE}")
+    })
+}
 
 /// Refuses a command that sets such a field, where not every member knows it.
 pub(super) fn allow_templates(command: &Command, state: &State) -> Result<(), Refusal> {

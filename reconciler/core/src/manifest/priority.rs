@@ -7,6 +7,7 @@ use kelson_model::namespace::{NamespaceSpec, declared};
 use kelson_model::object::Namespace;
 use kelson_model::priority::Allowance;
 use kelson_model::source::Fault;
+use kelson_model::template::places;
 
 use super::kinds::Kinds;
 use super::load::{Loaded, fault_at};
@@ -32,10 +33,14 @@ fn faults_of(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
     for object in &loaded.objects {
         let key = &object.desired.key;
         let templates = kinds.get(&key.kind).map(|kind| kind.templates.as_slice());
-        for template in templates.unwrap_or_default() {
+        // Few ask for one, and only theirs is a tree made of.
+        if !object.desired.spec.text().contains("\"priority\"") {
+            continue;
+        }
+        let spec = object.desired.spec.value();
+        for template in places(templates.unwrap_or_default(), &spec) {
             let place = format!("{template}/priority");
-            let asked = object.desired.spec.pointer(&place);
-            let Some(asked) = asked.and_then(|asked| asked.as_i64()) else {
+            let Some(asked) = spec.pointer(&place).and_then(|asked| asked.as_i64()) else {
                 continue;
             };
             let around = key.namespace.around().map(|path| manifests.get(path));

@@ -7,6 +7,7 @@ use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
+use kelson_model::template::places;
 use serde_json::Value;
 
 use super::flaw::{Flaw, Rewrite};
@@ -40,7 +41,7 @@ pub(crate) fn needs(
     if kind == FRAMEWORK {
         wanted.push(("/component/path".to_owned(), "/digest".to_owned()));
     }
-    for template in templates {
+    for template in places(templates, spec) {
         let files = format!("{template}/run/files");
         let count = spec
             .pointer(&files)
