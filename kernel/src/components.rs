@@ -54,9 +54,10 @@ fn in_the_box(kernel: &Kernel) -> Vec<Named> {
     named.collect()
 }
 
-/// The components in force.
+/// The components in force, and those that may come back.
 fn in_force(state: &State) -> impl Iterator<Item = Named> + '_ {
-    let frameworks = state.frameworks.values();
+    let before = state.probations.values().map(|it| &it.before);
+    let frameworks = state.frameworks.values().chain(before);
     frameworks.filter_map(|framework| {
         Some(Named {
             framework: framework.key.name.clone(),
@@ -101,7 +102,11 @@ pub async fn run_components(kernel: Kernel) {
     loop {
         let state = view.newest();
         // Most states differ in tasks only, and there may be a thousand in a second.
-        let newest = Some((state.frameworks.clone(), generations(&state)));
+        let newest = Some((
+            state.frameworks.clone(),
+            state.probations.clone(),
+            generations(&state),
+        ));
         if newest != known {
             known = newest;
             wanted = in_the_box.iter().cloned().collect();

@@ -6,9 +6,10 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::certified::Certified;
 use crate::id::Digest;
 use crate::object::{Namespace, ObjectKey};
-use crate::quantity::Bytes;
+use crate::quantity::{Bytes, Millis};
 
 /// What `describe` of a scheduler component returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -354,6 +355,12 @@ pub enum FaultCause {
     NotAllowed,
     /// It waits until what it would take away is not in use any more.
     Held,
+    /// Its dry run has failed or ends too many tasks, and its manifest does not confirm that.
+    Unconfirmed,
+    /// It has failed in its probation, and the component before it is in force again.
+    WentBack,
+    /// It has no certificate of the level and the signers that its manifest wants.
+    NotCertified,
 }
 
 impl FaultCause {
@@ -364,15 +371,15 @@ impl FaultCause {
             Self::TooLarge => "TooLarge",
             Self::NotAllowed => "NotAllowed",
             Self::Held => "Held",
+            Self::Unconfirmed => "Unconfirmed",
+            Self::WentBack => "WentBack",
+            Self::NotCertified => "NotCertified",
         }
     }
 
     /// Whether it goes by without anybody doing something about the framework.
     pub fn goes_by(self) -> bool {
-        match self {
-            Self::BadComponent | Self::TooLarge | Self::NotAllowed => false,
-            Self::Held => true,
-        }
+        self == Self::Held
     }
 
     /// Whether it is [`FaultCause::BadComponent`], which is not written down.
@@ -399,6 +406,32 @@ pub struct FrameworkSpec {
     /// Handed to the component as JSON.
     #[serde(default)]
     pub config: Value,
+    /// For how long a new component goes back where it fails; absent: [`Self::PROBATION`].
+    #[serde(default)]
+    pub probation: Option<Millis>,
+    /// A component that is put in force whatever its dry run comes to.
+    #[serde(default)]
+    pub confirmed: Option<Digest>,
+    /// What the component must be certified for, and by whom.
+    #[serde(default)]
+    pub certified: Option<Certified>,
+}
+
+impl FrameworkSpec {
+    /// Ten minutes.
+    pub const PROBATION: Millis = Millis(600_000);
+}
+
+/// Begins or ends to record the turns of a seat, POST /v1/frameworks/recording.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RecordRequest {
+    /// The framework's name.
+    pub framework: String,
+    /// The seat's namespace.
+    pub namespace: Namespace,
+    /// Whether they are recorded from now on; where not, what was recorded is dropped.
+    pub records: bool,
 }
 
 /// Where a component comes from.

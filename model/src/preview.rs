@@ -30,6 +30,9 @@ pub struct Preview {
     pub waiting: Vec<Waiting>,
     /// Whether there would be more steps than are shown.
     pub truncated: bool,
+    /// The frameworks whose new components have decided this.
+    #[serde(default)]
+    pub tried: Vec<ObjectKey>,
 }
 
 /// One step.

@@ -81,6 +81,18 @@ pub enum Request {
     DeleteVolume(DeleteVolume),
     /// Asks a framework's scheduler for something.
     CallFramework(CallFramework),
+    /// Keeps a workload's specification from its scheduler, or shows it again.
+    SkipWorkload(SkipWorkload),
+}
+
+/// Keeps the specification of a workload from its scheduler, which fails over it, until it changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SkipWorkload {
+    /// Which.
+    pub object: ObjectKey,
+    /// Whether it is skipped from now on.
+    pub skips: bool,
 }
 
 /// One part of a revision's objects; small enough for one log entry.

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kelson_model::guard;
 use kelson_model::quantity::Millis;
-use kelson_reconciler_core::guard;
 
 use crate::source::{GitSource, RefWatcher, SourceError};
 use crate::validator::{SchemaOnly, Validator};

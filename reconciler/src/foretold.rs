@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use kelson_model::certified::Certified;
 use kelson_model::code::Code;
 use kelson_model::framework::{
     Claim, Description, FaultCause, FrameworkSpec, KindDescription, Limits, kind_objection,
@@ -15,11 +16,12 @@ use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::{Kinds, Loaded, LoadedObject, fault_at};
+use kelson_trust::check_certified;
 use serde::Deserialize as _;
 
 use crate::desired::{Desired, Loader};
 use crate::kinds;
-use crate::source::{ManifestSource, SourceError};
+use crate::source::{Artifact, ManifestSource, SourceError};
 use crate::validator::{Problem, Validator};
 
 /// The sandbox in which components are asked about themselves.
@@ -117,6 +119,31 @@ fn unusable(object: &LoadedObject, message: String, hint: &str) -> Fault {
     )
 }
 
+/// The file that a manifest names in a field.
+fn file_at(object: &LoadedObject, field: &str, source: &dyn ManifestSource) -> Option<Artifact> {
+    let need = object.needs.iter().find(|need| need.pointer == field)?;
+    need.paths.iter().find_map(|path| source.read_at(path).ok())
+}
+
+/// What keeps a component from being certified as its manifest wants.
+fn uncertified(
+    object: &LoadedObject,
+    component: &Digest,
+    source: &dyn ManifestSource,
+) -> Option<Fault> {
+    const FIELD: &str = "/spec/certified/path";
+    let wanted = Certified::deserialize(object.desired.spec.pointer("/certified")?).ok()?;
+    let why = check_certified(&file_at(object, FIELD, source)?.bytes, component, &wanted).err()?;
+    let hint = "have one of its signers run `kelson framework certify --sign KEY`";
+    Some(fault_at(
+        object,
+        FIELD,
+        Code::Rejected,
+        why,
+        hint.to_owned(),
+    ))
+}
+
 /// What the frameworks come to, one after another.
 ///
 /// Two rules of the kernel are not asked here, since only it knows: what its operator
@@ -212,8 +239,7 @@ impl Hearing {
         components: &dyn Components,
     ) {
         let key = &object.desired.key;
-        let mut paths = object.needs.iter().flat_map(|need| &need.paths);
-        let artifact = paths.find_map(|path| source.read_at(path).ok());
+        let artifact = file_at(object, "/spec/component/path", source);
         // A name that another one has, and a component that is not there, are told with the
         // manifests.
         let Some(artifact) = artifact.filter(|_| !self.is_of_another(key)) else {
@@ -230,6 +256,9 @@ impl Hearing {
             self.heard.insert(component.clone());
         }
         let heard = match described {
+            Ok(_) if let Some(fault) = uncertified(object, &component, source) => {
+                Err((FaultCause::NotCertified, fault))
+            }
             Ok(description) => match self.taken(key, &namespaces, &description) {
                 None => Ok(description),
                 Some(taken) => Err((

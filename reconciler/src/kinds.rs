@@ -33,7 +33,7 @@ pub fn of_rows<'a>(
     for row in rows {
         if let Some(component) = &row.fault_of {
             let of = (row.name.clone(), component.clone());
-            if row.fault_cause == FaultCause::Held {
+            if matches!(row.fault_cause, FaultCause::Held | FaultCause::Unconfirmed) {
                 held.insert(of, row.fault.clone().unwrap_or_default());
             } else {
                 refused.insert(of);

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use kelson_model::guard;
 use kelson_model::object::ObjectKey;
 use kelson_model::report::{API_VERSION, Validation};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::guard;
 use kelson_reconciler_core::manifest::{Kinds, advice, tidy};
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::Plan;

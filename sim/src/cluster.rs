@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
-use kelson_kernel::leader::preview::preview;
+use kelson_kernel::leader::preview::{Candidates, preview};
 use kelson_kernel::raft::MAX_PAYLOAD_BYTES;
 use kelson_kernel_core::command::{
     Command, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent, SettleAgents,
@@ -549,6 +549,7 @@ impl Cluster {
             WallTime(self.now.0),
             self.host.as_ref(),
             &request,
+            &Candidates::default(),
         )?)
     }
 

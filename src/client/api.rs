@@ -3,14 +3,16 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use hyper::Method;
 use kelson_model::code::Code;
-use kelson_model::id::Index;
+use kelson_model::id::{Digest, Index};
 use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Answer, Beginning, Request, Submission};
 use kelson_model::time::ClusterTime;
 use kelson_model::view::ErrorReport;
+use kelson_reconciler::client::{GrpcKernel, KernelPort as _, PortError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -227,6 +229,25 @@ impl Client {
                 self.parsed(PATH, value)
             }
         }
+    }
+
+    /// Stores a content on the members, unless they have it.
+    ///
+    /// # Errors
+    /// When nothing listens, or the kernel refuses.
+    pub(crate) async fn store(&self, content: Bytes) -> Result<Digest, Failure> {
+        let (dialer, principal) = (
+            self.address.dialer().clone(),
+            Principal::new(&user(), "cli"),
+        );
+        let kernel = GrpcKernel::with_patience(dialer, principal, ANSWER);
+        let failed = |error: PortError| Failure::new(Exit::Refused, error.to_string());
+        let digest = Digest::of(&content);
+        let missing = kernel.missing_blobs(vec![digest.clone()]).await;
+        if !missing.map_err(failed)?.is_empty() {
+            kernel.put_blob(content).await.map_err(failed)?;
+        }
+        Ok(digest)
     }
 
     /// Reads what goes on at a path, as it comes.

@@ -6,7 +6,7 @@ pub(crate) mod agent;
 pub(crate) mod compile;
 pub(crate) mod dev;
 mod doors;
-mod ending;
+pub(crate) mod ending;
 pub(crate) mod founding;
 mod joining;
 pub(crate) mod kernel;

@@ -1,5 +1,5 @@
 //! `kelson framework new`, `build`, `test`, `inspect` and `certify`: for who writes a framework.
-//! None of them needs a kernel.
+//! None of them needs a kernel; `dev` and `replay`, which do, have files of their own.
 
 use std::fmt::Write as _;
 use std::io::BufReader;
@@ -9,17 +9,21 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
+use kelson_model::certified::Level;
 use kelson_model::quantity::Bytes;
 use kelson_model::text::number;
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_reconciler::source::Limits;
+use kelson_trust::Signer;
 use kelson_workbench::{
-    Certificate, Check, Inspection, Level, Project, Scenario, Subject, TEMPLATES, Terms, Verdict,
+    Certificate, Check, Inspection, Project, Scenario, Subject, TEMPLATES, Terms, Verdict,
 };
 use serde_json::{Value, json};
 
+use super::developing;
 use super::init::make_repository;
 use super::manifests::{Schedulers, cache_dir};
+use super::replay::{self, Replay};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files;
@@ -55,6 +59,15 @@ pub(crate) enum Authoring {
     },
     /// Tries a component as a bad week would, and awards alpha, beta or production
     Certify(Certify),
+    /// Prints what manifests call the signer of a key, and makes the key where there is none
+    Signer {
+        /// The private key; keep it out of the repository
+        key: PathBuf,
+    },
+    /// Builds the project whenever it is saved, and has that stand in for the committed component
+    Dev,
+    /// Takes the recorded turns of a framework again on this machine, up to the first that differs
+    Replay(Replay),
 }
 
 /// What is tried, and with what.
@@ -103,6 +116,9 @@ pub(crate) struct Certify {
     /// The version that it is to take over from
     #[arg(long, value_name = "FILE")]
     previous: Option<PathBuf>,
+    /// Sign the summary with this key, and write it to frameworks/NAME.certificate.json
+    #[arg(long, value_name = "KEY")]
+    sign: Option<PathBuf>,
 }
 
 pub(crate) fn run(verb: &Authoring, context: &Context) -> Result<Exit> {
@@ -131,10 +147,16 @@ pub(crate) fn run(verb: &Authoring, context: &Context) -> Result<Exit> {
             Ok(Exit::Done)
         }
         Authoring::Certify(arguments) => certify(arguments, &host, context),
+        Authoring::Signer { key } => {
+            emit(&format!("{}\n", Signer::read_or_make(key)?.name()))?;
+            Ok(Exit::Done)
+        }
+        Authoring::Dev => developing::run(host, context),
+        Authoring::Replay(arguments) => replay::run(arguments, &host, context),
     }
 }
 
-fn no(message: String) -> Failure {
+pub(super) fn no(message: String) -> Failure {
     Failure::new(Exit::No, message)
 }
 
@@ -168,7 +190,7 @@ fn load(host: &Arc<WasmHost>, file: &Path) -> Result<(Subject, Vec<u8>)> {
 }
 
 /// Builds the project in this folder. What a kernel would not load is not kept.
-fn build(host: &Arc<WasmHost>) -> Result<(Subject, Vec<u8>)> {
+pub(super) fn build(host: &Arc<WasmHost>) -> Result<(Subject, Vec<u8>)> {
     let project = Project::open(Path::new("."))?;
     let bytes = project.build()?;
     let subject =
@@ -183,7 +205,7 @@ fn build(host: &Arc<WasmHost>) -> Result<(Subject, Vec<u8>)> {
     Ok((subject, bytes))
 }
 
-fn meant(host: &Arc<WasmHost>, file: Option<&Path>) -> Result<(Subject, Vec<u8>)> {
+pub(super) fn meant(host: &Arc<WasmHost>, file: Option<&Path>) -> Result<(Subject, Vec<u8>)> {
     file.map_or_else(|| build(host), |file| load(host, file))
 }
 
@@ -246,7 +268,7 @@ fn test(arguments: &Test, host: &Arc<WasmHost>, context: &Context) -> Result<Exi
     Ok(if failed == 0 { Exit::Done } else { Exit::No })
 }
 
-fn is_for_people(format: Format) -> bool {
+pub(super) fn is_for_people(format: Format) -> bool {
     matches!(format, Format::Table | Format::Wide)
 }
 
@@ -271,6 +293,7 @@ fn told(file: &Path, verdict: &Verdict, shows_all: bool, palette: Palette) -> St
 }
 
 fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Result<Exit> {
+    let signer = arguments.sign.as_deref().map(Signer::read).transpose()?;
     // First, since the build may write over it.
     let previous = arguments.previous.as_deref();
     let previous = previous.map(|file| load(host, file)).transpose()?;
@@ -292,6 +315,13 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
     let fails = |it: &Check| it.name == Check::UPGRADE && it.holds == Some(false);
     let is_reached = certificate.level >= arguments.level.or(Some(Level::Alpha))
         && !certificate.checks.iter().any(fails);
+    if let Some(signer) = signer.filter(|_| is_reached) {
+        let file = format!("frameworks/{}.certificate.json", certificate.framework);
+        std::fs::create_dir_all("frameworks").context("cannot make frameworks/")?;
+        let signed = signer.sign(json!(certificate));
+        files::replace(&std::path::absolute(&file)?, signed.as_bytes())?;
+        say(&format!("{file} is signed by {}", signer.name()));
+    }
     Ok(if is_reached { Exit::Done } else { Exit::No })
 }
 

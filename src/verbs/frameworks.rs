@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_model::framework::SeatUsage;
+use kelson_model::framework::{RecordRequest, SeatUsage};
 use kelson_model::quantity::{Bytes, Millis};
-use kelson_model::request::{CallFramework, CallReport, Request};
+use kelson_model::request::{CallFramework, CallReport, Request, SkipWorkload};
 use kelson_model::view::{
     FrameworkView, List, LogLineView, QueryReport, QueryRequest, ResetReport, ResetRequest,
     SeatState, SeatView,
@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::authoring::{self, Authoring};
 use super::freshness::Freshness;
+use super::target::Target;
 use super::watching::Watching;
 use crate::client::{Client, Patience};
 use crate::context::Context;
@@ -62,6 +63,22 @@ enum FrameworkVerb {
     Reset {
         /// The framework's name
         framework: String,
+    },
+    /// Has a scheduler skip a workload that it fails over, until that changes; its tasks run on
+    Skip {
+        /// The workload: [Kind/]name
+        object: Target,
+        /// Have it scheduled again
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Has the leader record the newest turns of a seat, for `replay`
+    Record {
+        /// The framework's name
+        framework: String,
+        /// End that, and drop what was recorded
+        #[arg(long)]
+        stop: bool,
     },
     /// Shows what a framework's schedulers wrote, void turns included
     Logs {
@@ -122,6 +139,37 @@ async fn ask(
             let _: ResetReport = client.post_as("/v1/frameworks/reset", &question).await?;
             say(&format!(
                 "framework {framework} tries again in namespace {namespace}"
+            ));
+            return Ok(Exit::Done);
+        }
+        Some(FrameworkVerb::Skip { object, undo }) => {
+            let (object, skips) = (object.find(&client, context).await?, !undo);
+            let said = match skips {
+                true => format!("{object} is skipped until it changes; its tasks run on"),
+                false => format!("{object} is scheduled again"),
+            };
+            let skip = SkipWorkload { object, skips };
+            client.submit(Request::SkipWorkload(skip)).await?;
+            say(&said);
+            return Ok(Exit::Done);
+        }
+        Some(FrameworkVerb::Record { framework, stop }) => {
+            let question = RecordRequest {
+                framework: framework.clone(),
+                namespace: context.namespace()?,
+                records: !stop,
+            };
+            let _: RecordRequest = client
+                .post_as("/v1/frameworks/recording", &question)
+                .await?;
+            let how = if *stop {
+                "no more"
+            } else {
+                "from its next turn on, while this member leads"
+            };
+            say(&format!(
+                "{framework}@{} is recorded {how}",
+                question.namespace
             ));
             return Ok(Exit::Done);
         }

@@ -13,6 +13,7 @@ use kelson_model::time::WallTime;
 use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler::source::{GitSource, ManifestSource, Tip};
 use kelson_reconciler::{Desired, Foretold, Mirror, plan_source, validation};
+use kelson_reconciler_core::manifest::FRAMEWORK;
 use kelson_reconciler_core::plan::Plan as CorePlan;
 use kelson_reconciler_core::render::{Mark, Texts, plan_lines, summary};
 use serde::Serialize;
@@ -77,6 +78,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             objects: plan.to_stage(&desired.loaded).cloned().collect(),
             prune: plan.to_prune().cloned().collect(),
         };
+        store_components(&client, &request, &desired, source.as_ref()).await;
         Some(client.post_as("/v1/plan", &request).await?)
     } else {
         None
@@ -100,6 +102,29 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     })?;
     let is_no = !report.errors.is_empty() || (arguments.exit_code && report.changes);
     Ok(if is_no { Exit::No } else { Exit::Done })
+}
+
+/// Gives the kernel the components that would be new, so that they decide in the preview. Where it
+/// does not take them, those in force do, which is said.
+async fn store_components(
+    client: &Client,
+    request: &PlanRequest,
+    desired: &Desired,
+    source: &dyn ManifestSource,
+) {
+    for object in request.objects.iter().filter(|it| it.key.kind == FRAMEWORK) {
+        let digest = object.spec.pointer("/digest");
+        let digest = digest.and_then(|it| it.as_str()?.parse::<Digest>().ok());
+        let path = digest.and_then(|digest| desired.files.get(&digest));
+        if let Some(component) = path.and_then(|path| source.read_at(path).ok())
+            && let Err(failure) = client.store(component.bytes).await
+        {
+            let (key, why) = (&object.key, plain(&failure.to_string()));
+            say(&format!(
+                "the component of {key} is not tried, which takes an operator: {why}"
+            ));
+        }
+    }
 }
 
 /// What the kernel has, in the form in which the sync loop mirrors it.
@@ -243,6 +268,16 @@ fn page(report: &Report, texts: &Texts, palette: Palette) -> String {
 fn preview_lines(preview: &Preview, palette: Palette) -> String {
     let mut text = String::new();
     let is_shown = |step: &&Step| !(step.launches.is_empty() && step.stops.is_empty());
+    for framework in &preview.tried {
+        let what = match preview.steps.iter().any(|step| is_shown(&step)) {
+            true => "these steps follow",
+            false => "no task starts or ends",
+        };
+        text.push_str(&plain(&format!(
+            "{framework} was tried as it would be: {what}"
+        )));
+        text.push('\n');
+    }
     for (at, step) in preview.steps.iter().filter(is_shown).enumerate() {
         // Steps in which nothing starts or ends are not shown, so the kernel's numbers would
         // mislead.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use kelson_sdk::harness::Harness;
+use kelson_testkit::processes::{self, Signal};
 use kelson_testkit::programs::{self, Package};
 use kelson_testkit::{Cli, Dev, status};
 use serde_json::{Value, json};
@@ -305,4 +306,62 @@ fn the_probe_in_c_calls_all_of_the_treaty() {
     let sources = "*.c .kelson/sdk/{src,libc}/*.c .kelson/sdk/generated/framework.c";
     let strict = "python-zig cc @compile_flags.txt -Werror -nostdlib -s -Wl,--no-entry";
     probe("c", &format!("{strict} -o strict.wasm {sources}"));
+}
+
+#[test]
+fn what_is_saved_stands_in_for_the_commit_and_a_manifest_may_want_a_signed_certificate() {
+    let Some(mut desk) = Desk::of("c") else {
+        return;
+    };
+    desk.run("kelson framework new --lang c my-kind");
+    desk.enter("my-kind");
+    let commit = "git add -A && git -c user.name=Ada -c user.email=ada@example.org commit -qm next";
+    desk.run(&format!("kelson framework build && {commit}"));
+    let dev = Dev::builder().repo(&desk.folder).start().unwrap();
+    let is = |field: &str, value: &str| {
+        let has = |now: &Value| {
+            status::object(now, "Framework/my-kind").is_some_and(|it| it[field] == value)
+        };
+        dev.wait_until(value, DEADLINE, has).unwrap();
+    };
+    let runs = |version: &str| {
+        let has = |_: &Value| {
+            let all = dev.cli().json(&["frameworks"]).unwrap_or_default();
+            let mut all = all["items"].as_array().into_iter().flatten();
+            all.any(|it| it["name"] == "my-kind" && it["version"] == version)
+        };
+        dev.wait_until(version, DEADLINE, has).unwrap();
+    };
+    is("health", "Healthy");
+    let mut developing = desk.command("kelson", &["--addr", dev.address(), "framework", "dev"]);
+    let mut developing = developing.spawn().unwrap();
+    desk.run("sed -i 's/0.1.0/0.2.0/' $(git ls-files '*.c')");
+    runs("0.2.0");
+    is("sync", "OutOfSync");
+    assert!(processes::signal(developing.id(), Signal::INT));
+    assert!(developing.wait().unwrap().success());
+    runs("0.1.0");
+    is("sync", "Synced");
+    // The certificate is of a lower level than is wanted, and then of that.
+    desk.run(
+        "cat >> kelson/framework.yaml <<END
+  certified:
+    level: beta
+    signers: [\"$(kelson framework signer ../key)\"]
+    path: frameworks/my-kind.certificate.json
+END
+         kelson framework certify --level alpha --sign ../key",
+    );
+    let (code, said) = desk.attempt("kelson validate");
+    assert!(
+        code == Some(1) && said.contains("awards alpha, and beta is wanted"),
+        "{said}"
+    );
+    desk.run(commit);
+    is("reason", "NotCertified");
+    runs("0.1.0");
+    desk.run(&format!(
+        "kelson framework certify --level beta --sign ../key && {commit}"
+    ));
+    runs("0.2.0");
 }

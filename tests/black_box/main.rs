@@ -16,6 +16,7 @@ mod drift;
 mod first_steps;
 mod fleet;
 mod founded;
+mod framework_upgrades;
 mod frameworks;
 mod git;
 mod jobs;

@@ -10,9 +10,11 @@
 mod certify;
 mod inspect;
 mod project;
+mod replay;
 mod scenario;
 
-pub use certify::{Certificate, Check, Cost, Level, Terms, certify};
+pub use certify::{Certificate, Check, Cost, Terms, certify};
 pub use inspect::{Inspection, inspect};
 pub use project::{Project, TEMPLATES, scaffold};
+pub use replay::{Replay, Replayed};
 pub use scenario::{Scenario, Subject, Verdict, serve};

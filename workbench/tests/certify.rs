@@ -6,8 +6,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use kelson_model::certified::Level;
 use kelson_plugin_host::{HostConfig, WasmHost};
-use kelson_workbench::{Certificate, Level, Scenario, Subject, Terms, certify};
+use kelson_workbench::{Certificate, Scenario, Subject, Terms, certify};
 
 fn host() -> Arc<WasmHost> {
     let cache = concat!(env!("CARGO_TARGET_TMPDIR"), "/compiled");

@@ -459,6 +459,7 @@ impl Command {
                 let namespace = call.namespace.clone();
                 (Role::Operator, Place::In(namespace))
             }
+            Self::SkipWorkload(skip) => (Role::Operator, Place::In(skip.object.namespace.clone())),
             Self::StopTask(stop) => (Role::Operator, Place::of_task(state, Some(stop.task))),
             Self::DeleteVolume(delete) => {
                 let volume = state.volumes.get(&delete.volume);
@@ -501,6 +502,8 @@ impl Command {
             | Self::Preempt(_)
             | Self::CommitTurn(_)
             | Self::InstallFramework(_)
+            | Self::UpgradeFramework(_)
+            | Self::EndProbation(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordMember(_)

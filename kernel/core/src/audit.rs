@@ -71,6 +71,7 @@ impl Command {
             Self::Accept(accept) => format!("{} {}", accept.source, accept.revision),
             Self::SetField(set) => format!("{} {}", set.object, set.path),
             Self::StopTask(stop) => stop.task.to_string(),
+            Self::SkipWorkload(skip) => format!("{} skips={}", skip.object, skip.skips),
             Self::CallFramework(call) => {
                 format!("{}@{} {}", call.framework, call.namespace, call.verb)
             }
@@ -136,6 +137,8 @@ impl Command {
             | Self::Preempt(_)
             | Self::CommitTurn(_)
             | Self::InstallFramework(_)
+            | Self::UpgradeFramework(_)
+            | Self::EndProbation(_)
             | Self::FailFramework(_)
             | Self::Stage(_)
             | Self::ReportSource(_)

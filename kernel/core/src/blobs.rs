@@ -32,7 +32,7 @@ impl State {
             return BTreeSet::new();
         }
         if is_framework(key) {
-            return component(spec).into_iter().collect();
+            return of_framework(spec).collect();
         }
         let spec = spec.value();
         let pointers = kelson_model::template::places(&self.template_pointers(key), &spec);
@@ -52,9 +52,10 @@ impl State {
         let mut named: BTreeSet<Digest> = files.filter_map(|file| file.digest.clone()).collect();
         let frameworks = self.objects_of_kind("Framework");
         let generations = frameworks.flat_map(|(_, object)| &object.history);
-        named.extend(generations.filter_map(|generation| component(&generation.spec)));
+        named.extend(generations.flat_map(|generation| of_framework(&generation.spec)));
         // One may be in force whose generation is not kept any more.
         let from_git = self.frameworks.values().filter(|one| !one.is_built_in);
+        let from_git = from_git.chain(self.probations.values().map(|it| &it.before));
         named.extend(from_git.filter_map(|framework| framework.component.clone()));
         for object in self.staged.values().flat_map(|staged| &staged.objects) {
             named.extend(self.blobs_of(&object.key, &object.spec));
@@ -93,8 +94,10 @@ fn is_framework(key: &ObjectKey) -> bool {
     key.kind == "Framework"
 }
 
-fn component(spec: &Spec) -> Option<Digest> {
-    spec.pointer("/digest")?.as_str()?.parse().ok()
+/// Its component, and the certificate of that.
+fn of_framework(spec: &Spec) -> impl Iterator<Item = Digest> + '_ {
+    let places = ["/digest", "/certified/digest"].into_iter();
+    places.filter_map(|place| spec.pointer(place)?.as_str()?.parse().ok())
 }
 
 fn pinned(file: &Value) -> Option<Digest> {

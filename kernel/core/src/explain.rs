@@ -129,6 +129,9 @@ pub fn explain_object(
             lines.extend(fault.map(|(cause, reason)| line(cause.reason(), reason)));
         }
         Some(seat) => {
+            if state.is_skipped(&seat, object) {
+                lines.push(line(crate::report::SKIPPED, crate::report::WHY_SKIPPED));
+            }
             if let Some(pause) = memory.pauses().get(&seat) {
                 lines.push(line(
                     "SchedulerPaused",

@@ -615,6 +615,17 @@ pub trait SchedulerHost: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Begins to record the turns of a seat, or drops what was recorded. Says whether there was room
+    /// for that.
+    fn record(&self, _seat: &SeatId, _records: bool) -> bool {
+        false
+    }
+
+    /// The newest turns of a seat that is recorded, as [`crate::recording::read`] reads them.
+    fn recording(&self, _seat: &SeatId) -> Option<Vec<u8>> {
+        None
+    }
+
     /// Says that the last turn of this seat did not become true (void in apply, lost, a new
     /// leader): its instance is dropped.
     fn drop_instance(&self, seat: &SeatId);
@@ -627,6 +638,19 @@ pub trait SchedulerHost: Send + Sync + 'static {
 /// those of the cluster do, and end
 /// with it.
 pub trait ForkTurns {
+    /// Loads a component for this fork alone.
+    ///
+    /// # Errors
+    /// Says why the component cannot be used.
+    fn load(
+        &mut self,
+        _: &Digest,
+        _component: &[u8],
+        _: &Limits,
+    ) -> Result<Description, LoadFault> {
+        Err(LoadFault::NotCompiled("this host compiles none".to_owned()))
+    }
+
     /// Carries out one turn; restores an instance first where there is none.
     ///
     /// # Errors

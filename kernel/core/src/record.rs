@@ -310,6 +310,12 @@ pub struct Seat {
     /// Those of them for which something waits, by the entry that has added the newest of it.
     #[serde(skip)]
     pub told: OrdSet<(Index, TaskId)>,
+    /// Its pairs as they were when a component was put in force that is in probation.
+    #[serde(skip)]
+    pub pairs_before: OrdMap<String, Arc<[u8]>>,
+    /// Workloads of which its scheduler is told no specification while they have this generation.
+    #[serde(skip)]
+    pub skipped: OrdMap<WorkloadId, u64>,
 }
 
 impl Seat {

@@ -101,6 +101,9 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
             Some(message),
             None,
         )
+    } else if is_skipped(state, object) {
+        let said = (Some(SKIPPED.to_owned()), Some(WHY_SKIPPED.to_owned()));
+        (Health::Suspended, said.0, said.1, None)
     } else if object.status.generation != object.generation {
         let message = "its scheduler has not looked at it yet".to_owned();
         (
@@ -132,6 +135,16 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         rollout: rollout.map(|state| Rollout { state }),
         standing: standing(state, object),
     }
+}
+
+/// The reason of a workload that its scheduler is to skip, and what that means.
+pub(crate) const SKIPPED: &str = "Skipped";
+pub(crate) const WHY_SKIPPED: &str = "its scheduler is to skip it, so no task of it is replaced, \
+    until it changes or `kelson frameworks skip --undo`";
+
+fn is_skipped(state: &State, object: &Object) -> bool {
+    let seat = state.seat_of(&object.key);
+    seat.is_some_and(|seat| state.is_skipped(&seat, object))
 }
 
 /// What the kernel says of an object without its scheduler.
@@ -193,7 +206,11 @@ fn framework_health(
     let framework = state.frameworks.get(&object.key);
     let component = framework.and_then(|framework| framework.component.as_ref());
     if component.is_some_and(|digest| names(object, digest)) {
-        return (Health::Healthy, None, None, None);
+        let probation = state.probations.get(&object.key).map(|it| {
+            let until = state.wall_at(it.until);
+            format!("its component is on probation until {until}")
+        });
+        return (Health::Healthy, None, probation, None);
     }
     (
         Health::Progressing,
@@ -214,7 +231,7 @@ fn own_fault(state: &State, object: &Object) -> Option<(FaultCause, String)> {
 }
 
 /// Whether a Framework names this component.
-fn names(object: &Object, component: &Digest) -> bool {
+pub(crate) fn names(object: &Object, component: &Digest) -> bool {
     let named = object.spec.pointer("/digest");
     named.is_some_and(|named| named.as_str() == Some(component.to_string().as_str()))
 }

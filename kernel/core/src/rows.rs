@@ -47,7 +47,8 @@ impl SeatView for StateView {
     }
 
     fn spec(&self, workload: WorkloadId, generation: u64) -> Option<String> {
-        let object = self.own(workload)?;
+        let object = self.own(workload);
+        let object = object.filter(|object| !self.state.is_skipped(&self.seat, object))?;
         Some(object.generation_of(generation)?.spec.text().to_owned())
     }
 

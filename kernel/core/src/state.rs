@@ -60,6 +60,7 @@ use self::volumes::VolumeIndex;
 use crate::audit::Deed;
 use crate::object::Object;
 use crate::port::SeatId;
+use crate::probation::Probation;
 use crate::record::{
     Agent, Authorities, BlobRecord, Client, Framework, Grant, GrantKey, Lockout, MemberRecord,
     NamespaceRecord, Provider, Seat, Staged, Stranger, TokenRecord, Volume,
@@ -131,6 +132,9 @@ pub struct Records {
     pub agents: OrdMap<AgentId, Arc<Agent>>,
     /// All frameworks.
     pub frameworks: OrdMap<ObjectKey, Arc<Framework>>,
+    /// Those of them whose component is new.
+    #[serde(skip)]
+    pub probations: OrdMap<ObjectKey, Arc<Probation>>,
     /// All seats.
     pub seats: OrdMap<SeatId, Arc<Seat>>,
     /// All sources.
@@ -484,6 +488,13 @@ impl State {
         self.object_of(workload)
             .filter(|object| self.is_of_seat(&object.key, seat))
             .ok_or_else(|| RefusalCode::Unknown.because("no workload of this seat"))
+    }
+
+    /// Whether the specification of an object is kept from its scheduler.
+    pub fn is_skipped(&self, seat: &SeatId, object: &Object) -> bool {
+        let both = self.seats.get(seat).zip(object.workload);
+        let skipped = both.and_then(|(seat, workload)| seat.skipped.get(&workload));
+        skipped == Some(&object.generation) && !object.is_removed
     }
 
     /// The JSON pointers of the templates of an object's kind; none where no framework handles it.

@@ -98,6 +98,7 @@ const ROUTES: &[Route] = &[
     route("/v1/frameworks/logs", READER, Scope::Everywhere),
     route("/v1/frameworks/usage", READER, Scope::Everywhere),
     route("/v1/frameworks/query", READER, Scope::Everywhere),
+    route("/v1/frameworks/recording", OPERATOR, Scope::Everywhere),
     route("/v1/frameworks/call", OPERATOR, Scope::Namespace),
     route("/v1/rebalance", READER, Scope::Everywhere),
     route("/v1/drift", READER, Scope::Namespace),

@@ -6,6 +6,7 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Query, State as Shared};
 use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
 use kelson_kernel_core::State;
 use kelson_kernel_core::access::Who;
 use kelson_kernel_core::command::RecordDeed;
@@ -13,8 +14,10 @@ use kelson_kernel_core::port::{LogLine, SeatId};
 use kelson_kernel_core::record::Framework;
 use kelson_kernel_core::round::plan_query;
 use kelson_model::code::Code;
+use kelson_model::framework::{FrameworkSpec, RecordRequest};
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
+use kelson_model::preview::PlanRequest;
 use kelson_model::principal::Principal;
 use kelson_model::request::CallReport;
 use kelson_model::time::WallTime;
@@ -26,9 +29,12 @@ use tokio::time::timeout;
 use super::http::{Answered, Failure, list, reply};
 use super::reads::{self, Freshness};
 use crate::kernel::Kernel;
+use crate::leader::preview::Candidates;
 
 /// Bytes of the arguments of a query.
 const MAX_ARGUMENTS: usize = 1 << 20;
+/// New components that one preview tries.
+const MOST_CANDIDATES: usize = 8;
 /// Lines that are shown where nothing else is asked for.
 const LINES: usize = 200;
 /// How long the answer to a call is waited for at a time: less than clients wait for any answer.
@@ -87,6 +93,91 @@ pub(super) async fn usage(Shared(kernel): Shared<Kernel>) -> Answered {
     let mut items: Vec<_> = there.collect();
     items.sort_by_key(|usage| std::cmp::Reverse(usage.micros));
     list("SeatUsageList", items)
+}
+
+/// Begins to record the turns of a seat, or ends that.
+pub(super) async fn record(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
+    let asked: RecordRequest =
+        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
+    let seat = seat_named(&kernel.state(), &asked.framework, &asked.namespace)?;
+    if !kernel.host().record(&seat, asked.records) {
+        let message = "as many seats are recorded as can be";
+        let hint = "end another recording with `kelson framework record --stop`";
+        return Err(Failure::new(
+            StatusCode::CONFLICT,
+            Code::Unavailable,
+            message,
+            hint,
+        ));
+    }
+    reply(asked)
+}
+
+/// Whose turns are asked for.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RecordingAsked {
+    framework: String,
+    namespace: Namespace,
+}
+
+/// The newest turns of a seat that is recorded.
+pub(super) async fn recording(
+    Shared(kernel): Shared<Kernel>,
+    asked: Result<Query<RecordingAsked>, axum::extract::rejection::QueryRejection>,
+) -> Answered {
+    let Query(asked) = asked.map_err(|error| Failure::bad(error.body_text()))?;
+    let seat = seat_named(&kernel.state(), &asked.framework, &asked.namespace)?;
+    let recording = kernel.host().recording(&seat).ok_or_else(|| {
+        let message = format!("this leader does not record the turns of {seat}");
+        let hint = "begin with `kelson framework record`";
+        Failure::new(StatusCode::NOT_FOUND, Code::NoSuchObject, message, hint)
+    })?;
+    Ok(recording.into_response())
+}
+
+fn seat_named(state: &State, framework: &str, namespace: &Namespace) -> Result<SeatId, Failure> {
+    let mut seats = named(state, framework)?.into_iter().map(|it| SeatId {
+        framework: it.key.clone(),
+        namespace: namespace.clone(),
+    });
+    let seat = seats.find(|seat| state.seats.contains_key(seat));
+    seat.ok_or_else(|| {
+        not_found(format!(
+            "framework {framework} has no seat in namespace {namespace}"
+        ))
+    })
+}
+
+/// The components that a preview's Frameworks name, as far as somebody has stored them.
+pub(super) async fn candidates(kernel: &Kernel, request: &PlanRequest) -> Candidates {
+    let state = kernel.state();
+    let frameworks = request
+        .objects
+        .iter()
+        .filter(|it| it.key.kind == "Framework");
+    let named = frameworks.filter_map(|object| {
+        let digest = FrameworkSpec::deserialize(object.spec.value())
+            .ok()?
+            .digest?;
+        state
+            .blobs
+            .contains_key(&digest)
+            .then(|| (object.key.clone(), digest))
+    });
+    let named: Vec<_> = named.take(MOST_CANDIDATES).collect();
+    let mut candidates = Candidates {
+        ceiling: kernel.config().ceiling.clone(),
+        ..Candidates::default()
+    };
+    for (key, digest) in named {
+        if let Ok(component) = kernel.read_blob(&digest).await {
+            candidates
+                .components
+                .insert(key, (digest, component.into()));
+        }
+    }
+    candidates
 }
 
 /// Lets a framework's paused seats try again at once.

@@ -49,6 +49,10 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/v1/frameworks/logs", get(frameworks::logs))
         .route("/v1/frameworks/usage", get(frameworks::usage))
         .route("/v1/frameworks/query", post(frameworks::query))
+        .route(
+            "/v1/frameworks/recording",
+            get(frameworks::recording).post(frameworks::record),
+        )
         .route("/v1/why", get(why))
         .route("/v1/plan", post(plan))
         .route("/v1/members", get(members::list).post(members::change))
@@ -512,6 +516,7 @@ async fn plan(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
     let request: PlanRequest =
         serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
     reads::state(&kernel, Freshness::Linearizable).await?;
+    let candidates = frameworks::candidates(&kernel, &request).await;
     let shown = tokio::task::spawn_blocking(move || {
         preview(
             &kernel.state(),
@@ -519,6 +524,7 @@ async fn plan(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
             kernel.wall(),
             kernel.host().as_ref(),
             &request,
+            &candidates,
         )
     })
     .await;

@@ -12,15 +12,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::command::{Command, FailFramework, InstallFramework, framework_objection};
+use kelson_kernel_core::command::{
+    Command, EndProbation, FailFramework, InstallFramework, UpgradeFramework, framework_objection,
+    has_gone_back,
+};
 use kelson_kernel_core::port::LoadFault;
+use kelson_kernel_core::{Reply, State};
 use kelson_model::framework::{FaultCause, FrameworkSpec, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_trust::check_certified;
 use serde::Deserialize;
 use tracing::{info, warn};
 
+use super::dry_run::{dry_run, replaced};
+use super::preview::Fork;
 use crate::blobs::BlobError;
 use crate::blocking::blocking;
 use crate::calm::Calm;
@@ -112,11 +118,35 @@ pub async fn run_frameworks(kernel: Tenure) {
                 }
             }
         }
+        end_probations(&kernel, &state).await;
+        let is_late = is_late || !state.probations.is_empty();
         heart.waits("for a change", is_late.then_some(RETRY.saturating_mul(10)));
         tokio::select! {
             changed = view.changed() => if changed.is_err() { return },
             _ = components.changed() => {}
             () = tokio::time::sleep(RETRY), if is_late => {}
+        }
+    }
+}
+
+/// Lets the components stay that have served their probation and do not fail just now. What the
+/// log does not take is tried again at the next look.
+async fn end_probations(kernel: &Tenure, state: &State) {
+    for (key, probation) in &state.probations {
+        let fails = || {
+            let memory = kernel.memory();
+            let mut seats = state.seats_of(key).map(|seat| &seat.id);
+            seats.any(|it| probation.counts(&it.namespace) && memory.pauses().contains_key(it))
+        };
+        if state.has_served(key, kernel.now()) && !fails() {
+            let end = EndProbation {
+                key: key.clone(),
+                since: probation.since,
+                failure: None,
+            };
+            if let Err(error) = kernel.propose(Command::EndProbation(end)).await {
+                warn!(framework = %key, %error, "the end of its probation is tried again");
+            }
         }
     }
 }
@@ -172,13 +202,17 @@ async fn install_object(
         return Ok(Looked::Settled);
     };
     let generation = Some(object.generation);
-    let refuse = |component: Digest, reason: String| {
+    if has_gone_back(state, key, generation) {
+        return Ok(Looked::Settled);
+    }
+    let refuse_for = |cause: FaultCause, component: Digest, reason: String| {
         let fault = FailFramework {
             generation,
-            ..FailFramework::new(key.clone(), component, FaultCause::BadComponent, &reason)
+            ..FailFramework::new(key.clone(), component, cause, &reason)
         };
         say(kernel, fault)
     };
+    let refuse = |component, reason| refuse_for(FaultCause::BadComponent, component, reason);
     let spec = match FrameworkSpec::deserialize(object.spec.value()) {
         Ok(spec) => spec,
         Err(error) => {
@@ -190,6 +224,17 @@ async fn install_object(
         let reason = format!("{} is not pinned by a digest", spec.component.path);
         return refuse(Digest::of(b""), reason).await;
     };
+    if let Some(wanted) = &spec.certified {
+        let file = wanted.digest.clone().unwrap_or(Digest::of(b""));
+        let checked = match kernel.read_blob(&file).await {
+            Ok(file) => check_certified(&file, &digest, wanted),
+            Err(BlobError::Io { .. } | BlobError::Away { .. }) => return Ok(Looked::Again),
+            Err(error) => Err(format!("{} cannot be read: {error}", wanted.path)),
+        };
+        if let Err(reason) = checked {
+            return refuse_for(FaultCause::NotCertified, digest, reason).await;
+        }
+    }
     if !kernel.components().contains(&digest) {
         return Ok(Looked::Loading);
     }
@@ -258,10 +303,22 @@ async fn install(
 /// Proposes a framework that has described itself. `apply` decides; what it objects to is tried
 /// again when the objection is gone.
 async fn put_in_force(kernel: &Tenure, install: InstallFramework) -> Result<Looked, SubmitError> {
-    let command = Command::InstallFramework(Box::new(install.clone()));
+    let state = kernel.state();
+    let command = match replaced(&state, &install).cloned() {
+        None => Command::InstallFramework(Box::new(install.clone())),
+        Some(before) => match upgrade(kernel, state, before, &install).await {
+            Some(command) => command,
+            None => return Ok(Looked::Again),
+        },
+    };
+    let is_upgrade = matches!(command, Command::UpgradeFramework(_));
+    let has_to_wait =
+        matches!(&command, Command::FailFramework(it) if it.cause != FaultCause::Unconfirmed);
     match kernel.propose(command).await {
+        Ok(Reply::Refused(_)) if is_upgrade => Ok(Looked::Again),
         Ok(_) => {
-            let is_waiting = framework_objection(&kernel.state(), &install).is_some();
+            let is_waiting =
+                has_to_wait || framework_objection(&kernel.state(), &install).is_some();
             Ok(if is_waiting {
                 Looked::Waiting(Box::new(install))
             } else {
@@ -286,6 +343,51 @@ async fn put_in_force(kernel: &Tenure, install: InstallFramework) -> Result<Look
             say(kernel, fault).await
         }
         Err(error) => Err(error),
+    }
+}
+
+/// What is to be proposed for a component that would take over from another, after its dry run;
+/// nothing where that cannot be told now.
+async fn upgrade(
+    kernel: &Tenure,
+    state: State,
+    replaces: Digest,
+    install: &InstallFramework,
+) -> Option<Command> {
+    let hold = |cause, why: String| {
+        let (key, component) = (install.key.clone(), install.component.clone());
+        Command::FailFramework(FailFramework {
+            generation: install.generation,
+            ..FailFramework::new(key, component, cause, &why)
+        })
+    };
+    if let Some((cause, why)) = framework_objection(&state, install) {
+        return Some(hold(cause, why));
+    }
+    let object = state.objects.get(&install.key);
+    let object = object.filter(|it| Some(it.generation) == install.generation);
+    let object = object.filter(|_| kernel.components().contains(&replaces))?;
+    let spec = FrameworkSpec::deserialize(object.spec.value()).ok()?;
+    let (fork, host) = (
+        Fork::of(&state, kernel.now(), kernel.wall()),
+        kernel.host().clone(),
+    );
+    let (before, tried) = (replaces.clone(), install.clone());
+    let verdict = blocking(move || dry_run(&fork, &|| host.fork(), &before, &tried));
+    let verdict = verdict.await.ok()?;
+    let is_confirmed = spec.confirmed.as_ref() == Some(&install.component);
+    match verdict.held.filter(|_| !is_confirmed) {
+        Some(why) if verdict.is_disturbed => {
+            warn!(framework = %install.key, %why, "the dry run is tried again");
+            None
+        }
+        Some(why) => Some(hold(FaultCause::Unconfirmed, why)),
+        None => Some(Command::UpgradeFramework(Box::new(UpgradeFramework {
+            install: install.clone(),
+            replaces,
+            dry_run: verdict.dry_run,
+            probation: spec.probation.unwrap_or(FrameworkSpec::PROBATION),
+        }))),
     }
 }
 

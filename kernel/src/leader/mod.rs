@@ -3,6 +3,7 @@
 //! `leadership.rs` begins and ends them with each term.
 
 mod clock;
+mod dry_run;
 mod fleet;
 mod frameworks;
 mod leadership;

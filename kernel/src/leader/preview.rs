@@ -2,21 +2,25 @@
 //!
 //! *Flow:* fork the state, accept the given objects in the fork, run rounds until nothing happens;
 //! then assume that what was launched turns healthy and what was asked to end has ended, and go on.
-//! Others give way to higher priorities as they would.
+//! Others give way to higher priorities as they would, and a Framework's new component decides.
 //! The same is done without the objects, and what happens anyway is left out, but not that the
 //! scheduler of a given object fails. *Guarantees:* nothing of it is proposed, and the member's
 //! state is left as it is; the first step is what the next round would do.
 //! *Caveats:* later steps assume, and say so; time moves only by wake-ups.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use kelson_kernel_core::command::{Command, RecordBlobs, RecordStatuses, SettleAgents};
+use kelson_kernel_core::command::{
+    Command, InstallFramework, RecordBlobs, RecordStatuses, SettleAgents, framework_objection,
+};
 use kelson_kernel_core::explain_demand;
 use kelson_kernel_core::form;
 use kelson_kernel_core::port::{ForkTurns, Op, SchedulerHost};
 use kelson_kernel_core::preemption::Lookout;
-use kelson_kernel_core::round::{RoundMemory, plan_round, says_nothing};
+use kelson_kernel_core::round::{RoundMemory, Standing, plan_round, says_nothing};
 use kelson_kernel_core::{Entry, State, apply};
+use kelson_model::framework::{Ceiling, FaultCause, FrameworkSpec};
 use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::ObjectKey;
@@ -26,6 +30,9 @@ use kelson_model::quantity::Millis;
 use kelson_model::request::{Accept, Stage};
 use kelson_model::task::{CheckState, Exit, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
+use serde::Deserialize as _;
+
+use super::dry_run::{dry_run, replaced};
 
 /// Most steps of a preview.
 const MAX_STEPS: usize = 50;
@@ -50,8 +57,18 @@ pub fn preview(
     wall: WallTime,
     host: &dyn SchedulerHost,
     request: &PlanRequest,
+    candidates: &Candidates,
 ) -> Result<Preview, kelson_model::request::Refusal> {
-    let mut preview = foretell(origin, now, wall, host, Some(request))?;
+    let origin = Fork::of(origin, now, wall);
+    let mut fork = origin.clone();
+    if let Ok(revision) = "0".repeat(40).parse::<Revision>() {
+        fork.accept(request, &revision)?;
+    }
+    let (tried, held) = fork.install(host, candidates);
+    let turns = candidates.fork(host);
+    let mut preview = fork.foretell(turns.as_ref(), &mut RoundMemory::unpaced());
+    preview.index = origin.state.index.0;
+    preview.tried = tried;
     // Nothing can be foretold of objects whose scheduler fails or is not there: that is told even
     // where it is so anyway.
     let given: BTreeSet<&ObjectKey> = request
@@ -67,95 +84,156 @@ pub fn preview(
     let waiting = std::mem::take(&mut preview.waiting);
     let (told, waiting): (Vec<Waiting>, Vec<Waiting>) = waiting.into_iter().partition(is_told);
     preview.waiting = waiting;
-    preview.subtract(&foretell(origin, now, wall, host, None)?);
-    preview.waiting.extend(told);
+    preview.subtract(&origin.foretell(host.fork().as_ref(), &mut RoundMemory::unpaced()));
+    preview.waiting.extend(held.into_iter().chain(told));
     Ok(preview)
 }
 
-/// Shows everything that would happen, with these objects or as things are.
-fn foretell(
-    origin: &State,
-    now: ClusterTime,
-    wall: WallTime,
-    host: &dyn SchedulerHost,
-    request: Option<&PlanRequest>,
-) -> Result<Preview, kelson_model::request::Refusal> {
-    let mut fork = Fork {
-        state: origin.clone(),
-        now,
-        term: origin.term,
-        wall,
-    };
-    let last_real = origin.last_task;
-    let revision = "0".repeat(40).parse::<Revision>().ok();
-    if let Some((revision, request)) = revision.zip(request) {
-        fork.accept(request, &revision)?;
+/// The components that the Frameworks of a preview name, as far as they are stored.
+#[derive(Debug, Clone, Default)]
+pub struct Candidates {
+    /// By the object that names each.
+    pub components: BTreeMap<ObjectKey, (Digest, Arc<[u8]>)>,
+    /// What the operator allows them.
+    pub ceiling: Ceiling,
+}
+
+impl Candidates {
+    /// Turns on a fork that has them all; one that cannot be loaded is put in force nowhere.
+    fn fork<'a>(&self, host: &'a dyn SchedulerHost) -> Box<dyn ForkTurns + 'a> {
+        let mut turns = host.fork();
+        for (digest, component) in self.components.values() {
+            let _is_told_by_install = turns.load(digest, component, &self.ceiling.each);
+        }
+        turns
     }
-    let mut preview = Preview {
-        index: origin.index.0,
-        ..Preview::default()
-    };
-    let mut memory = RoundMemory::unpaced();
-    let mut lookout = Lookout::default();
-    let turns = host.fork();
-    for number in 1..=MAX_STEPS {
-        let mut step = Step {
-            step: number,
-            ..Step::default()
-        };
-        if number > 1 {
-            step.assumes = Some(format!(
-                "the tasks of step {} turn healthy, and those asked to end have ended",
-                number - 1
-            ));
-        }
-        let mut statuses = BTreeMap::new();
-        let rested = fork.run_rounds(
-            turns.as_ref(),
-            &mut memory,
-            &mut step,
-            &mut statuses,
-            last_real,
-        );
-        preview.truncated |= !rested;
-        let makes_room = fork.make_room(&mut lookout, &mut step, last_real);
-        step.statuses = statuses.into_values().collect();
-        let is_empty = step.launches.is_empty() && step.stops.is_empty();
-        if !is_empty || !step.statuses.is_empty() {
-            preview.steps.push(step);
-        }
-        let moved = fork.turn_healthy();
-        if is_empty && !moved && !makes_room && !fork.move_time(&mut memory) {
-            break;
-        }
-        preview.truncated |= number == MAX_STEPS;
-    }
-    for seat in fork.state.seats.values() {
-        for demand in seat.demand.iter().filter(|demand| demand.count > 0) {
-            if let Some(object) = fork.state.object_of(demand.workload) {
-                let why = explain_demand(&fork.state, demand);
-                preview.waiting.push(Waiting {
-                    workload: object.key.clone(),
-                    reason: why.reason,
-                    message: why.message,
-                });
-            }
-        }
-    }
-    preview.waiting.extend(fork.unforeseen(&memory));
-    Ok(preview)
 }
 
 /// A state that nobody else sees.
-struct Fork {
-    state: State,
+#[derive(Clone)]
+pub(super) struct Fork {
+    pub(super) state: State,
     now: ClusterTime,
     term: u64,
     wall: WallTime,
 }
 
 impl Fork {
-    fn apply(&mut self, command: Command) -> kelson_kernel_core::Reply {
+    pub(super) fn of(origin: &State, now: ClusterTime, wall: WallTime) -> Self {
+        Self {
+            state: origin.clone(),
+            now,
+            term: origin.term,
+            wall,
+        }
+    }
+
+    /// Shows everything that would happen from here on.
+    pub(super) fn foretell(mut self, turns: &dyn ForkTurns, memory: &mut RoundMemory) -> Preview {
+        let last_real = self.state.last_task;
+        let mut preview = Preview::default();
+        let mut lookout = Lookout::default();
+        for number in 1..=MAX_STEPS {
+            let mut step = Step {
+                step: number,
+                ..Step::default()
+            };
+            if number > 1 {
+                step.assumes = Some(format!(
+                    "the tasks of step {} turn healthy, and those asked to end have ended",
+                    number - 1
+                ));
+            }
+            let mut statuses = BTreeMap::new();
+            let rested = self.run_rounds(turns, memory, &mut step, &mut statuses, last_real);
+            preview.truncated |= !rested;
+            let makes_room = self.make_room(&mut lookout, &mut step, last_real);
+            step.statuses = statuses.into_values().collect();
+            let is_empty = step.launches.is_empty() && step.stops.is_empty();
+            if !is_empty || !step.statuses.is_empty() {
+                preview.steps.push(step);
+            }
+            let moved = self.turn_healthy();
+            if is_empty && !moved && !makes_room && !self.move_time(memory) {
+                break;
+            }
+            preview.truncated |= number == MAX_STEPS;
+        }
+        for seat in self.state.seats.values() {
+            for demand in seat.demand.iter().filter(|demand| demand.count > 0) {
+                if let Some(object) = self.state.object_of(demand.workload) {
+                    let why = explain_demand(&self.state, demand);
+                    preview.waiting.push(Waiting {
+                        workload: object.key.clone(),
+                        reason: why.reason,
+                        message: why.message,
+                    });
+                }
+            }
+        }
+        preview.waiting.extend(self.unforeseen(memory));
+        preview
+    }
+
+    /// Puts candidates in force, also where they would be held. Gives those that it has, and why
+    /// any would not be.
+    fn install(
+        &mut self,
+        host: &dyn SchedulerHost,
+        candidates: &Candidates,
+    ) -> (Vec<ObjectKey>, Vec<Waiting>) {
+        let (mut tried, mut held) = (Vec::new(), Vec::new());
+        for (key, (digest, component)) in &candidates.components {
+            let mut hold = |cause: FaultCause, message| {
+                let (workload, reason) = (key.clone(), cause.reason().to_owned());
+                held.push(Waiting {
+                    workload,
+                    reason,
+                    message,
+                });
+            };
+            let spec = self.state.objects.get(key).map(|it| it.spec.value());
+            let Some(spec) = spec.and_then(|it| FrameworkSpec::deserialize(it).ok()) else {
+                continue;
+            };
+            let description = match host
+                .fork()
+                .load(digest, component, &candidates.ceiling.each)
+            {
+                Ok(description) => description,
+                Err(fault) => {
+                    hold(FaultCause::BadComponent, fault.to_string());
+                    continue;
+                }
+            };
+            let install = InstallFramework {
+                key: key.clone(),
+                component: digest.clone(),
+                description,
+                namespaces: spec.namespaces,
+                limits: spec.limits,
+                config: spec.config.to_string(),
+                is_built_in: false,
+                ceiling: Some(candidates.ceiling.clone()),
+                generation: None,
+            };
+            if let Some((cause, why)) = framework_objection(&self.state, &install) {
+                hold(cause, why);
+                continue;
+            }
+            let before = replaced(&self.state, &install);
+            if let Some(before) = before.filter(|_| spec.confirmed.as_ref() != Some(digest))
+                && let Some(why) = dry_run(self, &|| candidates.fork(host), before, &install).held
+            {
+                hold(FaultCause::Unconfirmed, why);
+            }
+            self.apply(Command::InstallFramework(Box::new(install)));
+            tried.push(key.clone());
+        }
+        (tried, held)
+    }
+
+    pub(super) fn apply(&mut self, command: Command) -> kelson_kernel_core::Reply {
         let entry = Entry {
             principal: Principal::reconciler(),
             at: self.now,
@@ -448,6 +526,7 @@ impl Fork {
             .state
             .seats
             .values()
+            .filter(|seat| memory.standing(&self.state, &seat.id, self.now) != Standing::Loading)
             .filter_map(|seat| self.state.wakes_at(seat))
             .chain(self.claims().map(|(at, _)| at))
             .filter(|at| *at > self.now);

@@ -15,8 +15,9 @@ use std::future::Future;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use kelson_kernel_core::command::Command;
+use kelson_kernel_core::command::{Command, EndProbation};
 use kelson_kernel_core::port::{SchedulerHost, TurnFault, TurnOutcome};
+use kelson_kernel_core::probation::MOST_STRIKES;
 use kelson_kernel_core::round::{PlannedTurn, RoundMemory, plan_round, says_nothing};
 use kelson_kernel_core::{Reply, State};
 use kelson_model::framework::LogLevel;
@@ -263,15 +264,22 @@ async fn settle(
     result: Result<TurnOutcome, TurnFault>,
 ) -> Result<(), SubmitError> {
     let seat = &turn.request.seat;
+    let result = result.and_then(|outcome| {
+        let state = ground.watch().borrow().clone();
+        // What the component before says behind the switch is lost, and no fault of anybody's.
+        if is_in_force(&state, turn) {
+            state.check_foretold(seat, &outcome.operations)?;
+        }
+        Ok(outcome)
+    });
     let outcome = match result {
         Ok(outcome) => outcome,
-        Err(fault) => {
-            if ground.components().contains(&turn.request.component) {
-                void(ground, turn, &fault);
-            } else {
-                // Its framework has another one by now, and this one was let go of.
-                lost(ground, turn);
-            }
+        Err(fault) if ground.components().contains(&turn.request.component) => {
+            return void(ground, turn, &fault).await;
+        }
+        Err(_) => {
+            // Its framework has another one by now, and this one was let go of.
+            lost(ground, turn);
             return Ok(());
         }
     };
@@ -313,8 +321,7 @@ async fn settle(
             error @ (SubmitError::Propose(ProposeError::TooLarge { .. }) | SubmitError::Codec(_)),
         ) => {
             let message = error.to_string();
-            void(ground, turn, &TurnFault::Malformed { message });
-            Ok(())
+            void(ground, turn, &TurnFault::Malformed { message }).await
         }
         Err(error) => {
             lost(ground, turn);
@@ -323,12 +330,40 @@ async fn settle(
     }
 }
 
-fn void(ground: &impl Ground, turn: &PlannedTurn, fault: &TurnFault) {
+fn is_in_force(state: &State, turn: &PlannedTurn) -> bool {
+    let framework = state.frameworks.get(&turn.request.seat.framework);
+    framework.is_some_and(|it| it.component.as_ref() == Some(&turn.request.component))
+}
+
+/// Pauses the seat; sends its component back where that is on probation and has failed too often.
+async fn void(
+    ground: &impl Ground,
+    turn: &PlannedTurn,
+    fault: &TurnFault,
+) -> Result<(), SubmitError> {
+    let seat = &turn.request.seat;
     warn!(%fault, "the turn is void");
     ground.metrics().turn_ended("void");
-    ground.host().drop_instance(&turn.request.seat);
+    ground.host().drop_instance(seat);
     let now = ground.now();
-    ground.memory().turn_was_void(turn, fault, now);
+    let strikes = {
+        let mut memory = ground.memory();
+        memory.turn_was_void(turn, fault, now);
+        memory.pauses().get(seat).map_or(0, |pause| pause.strikes)
+    };
+    let state = ground.watch().borrow().clone();
+    let has_failed = strikes >= MOST_STRIKES && is_in_force(&state, turn);
+    let probation = state.probations.get(&seat.framework);
+    let Some(probation) = probation.filter(|it| has_failed && it.counts(&seat.namespace)) else {
+        return Ok(());
+    };
+    let failure = format!("{strikes} turns of {seat} in a row were void in its probation: {fault}");
+    let end = EndProbation {
+        key: seat.framework.clone(),
+        since: probation.since,
+        failure: Some(kelson_model::text::message(&failure)),
+    };
+    ground.propose(Command::EndProbation(end)).await.map(drop)
 }
 
 fn lost(ground: &impl Ground, turn: &PlannedTurn) {

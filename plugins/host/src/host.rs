@@ -10,6 +10,7 @@ use kelson_kernel_core::port::{
     ForkTurns, LoadFault, LogLine, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome,
     TurnRequest,
 };
+use kelson_kernel_core::recording::Recorder;
 use kelson_model::framework::{Description, Limits, LogLevel, SeatUsage};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -27,6 +28,7 @@ use crate::limits;
 use crate::lines::Lines;
 use crate::native::Native;
 use crate::seats::Seats;
+use crate::tapes::Tapes;
 use crate::trusted;
 use crate::usage::{Usage, Used};
 
@@ -105,6 +107,7 @@ pub struct WasmHost {
     seats: Seats,
     lines: Mutex<Lines>,
     usage: Usage,
+    tapes: Tapes,
     turn: Budget,
     restore: Budget,
     shows_unknown: AtomicBool,
@@ -135,6 +138,7 @@ impl WasmHost {
             components: Mutex::default(),
             lines: Mutex::default(),
             usage: Usage::default(),
+            tapes: Tapes::default(),
             engine,
             cache,
             compiler: config.compiler,
@@ -239,14 +243,14 @@ impl WasmHost {
     fn turn_among(
         &self,
         seats: &Seats,
+        loaded: &Loaded,
         request: &TurnRequest,
         keeps_lines: bool,
         used: &mut Used,
     ) -> Result<TurnOutcome, TurnFault> {
-        let loaded = self.loaded(&request.component, "turn")?;
         if request.is_throw_away {
             return self
-                .restored(&loaded, request, false)?
+                .restored(loaded, request, false)?
                 .turn(request, self.turn);
         }
         let mut lease = seats.lease(&request.seat);
@@ -254,7 +258,7 @@ impl WasmHost {
             Some(warm) if warm.is_fit_for(request) => warm.instance,
             _ => {
                 used.is_restored = true;
-                self.restored(&loaded, request, keeps_lines)?
+                self.restored(loaded, request, keeps_lines)?
             }
         };
         let outcome = instance.turn(request, self.turn);
@@ -394,11 +398,31 @@ impl SchedulerHost for WasmHost {
 
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
         let (began, mut used) = (Instant::now(), Used::default());
-        let outcome = self.turn_among(&self.seats, request, true, &mut used);
+        let loaded = self.loaded(&request.component, "turn")?;
+        let taped = self.tapes.wants(&request.seat);
+        let recorder = taped.filter(|_| !request.is_throw_away).map(|is_first| {
+            if is_first {
+                self.seats.drop_instance(&request.seat);
+            }
+            Recorder::new(request)
+        });
+        let shown = recorder.as_ref().map_or(request, |it| &it.request);
+        let outcome = self.turn_among(&self.seats, &loaded, shown, true, &mut used);
+        if let Some(recorder) = recorder {
+            self.tapes.add(recorder, used.is_restored, &outcome);
+        }
         if !request.is_throw_away {
             self.usage.add(request, &used, began.elapsed());
         }
         outcome
+    }
+
+    fn record(&self, seat: &SeatId, records: bool) -> bool {
+        self.tapes.switch(seat, records)
+    }
+
+    fn recording(&self, seat: &SeatId) -> Option<Vec<u8>> {
+        self.tapes.of(seat)
     }
 
     fn usage(&self) -> Vec<(SeatId, SeatUsage)> {
@@ -429,6 +453,7 @@ impl SchedulerHost for WasmHost {
         Box::new(OnFork {
             host: self,
             seats: Seats::new(limits::FORK_INSTANCES),
+            own: BTreeMap::new(),
         })
     }
 }
@@ -437,10 +462,28 @@ impl SchedulerHost for WasmHost {
 struct OnFork<'a> {
     host: &'a WasmHost,
     seats: Seats,
+    /// Components that nobody else has.
+    own: BTreeMap<Digest, Arc<Loaded>>,
 }
 
 impl ForkTurns for OnFork<'_> {
+    fn load(
+        &mut self,
+        digest: &Digest,
+        component: &[u8],
+        limits: &Limits,
+    ) -> Result<Description, LoadFault> {
+        let loaded = self.host.make(digest, component, limits)?;
+        let description = loaded.description.clone();
+        self.own.insert(digest.clone(), Arc::new(loaded));
+        Ok(description)
+    }
+
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
-        (self.host).turn_among(&self.seats, request, false, &mut Used::default())
+        let loaded = match self.own.get(&request.component) {
+            Some(own) => Arc::clone(own),
+            None => self.host.loaded(&request.component, "turn")?,
+        };
+        (self.host).turn_among(&self.seats, &loaded, request, false, &mut Used::default())
     }
 }

@@ -45,6 +45,7 @@ mod sandbox;
 mod seats;
 mod state;
 mod tables;
+mod tapes;
 mod text;
 mod trusted;
 mod usage;

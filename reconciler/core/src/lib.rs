@@ -11,7 +11,6 @@
 
 pub mod diff;
 pub mod drift;
-pub mod guard;
 pub mod manifest;
 pub mod observed;
 pub mod plan;

@@ -90,7 +90,7 @@ fn name_of(request: &Request) -> &'static str {
         | Request::SetLossLimit(_)
         | Request::MoveTasks(_) => "agents",
         Request::DeleteVolume(_) => "volumes",
-        Request::CallFramework(_) => "call",
+        Request::CallFramework(_) | Request::SkipWorkload(_) => "call",
     }
 }
 
@@ -382,6 +382,7 @@ impl State {
             | Request::SetLossLimit(_)
             | Request::MoveTasks(_)
             | Request::DeleteVolume(_)
+            | Request::SkipWorkload(_)
             | Request::CallFramework(_) => Some(refused(Code::UnreadableRequest)),
         };
         answer.unwrap_or(Answer::Done {

@@ -1,8 +1,6 @@
 //! Which checks there are, and which level follows from them.
 
-use std::fmt;
-use std::str::FromStr;
-
+use kelson_model::certified::Level;
 use kelson_model::framework::Limits;
 use kelson_model::id::Digest;
 use kelson_model::quantity::Bytes;
@@ -10,35 +8,6 @@ use serde::Serialize;
 
 use super::checks::Trial;
 use crate::scenario::{Scenario, Subject};
-
-/// How far a component can be trusted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Level {
-    /// It does what its author says, where nothing goes wrong.
-    Alpha,
-    /// And whatever becomes of its turns and tasks.
-    Beta,
-    /// And where machines come and go, and there is much.
-    Production,
-}
-
-const LEVELS: [Level; 3] = [Level::Alpha, Level::Beta, Level::Production];
-
-impl fmt::Display for Level {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&format!("{self:?}").to_lowercase())
-    }
-}
-
-impl FromStr for Level {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let level = LEVELS.into_iter().find(|level| level.to_string() == text);
-        level.ok_or("the levels are alpha, beta and production")
-    }
-}
 
 /// What a component is tried with.
 #[derive(Clone, Copy)]
@@ -160,7 +129,7 @@ pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)
             .iter()
             .any(|it| it.level == *level && it.holds == Some(false))
     };
-    let levels = LEVELS.into_iter().filter(|level| *level <= terms.level);
+    let levels = Level::ALL.into_iter().filter(|level| *level <= terms.level);
     let mut limits: Vec<Limits> = terms.scenarios.iter().map(|it| it.limits.clone()).collect();
     limits.sort();
     limits.dedup();

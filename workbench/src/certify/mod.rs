@@ -5,5 +5,5 @@ mod certificate;
 mod checks;
 mod sample;
 
-pub use certificate::{Certificate, Check, Cost, Level, Terms, certify};
+pub use certificate::{Certificate, Check, Cost, Terms, certify};
 pub(crate) use checks::least_memory;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Folders that tools leave behind.
-const LEFT_BEHIND: [&str; 6] = [
+pub(crate) const LEFT_BEHIND: [&str; 6] = [
     ".kelson",
     ".mypy_cache",
     ".pytest_cache",

@@ -5,15 +5,19 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
 
 use super::carried::{TREATY, carried, lay_out, write};
+use super::files::{LEFT_BEHIND, files_below};
 use super::wrap::component_of;
 
 /// The SDKs, in the order in which it is looked which one a project is for.
 const LANGUAGES: [&str; 5] = ["rust", "go", "c", "python", "js"];
+/// The folders of a project that no component is built from.
+const NO_SOURCES: [&str; 3] = ["frameworks", "kelson", "scenarios"];
 /// Where a project has tools of its own.
 const OWN_TOOLS: [&str; 2] = ["node_modules/.bin", ".venv/bin"];
 
@@ -151,6 +155,29 @@ impl Project {
     pub fn keep(&self, name: &str, component: &[u8]) -> Result<String> {
         let file = format!("frameworks/{name}.wasm");
         write(&self.folder.join(&file), component).map(|()| file)
+    }
+
+    /// What its component is built from, and when each file was written.
+    pub fn sources(&self) -> Vec<(PathBuf, Option<SystemTime>)> {
+        let entries = std::fs::read_dir(&self.folder).into_iter().flatten();
+        let mut files = Vec::new();
+        for entry in entries.flatten() {
+            let (name, path) = (
+                entry.file_name().to_string_lossy().into_owned(),
+                entry.path(),
+            );
+            if name.starts_with('.') || NO_SOURCES.iter().chain(&LEFT_BEHIND).any(|it| *it == name)
+            {
+                continue;
+            }
+            match files_below(&path) {
+                Ok(below) => files.extend(below.into_iter().map(|(_, file)| file)),
+                Err(_) => files.push(path),
+            }
+        }
+        files.sort();
+        let written = |file: &PathBuf| file.metadata().and_then(|it| it.modified()).ok();
+        files.iter().map(|it| (it.clone(), written(it))).collect()
     }
 
     fn path(&self) -> OsString {

@@ -138,6 +138,15 @@ pub enum Command {
     /// Lets tasks go elsewhere that might stay.
     #[serde(skip)]
     MoveTasks(request::MoveTasks),
+    /// Puts another component in force, on probation.
+    #[serde(skip)]
+    UpgradeFramework(Box<UpgradeFramework>),
+    /// Lets it stay, or brings the one before it back.
+    #[serde(skip)]
+    EndProbation(EndProbation),
+    /// Keeps a workload's specification from its scheduler.
+    #[serde(skip)]
+    SkipWorkload(request::SkipWorkload),
     /// Keeps a sentence.
     #[cfg(feature = "next")]
     #[serde(skip)]
@@ -162,6 +171,7 @@ impl From<Request> for Command {
             Request::MoveTasks(moving) => Self::MoveTasks(moving),
             Request::DeleteVolume(delete) => Self::DeleteVolume(delete),
             Request::CallFramework(call) => Self::CallFramework(call.into()),
+            Request::SkipWorkload(skip) => Self::SkipWorkload(skip),
         }
     }
 }
@@ -225,6 +235,9 @@ impl Command {
             Self::RecordWords(command) => record_words::apply(state, context, command),
             Self::Preempt(command) => Ok(preempt::apply(state, context, command)),
             Self::MoveTasks(command) => move_tasks::apply(state, context, command),
+            Self::UpgradeFramework(command) => upgrade_framework::apply(state, context, command),
+            Self::EndProbation(command) => end_probation::apply(state, context, command),
+            Self::SkipWorkload(command) => skip_workload::apply(state, context, command),
             #[cfg(feature = "next")]
             Self::Note(_) => Ok(context.done(None)),
         }

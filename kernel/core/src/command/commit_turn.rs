@@ -87,6 +87,9 @@ pub(super) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
     if component != Some(&command.component) {
         return void("another component is in force now");
     }
+    if let Err(fault) = state.check_foretold(&command.seat, &command.operations) {
+        return void(&fault.to_string());
+    }
     state.see_term(context.term);
     state.raise_common_cursor(command.common_cursor);
     let size_limit = state
@@ -337,6 +340,11 @@ fn carry_out(
     }
 }
 
+/// What a pair with a value of so many bytes counts as in the limit of a seat.
+pub(super) fn pair_size(key: &str, value: usize) -> u64 {
+    u64::try_from(key.len() + value).unwrap_or(u64::MAX)
+}
+
 fn write_pair(
     state: &mut State,
     seat: &SeatId,
@@ -350,15 +358,14 @@ fn write_pair(
     let seat = state.seats.get(seat);
     let gone = || RefusalCode::Unknown.because("the seat is gone");
     let mut seat = Seat::clone(seat.ok_or_else(gone)?);
-    let size = |key: &str, value: usize| u64::try_from(key.len() + value).unwrap_or(u64::MAX);
     let before = seat
         .pairs
         .get(&write.key)
-        .map_or(0, |value| size(&write.key, value.len()));
+        .map_or(0, |value| pair_size(&write.key, value.len()));
     let after = write
         .value
         .as_ref()
-        .map_or(0, |value| size(&write.key, value.len()));
+        .map_or(0, |value| pair_size(&write.key, value.len()));
     let total = seat.pairs_size.saturating_sub(before).saturating_add(after);
     let shrinks = after <= before && state.cluster_version >= SHRINKS_SINCE;
     if total > limit && !shrinks {

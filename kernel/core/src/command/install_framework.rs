@@ -271,6 +271,10 @@ pub(super) fn apply(
         command.key.name, command.description.name, command.description.version
     );
     state.push_event(context.event("FrameworkInstalled", Some(&command.key), message));
+    let known = state.frameworks.get(&command.key);
+    if known.is_some_and(|known| known.component != framework.component) {
+        state.close_probation(&command.key);
+    }
     // Kinds that it handled until now may fall to another framework.
     let mut kinds = kinds_of(state, &command.key);
     state.put_framework(framework);
@@ -374,11 +378,17 @@ pub(super) fn apply_fault(
             "the component of framework {} cannot be used: {reason}",
             command.key.name
         ),
-        FaultCause::TooLarge | FaultCause::NotAllowed => format!(
+        FaultCause::TooLarge | FaultCause::NotAllowed | FaultCause::NotCertified => format!(
             "framework {} cannot be put in force: {reason}",
             command.key.name
         ),
-        FaultCause::Held => format!("framework {} waits: {reason}", command.key.name),
+        FaultCause::Held | FaultCause::Unconfirmed => {
+            format!("framework {} waits: {reason}", command.key.name)
+        }
+        FaultCause::WentBack => format!(
+            "framework {} has gone back to the component before: {reason}",
+            command.key.name
+        ),
     };
     state.push_event(context.event("FrameworkFailed", Some(&command.key), message));
     state.put_framework(framework);

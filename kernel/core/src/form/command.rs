@@ -109,6 +109,9 @@ commands! {
     71 RecordVolumes "recordVolumes" SECOND;
     80 CallFramework "callFramework" SECOND;
     81 RecordWords "recordWords" SECOND;
+    82 UpgradeFramework "upgradeFramework" SECOND;
+    83 EndProbation "endProbation" SECOND;
+    84 SkipWorkload "skipWorkload" SECOND;
     90 Preempt "preempt" SECOND;
     91 MoveTasks "moveTasks" SECOND;
     #[cfg(feature = "next")]

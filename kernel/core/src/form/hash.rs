@@ -214,6 +214,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         tasks,
         agents,
         frameworks,
+        probations,
         seats,
         sources,
         staged,
@@ -238,6 +239,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
     of_map(Table::Sources, &before.sources, sources, see);
     of_map(Table::Clients, &before.clients, clients, see);
     of_map(Table::Frameworks, &before.frameworks, frameworks, see);
+    of_map(Table::Probations, &before.probations, probations, see);
     of_map(Table::Namespaces, &before.namespaces, namespaces, see);
     of_map(Table::Members, &before.members, members, see);
     of_map(Table::Tokens, &before.tokens, tokens, see);
@@ -274,6 +276,14 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         of_part(Table::Calls, id, (old, new), |seat| &seat.calls, see);
         of_part(Table::Messages, id, (old, new), |seat| &seat.messages, see);
         of_part(Table::Talks, id, (old, new), |seat| &seat.talks, see);
+        of_part(
+            Table::PairsBefore,
+            id,
+            (old, new),
+            |seat| &seat.pairs_before,
+            see,
+        );
+        of_part(Table::Skipped, id, (old, new), |seat| &seat.skipped, see);
     });
     each(&before.staged, staged, &mut |source, old, new| {
         of_staged(source, old.map(AsRef::as_ref), new.map(AsRef::as_ref), see);

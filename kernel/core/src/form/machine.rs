@@ -201,7 +201,8 @@ form!(Framework {
     fault_generation,
 });
 numbers!(FaultCause, "cause of a fault" {
-    0 = BadComponent, 1 = TooLarge, 2 = NotAllowed, 3 = Held,
+    0 = BadComponent, 1 = TooLarge, 2 = NotAllowed, 3 = Held, 4 = Unconfirmed, 5 = WentBack,
+    6 = NotCertified,
 });
 
 /// Attributes.

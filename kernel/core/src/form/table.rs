@@ -140,6 +140,12 @@ tables! {
     81 Messages "messages of tasks" &[2];
     /// How far tasks and their schedulers have got with each other.
     82 Talks "talks with tasks" &[2];
+    /// Frameworks whose component is new.
+    83 Probations "probations" &[2];
+    /// Pairs of their seats, as the component before has left them.
+    84 PairsBefore "pairs set aside" &[2];
+    /// Workloads that schedulers are to skip.
+    85 Skipped "skipped workloads" &[2];
 }
 
 impl Table {
@@ -254,6 +260,12 @@ impl Table {
             Self::Calls => of_seats(state, |seat| &seat.calls),
             Self::Messages => of_seats(state, |seat| &seat.messages),
             Self::Talks => of_seats(state, |seat| &seat.talks),
+            Self::Probations => each(state, &state.probations, |(key, row), to| {
+                key.put(to);
+                row.put(to);
+            }),
+            Self::PairsBefore => of_seats(state, |seat| &seat.pairs_before),
+            Self::Skipped => of_seats(state, |seat| &seat.skipped),
             Self::Tombstones => each(state, state.tombstones(), |(index, key), to| {
                 index.put(to);
                 key.put(to);
@@ -315,11 +327,7 @@ impl Table {
                 let row: Seat = Form::take(from)?;
                 records.seats.insert(row.id.clone(), row.into()).is_none()
             }
-            Self::Pairs => {
-                let seat = seat(state, from)?;
-                let key = Form::take(from)?;
-                seat.pairs.insert(key, Form::take(from)?).is_none()
-            }
+            Self::Pairs => take_into(&mut seat(state, from)?.pairs, from)?,
             Self::Sources => {
                 let changed = Form::take(from)?;
                 let row: SourceRecord = Form::take(from)?;
@@ -415,21 +423,16 @@ impl Table {
                 let row: Volume = Form::take(from)?;
                 records.volumes.insert(row.id, row.into()).is_none()
             }
-            Self::Calls => {
-                let seat = seat(state, from)?;
-                let at = Form::take(from)?;
-                seat.calls.insert(at, Form::take(from)?).is_none()
-            }
-            Self::Messages => {
-                let seat = seat(state, from)?;
-                let at = Form::take(from)?;
-                seat.messages.insert(at, Form::take(from)?).is_none()
-            }
+            Self::Calls => take_into(&mut seat(state, from)?.calls, from)?,
+            Self::Messages => take_into(&mut seat(state, from)?.messages, from)?,
             Self::Talks => {
                 let seat = seat(state, from)?;
                 let task = Form::take(from)?;
                 seat.add_talk(task, Form::take(from)?)
             }
+            Self::Probations => take_into(&mut records.probations, from)?,
+            Self::PairsBefore => take_into(&mut seat(state, from)?.pairs_before, from)?,
+            Self::Skipped => take_into(&mut seat(state, from)?.skipped, from)?,
             Self::Tombstones => {
                 let index = Form::take(from)?;
                 state.put_tombstone(index, Form::take(from)?)
@@ -446,6 +449,15 @@ impl Table {
             Err(FormError::Order(self.form().name))
         }
     }
+}
+
+/// Reads a key and its value; says whether the key is new.
+fn take_into<K: Form + Ord + Clone, V: Form + Clone>(
+    map: &mut OrdMap<K, V>,
+    from: &mut Reader<'_>,
+) -> Result<bool, FormError> {
+    let key = Form::take(from)?;
+    Ok(map.insert(key, Form::take(from)?).is_none())
 }
 
 /// The seat that a row belongs to, which names it first.

@@ -24,7 +24,8 @@ form!(Exit { code, signal, oom, by_agent, reason as Name, cause, taken_ports });
 form!(Seat {
     id, turn_no, cursor, demand as Columns, demand_version, wake_at, pairs as Nothing, pairs_size, said_at,
     refusals, used, wake_at_wall since 2, calls as Nothing, heard since 2, messages as Nothing,
-    talks as Nothing, waiting_size since 2, told as Nothing,
+    talks as Nothing, waiting_size since 2, told as Nothing, pairs_before as Nothing,
+    skipped as Nothing,
 });
 form!(Call { verb as Name, arguments, by, since, answer });
 form!(CallAnswer { is_done, text });

@@ -44,6 +44,14 @@ pub enum TurnFault {
         /// What exactly.
         message: String,
     },
+    /// It is the first turn of a new component, and ends more than its dry run did.
+    #[error("its first turn ends {ends} of its tasks, and its dry run ended {foretold}")]
+    Unforeseen {
+        /// How many running tasks it ends.
+        ends: u32,
+        /// How many the dry run ended.
+        foretold: u32,
+    },
 }
 
 /// Why a component cannot be used at all.

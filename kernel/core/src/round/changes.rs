@@ -20,12 +20,18 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
         take_over(state, memory);
         return Vec::new();
     };
-    match state.seats_since(since) {
-        Some(seats) => seats.for_each(|seat| memory.note_seat(state, seat)),
-        None => {
-            let seats = state.seats.keys();
-            seats.for_each(|seat| memory.note_seat(state, seat));
+    let mut skipping = Vec::new();
+    let mut note_seat = |seat: &SeatId| {
+        memory.note_seat(state, seat);
+        if skips_others(state, memory, seat) {
+            memory.reset(seat);
+            memory.news(seat).is_framework_new = true;
+            skipping.push(seat.clone());
         }
+    };
+    match state.seats_since(since) {
+        Some(seats) => seats.for_each(|seat| note_seat(seat)),
+        None => state.seats.keys().for_each(note_seat),
     }
     // Its last task has gone with it, and may have been the last on a drained agent.
     let mut has_workload_gone = false;
@@ -38,7 +44,7 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
                     has_workload_gone = true;
                 }
             }
-            Vec::new()
+            skipping
         }
         None => {
             has_workload_gone = true;
@@ -85,10 +91,9 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
                 }
             }
             RowKey::Framework(framework) => {
-                let from = state.seats.range(SeatId::first_of(framework)..);
-                for (seat, _) in from.take_while(|(seat, _)| seat.framework == **framework) {
+                for seat in state.seats_of(framework) {
                     // There is nothing to show of it, and a turn all the same.
-                    memory.news(seat).is_framework_new = true;
+                    memory.news(&seat.id).is_framework_new = true;
                 }
             }
             RowKey::Source(_) | RowKey::Drift | RowKey::Event(..) => {}
@@ -98,6 +103,20 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
         memory.news(seat).tasks.extend(changed);
     }
     unsure
+}
+
+/// Whether other workloads of a seat are skipped than before: its instance knows too much, or too
+/// little.
+fn skips_others(state: &State, memory: &mut RoundMemory, seat: &SeatId) -> bool {
+    let Some(skipped) = state.seats.get(seat).map(|it| &it.skipped) else {
+        return false;
+    };
+    let known = memory.seats.get(seat);
+    let is_same = known.map_or(skipped.is_empty(), |it| it.skipped == *skipped);
+    if !is_same {
+        memory.seat(seat).skipped = skipped.clone();
+    }
+    !is_same
 }
 
 /// Notes what the seats have not seen, as the state tells whoever remembers nothing: what has
@@ -110,6 +129,9 @@ fn take_over(state: &State, memory: &mut RoundMemory) {
         least = least.min(seen);
         memory.stir(id);
         memory.seat(id).seen = seen;
+        if skips_others(state, memory, id) {
+            memory.news(id);
+        }
         let framework = RowKey::Framework(Arc::new(id.framework.clone()));
         if state.changed_at(&framework) > Some(seen) {
             memory.news(id).is_framework_new = true;

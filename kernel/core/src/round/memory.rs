@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use kelson_model::id::{AgentId, Digest, Index, TaskId, WorkloadId};
 use kelson_model::quantity::Millis;
 use kelson_model::resources::Resources;
@@ -137,6 +138,8 @@ pub(super) struct SeatMemory {
     pub(super) wish: Option<ClusterTime>,
     /// Up to which entry it has seen all that has changed, at least.
     pub(super) seen: Index,
+    /// What was kept from it as of the last round.
+    pub(super) skipped: OrdMap<WorkloadId, u64>,
     /// Its alarm.
     alarm: Option<ClusterTime>,
 }
@@ -177,6 +180,8 @@ pub struct Pause {
     pub fault: String,
     /// How many turns in a row were void.
     pub failures: u32,
+    /// Those of them in which no guard was tripped, which a busy machine may do.
+    pub strikes: u32,
     /// When it is tried again.
     pub until: ClusterTime,
     /// The component that was at fault; another one is tried at once.
@@ -402,6 +407,9 @@ impl RoundMemory {
     pub fn turn_was_void(&mut self, turn: &PlannedTurn, fault: &TurnFault, now: ClusterTime) {
         let before = self.pauses.remove(&turn.request.seat);
         self.pause(turn, before, fault.to_string(), now);
+        if let Some(pause) = self.pauses.get_mut(&turn.request.seat) {
+            pause.strikes += u32::from(!matches!(fault, TurnFault::TimedOut { .. }));
+        }
         self.show_again(turn);
         if !turn.request.calls.is_empty() || !turn.request.messages.is_empty() {
             let known = self.seat(&turn.request.seat);
@@ -603,10 +611,12 @@ impl Pause {
     fn after(before: Option<Self>, turn: &PlannedTurn, fault: String, now: ClusterTime) -> Self {
         let component = &turn.request.component;
         let before = before.filter(|pause| pause.component == *component);
-        let failures = before.map_or(0, |pause| pause.failures).saturating_add(1);
+        let (failures, strikes) = before.map_or((0, 0), |it| (it.failures, it.strikes));
+        let failures = failures.saturating_add(1);
         Self {
             fault,
             failures,
+            strikes,
             until: now.after(pause_after(failures)),
             component: component.clone(),
         }

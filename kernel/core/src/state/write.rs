@@ -17,6 +17,7 @@ use super::drift::{brief_healed, keep_fitting};
 use super::{Farewell, RowKey, State};
 use crate::object::Object;
 use crate::port::SeatId;
+use crate::probation::Probation;
 use crate::record::{Agent, Framework, NamespaceRecord, Seat, Staged};
 use crate::rows::row_of;
 use crate::tasks::{Draft, Shape, TaskRef};
@@ -243,6 +244,8 @@ impl State {
                 talks: OrdMap::new(),
                 waiting_size: 0,
                 told: OrdSet::new(),
+                pairs_before: OrdMap::new(),
+                skipped: OrdMap::new(),
             });
         }
     }
@@ -259,7 +262,18 @@ impl State {
         self.note_leaving(&key);
     }
 
+    pub(crate) fn put_probation(&mut self, key: &ObjectKey, probation: Option<Probation>) {
+        match probation {
+            Some(probation) => self
+                .records
+                .probations
+                .insert(key.clone(), probation.into()),
+            None => self.records.probations.remove(key),
+        };
+    }
+
     pub(crate) fn drop_framework(&mut self, key: &ObjectKey) {
+        self.close_probation(key);
         if let Some(framework) = self.records.frameworks.remove(key) {
             self.bury(RowKey::Framework(Arc::new(key.clone())));
             self.directory.put_framework(Some(&framework), None);

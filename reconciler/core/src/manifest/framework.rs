@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kelson_model::certified::Level;
 use kelson_model::code::Code;
 use kelson_model::framework::serves;
 use kelson_model::object::Namespace;
@@ -80,6 +81,45 @@ pub fn framework_schema() -> Value {
                 "description": "Handed to the component, and checked by the schema that it brings.",
                 "type": "object",
                 "default": {},
+            },
+            "probation": {
+                "description": "For how long after an upgrade the component before comes back where the new one fails. Without it: 10m.",
+                "type": "string",
+                "format": "duration",
+            },
+            "confirmed": {
+                "description": "The sha256 of a component that is put in force although its dry run fails or ends many tasks.",
+                "type": "string",
+                "format": "digest",
+            },
+            "certified": certified_schema(),
+        },
+    })
+}
+
+fn certified_schema() -> Value {
+    json!({
+        "description": "What the component must be certified for, and by whom.",
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["level", "signers", "path"],
+        "properties": {
+            "level": {
+                "description": "The least that will do.",
+                "type": "string", "enum": Level::ALL,
+            },
+            "signers": {
+                "description": "Whose word counts, as `kelson framework signer` prints them.",
+                "type": "array", "minItems": 1, "maxItems": 100,
+                "items": {"type": "string", "pattern": "^ed25519:[0-9a-f]{64}$"},
+            },
+            "path": {
+                "description": "The signed certificate, a file of the same commit.",
+                "type": "string", "minLength": 1, "maxLength": 1024,
+            },
+            "digest": {
+                "description": "Its sha256. Without it the commit pins the certificate.",
+                "type": "string", "format": "digest",
             },
         },
     })

@@ -40,6 +40,7 @@ pub(crate) fn needs(
     let mut wanted: Vec<(String, String)> = Vec::new();
     if kind == FRAMEWORK {
         wanted.push(("/component/path".to_owned(), "/digest".to_owned()));
+        wanted.push(("/certified/path".to_owned(), "/certified/digest".to_owned()));
     }
     for template in places(templates, spec) {
         let files = format!("{template}/run/files");

@@ -7,9 +7,9 @@ use kelson_model::reason::HoldReason;
 
 use super::holds::Holds;
 use super::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
-use crate::guard::{self, Toll};
 use crate::manifest::{FRAMEWORK, Kinds, Loaded};
 use crate::observed::ObservedObject;
+use kelson_model::guard::{self, Toll};
 
 /// The objects that the revision takes away, whatever else they wait for: what a person is shown
 /// who is asked about the revision as a whole. None while any file of the source has a fault.

@@ -27,4 +27,5 @@ mod stop_task;
 mod strangers;
 mod together;
 mod tokens;
+pub(crate) mod upgrade_framework;
 mod volumes;

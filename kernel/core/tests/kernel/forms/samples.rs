@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use kelson_kernel_core::access::Asked;
 use kelson_kernel_core::command::{
-    AdmitMember, CallFramework, Command, CommitTurn, CreateToken, DismissMember, FailFramework,
-    FollowAuthorities, ForgetBlobs, FoundCluster, GrantRole, InstallFramework, LetIn, LockOut,
-    OfAgent, Preempt, RecordAgentDrift, RecordBlobs, RecordDeed, RecordMember, RecordStatuses,
-    RecordStrangers, RecordVolumes, RecordWords, RegisterAgent, ReplaceAuthority, RevokeRole,
-    RevokeToken, SetAgentState, SetClock, SetClusterVersion, SetProvider, SettleAgents, TaskWords,
-    Together, UseToken,
+    AdmitMember, CallFramework, Command, CommitTurn, CreateToken, DismissMember, EndProbation,
+    FailFramework, FollowAuthorities, ForgetBlobs, FoundCluster, GrantRole, InstallFramework,
+    LetIn, LockOut, OfAgent, Preempt, RecordAgentDrift, RecordBlobs, RecordDeed, RecordMember,
+    RecordStatuses, RecordStrangers, RecordVolumes, RecordWords, RegisterAgent, ReplaceAuthority,
+    RevokeRole, RevokeToken, SetAgentState, SetClock, SetClusterVersion, SetProvider, SettleAgents,
+    TaskWords, Together, UpgradeFramework, UseToken,
 };
 use kelson_kernel_core::port::Op;
+use kelson_kernel_core::probation::{DryRun, Foretold};
 use kelson_kernel_core::record::{KeySource, Provider};
 use kelson_kernel_core::{Entry, Reply, State};
 use kelson_model::access::Role;
@@ -31,7 +32,7 @@ use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::reason::KeptReason;
 use kelson_model::request::{
     Accept, Confirm, DeclareGone, DeleteVolume, DrainAgent, DriftReportUpdate, MoveTasks,
-    ResumeAgent, SetField, SetLossLimit, SetNamespace, SourceReport, Stage, StopTask,
+    ResumeAgent, SetField, SetLossLimit, SetNamespace, SkipWorkload, SourceReport, Stage, StopTask,
 };
 use kelson_model::resources::Resources;
 use kelson_model::source::Kept;
@@ -452,7 +453,34 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::MoveTasks(MoveTasks {
             tasks: vec![TaskId(7), TaskId(9)],
         }),
+        Command::UpgradeFramework(Box::new(UpgradeFramework {
+            install: component(),
+            replaces: digest(),
+            dry_run: DryRun {
+                index: Index(7),
+                time: ClusterTime(9),
+                seats: vec![Foretold {
+                    namespace: ns("data"),
+                    ends: 2,
+                    fails_anyway: true,
+                }],
+            },
+            probation: Millis(600_000),
+        })),
+        Command::EndProbation(EndProbation {
+            key: framework(),
+            since: Index(8),
+            failure: Some("it traps".to_owned()),
+        }),
+        skip(),
     ]
+}
+
+fn skip() -> Command {
+    Command::SkipWorkload(SkipWorkload {
+        object: service("web"),
+        skips: true,
+    })
 }
 
 fn clock() -> Command {
@@ -625,5 +653,7 @@ pub(crate) fn state() -> State {
         prune: vec![ObjectKey::new("Service", ns("shop"), "old")],
     }));
     world.done(clock());
+    world.done(skip());
+    crate::commands::upgrade_framework::begin_probation(&mut world, 0);
     world.state
 }

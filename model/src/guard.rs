@@ -4,9 +4,10 @@
 //! what recent revisions took away: a deletion with each of ten commits is the same deletion as one
 //! of ten with one commit. Objects that stay whatever git says, or that wait for a word of their
 //! own, make a source look larger than what is at stake, so they are not among what the going ones
-//! are measured by.
+//! are measured by. The upgrade of a framework is held by the same rule,
+//! for the tasks that it would end.
 
-use kelson_model::quantity::Millis;
+use crate::quantity::Millis;
 
 /// Over which time deletions are counted together, unless a person has said otherwise: an hour.
 pub const WINDOW: Millis = Millis(3_600_000);

@@ -1,0 +1,179 @@
+//! Signers of certificates: who says that a component has borne its checks.
+//!
+//! A signed certificate is JSON: the `summary` as `kelson framework certify` prints it, its
+//! `signer`, and an Ed25519 `signature` of the summary. The same summary and key give the same
+//! bytes.
+
+use std::path::Path;
+
+use kelson_model::certified::{Certified, Level};
+use kelson_model::id::Digest;
+use rcgen::{KeyPair, PKCS_ED25519};
+use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::error::TrustError;
+use crate::files;
+use crate::secret::{Secret, hex};
+
+/// What the name of a signer begins with; its public key follows.
+const NAME: &str = "ed25519:";
+/// Stands before what is signed, so that no other signature of the key is taken for one of these.
+const PURPOSE: &str = "kelson certificate of a component\n";
+/// Most bytes of a certificate.
+const MOST_BYTES: usize = 1 << 20;
+
+/// A private key that signs certificates.
+///
+/// *Guarantees*: `Debug` shows nothing of it but its name.
+#[derive(Debug)]
+pub struct Signer(Ed25519KeyPair);
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Signed {
+    summary: Value,
+    signer: String,
+    signature: String,
+}
+
+/// What of a summary counts here.
+#[derive(Deserialize)]
+struct Awarded {
+    component: Digest,
+    level: Option<Level>,
+}
+
+impl Signer {
+    /// Reads a key: Ed25519 as PKCS #8 in PEM.
+    ///
+    /// # Errors
+    /// The file cannot be read, or holds no such key.
+    pub fn read(file: &Path) -> Result<Self, TrustError> {
+        let text = Secret::new(files::read(file)?);
+        let what = || format!("the key in {}", file.display());
+        let block = pem::parse(text.expose()).map_err(|why| TrustError::unusable(what(), why))?;
+        let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(block.contents());
+        pair.map(Self)
+            .map_err(|_| TrustError::unusable(what(), "it is no Ed25519 key"))
+    }
+
+    /// The same, but makes one that its owner alone may read where there is no such file.
+    ///
+    /// # Errors
+    /// As above; or it cannot be written.
+    pub fn read_or_make(file: &Path) -> Result<Self, TrustError> {
+        if files::read_if_there(file)?.map(Secret::new).is_none() {
+            let pair = KeyPair::generate_for(&PKCS_ED25519);
+            let pair = pair.map_err(|error| TrustError::unmade("a key", error))?;
+            files::replace(file, Secret::new(pair.serialize_pem()).expose())?;
+        }
+        Self::read(file)
+    }
+
+    /// What manifests call it.
+    pub fn name(&self) -> String {
+        format!("{NAME}{}", hex(self.0.public_key().as_ref()))
+    }
+
+    /// The signed certificate of a summary.
+    pub fn sign(&self, summary: Value) -> String {
+        let signature = self.0.sign(format!("{PURPOSE}{summary}").as_bytes());
+        let signed = Signed {
+            summary,
+            signer: self.name(),
+            signature: hex(signature.as_ref()),
+        };
+        format!("{:#}\n", serde_json::json!(signed))
+    }
+}
+
+/// Checks that a certificate is what a Framework wants for its component.
+///
+/// # Errors
+/// Says in a sentence why it is not.
+pub fn check_certified(file: &[u8], component: &Digest, wanted: &Certified) -> Result<(), String> {
+    let path = &wanted.path;
+    let signed = Some(file).filter(|file| file.len() <= MOST_BYTES);
+    let signed = signed.and_then(|file| serde_json::from_slice::<Signed>(file).ok());
+    let none = || format!("{path} is no signed certificate");
+    let Signed {
+        summary,
+        signer,
+        signature,
+    } = signed.ok_or_else(none)?;
+    let key = signer.strip_prefix(NAME).and_then(unhex::<32>);
+    let (key, signature) = key.zip(unhex::<64>(&signature)).ok_or_else(none)?;
+    let said = format!("{PURPOSE}{summary}");
+    let checked = UnparsedPublicKey::new(&ED25519, key).verify(said.as_bytes(), &signature);
+    checked.map_err(|_| format!("{path} was changed after it was signed"))?;
+    if !wanted.signers.contains(&signer) {
+        return Err(format!(
+            "{path} is signed by {signer}, who is none of its signers"
+        ));
+    }
+    let awarded = Awarded::deserialize(summary).map_err(|_| none())?;
+    if awarded.component != *component {
+        return Err(format!(
+            "{path} is about another component, {}",
+            awarded.component
+        ));
+    }
+    match awarded.level {
+        Some(level) if level >= wanted.level => Ok(()),
+        Some(level) => Err(format!(
+            "{path} awards {level}, and {} is wanted",
+            wanted.level
+        )),
+        None => Err(format!("{path} awards no level")),
+    }
+}
+
+fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    let bytes = (0..text.len()).step_by(2).map(byte);
+    bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_counts_for_its_component_its_level_and_its_signer_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let key = |name: &str| Signer::read_or_make(&folder.path().join(name)).unwrap();
+        let component = Digest::of(b"birds");
+        let wanted = Certified {
+            level: Level::Beta,
+            signers: vec![key("ada").name()],
+            path: "c.json".to_owned(),
+            digest: None,
+        };
+        let of = |level: Value| json!({"component": component, "level": level});
+        let good = key("ada").sign(of("production".into()));
+        assert_eq!(good, key("ada").sign(of("production".into())));
+        assert_eq!(
+            check_certified(good.as_bytes(), &component, &wanted),
+            Ok(())
+        );
+        let alpha = key("ada").sign(of("alpha".into()));
+        let other = json!({"component": Digest::of(b"crows"), "level": "beta"});
+        for (file, why) in [
+            (alpha.replace("alpha", "beta"), "was changed"),
+            (alpha, "awards alpha"),
+            (key("ada").sign(of(Value::Null)), "awards no level"),
+            (key("ada").sign(other), "another component"),
+            (key("bob").sign(of("beta".into())), "none of its signers"),
+            (of("beta".into()).to_string(), "no signed certificate"),
+            (good + &" ".repeat(2 * MOST_BYTES), "no signed certificate"),
+        ] {
+            let said = check_certified(file.as_bytes(), &component, &wanted).unwrap_err();
+            assert!(said.contains(why), "{said}");
+        }
+    }
+}

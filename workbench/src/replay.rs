@@ -1,0 +1,239 @@
+//! Replays: turns that a cluster has recorded, taken again by a component on this machine.
+
+use kelson_kernel_core::port::{
+    Demand, Op, Operation, SchedulerHost as _, StateWrite, TurnOutcome, TurnRequest,
+};
+use kelson_kernel_core::recording::{self, Player, RecordedTurn};
+use kelson_model::text::{self, number};
+use serde::Serialize;
+
+use crate::scenario::Subject;
+
+/// Bytes of a value that are shown.
+const VALUE_BYTES: usize = 200;
+
+/// The turns of a recording, taken one by one until the first that differs.
+pub struct Replay<'a> {
+    subject: &'a Subject,
+    turns: std::vec::IntoIter<RecordedTurn>,
+    player: Player,
+}
+
+/// One turn that was taken again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Replayed {
+    /// Its number; that of a turn which was void or said nothing comes again.
+    pub turn_no: u64,
+    /// Wall time, RFC 3339.
+    pub at: String,
+    /// What it was shown.
+    pub shown: String,
+    /// What it writes here for its author.
+    pub lines: Vec<String>,
+    /// What it wishes for here, or why it is void.
+    pub wishes: Vec<String>,
+    /// The first thing in which that is not what was recorded.
+    pub difference: Option<String>,
+}
+
+impl<'a> Replay<'a> {
+    /// Begins.
+    ///
+    /// # Errors
+    /// The bytes are no recording that this version reads.
+    pub fn new(subject: &'a Subject, recording: &[u8]) -> Result<Self, String> {
+        let turns = recording::read(recording).map_err(|error| error.to_string())?;
+        Ok(Self {
+            subject,
+            turns: turns.into_iter(),
+            player: Player::default(),
+        })
+    }
+}
+
+impl Iterator for Replay<'_> {
+    type Item = Replayed;
+
+    fn next(&mut self) -> Option<Replayed> {
+        let (turn, host) = (self.turns.next()?, &self.subject.host);
+        let request = self.player.next(&turn, &self.subject.digest);
+        if turn.is_restored {
+            host.drop_instance(&request.seat);
+        }
+        host.forget_lines();
+        let result = host.turn(&request);
+        let fault = result.as_ref().err().map(ToString::to_string);
+        let outcome = result.unwrap_or_default();
+        let said = wishes(&outcome, fault.as_deref());
+        let recorded = wishes(&turn.outcome, turn.fault.as_deref());
+        let difference = match self.player.missed() {
+            Some(what) => Some(format!(
+                "it reads {what}, which the recorded component did not"
+            )),
+            // Where a trap has happened is another place in each build.
+            None if fault.is_some() && turn.fault.is_some() => None,
+            None => first_difference(&recorded, &said),
+        };
+        if difference.is_some() {
+            self.turns = Vec::new().into_iter();
+        }
+        let lines = host.log_lines(&request.seat.framework, None).into_iter();
+        let lines = lines.map(|line| format!("{} {}", line.level.word(), line.text));
+        Some(Replayed {
+            turn_no: request.turn_no,
+            at: request.wall.to_string(),
+            shown: shown(&request, turn.is_restored),
+            lines: lines.collect(),
+            wishes: said,
+            difference,
+        })
+    }
+}
+
+fn first_difference(recorded: &[String], said: &[String]) -> Option<String> {
+    let mut places = 0..recorded.len().max(said.len());
+    let place = places.find(|place| recorded.get(*place) != said.get(*place))?;
+    let at = |all: &[String]| all.get(place).cloned().unwrap_or("nothing more".to_owned());
+    Some(format!(
+        "recorded: {}\nhere:     {}",
+        at(recorded),
+        at(said)
+    ))
+}
+
+fn shown(request: &TurnRequest, is_restored: bool) -> String {
+    let counts = [
+        (request.changed.workloads.len(), "workload"),
+        (request.changed.tasks.len(), "task"),
+        (request.offers.len(), "offer"),
+        (request.refusals.len(), "refusal"),
+        (request.calls.len(), "call"),
+        (request.messages.len(), "message"),
+    ];
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    let counts = counts.map(|(count, noun)| number(u64::try_from(count).unwrap_or(0), noun));
+    let restored = is_restored.then(|| "a new instance".to_owned());
+    let all: Vec<String> = restored.into_iter().chain(counts).collect();
+    match all.is_empty() {
+        true => "nothing new".to_owned(),
+        false => all.join(", "),
+    }
+}
+
+/// All of an outcome that becomes true, a line for each thing.
+fn wishes(outcome: &TurnOutcome, fault: Option<&str>) -> Vec<String> {
+    let mut all: Vec<String> = fault.iter().map(|it| format!("void: {it}")).collect();
+    all.extend(outcome.operations.iter().map(operation));
+    all.extend(outcome.writes.iter().map(write));
+    all.extend(outcome.demand.iter().map(|_| "demand anew".to_owned()));
+    let rows = outcome.demand.iter().flatten();
+    all.extend(rows.chain(&outcome.demand_changes).map(demand));
+    all.extend(outcome.wake_at.map(|at| format!("wake at {} ms", at.0)));
+    all.extend(outcome.wake_at_wall.map(|at| format!("wake at {at}")));
+    all
+}
+
+fn in_group(what: String, group: u32) -> String {
+    match group {
+        0 => what,
+        _ => format!("{what}, in group {group}"),
+    }
+}
+
+fn operation(Operation { group, op }: &Operation) -> String {
+    let what = match op {
+        Op::Launch {
+            workload,
+            generation,
+            template,
+            slot,
+            agent,
+            environment,
+            resources,
+        } => {
+            let variables = environment.iter().map(|(name, it)| format!(" {name}={it}"));
+            let sizes = resources.iter().map(|(name, it)| format!(" {name}:{it}"));
+            let more: String = variables.chain(sizes).collect();
+            format!(
+                "launch slot {slot} of {workload} (generation {generation}, template {template}) on {agent}{more}"
+            )
+        }
+        Op::Kill { task, reason } => format!("end {task} ({})", reason.word()),
+        Op::Forget { task } => format!("forget {task}"),
+        Op::SetStatus {
+            workload,
+            generation,
+            health,
+            rollout,
+            reason,
+            message,
+        } => {
+            format!(
+                "say of {workload} (generation {generation}): {health} {rollout:?} {reason} {message}"
+            )
+        }
+        Op::SetGoodGeneration {
+            workload,
+            generation,
+        } => {
+            format!("call generation {generation} of {workload} good")
+        }
+        Op::Quarantine {
+            workload,
+            generation,
+            reason,
+        } => {
+            format!("give up generation {generation} of {workload}: {reason}")
+        }
+        Op::Note { workload, text } => format!("note of {workload}: {text}"),
+        Op::Reply { call, answer } if answer.is_done => {
+            format!("answer call {call}: {}", answer.text)
+        }
+        Op::Reply { call, answer } => format!("refuse call {call}: {}", answer.text),
+        Op::Send { task, body } => format!("tell {task}: {body}"),
+    };
+    in_group(what, *group)
+}
+
+fn write(StateWrite { group, key, value }: &StateWrite) -> String {
+    let what = match value.as_deref().map(|it| (it, std::str::from_utf8(it))) {
+        None => format!("delete {key}"),
+        Some((_, Ok(value))) if value.len() <= VALUE_BYTES => format!("keep {key} = {value}"),
+        Some((bytes, value)) => {
+            let begin = text::cut(value.unwrap_or_default(), VALUE_BYTES);
+            format!(
+                "keep {key} = {begin} ({})",
+                kelson_model::id::Digest::of(bytes)
+            )
+        }
+    };
+    in_group(what, *group)
+}
+
+fn demand(row: &Demand) -> String {
+    let Demand {
+        key,
+        workload,
+        generation,
+        template,
+        count,
+        placement,
+        priority,
+        agent,
+        choices,
+        together,
+        spares_others,
+    } = row;
+    let more = [
+        agent.map(|agent| format!(", on {agent}")),
+        (*priority != 0).then(|| format!(", priority {priority}")),
+        (*choices > 0).then(|| format!(", among {choices}")),
+        together.map(|it| format!(", {} together until {} ms", it.min, it.until.0)),
+        spares_others.then(|| ", sparing others".to_owned()),
+    ];
+    let more: String = more.into_iter().flatten().collect();
+    format!(
+        "want {count} of {workload} (key {key}, generation {generation}, template {template}, {placement:?}{more})"
+    )
+}
