@@ -9,6 +9,7 @@ use serde_path_to_error::Segment;
 
 use crate::cluster::Cluster;
 use crate::describe::{Description, Kind, Problem};
+use crate::migration::migrate;
 use crate::rows::{Call, Message, Workload};
 use crate::scheduler::Scheduler;
 use crate::spec::Spec;
@@ -56,6 +57,7 @@ trait AnySpec {
 
 impl<S: Spec> AnySpec for S {
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        migrate::<S>(work.row.id, work.turn)?;
         Spec::tend(self, work)
     }
 
@@ -66,6 +68,7 @@ impl<S: Spec> AnySpec for S {
     }
 
     fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
+        migrate::<S>(row.id, turn)?;
         Spec::call(self, row, turn, call)
     }
 
@@ -122,7 +125,12 @@ impl Framework {
             kept_bytes: S::KEPT_BYTES,
             describe: describe::<S>,
             read: read::<S>,
-            hear: S::hear,
+            hear: |workload, turn, said| {
+                // The look that follows says why not.
+                if migrate::<S>(workload, turn).is_ok() {
+                    S::hear(workload, turn, said);
+                }
+            },
         });
         self
     }

@@ -25,6 +25,7 @@ mod framework;
 pub mod harness;
 mod kept;
 mod last_words;
+mod migration;
 mod place;
 pub mod quantity;
 mod rows;

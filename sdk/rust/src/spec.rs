@@ -22,6 +22,8 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     const IS_PER_AGENT: bool = false;
     /// How many bytes one look may keep, where that is more than 2,048; 200 KiB at the most.
     const KEPT_BYTES: u64 = 0;
+    /// Counts the forms that its kept values have had; raise it where they need [`Self::migrate`].
+    const KEPT_FORM: u32 = 0;
 
     /// Says all that is wanted for one workload, whenever something about it has changed. What it
     /// starts, ends, forgets and keeps becomes true together or not at all.
@@ -51,6 +53,16 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     /// Says why nothing is done.
     fn call(&self, _row: &Workload, _turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
         Err(format!("there is no verb '{}'", call.verb))
+    }
+
+    /// Brings what is kept of a workload from an earlier form to [`Self::KEPT_FORM`]: once, before
+    /// anything else in a turn sees it.
+    ///
+    /// # Errors
+    /// The workload is Degraded with this message, and it is asked again at the next look. What
+    /// was written until then holds, so read all before you write.
+    fn migrate(_workload: u64, _from: u32, _turn: &mut Turn<'_>) -> Result<(), String> {
+        Ok(())
     }
 
     /// Answers a verb that only reads, about the workload that its argument `name` names.

@@ -9,5 +9,6 @@ mod hostile;
 mod limits;
 mod loading;
 mod offers;
+mod recording;
 mod service;
 mod turns;
