@@ -510,7 +510,7 @@ mod tests {
     fn a_list_of_templates_stands_for_its_items_and_has_a_limit() {
         let pointers = ["", "/gates/*", "/sidecars/*"].map(str::to_owned);
         let one = serde_json::json!({"run": {"command": "true"}});
-        let spec = |sidecars: usize| serde_json::json!({"run": one["run"], "sidecars": vec![&one; sidecars]});
+        let spec = |sidecars: usize| serde_json::json!({"run": {"command": "true"}, "sidecars": vec![&one; sidecars]});
         assert_eq!(
             places(&pointers, &spec(2)),
             ["", "/sidecars/0", "/sidecars/1"]

@@ -47,10 +47,11 @@ impl fmt::Display for StateHash {
 
 /// The sums of all tables.
 type Sums = [u128; TABLES.len()];
+const NO_SUMS: Sums = [0; TABLES.len()];
 
 /// The hashes of a state, with the rows that they are of, so that those of another state cost what
 /// differs between them.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Hashed {
     records: Records,
     sums: Sums,
@@ -66,13 +67,22 @@ struct Change<'a> {
     put: &'a dyn Fn(&mut Writer),
 }
 
+impl Default for Hashed {
+    fn default() -> Self {
+        Self {
+            records: Records::default(),
+            sums: NO_SUMS,
+        }
+    }
+}
+
 impl Hashed {
     /// The hashes of other records.
     fn of(&self, after: &Records) -> Self {
         let none = Records::default();
         let has_other_forms = has_other_forms(self.records.cluster_version, after.cluster_version);
         let (before, mut sums) = match has_other_forms {
-            true => (&none, Sums::default()),
+            true => (&none, NO_SUMS),
             false => (&self.records, self.sums),
         };
         let mut rows = Rows::new(after.cluster_version);

@@ -30,7 +30,7 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
         }
     };
     match state.seats_since(since) {
-        Some(seats) => seats.for_each(|seat| note_seat(seat)),
+        Some(seats) => seats.for_each(&mut note_seat),
         None => state.seats.keys().for_each(note_seat),
     }
     // Its last task has gone with it, and may have been the last on a drained agent.
