@@ -26,6 +26,7 @@ pub mod harness;
 mod kept;
 mod last_words;
 mod migration;
+mod offers;
 mod place;
 pub mod quantity;
 mod rows;

@@ -8,13 +8,15 @@ use crate::turn::Demand;
 use crate::work::{Work, room};
 
 /// Bytes that the variables of one launch may count in a turn.
-const VARIABLES: u64 = 6 << 10;
+pub(crate) const VARIABLES: u64 = 6 << 10;
 const GENERATION_BITS: u32 = 10;
+/// Where the place of a template stands in a key: above workload and generation.
+const TEMPLATE_SHIFT: u32 = 46;
 /// From here on keys are of demand that one agent alone will do for.
-const PINNED: u64 = 1 << 52;
+pub(crate) const PINNED: u64 = 1 << 52;
 
-/// The demand of one workload, by generation and the only agent that will do.
-pub(crate) type Wanted = BTreeMap<(u64, Option<u32>), Demand>;
+/// The demand of one workload, by generation, template and the only agent that will do.
+pub(crate) type Wanted = BTreeMap<(u64, u32, Option<u32>), Demand>;
 
 /// Gives keys to rows of demand.
 #[derive(Debug, Default)]
@@ -27,7 +29,8 @@ impl Keys {
     pub(crate) fn of(&mut self, row: &Demand) -> u64 {
         if row.agent.is_none() {
             let generation = row.generation & ((1 << GENERATION_BITS) - 1);
-            return row.workload << GENERATION_BITS | generation;
+            let template = u64::from(row.template) << TEMPLATE_SHIFT;
+            return template | row.workload << GENERATION_BITS | generation;
         }
         self.pinned += 1;
         PINNED | self.pinned
@@ -94,7 +97,7 @@ impl Work<'_, '_> {
         }
         // An offer is taken for what it is, whichever instance has asked for it.
         let mut offers: BTreeMap<Option<u32>, Vec<Offer>> = BTreeMap::new();
-        let is_meant = |offer: &mut Offer| offer.generation == generation;
+        let is_meant = |offer: &mut Offer| (offer.generation, offer.template) == (generation, 0);
         for offer in self.offers.extract_if(.., is_meant) {
             let only = (offer.key & PINNED != 0).then_some(offer.agent);
             offers.entry(only).or_default().push(offer);
@@ -105,7 +108,9 @@ impl Work<'_, '_> {
                 let launched = self.launch(&slots, agent, offers, variables);
                 slots.drain(..launched);
             }
-            self.want(generation, agent, slots.len());
+            if !slots.is_empty() {
+                self.demand(generation, 0, agent, slots.len());
+            }
             unmet.slots.extend(slots);
         }
         self.offers.extend(offers.into_values().flatten());
@@ -145,27 +150,5 @@ impl Work<'_, '_> {
             launched += 1;
         }
         launched
-    }
-
-    fn want(&mut self, generation: u64, agent: Option<u32>, count: usize) {
-        if count == 0 {
-            return;
-        }
-        let row = self.memo.demand.entry((generation, agent));
-        let row = row.or_insert(Demand {
-            key: 0,
-            workload: self.row.id,
-            generation,
-            template: 0,
-            count: 0,
-            placement: self.template.placement,
-            priority: 0,
-            agent,
-            choices: 0,
-            together: None,
-            spares_others: false,
-        });
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
-        row.count = row.count.saturating_add(count);
     }
 }

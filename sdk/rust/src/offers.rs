@@ -1,0 +1,78 @@
+//! Demand, offers and launches one by one, for whoever decides more about places than
+//! [`Work::start`] does: that tasks of several templates go to one agent, for instance.
+
+use crate::rows::Offer;
+use crate::starts::{PINNED, VARIABLES};
+use crate::turn::Demand;
+use crate::work::{Work, room};
+
+impl Work<'_, '_> {
+    /// Asks for room for so many more tasks of a template, one at least, on one agent or on any.
+    /// Returns the row, of which more may be said.
+    pub fn demand(
+        &mut self,
+        generation: u64,
+        template: u32,
+        agent: Option<u32>,
+        count: usize,
+    ) -> &mut Demand {
+        let row = self.memo.demand.entry((generation, template, agent));
+        let row = row.or_insert(Demand {
+            key: 0,
+            workload: self.row.id,
+            generation,
+            template,
+            count: 0,
+            placement: self.template.placement,
+            priority: 0,
+            agent,
+            choices: 0,
+            together: None,
+            spares_others: false,
+        });
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
+        row.count = row.count.saturating_add(count);
+        row
+    }
+
+    /// What is left of the offers that answer [`Self::demand`] with the same arguments.
+    pub fn offers_for(
+        &self,
+        generation: u64,
+        template: u32,
+        agent: Option<u32>,
+    ) -> impl Iterator<Item = Offer> {
+        self.offers.iter().copied().filter(move |offer| {
+            let only = (offer.key & PINNED != 0).then_some(offer.agent);
+            offer.count > 0
+                && (offer.generation, offer.template, only) == (generation, template, agent)
+        })
+    }
+
+    /// Launches a task in each of these slots from its offer, all of them or none, each with these
+    /// variables. Returns whether the turn had room for that.
+    pub fn launch_together(&mut self, tasks: &[(u32, Offer)], variables: &[(&str, &str)]) -> bool {
+        let beside = VARIABLES.saturating_mul(u64::try_from(tasks.len()).unwrap_or(u64::MAX));
+        self.is_cut |= room(self.turn, self.words.saturating_add(beside)) < tasks.len();
+        if self.is_cut {
+            return false;
+        }
+        self.turn.together(|turn| {
+            for (slot, it) in tasks {
+                turn.launch_with(
+                    it.workload,
+                    it.generation,
+                    it.template,
+                    *slot,
+                    it,
+                    variables,
+                );
+            }
+        });
+        for offer in &mut self.offers {
+            let taken = tasks.iter().filter(|(_, it)| it.id == offer.id);
+            offer.count = taken.fold(offer.count, |left, _| left.saturating_sub(1));
+        }
+        true
+    }
+}
