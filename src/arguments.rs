@@ -113,6 +113,8 @@ pub(crate) enum Verb {
     Frameworks(verbs::frameworks::Frameworks),
     /// Promotes, pauses or resumes the rollout of a Service
     Rollout(verbs::rollout::Rollout),
+    /// Runs one of the actions of a Service, once
+    Run(verbs::run::Run),
     /// Runs, cancels or suspends a Job or CronJob, or lists its runs
     Jobs(verbs::jobs::Jobs),
     /// Lists namespaces, with what each holds and may hold
@@ -155,6 +157,9 @@ pub(crate) enum Verb {
     Completions(verbs::completions::Completions),
     /// Prints the version
     Version(verbs::version::Version),
+    /// Probes addresses by HTTP or TCP (started as a gate of a Service)
+    #[command(hide = true)]
+    Probe(verbs::probe::Probe),
     /// Holds one task (started by agents only)
     #[command(hide = true)]
     Shim(processes::shim::Shim),
@@ -210,6 +215,7 @@ mod tests {
                 "members",
                 "frameworks",
                 "rollout",
+                "run",
                 "jobs",
                 "namespaces",
                 "volumes",

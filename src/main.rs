@@ -82,6 +82,8 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Members(members) => runtime::of_verb(verbs::members::run(&members, context)),
         Verb::Frameworks(list) => verbs::frameworks::run(&list, context),
         Verb::Rollout(rollout) => runtime::of_verb(verbs::rollout::run(&rollout, context)),
+        Verb::Run(run) => runtime::of_verb(verbs::run::run(&run, context)),
+        Verb::Probe(probe) => runtime::of_verb(verbs::probe::run(&probe)),
         Verb::Jobs(jobs) => runtime::of_verb(verbs::jobs::run(&jobs, context)),
         Verb::Namespaces(list) => runtime::of_verb(verbs::namespaces::run(&list, context)),
         Verb::Volumes(volumes) => runtime::of_verb(verbs::volumes::run(&volumes, context)),

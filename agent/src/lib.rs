@@ -52,6 +52,7 @@ mod words;
 
 pub use agent::{Agent, run_agent};
 pub use capacity::host_name;
+pub use check::probe_once;
 pub use config::{AgentConfig, AgentError, ShutdownMode};
 pub use ended::KeptOutputs;
 pub use identity::{directory_name, keep_id, take_over};

@@ -46,7 +46,8 @@ struct Which {
     name: String,
 }
 
-fn parameter(text: &str) -> Result<(String, String), &'static str> {
+/// Reads `NAME=VALUE`.
+pub(super) fn parameter(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }

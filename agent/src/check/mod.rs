@@ -2,6 +2,8 @@
 
 mod command;
 mod http;
+mod once;
 mod prober;
 
+pub use once::probe_once;
 pub(crate) use prober::Prober;

@@ -1,14 +1,13 @@
 //! Who makes the probes: a bounded number at a time, each for as long as its check allows.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use kelson_agent_core::{LaunchPlan, Probe, ProbeKind};
 use kelson_model::id::TaskId;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
-use super::{command, http};
+use super::command;
+use super::once::{probe_once, within};
 use crate::isolation::Groups;
 use crate::layout::Layout;
 use crate::shim::CheckOrder;
@@ -48,31 +47,20 @@ impl Prober {
         probe: &Probe,
     ) -> Result<(), String> {
         let _turn = self.turn.acquire().await;
-        let timeout = Duration::from_millis(probe.pace.timeout.0);
-        let attempt = async {
-            match &probe.kind {
-                ProbeKind::Http { port, path } => http::get(&self.address, *port, path).await,
-                ProbeKind::Tcp { port } => {
-                    let connected = TcpStream::connect((self.address.as_str(), *port)).await;
-                    connected
-                        .map(drop)
-                        .map_err(|error| format!("port {port}: {}", error.kind()))
-                }
-                ProbeKind::Command { program, arguments } => {
-                    let order = CheckOrder {
-                        groups: groups.clone(),
-                        program: program.clone(),
-                        arguments: arguments.clone(),
-                        environment: plan.environment.clone(),
-                        directory: self.layout.work(task).join(&plan.directory),
-                    };
-                    command::run(&self.runner, &order).await
-                }
+        let (address, timeout) = (self.address.as_str(), probe.pace.timeout);
+        match &probe.kind {
+            ProbeKind::Http { port, path } => probe_once(address, *port, Some(path), timeout).await,
+            ProbeKind::Tcp { port } => probe_once(address, *port, None, timeout).await,
+            ProbeKind::Command { program, arguments } => {
+                let order = CheckOrder {
+                    groups: groups.clone(),
+                    program: program.clone(),
+                    arguments: arguments.clone(),
+                    environment: plan.environment.clone(),
+                    directory: self.layout.work(task).join(&plan.directory),
+                };
+                within(timeout, command::run(&self.runner, &order)).await
             }
-        };
-        match tokio::time::timeout(timeout, attempt).await {
-            Ok(result) => result,
-            Err(_) => Err(format!("no answer within {}", probe.pace.timeout)),
         }
     }
 }

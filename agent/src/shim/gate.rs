@@ -125,7 +125,7 @@ fn clamp_limits() {
 }
 
 /// Finds a program on the task's PATH, then relative to the current directory, which is called
-/// `directory`.
+/// `directory`. `kelson` is always found, for gates that are `kelson probe`.
 pub(super) fn find_program(
     name: &str,
     environment: &Environment,
@@ -145,6 +145,10 @@ pub(super) fn find_program(
                 .map(|one| Path::new(one).join(name)),
         );
         candidates.push(Path::new(".").join(name));
+        if name == "kelson" {
+            // This very program, also where its file was replaced since.
+            candidates.push(PathBuf::from("/proc/self/exe"));
+        }
     }
     let mut found_but = None;
     for candidate in candidates {

@@ -1,0 +1,43 @@
+//! One probe of an address: for the checks of a task, and for `kelson probe`.
+
+use std::time::Duration;
+
+use kelson_model::quantity::Millis;
+use tokio::net::TcpStream;
+
+use super::http;
+
+/// Asks for a path by HTTP, or without one only connects.
+///
+/// # Errors
+/// Says in a sentence for people why the answer is not healthy.
+pub async fn probe_once(
+    host: &str,
+    port: u16,
+    path: Option<&str>,
+    timeout: Millis,
+) -> Result<(), String> {
+    let attempt = async {
+        match path {
+            Some(path) => http::get(host, port, path).await,
+            None => {
+                let connected = TcpStream::connect((host, port)).await;
+                connected
+                    .map(drop)
+                    .map_err(|error| format!("port {port}: {}", error.kind()))
+            }
+        }
+    };
+    within(timeout, attempt).await
+}
+
+/// What a probe comes to where it may take so long.
+pub(super) async fn within(
+    timeout: Millis,
+    attempt: impl Future<Output = Result<(), String>>,
+) -> Result<(), String> {
+    match tokio::time::timeout(Duration::from_millis(timeout.0), attempt).await {
+        Ok(result) => result,
+        Err(_) => Err(format!("no answer within {timeout}")),
+    }
+}
