@@ -4,16 +4,25 @@
 //! It decides which slots need a task, from which generation, when a failed one is tried again,
 //! when an old one may go, and when a version is given up. It never decides whether that is legal
 //! (the kernel does) nor how a task runs (its agent does). Everything is derived from the rows of
-//! the turn, and from the steps that a rollout has passed, which the seat's state keeps; so a
+//! the turn, and from the little that the seat's state keeps (`steps.rs`, `extras.rs`); so a
 //! restored instance answers as a warm one.
 //!
 //! Read next: [`plan_workload`] (the whole decision, pure), `status.rs` (its words), `service.rs`
-//! (from turns to plans and back), `schema.rs` (the manifest).
+//! (from turns to plans and back), `groups.rs` (sidecars), `gates.rs`, `schema.rs` (the manifest).
 
+mod actions;
+mod extras;
+mod gates;
+mod groups;
+mod lanes;
 mod pace;
+mod placing;
 mod plan;
+mod roster;
+mod runs;
 mod schema;
 mod service;
+mod sidecars;
 mod slots;
 mod spec;
 mod status;
@@ -21,8 +30,12 @@ mod steps;
 mod validate;
 mod view;
 
+pub use actions::Action;
+pub use placing::Needs;
 pub use plan::{Plan, plan_workload};
+pub use roster::{Roster, Selection};
 pub use service::Service;
+pub use sidecars::Sidecars;
 pub use spec::{OnFailure, Spec, Update};
 pub use status::{Reason, Said, Waiting};
 pub use steps::{Reach, Step};

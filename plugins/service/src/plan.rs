@@ -66,18 +66,15 @@ pub fn plan_workload<'a>(view: &View<'_>, tasks: impl Iterator<Item = &'a Task>)
     let mut plan = Plan::default();
     let mut slots = sort(view, &tasks).peekable();
     let mut seats = Vec::with_capacity(usize::try_from(view.spec.instances).unwrap_or(0));
-    for number in 0..view.spec.instances {
+    for number in view.roster.slots() {
+        while let Some(surplus) = slots.next_if(|slot| slot.number < number) {
+            clear(surplus, &mut plan);
+        }
         let slot = slots.next_if(|slot| slot.number == number);
         seats.push(weed(view, slot.unwrap_or(Slot::empty(number)), &mut plan));
     }
     for surplus in slots {
-        for task in surplus.tasks {
-            if task.state.is_terminal() {
-                plan.forgets.push(task.id);
-            } else if task.is_live() {
-                plan.kills.push((task.id, KillReason::ScaledDown));
-            }
-        }
+        clear(surplus, &mut plan);
     }
     let pace = Pace::of(view, &seats);
     if pace.is_overdue && may_roll_back(view) {
@@ -90,6 +87,17 @@ pub fn plan_workload<'a>(view: &View<'_>, tasks: impl Iterator<Item = &'a Task>)
     plan.counted_from = pace.counted_from_now(view);
     conclude(view, &pace, &seats, &mut plan);
     plan
+}
+
+/// Ends and forgets the tasks of a slot that is not wanted.
+fn clear(surplus: Slot<'_>, plan: &mut Plan) {
+    for task in surplus.tasks {
+        if task.state.is_terminal() {
+            plan.forgets.push(task.id);
+        } else if task.is_live() {
+            plan.kills.push((task.id, KillReason::ScaledDown));
+        }
+    }
 }
 
 /// Whether there is another version to go back to.

@@ -28,6 +28,12 @@ fn spec(instances: u32) -> Spec {
         steps: Vec::new(),
         ports: Ports::default(),
         template: Default::default(),
+        sidecars: Default::default(),
+        needs: Default::default(),
+        is_apart: false,
+        group_by: None,
+        actions: Vec::new(),
+        selection: Default::default(),
     }
 }
 
@@ -122,8 +128,11 @@ fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>
         row,
         want: Want::of(row),
         spec,
+        roster: &crate::Roster::first(spec.instances),
         reach: None,
-        is_port_shared: false,
+        is_in_the_way: false,
+        failed_gate: None,
+        culprits: &Default::default(),
         is_port_fixed: !spec.ports.fixed.is_empty(),
         name: "web",
         now: NOW,

@@ -7,6 +7,8 @@ use kelson_sdk::schema::template;
 use kelson_sdk::serde_json::{Value, json};
 use kelson_sdk::{Description, Kind};
 
+use crate::lanes::SIDECARS;
+
 /// The description of the `service` framework.
 pub(crate) fn description() -> Description {
     Description {
@@ -15,7 +17,7 @@ pub(crate) fn description() -> Description {
         kinds: vec![Kind {
             kind: "Service".to_owned(),
             schema: service(),
-            templates: vec![String::new()],
+            templates: ["", "/sidecars/*", "/actions/*"].map(str::to_owned).into(),
             count: Some("/instances".to_owned()),
         }],
         config_schema: None,
@@ -29,7 +31,13 @@ fn service() -> Value {
             "type": "integer", "minimum": 0, "maximum": 20_000, "default": 1
         },
         "restart": restart(),
-        "update": update()
+        "update": update(),
+        "killSelection": {
+            "description": "Which instances go first when fewer are wanted, after those that do not work: the youngest or the oldest. Without it, those with the highest slots.",
+            "type": "string", "enum": ["youngest", "oldest"]
+        },
+        "sidecars": sidecars(),
+        "actions": actions()
     }));
     if let Some(schema) = schema.as_object_mut() {
         let about = "Keeps a number of tasks running, and rolls new versions out with their health in view.";
@@ -37,6 +45,35 @@ fn service() -> Value {
         schema.insert("description".to_owned(), about.into());
     }
     schema
+}
+
+/// The schema of a list of templates with names, which have these `properties` too.
+fn named(about: &str, most: u32, mut properties: Value) -> Value {
+    if let Some(properties) = properties.as_object_mut() {
+        let about = "Tells it from the others.";
+        let name = json!({"description": about, "type": "string", "format": "name"});
+        properties.insert("name".to_owned(), name);
+    }
+    let mut item = template(properties);
+    if let Some(item) = item.as_object_mut() {
+        item.remove("$schema");
+        item.insert("required".to_owned(), json!(["name"]));
+    }
+    json!({"description": about, "type": "array", "maxItems": most, "items": item})
+}
+
+fn sidecars() -> Value {
+    let about = "Tasks that run beside each instance, on its agent: they start together or not at all, and where one ends, all do. A change is rolled out like a new version.";
+    named(about, SIDECARS, json!({}))
+}
+
+fn actions() -> Value {
+    let about = "Tasks that end: run as the gates of a step, or by `kelson run`. They find working instances in TARGET_<PORT> and TARGETS_<PORT>. A change replaces no instance.";
+    let timeout = json!({
+        "description": "After which it is ended, and has failed.",
+        "type": "string", "format": "duration", "default": "10m"
+    });
+    named(about, 16, json!({"timeout": timeout}))
 }
 
 fn restart() -> Value {
@@ -69,7 +106,7 @@ fn update() -> Value {
         "default": {},
         "properties": {
             "maxUnavailable": {
-                "description": "How many tasks may be away meanwhile: a number, or a percentage such as \"25%\". 1 where the old version may hold a port that the new one asks for by its number.",
+                "description": "How many instances may be away for rollouts, drains and higher priorities together: a number, or a percentage such as \"25%\". 1 where the old version may hold a port that the new one asks for by its number.",
                 "type": ["integer", "string"], "minimum": 0, "maximum": 100_000,
                 "pattern": "^(100|[1-9]?[0-9])%$", "default": 0
             },
@@ -100,8 +137,13 @@ fn update() -> Value {
                             "pattern": "^(100|[1-9]?[0-9])%$"
                         },
                         "soak": {
-                            "description": "For how long they must then be healthy before it goes on. Without it, it waits for `kelson rollout promote`.",
+                            "description": "For how long they must then be healthy before it goes on. With neither this nor gates, it waits for `kelson rollout promote`.",
                             "type": "string", "format": "duration"
+                        },
+                        "gates": {
+                            "description": "Names of actions that are run once they are healthy. It goes on when all have succeeded; where one fails, onFailure says what happens.",
+                            "type": "array", "maxItems": 4,
+                            "items": {"type": "string", "format": "name"}
                         },
                         "keepOld": {
                             "description": "Whether the tasks that it replaces run on beside it until then.",
@@ -111,7 +153,7 @@ fn update() -> Value {
                 }
             },
             "onFailure": {
-                "description": "What happens then: back to the version before, or stop and wait for a person.",
+                "description": "What happens then, or where a gate fails: back to the version before, or stop and wait for a person.",
                 "type": "string", "enum": ["rollback", "pause"], "default": "rollback"
             }
         }

@@ -5,11 +5,18 @@ use std::rc::Rc;
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{
-    Call, Cluster, Description, Problem, Scheduler, Status, Task, Tending, Turn, Work, Workload,
+    Call, Cluster, Description, Problem, Scheduler, Status, Task, Tending, Turn, Unmet, Work,
+    Workload,
 };
 
+use crate::extras::{EXTRAS, Extras};
+use crate::gates::{Gates, Verdict};
+use crate::groups::{self, Groups};
+use crate::lanes::Lanes;
+use crate::placing::Placing;
 use crate::plan::{Plan, plan_workload};
-use crate::spec::{Ports, Spec};
+use crate::roster::{Roster, Selection};
+use crate::spec::{OnFailure, Ports, Spec};
 use crate::status::unreadable;
 use crate::steps::{self, Progress, Reach};
 use crate::view::{Start, View, Want};
@@ -28,7 +35,8 @@ pub struct Service {
 /// What is kept of one Service: a cache, all of it.
 #[derive(Debug, Default)]
 struct Memo {
-    spec: Option<(u64, Rc<Spec>)>,
+    /// Of the newest generation and the good one, as far as they were needed.
+    specs: Vec<(u64, Rc<Spec>)>,
     /// The generation that was seen last, and whether it was being rolled out.
     version: Option<(u64, bool)>,
     /// Ports of generations beside the wanted one, while tasks of them are there or the newest was
@@ -37,6 +45,19 @@ struct Memo {
     /// A generation, and from when its deadline counts, where it has waited for room: as the seat's
     /// state has it.
     waited: Option<Option<(u64, u64)>>,
+    /// Whether the seat's state is known to have no [`Extras`] of it.
+    is_plain: bool,
+}
+
+/// What one look has of a Service beside its row.
+struct Look<'a> {
+    /// Its instances, by slot and then by age; a group is one task here.
+    instances: &'a [&'a Task],
+    /// The sidecars with which groups have ended.
+    culprits: &'a BTreeMap<u64, &'a Task>,
+    /// The tasks of its gates.
+    gates: &'a [&'a Task],
+    extras: &'a mut Extras,
 }
 
 impl Scheduler for Service {
@@ -49,6 +70,7 @@ impl Scheduler for Service {
     }
 
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {
+        groups::tell_ports(cluster, turn);
         self.tending.turn(cluster, turn, |memo, work| {
             if let Err(error) = memo.tend(work) {
                 let want = Want::of(&work.row);
@@ -64,63 +86,172 @@ impl Scheduler for Service {
         turn: &mut Turn<'_>,
         call: &Call,
     ) -> Option<Result<Value, String>> {
-        let answer = |row: &Workload, turn: &mut Turn<'_>| steps::call(row, turn, call);
+        let answer = |row: &Workload, turn: &mut Turn<'_>| answer(cluster, row, turn, call);
         self.tending.call(&["Service"], cluster, turn, call, answer)
     }
 }
 
+/// Answers a verb about a Service.
+fn answer(
+    cluster: &Cluster,
+    row: &Workload,
+    turn: &mut Turn<'_>,
+    call: &Call,
+) -> Result<Value, String> {
+    let mut extras: Extras = turn.read.kept(row.id, EXTRAS)?.unwrap_or_default();
+    if call.verb == "run" {
+        let spec = read_spec(row.id, Want::of(row).generation, turn)?;
+        let answer = extras.runs.add(&spec, cluster.name(row.id), call)?;
+        turn.keep(row.id, EXTRAS, &extras);
+        turn.note(row.id, extras.runs.asked_by(&call.caller));
+        return Ok(answer);
+    }
+    let (mut row, newest) = (row.clone(), read_spec(row.id, row.generation, turn)?);
+    extras.lineups.mix_into(&mut row, newest.sidecars);
+    let youngest = cluster.tasks_of(row.id).map(|task| task.id).max();
+    steps::call(&row, &newest.steps, youngest.unwrap_or(0), turn, call)
+}
+
+fn read_spec(workload: u64, generation: u64, turn: &Turn<'_>) -> Result<Spec, String> {
+    let value = turn.read.spec(workload, generation);
+    Spec::read(&value.ok_or("is not kept any more")?)
+}
+
 impl Memo {
-    /// Plans one Service and asks for what its plan says.
+    /// Looks after all tasks of one Service.
     fn tend(&mut self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        let newest = self.spec(work, work.row.generation)?;
+        let wanted = self.spec(work, Want::of(&work.row).generation)?;
+        // A call may have written since the last look.
+        let before: Extras = match self.is_plain && wanted.actions.is_empty() {
+            true => Extras::default(),
+            false => work.kept(EXTRAS)?.unwrap_or_default(),
+        };
+        let mut extras = before.clone();
+        let tasks = Rc::clone(&work.tasks);
+        let lanes = Lanes::of(&tasks);
+        extras.lineups.mix_into(&mut work.row, newest.sidecars);
+        extras.lineups.prune(&work.row, lanes.mains);
+        let has_groups = !extras.lineups.is_empty() || !lanes.sidecars.is_empty();
+        let groups = match has_groups {
+            true => Groups::of(lanes, &extras.lineups, work.cluster),
+            false => Groups::default(),
+        };
+        for (task, reason) in &groups.kills {
+            work.kill(*task, *reason);
+        }
+        let whole: Vec<&Task> = groups.instances.iter().collect();
+        let instances = if has_groups { &whole } else { lanes.mains };
+        let mut look = Look {
+            instances,
+            culprits: &groups.culprits,
+            gates: lanes.gates,
+            extras: &mut extras,
+        };
+        let wanted = self.roll(work, &mut look)?;
+        let generation = Want::of(&work.row).generation;
+        (extras.runs).tend(work, (generation, &wanted), lanes.runs, instances);
+        for task in &groups.forgets {
+            work.forget(*task);
+        }
+        self.is_plain = extras == Extras::default();
+        if extras != before && self.is_plain {
+            work.turn.discard(work.row.id, EXTRAS);
+        } else if extras != before {
+            work.keep(EXTRAS, &extras);
+        }
+        Ok(())
+    }
+
+    /// Plans the instances and asks for what the plan says. Returns the wanted specification.
+    fn roll(&mut self, work: &mut Work<'_, '_>, look: &mut Look<'_>) -> Result<Rc<Spec>, String> {
         let Workload { id, generation, .. } = work.row;
-        let mut want = Want::of(&work.row);
-        let spec = self.spec(id, want.generation, work.turn)?;
+        let want = Want::of(&work.row);
+        let spec = self.spec(work, want.generation)?;
         let is_rollout = work.row.good_template_id != Some(work.row.template_id);
         let version = Some((generation, is_rollout && !want.is_rollback));
         if std::mem::replace(&mut self.version, version) != version {
             Progress::tidy(work);
         }
-        let progress = Progress::of(&work.row, &spec.steps, work.turn);
-        let mut reach =
-            (progress.as_ref()).and_then(|it| it.reach(&spec.steps, spec.instances, work));
-        let from = progress.as_ref().map(|it| it.counted_from(work.turn.now));
-        let mut plan = self.plan(work, want, reach.as_ref(), from)?;
-        if plan.is_given_up {
-            work.turn.quarantine(id, generation, "ProgressDeadline");
-            work.row.quarantined_generation = Some(generation);
-            want = Want::of(&work.row);
-            let good = want.generation;
-            let note = format!(
-                "generation {generation} made no progress and is given up; going back to generation {good}"
-            );
-            work.turn.note(id, note);
-            reach = None;
-            plan = self.plan(work, want, None, None)?;
+        if !want.is_rollback {
+            look.extras.failed_gate = None;
         }
-        let spec = self.spec(id, want.generation, work.turn)?;
-        work.template = Rc::clone(&spec.template);
-        let instances = usize::try_from(spec.instances).unwrap_or(usize::MAX);
-        work.spend(instances.saturating_sub(work.tasks.len()));
+        let roster = roster(work, &spec, look);
+        let progress = Progress::of(&work.row, &spec.steps, work.turn);
+        let gates = progress.as_ref().map(|it| it.gates(&spec.steps));
+        let gates = gates.map_or_else(Gates::default, |it| {
+            Gates::judge(work, &spec, it, look.gates)
+        });
+        let is_paused = progress.as_ref().is_some_and(Progress::is_paused);
+        if let Verdict::Failed(why) = &gates.verdict
+            && spec.update.on_failure == OnFailure::Rollback
+            && !is_paused
+        {
+            look.extras.failed_gate = Some(why.clone());
+            give_up(work, "GateFailed", why);
+            return self.roll(work, look);
+        }
+        let reach = progress.as_ref();
+        let reach = reach.and_then(|it| it.reach(&spec, &roster, &work.row, look.instances));
+        let from = progress.as_ref().map(|it| it.counted_from(work.turn.now));
+        let mut plan = self.plan(work, look, &roster, reach.as_ref(), from)?;
+        if plan.is_given_up {
+            give_up(work, "ProgressDeadline", "made no progress");
+            return self.roll(work, look);
+        }
         if plan.is_good {
             work.turn.set_good_generation(id, generation);
         }
+        self.carry_out(work, look, reach.as_ref(), &mut plan)?;
+        gates.sweep(work, look.gates);
+        if plan.is_reached && !is_paused {
+            gates.start(work, look.instances);
+        }
+        let mut status = plan.status.map(Status::from);
+        if let Some((mut progress, reach)) = progress.zip(reach) {
+            let standing = (plan.is_reached, &gates.verdict);
+            let new = roster.slots().filter(|slot| reach.has(*slot)).count();
+            if let Some(status) = &mut status {
+                progress.tell(&spec.steps, standing, new, status);
+            }
+            progress.follow(&spec.steps, standing, work);
+        }
+        if let Some(status) = status {
+            work.say(status);
+        }
+        Ok(Rc::clone(&spec))
+    }
+
+    /// Asks for the kills, starts, forgets and wake-up of a plan.
+    fn carry_out(
+        &mut self,
+        work: &mut Work<'_, '_>,
+        look: &mut Look<'_>,
+        reach: Option<&Reach>,
+        plan: &mut Plan,
+    ) -> Result<(), String> {
+        let want = Want::of(&work.row);
+        let spec = self.spec(work, want.generation)?;
+        work.template = Rc::clone(&spec.template);
+        let instances = usize::try_from(spec.instances).unwrap_or(usize::MAX);
+        work.spend(instances.saturating_sub(work.tasks.len()));
         for (task, reason) in &plan.kills {
             work.kill(*task, *reason);
         }
         let slots = plan.starts.iter().map(|start| start.slot);
-        let is_new = |slot: &u32| reach.as_ref().is_none_or(|reach| reach.has(*slot));
-        let starts: Vec<_> = slots.clone().filter(is_new).map(Into::into).collect();
-        let unmet = work.start(want.generation, &starts);
+        let (new, others): (Vec<u32>, Vec<u32>) =
+            slots.partition(|slot| reach.is_none_or(|reach| reach.has(*slot)));
+        let before = std::mem::take(&mut look.extras.placing);
+        let unmet = self.start(work, look.extras, &before, want.generation, &new)?;
         let mut had_offers = unmet.had_offers;
-        if let Some(reach) = &reach {
-            let others: Vec<_> = slots.filter(|it| !is_new(it)).map(Into::into).collect();
-            had_offers |= work.start(reach.good_generation, &others).had_offers;
+        if let Some(good) = reach.map(|reach| reach.good_generation) {
+            had_offers |= (self.start(work, look.extras, &before, good, &others)?).had_offers;
         }
         if plan.is_good || want.is_rollback {
             self.drop_waited(work);
         } else if let Some(from) = plan.counted_from
             // Where the old task has to end first, the new version is tried from then on.
-            && (unmet.slots.len() < starts.len()
+            && (unmet.slots.len() < new.len()
                 || spec.template.has_volumes && !plan.kills.is_empty())
         {
             work.keep(WAITED, &(want.generation, from));
@@ -136,34 +267,46 @@ impl Memo {
         if let Some(at) = plan.wake_at.filter(|at| *at > work.turn.now) {
             work.wake_at(at);
         }
-        let mut status = plan.status.map(Status::from);
-        if let Some((mut progress, reach)) = progress.zip(reach) {
-            let new = (0..spec.instances).filter(|slot| reach.has(*slot)).count();
-            if let Some(status) = &mut status {
-                progress.tell(&spec.steps, plan.is_reached, new, status);
-            }
-            progress.follow(&spec.steps, plan.is_reached, work);
-        }
-        if let Some(status) = status {
-            work.say(status);
-        }
         Ok(())
+    }
+
+    /// Has instances of a generation started in these slots. `before`: how far groups were.
+    fn start(
+        &mut self,
+        work: &mut Work<'_, '_>,
+        extras: &mut Extras,
+        before: &BTreeMap<u64, Placing>,
+        generation: u64,
+        slots: &[u32],
+    ) -> Result<Unmet, String> {
+        if slots.is_empty() || extras.lineups.of(generation).count == 0 {
+            let starts: Vec<_> = slots.iter().copied().map(Into::into).collect();
+            return Ok(work.start(generation, &starts));
+        }
+        let spec = self.spec(work, generation)?;
+        let mut placing = before.get(&generation).cloned().unwrap_or_default();
+        let unmet = placing.start(work, generation, &spec, slots);
+        if !unmet.slots.is_empty() {
+            extras.placing.insert(generation, placing);
+        }
+        Ok(unmet)
     }
 
     /// `from`: from when the deadline counts at the earliest.
     fn plan(
         &mut self,
         work: &Work<'_, '_>,
-        want: Want,
+        look: &Look<'_>,
+        roster: &Roster,
         reach: Option<&Reach>,
         from: Option<u64>,
     ) -> Result<Plan, String> {
-        let (row, tasks, turn) = (&work.row, &*work.tasks, &*work.turn);
-        let spec = self.spec(row.id, want.generation, turn)?;
+        let (row, tasks, turn) = (&work.row, look.instances, &*work.turn);
+        let want = Want::of(row);
+        let spec = self.spec(work, want.generation)?;
         let is_settled = want.is_rollback || row.good_generation == Some(row.generation);
         let waited = (!is_settled).then(|| self.waited(work)).flatten();
         let counted_from = waited.filter(|(generation, _)| *generation == want.generation);
-        let is_port_shared = self.is_port_shared(row, want, &spec.ports, tasks, turn);
         let is_port_fixed = if want.is_rollback {
             let newest = self.ports_of(row.id, row.generation, turn);
             newest.is_some_and(|ports| !ports.fixed.is_empty())
@@ -176,16 +319,26 @@ impl Memo {
         } else {
             BTreeMap::new()
         };
+        // To the kernel, versions that differ in sidecars alone are one, which is to keep apart.
+        let lineups = &look.extras.lineups;
+        let is_twin = |task: &&Task| {
+            let main = task.template_id ^ lineups.of(task.generation).hash;
+            is_old(task) && main == want.template_id ^ spec.sidecars.hash
+        };
+        let is_crowded = spec.is_apart && !lineups.is_empty() && tasks.iter().any(is_twin);
         let view = View {
             row,
             want,
             spec: &spec,
+            roster,
             reach,
-            is_port_shared,
+            is_in_the_way: self.is_port_shared(row, want, &spec.ports, tasks, turn) || is_crowded,
             is_port_fixed,
             name: work.name(),
             now: turn.now,
             counted_from: counted_from.map(|(_, from)| from).max(from),
+            failed_gate: look.extras.failed_gate.as_deref(),
+            culprits: look.culprits,
             is_reachable: &|agent| work.cluster.is_reachable(agent),
             is_drained: &|agent| work.cluster.is_draining(agent),
             is_homeless: &|slot| homes.get(&slot) == Some(&None),
@@ -194,23 +347,15 @@ impl Memo {
         Ok(plan_workload(&view, tasks.iter().copied()))
     }
 
-    fn spec(
-        &mut self,
-        workload: u64,
-        generation: u64,
-        turn: &Turn<'_>,
-    ) -> Result<Rc<Spec>, String> {
-        if let Some((known, spec)) = &self.spec
-            && *known == generation
-        {
+    fn spec(&mut self, work: &Work<'_, '_>, generation: u64) -> Result<Rc<Spec>, String> {
+        if let Some((_, spec)) = self.specs.iter().find(|(known, _)| *known == generation) {
             return Ok(Rc::clone(spec));
         }
-        let value = turn
-            .read
-            .spec(workload, generation)
-            .ok_or("is not kept any more")?;
-        let spec = Rc::new(Spec::read(&value)?);
-        self.spec = Some((generation, Rc::clone(&spec)));
+        let row = &work.row;
+        let spec = Rc::new(read_spec(row.id, generation, work.turn)?);
+        // The good one is read again where it is needed: most rollouts do without it.
+        self.specs.retain(|(known, _)| *known == row.generation);
+        self.specs.push((generation, Rc::clone(&spec)));
         Ok(spec)
     }
 
@@ -260,6 +405,27 @@ impl Memo {
             self.waited = Some(None);
         }
     }
+}
+
+/// The slots that a Service wants.
+fn roster(work: &mut Work<'_, '_>, spec: &Spec, look: &mut Look<'_>) -> Roster {
+    if spec.selection == Selection::Highest && !look.extras.has_gaps {
+        return Roster::first(spec.instances);
+    }
+    let roster = Roster::chosen(spec, look.instances, work);
+    look.extras.has_gaps = roster.has_gaps();
+    roster
+}
+
+/// Gives the newest generation up. The row says so at once, so that the same look goes back.
+fn give_up(work: &mut Work<'_, '_>, reason: &str, why: &str) {
+    let Workload { id, generation, .. } = work.row;
+    work.turn.quarantine(id, generation, reason);
+    work.row.quarantined_generation = Some(generation);
+    let good = Want::of(&work.row).generation;
+    let note =
+        format!("generation {generation} {why} and is given up; going back to generation {good}");
+    work.turn.note(id, note);
 }
 
 #[cfg(test)]

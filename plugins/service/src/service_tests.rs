@@ -23,8 +23,19 @@ mod in_steps;
 #[path = "volume_tests.rs"]
 mod volumes;
 
-use world::{Conduct, World, spec};
+#[path = "groups_tests.rs"]
+mod in_groups;
 
+#[path = "actions_tests.rs"]
+mod acting;
+
+#[path = "roster_tests.rs"]
+mod fewer;
+
+use world::{Conduct, World, member, spec, with};
+
+/// The version of an action that is a gate.
+const GATE: u64 = 30;
 const HEALTHY: (u32, u32) = (0, 1);
 const ROLLED_BACK: (u32, u32) = (2, 2);
 
@@ -68,30 +79,57 @@ fn a_restored_instance_asks_for_nothing_new() {
     assert_eq!(asked.statuses.first(), Some(world.said()), "the same again");
 }
 
+/// What five instances have before a rollout and after it, the version of their main task then, and
+/// how many tasks that makes in all.
+fn changes() -> Vec<(Value, Value, u64, u32)> {
+    let beside = |version| json!({"sidecars": [member("a", version), member("b", 20)]});
+    let mut gated = beside(11);
+    gated["actions"] = json!([member("smoke", GATE)]);
+    let step = |share| json!({"share": share, "gates": ["smoke"]});
+    gated["update"] = json!({"steps": [step(3), step(4)]});
+    vec![
+        (json!({}), json!({}), 200, 10),
+        (beside(10), beside(10), 200, 30),
+        (beside(10), beside(11), 100, 30),
+        (json!({}), beside(10), 100, 20),
+        (beside(10), json!({}), 100, 20),
+        (beside(10), gated, 200, 32),
+    ]
+}
+
 #[test]
-fn a_rollout_never_serves_less_nor_takes_more_than_it_may() {
+fn a_rollout_never_serves_less_nor_takes_more_than_it_may_warm_or_restored() {
     for (surge, unavailable) in [(1, 0), (0, 1), (2, 0), (0, 3), (2, 2), (1, 1)] {
-        let mut world = World::new(&[20]);
-        world.commit(100, &spec(5, surge, unavailable));
-        world.run();
-        world.commit(200, &spec(5, surge, unavailable));
-        world.run();
-        let name = format!("surge {surge}, unavailable {unavailable}");
-        assert_eq!(
-            (world.said().health, world.said().rollout),
-            HEALTHY,
-            "{name}"
-        );
-        assert!(world.live().all(|task| task.template_id == 200), "{name}");
-        assert_eq!(world.live().count(), 5, "{name}");
-        let (surge, unavailable) = (
-            usize::try_from(surge).unwrap(),
-            usize::try_from(unavailable).unwrap(),
-        );
-        // Neither more than is allowed, nor less: a rollout that dawdles is wrong too.
-        assert_eq!(world.most_live, 5 + surge, "{name}");
-        assert_eq!(world.least_served, 5 - unavailable, "{name}");
-        assert_eq!(world.launched, 10, "{name}: each task once");
+        for (before, after, version, tasks) in changes() {
+            let name = format!("surge {surge}, unavailable {unavailable}, {before} to {after}");
+            let [warm, restored] = [false, true].map(|is_forgetful| {
+                let mut world = World::new(&[20, 20]);
+                world.is_forgetful = is_forgetful;
+                world.conduct.insert(GATE, Conduct::Finishes);
+                world.commit(100, &with(&spec(5, surge, unavailable), &before));
+                world.run();
+                world.commit(version, &with(&spec(5, surge, unavailable), &after));
+                world.run();
+                world
+            });
+            assert_eq!(warm.story, restored.story, "{name}");
+            assert_eq!(warm.said(), restored.said(), "{name}");
+            let world = warm;
+            let said = (world.said().health, world.said().rollout);
+            assert_eq!(said, HEALTHY, "{name}");
+            assert!(world.live().all(|task| task.generation == 2), "{name}");
+            let members = 1 + after["sidecars"].as_array().map_or(0, Vec::len);
+            assert_eq!(world.live().count(), 5 * members, "{name}");
+            let (surge, unavailable) = (surge as usize, unavailable as usize);
+            assert!(world.most_live <= 5 + surge, "{name}");
+            assert!(world.least_served >= 5 - unavailable, "{name}");
+            // Nor less than is allowed, but for a step: a rollout that dawdles is wrong too.
+            if after.get("update").is_none() {
+                let found = (world.most_live, world.least_served);
+                assert_eq!(found, (5 + surge, 5 - unavailable), "{name}");
+            }
+            assert_eq!(world.launched, tasks, "{name}: each task once");
+        }
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_sdk::serde_json::json;
+use kelson_sdk::serde_json::{Value, from_str, json};
 use kelson_sdk::testing::{Asked, Launched, Said, Stage, Stated};
-use kelson_sdk::{Check, OPERATIONS, Offer, Refusal, Runner, Task, TaskState, Workload};
+use kelson_sdk::{Call, Check, OPERATIONS, Offer, Refusal, Runner, Task, TaskState, Workload};
 
 use super::super::Service;
 
@@ -15,6 +15,26 @@ pub(super) enum Conduct {
     Crashes,
     NeverHealthy,
     PortTaken,
+    /// Ends with status 0 at once.
+    Finishes,
+}
+
+/// A sidecar or an action; `version` is the id of its template here.
+pub(super) fn member(name: &str, version: u64) -> Value {
+    let run = json!({"command": version.to_string(), "env": {"MODE": ""}});
+    json!({"name": name, "run": run, "timeout": "1m"})
+}
+
+/// A specification with these fields; those of `update` go over the ones that it has.
+pub(super) fn with(spec: &str, fields: &Value) -> String {
+    let mut spec: Value = from_str(spec).unwrap();
+    for (name, value) in fields.as_object().unwrap() {
+        match (&mut spec[name], value) {
+            (Value::Object(own), Value::Object(more)) => own.extend(more.clone()),
+            (own, _) => *own = value.clone(),
+        }
+    }
+    spec.to_string()
 }
 
 /// A kernel and its agents, small enough to check every rule at every step.
@@ -38,6 +58,16 @@ pub(super) struct World {
     pub(super) launched: u32,
     pub(super) most_live: usize,
     pub(super) least_served: usize,
+    /// Whether each turn is the first of a new instance.
+    pub(super) is_forgetful: bool,
+    /// What was launched and ended, and when.
+    pub(super) story: Vec<String>,
+    pub(super) variables: BTreeMap<u64, BTreeMap<String, String>>,
+    pub(super) notes: Vec<String>,
+    /// The offers that were left since the demand has changed, by key and agent.
+    declined: BTreeSet<(u64, usize)>,
+    /// The main task of each sidecar.
+    main_of: BTreeMap<u64, u64>,
 }
 
 pub(super) fn spec(instances: u32, surge: u32, unavailable: u32) -> String {
@@ -73,6 +103,12 @@ impl World {
             launched: 0,
             most_live: 0,
             least_served: usize::MAX,
+            is_forgetful: false,
+            story: Vec::new(),
+            variables: BTreeMap::new(),
+            notes: Vec::new(),
+            declined: BTreeSet::new(),
+            main_of: BTreeMap::new(),
         }
     }
 
@@ -107,6 +143,36 @@ impl World {
         self.tasks.values().filter(|task| task.is_live())
     }
 
+    /// The live tasks that are no sidecars and no actions.
+    pub(super) fn instances(&self) -> impl Iterator<Item = &Task> {
+        self.live().filter(|task| task.template == 0)
+    }
+
+    /// Has the youngest live task of a slot end with this status.
+    pub(super) fn exit(&mut self, slot: u32, code: i32) {
+        let id = self.live().filter(|it| it.slot == slot).last().unwrap().id;
+        let task = self.tasks.get_mut(&id).unwrap();
+        task.state = [TaskState::Finished, TaskState::Failed][usize::from(code != 0)];
+        (task.state_since, task.exit_code, task.is_ready) = (self.now, Some(code), false);
+        self.changed.insert(id);
+    }
+
+    /// Calls a verb about workload 1, in a turn.
+    pub(super) fn call(&mut self, verb: &str, mut arguments: Value) -> Result<String, String> {
+        arguments["name"] = json!("web1");
+        if self.is_forgetful {
+            self.forget_instance();
+        }
+        self.stage.calls = vec![Call {
+            id: self.turns,
+            since: self.now,
+            verb: verb.to_owned(),
+            arguments,
+            caller: "ada".to_owned(),
+        }];
+        self.turn().replies.remove(0).1
+    }
+
     /// A new instance, as after a kernel restart.
     pub(super) fn forget_instance(&mut self) {
         self.runner = Runner::default();
@@ -131,7 +197,8 @@ impl World {
         for demand in &self.demand {
             let mut left = demand.count;
             for (agent, free) in free.iter_mut().enumerate() {
-                let will_do = demand.agent.is_none_or(|only| only as usize == agent);
+                let will_do = demand.agent.is_none_or(|only| only as usize == agent)
+                    && !self.declined.contains(&(demand.key, agent));
                 let count = if will_do { left.min(*free) } else { 0 };
                 if count > 0 {
                     *free -= count;
@@ -184,6 +251,7 @@ impl World {
             let task = self.tasks.get_mut(id).expect("its own task");
             assert!(task.is_live(), "ended twice");
             task.is_stop_asked = true;
+            self.story.push(format!("{}: {id} is ended", self.now));
             self.changed.insert(*id);
         }
         for (id, generation) in &asked.good {
@@ -210,18 +278,36 @@ impl World {
                 .iter()
                 .find(|wish| wish.key == offer.key)
                 .unwrap();
-            let wanted = (wish.workload, wish.generation);
-            assert_eq!(wanted, (launch.workload, launch.generation));
+            let wanted = (wish.workload, wish.generation, wish.template);
+            assert_eq!(
+                wanted,
+                (launch.workload, launch.generation, launch.template)
+            );
             self.open_volume(launch, offer.agent);
             let row = &self.rows[&launch.workload];
             assert_ne!(row.quarantined_generation, Some(launch.generation));
-            let template_id = if launch.generation == row.generation {
+            let template_id = if launch.template > 0 {
+                self.version_of(launch)
+            } else if launch.generation == row.generation {
                 row.template_id
             } else {
                 row.good_template_id.unwrap()
             };
             self.launched += 1;
             let id = u64::from(self.launched);
+            if (100_000..900_000).contains(&launch.slot) {
+                let main = &self.tasks[&(id - u64::from(launch.template))];
+                assert_eq!(
+                    (main.slot, main.agent),
+                    (launch.slot % 100_000, offer.agent)
+                );
+                assert!(launch.group != 0 && main.state_since == self.now, "as one");
+                self.main_of.insert(id, main.id);
+            }
+            self.variables.insert(id, launch.environment.clone());
+            let (now, slot, agent) = (self.now, launch.slot, offer.agent);
+            self.story
+                .push(format!("{now}: {template_id} in {slot} on {agent}"));
             let before = self.tasks.values().filter(|task| {
                 task.workload == launch.workload
                     && task.slot == launch.slot
@@ -242,7 +328,7 @@ impl World {
                     id,
                     workload: launch.workload,
                     generation: launch.generation,
-                    template: 0,
+                    template: launch.template,
                     template_id,
                     slot: launch.slot,
                     agent: offer.agent,
@@ -272,16 +358,37 @@ impl World {
         for said in &asked.statuses {
             self.said.insert(said.workload, said.clone());
         }
-        if let Some(demand) = &asked.demand {
+        self.notes
+            .extend(asked.notes.iter().map(|(_, note)| note.clone()));
+        // Only groups leave offers while they go on asking.
+        let is_left = |offer: &&Offer| {
+            let row = self.demand.iter().find(|row| row.key == offer.key);
+            row.is_some_and(|row| row.spares_others) && !used.contains_key(&offer.id)
+        };
+        let left = offers.iter().filter(is_left);
+        self.declined
+            .extend(left.map(|it| (it.key, it.agent as usize)));
+        if let Some(demand) = asked.demand.as_ref().filter(|it| **it != self.demand) {
             self.demand = demand.clone();
+            self.declined.clear();
         }
         self.wake_at = asked.wake_at;
+    }
+
+    /// The version of a sidecar or an action, as [`member`] has it.
+    fn version_of(&self, launch: &Launched) -> u64 {
+        let spec: Value =
+            from_str(&self.stage.specs[&(launch.workload, launch.generation)]).unwrap();
+        let lists = ["sidecars", "actions"].map(|field| spec[field].as_array());
+        let mut members = lists.into_iter().flatten().flatten();
+        let member = members.nth(launch.template as usize - 1).unwrap();
+        member["run"]["command"].as_str().unwrap().parse().unwrap()
     }
 
     /// Keeps the volume of a slot where its first task went.
     fn open_volume(&mut self, launch: &Launched, agent: u32) {
         let spec = &self.stage.specs[&(launch.workload, launch.generation)];
-        if spec.contains("volumes") {
+        if spec.contains("volumes") && launch.template == 0 {
             let homes = self.stage.volumes.entry(launch.workload).or_default();
             let home = homes.entry(launch.slot).or_insert(Some(agent));
             assert_eq!(*home, Some(agent), "its volume is elsewhere");
@@ -313,6 +420,7 @@ impl World {
                 }
                 TaskState::Staging if conduct == Conduct::Crashes => TaskState::Failed,
                 TaskState::Staging if conduct == Conduct::PortTaken => TaskState::Failed,
+                TaskState::Staging if conduct == Conduct::Finishes => TaskState::Finished,
                 TaskState::Staging => TaskState::Running,
                 other => other,
             };
@@ -339,10 +447,18 @@ impl World {
     }
 
     pub(super) fn watch(&mut self) {
-        self.most_live = self.most_live.max(self.live().count());
+        self.most_live = self.most_live.max(self.instances().count());
+        // An instance serves while all its sidecars do.
+        let works = |id: &u64| {
+            self.tasks
+                .get(id)
+                .is_some_and(|it| it.is_live() && it.is_ready)
+        };
+        let lame = self.main_of.iter().filter(|(sidecar, _)| !works(sidecar));
+        let lame: BTreeSet<u64> = lame.map(|(_, main)| *main).collect();
         let served: BTreeSet<u32> = self
-            .live()
-            .filter(|task| task.is_ready)
+            .instances()
+            .filter(|task| task.is_ready && !lame.contains(&task.id))
             .map(|task| task.slot)
             .collect();
         self.least_served = self.least_served.min(served.len());
@@ -351,6 +467,9 @@ impl World {
     /// Goes on until nothing happens any more, or until cluster time `end`.
     pub(super) fn run_until(&mut self, end: u64) {
         for _ in 0..2000 {
+            if self.is_forgetful {
+                self.forget_instance();
+            }
             self.turn();
             self.watch();
             let is_news = self.act();
@@ -360,7 +479,10 @@ impl World {
                 continue;
             }
             match self.wake_at {
-                Some(at) if at <= end => self.now = self.now.max(at),
+                Some(at) if at <= end => {
+                    self.now = self.now.max(at);
+                    self.declined.clear();
+                }
                 _ => return,
             }
         }

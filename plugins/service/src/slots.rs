@@ -1,6 +1,6 @@
 //! The tasks of a workload, sorted into its slots.
 //!
-//! A slot is a place for one task, 0 to `instances` - 1. A task that takes over, of a new version
+//! A slot is a place for one task; `roster.rs` says which. A task that takes over, of a new version
 //! or on another agent, takes the slot of the task that it replaces, so two share a slot while a
 //! surge lasts; nothing else about a slot is remembered, and so nothing can get out of step.
 

@@ -8,6 +8,10 @@ use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::{self, Template};
 use kelson_sdk::{Amount, Backoff, Span};
 
+use crate::actions::Action;
+use crate::placing::Needs;
+use crate::roster::Selection;
+use crate::sidecars::Sidecars;
 use crate::steps::Step;
 
 /// What the scheduler reads of a Service.
@@ -25,9 +29,21 @@ pub struct Spec {
     pub ports: Ports,
     /// What it says of its tasks.
     pub template: Rc<Template>,
+    /// What runs beside each of them.
+    pub sidecars: Sidecars,
+    /// What an instance takes with its sidecars; nothing without any.
+    pub needs: Needs,
+    /// Whether its constraints limit how many tasks may be in one place.
+    pub is_apart: bool,
+    /// The attribute of its first `groupBy`.
+    pub group_by: Option<String>,
+    /// What is run as a gate, or by hand.
+    pub actions: Vec<Action>,
+    /// Which instances go first when fewer are wanted.
+    pub selection: Selection,
 }
 
-/// The ports that tasks of a version ask for.
+/// The ports that tasks of a version ask for, sidecars included.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ports {
     /// Those that are asked for by their numbers.
@@ -60,6 +76,12 @@ pub enum OnFailure {
     Pause,
 }
 
+/// The items of a list among the fields of a value; none where it is absent.
+pub(crate) fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
+    let items = value.get(field).and_then(Value::as_array);
+    items.map_or(&[], Vec::as_slice)
+}
+
 fn duration(spec: &Value, pointer: &str) -> Result<u64, String> {
     spec.pointer(pointer)
         .and_then(Value::as_str)
@@ -77,12 +99,8 @@ impl Ports {
     /// Reads them off a specification.
     pub(crate) fn read(spec: &Value) -> Self {
         let mut ports = Self::default();
-        for port in spec
-            .get("ports")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-        {
+        let members = list(spec, "sidecars").iter().chain([spec]);
+        for port in members.flat_map(|member| list(member, "ports")) {
             match port.get("port").and_then(Value::as_u64) {
                 Some(number) => drop(ports.fixed.insert(number)),
                 None => ports.is_any_picked = true,
@@ -145,6 +163,19 @@ impl Spec {
             .pointer("/restart/backoff/factor")
             .and_then(Value::as_f64)
             .ok_or("/restart/backoff/factor is no number")?;
+        let sidecars = Sidecars::read(spec);
+        let (mut template, mut needs) = (template::read(spec), Needs::default());
+        if sidecars.count > 0 {
+            template.shape.push_str(" with its sidecars");
+            needs = Needs::read(spec);
+        }
+        let constraints = spec.get("placement").map(|it| list(it, "constraints"));
+        let constraints = constraints.unwrap_or_default();
+        let grouped = constraints.iter().find(|it| it.get("groupBy").is_some());
+        let is_apart = |constraint: &Value| {
+            let mut limits = ["unique", "maxPer", "groupBy"].iter();
+            limits.any(|limit| constraint.get(limit).is_some())
+        };
         Ok(Self {
             instances,
             backoff: Backoff {
@@ -155,8 +186,23 @@ impl Spec {
             update: Update::read(spec, instances)?,
             steps: Step::all(spec)?,
             ports: Ports::read(spec),
-            template: Rc::new(template::read(spec)),
+            template: Rc::new(template),
+            sidecars,
+            needs,
+            is_apart: constraints.iter().any(is_apart),
+            group_by: grouped.and_then(|it| Some(it.get("attribute")?.as_str()?.to_owned())),
+            actions: Action::all(spec, sidecars.count)?,
+            selection: match spec.get("killSelection").and_then(Value::as_str) {
+                Some("youngest") => Selection::Youngest,
+                Some("oldest") => Selection::Oldest,
+                _ => Selection::Highest,
+            },
         })
+    }
+
+    /// The action with this name.
+    pub(crate) fn action(&self, name: &str) -> Option<&Action> {
+        self.actions.iter().find(|action| action.name == name)
     }
 }
 

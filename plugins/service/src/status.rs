@@ -162,6 +162,13 @@ impl Waiting {
 
 /// How an ended task ended, as a verb: `exited with status 1`.
 pub(crate) fn how_it_ended(task: &Task, view: &View<'_>) -> String {
+    if let Some(sidecar) = view.culprits.get(&task.id) {
+        let how = how_it_ended(sidecar, view);
+        return format!(
+            "lost its sidecar {}.{}, which {how}",
+            view.name, sidecar.slot
+        );
+    }
     if task.is_refused() {
         let unknown = || "could not be started".to_owned();
         return (view.end_of)(task.id).unwrap_or_else(unknown);
@@ -269,6 +276,9 @@ pub(crate) fn status_of(
 
 /// What the newest generation's last failure was, where one is still to be seen.
 fn why_given_up(view: &View<'_>, seats: &[Seat<'_>]) -> String {
+    if let Some(why) = view.failed_gate {
+        return why.to_owned();
+    }
     let failed = seats
         .iter()
         .flat_map(|seat| seat.slot.ended())

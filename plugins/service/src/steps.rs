@@ -7,20 +7,27 @@ use kelson_sdk::serde_json::{Value, from_value, json};
 use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
 use serde::{Deserialize, Serialize};
 
+use crate::gates::Verdict;
+use crate::roster::Roster;
+use crate::spec::Spec;
+
 /// Under which name it is kept how far a rollout is.
 const PROGRESS: &str = "steps";
 
 /// A share of the instances, and when the rollout goes beyond it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Step {
     /// How many slots get the new version.
     pub share: Amount,
-    /// For how long they must then be healthy; absent: until a person promotes it.
+    /// For how long they must then be healthy. With neither this nor gates, a person promotes it.
     pub soak: Option<Span>,
     /// Whether their old tasks run on until then.
     #[serde(default)]
     pub keep_old: bool,
+    /// The actions that must succeed once they are healthy, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gates: Vec<String>,
 }
 
 impl Step {
@@ -50,13 +57,18 @@ pub(crate) struct Progress {
     /// Since when it is on its way again: the deadline counts from then.
     since: u64,
     paused_by: Option<String>,
+    /// The youngest task when this step began: gates up to it were about something else.
+    after: u64,
 }
+
+/// Whether all is as the step or the pause asks, and what its gates say.
+pub(crate) type Standing<'a> = (bool, &'a Verdict);
 
 /// How far the new version may go for now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reach {
     /// The slots below this one want it, and those that have it already, in order.
-    share: u32,
+    below: u32,
     begun: Vec<u32>,
     /// Beside how many old tasks new ones may run, which then stay; 0: they do not.
     pub(crate) kept: u32,
@@ -68,7 +80,7 @@ pub struct Reach {
 impl Reach {
     /// Whether a slot wants the new version.
     pub(crate) fn has(&self, slot: u32) -> bool {
-        slot < self.share || self.begun.binary_search(&slot).is_ok()
+        slot < self.below || self.begun.binary_search(&slot).is_ok()
     }
 }
 
@@ -113,29 +125,47 @@ impl Progress {
         }
     }
 
+    /// Whether a person has paused it.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused_by.is_some()
+    }
+
+    /// The gates of the step at which it is, and behind which task theirs begin.
+    pub(crate) fn gates<'a>(&self, steps: &'a [Step]) -> (&'a [String], u64) {
+        let step = steps.get(self.passed.len());
+        (step.map_or(&[], |step| &step.gates), self.after)
+    }
+
     /// Absent: there is nothing to wait for any more.
     pub(crate) fn reach(
         &self,
-        steps: &[Step],
-        instances: u32,
-        work: &Work<'_, '_>,
+        spec: &Spec,
+        roster: &Roster,
+        row: &Workload,
+        tasks: &[&Task],
     ) -> Option<Reach> {
-        let step = steps.get(self.passed.len());
+        let (step, instances) = (spec.steps.get(self.passed.len()), spec.instances);
         if step.is_none() && self.paused_by.is_none() {
             return None;
         }
-        let (good_generation, good_template_id) = good_of(&work.row)?;
+        let (good_generation, good_template_id) = good_of(row)?;
         let share = step.map_or(0, |step| step.share.ceil_of(instances).min(instances));
-        let slots = work.tasks.chunk_by(|one, other| one.slot == other.slot);
+        let slots = tasks.chunk_by(|one, other| one.slot == other.slot);
         let is_new = |task: &&&Task| {
             // What has ended of an earlier try of this version has begun nothing.
             task.template_id == self.template_id
                 && (task.is_live() || task.generation >= self.generation)
         };
         let begun = slots.filter_map(|tasks| tasks.last().filter(is_new));
+        let begun: Vec<u32> = begun.map(|task| task.slot).collect();
+        // Those that have it count first, wherever they are; the lowest others make the share full.
+        let has = |slot: &u32| begun.binary_search(slot).is_ok();
+        let missing = usize::try_from(share).unwrap_or(usize::MAX);
+        let missing = missing.saturating_sub(roster.slots().filter(has).count());
+        let last = roster.slots().filter(|it| !has(it)).take(missing).last();
         Some(Reach {
-            share: if self.paused_by.is_some() { 0 } else { share },
-            begun: begun.map(|task| task.slot).collect(),
+            below: last.filter(|_| !self.is_paused()).map_or(0, |it| it + 1),
+            begun,
             kept: step.filter(|step| step.keep_old).map_or(0, |_| share),
             good_generation,
             good_template_id,
@@ -147,15 +177,19 @@ impl Progress {
         self.reached.map_or(self.since, |_| now)
     }
 
-    /// Follows what a plan has found: whether all is as the step or the pause asks.
-    pub(crate) fn follow(&mut self, steps: &[Step], is_reached: bool, work: &mut Work<'_, '_>) {
-        let (before, now) = (self.clone(), work.turn.now);
+    /// Follows what a look has found.
+    pub(crate) fn follow(&mut self, steps: &[Step], found: Standing<'_>, work: &mut Work<'_, '_>) {
+        let (before, now, (is_reached, verdict)) = (self.clone(), work.turn.now, found);
         if is_reached {
             let since = *self.reached.get_or_insert(now);
-            self.awaited = steps.get(self.passed.len()).copied();
-            let soak = self.awaited.and_then(|step| step.soak);
-            if self.paused_by.is_none() && soak.is_some_and(|soak| work.has_passed(soak, since)) {
-                self.passed.extend(steps.get(self.passed.len()));
+            self.awaited = steps.get(self.passed.len()).cloned();
+            let is_over = |step: &Step| match step.soak {
+                Some(soak) => work.has_passed(soak, since),
+                None => !step.gates.is_empty(),
+            };
+            let may_pass = !self.is_paused() && *verdict == Verdict::Passed;
+            if may_pass && self.awaited.as_ref().is_some_and(is_over) {
+                self.pass(steps, work.tasks.iter().map(|it| it.id).max().unwrap_or(0));
                 self.set_out(now);
                 work.wake_at(now);
             }
@@ -167,43 +201,76 @@ impl Progress {
         }
     }
 
+    /// `youngest`: the id of the Service's youngest task.
+    fn pass(&mut self, steps: &[Step], youngest: u64) {
+        self.passed.extend(steps.get(self.passed.len()).cloned());
+        self.after = youngest;
+    }
+
     fn set_out(&mut self, now: u64) {
         (self.reached, self.since) = (None, now);
     }
 
     /// Adds to a status what the rollout waits for; `new`: how many slots have the new version.
-    pub(crate) fn tell(&self, steps: &[Step], is_reached: bool, new: usize, status: &mut Status) {
+    pub(crate) fn tell(
+        &self,
+        steps: &[Step],
+        found: Standing<'_>,
+        new: usize,
+        status: &mut Status,
+    ) {
+        const WAITS: (Health, Rollout) = (Health::Suspended, Rollout::Paused);
+        const GOES_ON: (Health, Rollout) = (Health::Progressing, Rollout::Progressing);
+        let (is_reached, verdict) = found;
         let at = format!("step {} of {}", self.passed.len() + 1, steps.len());
-        let soak = steps.get(self.passed.len()).and_then(|step| step.soak);
-        let (reason, what) = match (&self.paused_by, soak) {
-            (Some(by), _) => (
-                "Paused",
-                format!("paused by {by} until `kelson rollout resume`"),
-            ),
-            (None, _) if !is_reached => ("", at),
-            (None, Some(soak)) => ("Soaking", format!("{at} is to stay healthy for {soak}")),
-            (None, None) => ("Canary", format!("{at} waits for `kelson rollout promote`")),
+        let step = steps.get(self.passed.len());
+        let (state, reason, what) = match (&self.paused_by, verdict, step.and_then(|it| it.soak)) {
+            (Some(by), ..) => {
+                let what = format!("paused by {by} until `kelson rollout resume`");
+                (WAITS, "Paused", what)
+            }
+            (None, Verdict::Failed(why), _) => {
+                let failed = (Health::Degraded, Rollout::Paused);
+                (failed, "GateFailed", format!("{at} {why}"))
+            }
+            _ if !is_reached => (GOES_ON, "", at),
+            (None, Verdict::Open(gate), _) => {
+                (GOES_ON, "Gated", format!("{at} waits for its gate {gate}"))
+            }
+            (None, Verdict::Passed, Some(soak)) => {
+                let what = format!("{at} is to stay healthy for {soak}");
+                (GOES_ON, "Soaking", what)
+            }
+            _ if step.is_some_and(|step| !step.gates.is_empty()) => {
+                (GOES_ON, "Gated", format!("{at} has passed its gates"))
+            }
+            _ => {
+                let what = format!("{at} waits for `kelson rollout promote`");
+                (WAITS, "Canary", what)
+            }
         };
         status.message = format!("{what}; the new version is for {new}, {}", status.message);
         // What is wrong with the good version is not hidden.
-        if is_reached && status.health != Health::Degraded {
-            (status.health, status.rollout) = match (&self.paused_by, soak) {
-                (None, Some(_)) => (Health::Progressing, Rollout::Progressing),
-                _ => (Health::Suspended, Rollout::Paused),
-            };
+        if state.0 == Health::Degraded || is_reached && status.health != Health::Degraded {
+            (status.health, status.rollout) = state;
             reason.clone_into(&mut status.reason);
         }
     }
 }
 
-/// Answers `pause`, `resume` and `promote`.
+/// Answers `pause`, `resume` and `promote`; `youngest`: the id of the Service's youngest task.
 ///
 /// # Errors
 /// Says why nothing is done.
-pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
-    let steps = Step::all(&turn.read.spec(row.id, row.generation).unwrap_or_default())?;
+pub(crate) fn call(
+    row: &Workload,
+    steps: &[Step],
+    youngest: u64,
+    turn: &mut Turn<'_>,
+    call: &Call,
+) -> Result<Value, String> {
     let mut progress =
-        Progress::of(row, &steps, turn).ok_or("no new version is being rolled out")?;
+        Progress::of(row, steps, turn).ok_or("no new version is being rolled out")?;
     let message = match (call.verb.as_str(), &progress.paused_by) {
         ("pause", _) => {
             progress.paused_by = Some(call.caller.clone());
@@ -213,13 +280,17 @@ pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<V
             progress.paused_by = None;
             "goes on".to_owned()
         }
+        ("resume", None) if !progress.gates(steps).0.is_empty() => {
+            progress.after = youngest;
+            "runs the gates of its step again".to_owned()
+        }
         ("resume", None) => return Err("it is not paused; a step is passed by promote".to_owned()),
         ("promote", Some(by)) => return Err(format!("{by} has paused it: resume it first")),
         ("promote", None) if progress.reached.is_none() || progress.passed.len() >= steps.len() => {
             return Err("it waits at no step: not all that is begun is healthy yet".to_owned());
         }
         ("promote", None) => {
-            progress.passed.extend(steps.get(progress.passed.len()));
+            progress.pass(steps, youngest);
             format!(
                 "goes beyond step {} of {}",
                 progress.passed.len(),
@@ -228,7 +299,7 @@ pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<V
         }
         (other, _) => {
             return Err(format!(
-                "there is no verb '{other}': pause, resume or promote"
+                "there is no verb '{other}': pause, resume, promote or run"
             ));
         }
     };

@@ -1,6 +1,5 @@
 //! Rollouts in steps, and by hand.
 
-use kelson_sdk::Call;
 use kelson_sdk::serde_json::{Value, from_str};
 
 use super::world::{Conduct, World, spec};
@@ -36,14 +35,7 @@ fn versions(world: &World) -> Vec<u64> {
 }
 
 fn call(world: &mut World, verb: &str) -> Result<String, String> {
-    world.stage.calls = vec![Call {
-        id: world.turns,
-        since: world.now,
-        verb: verb.to_owned(),
-        arguments: json!({"name": "web1"}),
-        caller: "ada".to_owned(),
-    }];
-    world.turn().replies.remove(0).1
+    world.call(verb, json!({}))
 }
 
 fn crash(world: &mut World, slot: u32) {

@@ -1,17 +1,128 @@
 //! What is wrong with a Service beyond its schema and its template: numbers that must fit together.
 
+use std::collections::BTreeSet;
+
 use kelson_sdk::quantity::duration_ms;
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Amount, Problem, checks, template};
 
+use crate::spec::{Ports, list};
 use crate::steps::Step;
+use crate::{actions, groups, placing};
+
+/// The most tasks of a Service with sidecars: a look at it is to fit the fuel of a turn.
+const TASKS_OF_GROUPS: u64 = 10_000;
 
 /// Everything that is wrong with a normalised specification.
 pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
     let mut problems = checks::problems(spec, &[]);
     check_update(spec, &mut problems);
     check_times(spec, &mut problems);
+    check_named(spec, "sidecars", &[placing::SLOT], &mut problems);
+    check_group(spec, &mut problems);
+    let given = actions::given(spec);
+    let given: Vec<&str> = given.iter().map(String::as_str).collect();
+    check_named(spec, "actions", &given, &mut problems);
+    check_gates(spec, &mut problems);
+    if spec.get("killSelection").is_some() && !list(spec, "volumes").is_empty() {
+        problems.push(Problem::new(
+            "/killSelection",
+            "with volumes the highest slots go first, so that it is known whose data are left: drop killSelection",
+        ));
+    }
     problems
+}
+
+/// Checks a list of templates that have names, and whose tasks are `given` these variables.
+fn check_named(spec: &Value, field: &str, given: &[&str], problems: &mut Vec<Problem>) {
+    let mut names = BTreeSet::new();
+    for (place, item) in list(spec, field).iter().enumerate() {
+        let mut own = checks::problems(item, given);
+        if let Some(name) = name_of(item).filter(|name| !names.insert(*name)) {
+            let message = format!("two {field} are named '{name}': give each a name of its own");
+            own.push(Problem::new("/name", message));
+        }
+        if !list(item, "volumes").is_empty() {
+            let message = format!("{field} have no volumes: only the Service's own task has");
+            own.push(Problem::new("/volumes", message));
+        }
+        let below =
+            |it: Problem| Problem::new(format!("/{field}/{place}{}", it.pointer), it.message);
+        problems.extend(own.into_iter().map(below));
+    }
+}
+
+fn name_of(item: &Value) -> Option<&str> {
+    item.get("name")?.as_str()
+}
+
+/// Checks that the sidecars can be with the main task, wherever and whenever that is.
+fn check_group(spec: &Value, problems: &mut Vec<Problem>) {
+    let priority = |it: &Value| it.get("priority").and_then(Value::as_i64).unwrap_or(0);
+    let mut ports: Vec<&Value> = list(spec, "ports").iter().collect();
+    let sidecars = list(spec, "sidecars");
+    for (place, sidecar) in sidecars.iter().enumerate() {
+        let mut wrong = |pointer: &str, message: String| {
+            problems.push(Problem::new(format!("/sidecars/{place}{pointer}"), message));
+        };
+        let placement = sidecar.get("placement").unwrap_or(&Value::Null);
+        if !list(placement, "constraints").is_empty() || !list(placement, "preferences").is_empty()
+        {
+            let message = "a sidecar goes where its instance goes: say it in spec.placement";
+            wrong("/placement", message.to_owned());
+        }
+        if priority(sidecar) != priority(spec) {
+            let own = priority(spec);
+            let message = format!("a group gives way as one: write `priority: {own}` here too");
+            wrong("", message);
+        }
+        for (number, port) in list(sidecar, "ports").iter().enumerate() {
+            let is_taken = |field: &&str| {
+                let own = port.get(field);
+                own.is_some() && ports.iter().any(|other| other.get(field) == own)
+            };
+            if let Some(field) = ["name", "port"].into_iter().find(is_taken) {
+                let message = "another task of the group has that: take one of its own";
+                wrong(&format!("/ports/{number}/{field}"), message.to_owned());
+            }
+        }
+        ports.extend(list(sidecar, "ports"));
+    }
+    if ports.len() > groups::PORTS {
+        let message = format!("a group has {} ports at the most", groups::PORTS);
+        problems.push(Problem::new("/sidecars", message));
+    }
+    let most = TASKS_OF_GROUPS / u64::try_from(sidecars.len() + 1).unwrap_or(1);
+    let instances = spec.get("instances").and_then(Value::as_u64);
+    if !sidecars.is_empty() && instances.is_some_and(|instances| instances > most) {
+        let message = format!("with these sidecars it may be {most} at the most");
+        problems.push(Problem::new("/instances", message));
+    }
+}
+
+fn check_gates(spec: &Value, problems: &mut Vec<Problem>) {
+    let actions = list(spec, "actions");
+    let names: Vec<&str> = actions.iter().filter_map(name_of).collect();
+    for (place, step) in Step::all(spec).unwrap_or_default().iter().enumerate() {
+        let gates = step.gates.iter().enumerate();
+        for (number, gate) in gates.filter(|(_, gate)| !names.contains(&gate.as_str())) {
+            let known = match names.is_empty() {
+                true => format!("add `actions: [{{name: {gate}, run: …}}]`"),
+                false => format!("there are {}", names.join(", ")),
+            };
+            problems.push(Problem::new(
+                format!("/update/steps/{place}/gates/{number}"),
+                format!("no action is named '{gate}'; {known}"),
+            ));
+        }
+    }
+    for (place, action) in actions.iter().enumerate() {
+        let timeout = action.get("timeout").and_then(Value::as_str);
+        if timeout.and_then(duration_ms) == Some(0) {
+            let pointer = format!("/actions/{place}/timeout");
+            problems.push(Problem::new(pointer, "must be longer than nothing: 10m"));
+        }
+    }
 }
 
 fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
@@ -24,7 +135,8 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
     let (surge, unavailable) = (part("maxSurge"), part("maxUnavailable"));
     let template = template::read(spec);
     let steps = Step::all(spec).unwrap_or_default();
-    let is_alone = template.has_volumes || template.has_fixed_port;
+    let has_fixed_port = !Ports::read(spec).fixed.is_empty();
+    let is_alone = template.has_volumes || has_fixed_port;
     if let Some(place) = steps.iter().position(|step| step.keep_old && is_alone) {
         problems.push(Problem::new(
             format!("/update/steps/{place}/keepOld"),
@@ -40,7 +152,7 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
                 "a slot with volumes has one task at a time: drop maxSurge, and set maxUnavailable for the pace",
             ));
         }
-    } else if template.has_fixed_port {
+    } else if has_fixed_port {
         // 1 is what the default writes; it cannot be told from a wish.
         let is_wish = surge.is_some_and(|surge| surge != Amount::Count(1)) && !is_none(surge);
         if is_wish {
@@ -123,6 +235,31 @@ mod tests {
         only(fixed(json!(2)), "/update/maxSurge", "fixed port");
         assert_eq!(of(fixed(json!(1))), []);
         assert_eq!(of(fixed(json!(0))), []);
+    }
+
+    #[test]
+    fn sidecars_must_be_able_to_go_with_their_instance() {
+        let with =
+            |sidecar: Value| json!({"ports": [{"name": "a", "port": 80}], "sidecars": [sidecar]});
+        let placed = json!({"placement": {"constraints": [{"attribute": "a", "is": "b"}]}});
+        only(with(placed), "/sidecars/0/placement", "spec.placement");
+        only(with(json!({"priority": 5})), "/sidecars/0", "priority: 0");
+        let same = json!({"ports": [{"name": "b", "port": 80}]});
+        only(with(same), "/sidecars/0/ports/0/port", "another task");
+        let unknown = json!({"run": {"args": ["${SERVICE_SLOT}", "${PORT_A}"]}});
+        only(with(unknown), "/sidecars/0/run/args/1", "PORT_A");
+        let many = json!({"instances": 5001, "sidecars": [{}]});
+        only(many, "/instances", "5000");
+    }
+
+    #[test]
+    fn a_gate_names_an_action_which_is_told_of_the_ports_of_the_service() {
+        let smoke = json!({"name": "smoke", "run": {"args": ["${TARGET_HTTP}"]}});
+        let update = json!({"steps": [{"share": 1, "gates": ["smoke", "fog"]}]});
+        let spec = json!({"ports": [{"name": "http"}], "actions": [smoke], "update": update});
+        only(spec, "/update/steps/0/gates/1", "there are smoke");
+        let twice = json!({"actions": [{"name": "a"}, {"name": "a"}]});
+        only(twice, "/actions/1/name", "two actions");
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! What a plan looks at: the workload, the generation that is worked towards, and its slots.
 
+use std::collections::BTreeMap;
+
 use kelson_sdk::{Task, Workload};
 
+use crate::roster::Roster;
 use crate::slots::Slot;
 use crate::spec::{Spec, Update};
 use crate::steps::Reach;
@@ -48,11 +51,13 @@ pub struct View<'a> {
     pub want: Want,
     /// The specification of that generation.
     pub spec: &'a Spec,
+    /// The slots that are wanted.
+    pub roster: &'a Roster,
     /// How far it may go for now; absent: all the way.
     pub reach: Option<&'a Reach>,
-    /// Whether a task of another version may hold a port that this generation asks for by its
-    /// number, so that it has to go first.
-    pub is_port_shared: bool,
+    /// Whether a task of another version has to go first: it may hold a port that this generation
+    /// asks for by its number, or the place that its constraints leave.
+    pub is_in_the_way: bool,
     /// Whether the newest generation asks for a port by its number.
     pub is_port_fixed: bool,
     /// The workload's name, for messages.
@@ -61,6 +66,10 @@ pub struct View<'a> {
     pub now: u64,
     /// From when the deadline of this generation counts, where it has waited for room in between.
     pub counted_from: Option<u64>,
+    /// How the newest generation has failed a gate, where it was given up for that.
+    pub failed_gate: Option<&'a str>,
+    /// The sidecar with which an instance has ended, by the id of its task.
+    pub culprits: &'a BTreeMap<u64, &'a Task>,
     /// Whether an agent can be reached.
     pub is_reachable: &'a dyn Fn(u32) -> bool,
     /// Whether the tasks of an agent are to move off.
@@ -105,7 +114,7 @@ impl View<'_> {
 
     /// How tasks of older versions are replaced.
     pub(crate) fn update(&self) -> Update {
-        if self.is_port_shared || self.spec.template.has_volumes {
+        if self.is_in_the_way || self.spec.template.has_volumes {
             self.spec.update.without_surge()
         } else if let Some(reach) = self.reach.filter(|reach| reach.kept > 0) {
             Update {

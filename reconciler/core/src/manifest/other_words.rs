@@ -65,7 +65,7 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
              files with spec.run.files",
         ),
         "container" | "containers" | "template" | "initcontainers" | "sidecars" => Otherwise(
-            "an object runs one program, which spec.run says; another program is another object",
+            "an object runs one program, which spec.run says; only a Service has sidecars beside it",
         ),
         "volume" | "volumemounts" | "mounts" | "volumeclaimtemplates" => {
             Reworded("volumes", "[{name: data, size: 10Gi, path: data}]")

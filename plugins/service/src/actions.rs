@@ -1,0 +1,142 @@
+//! The actions of a Service: tasks that end, which are run as gates or by hand, and are told where
+//! its instances are.
+
+use kelson_sdk::quantity::duration_ms;
+use kelson_sdk::serde_json::Value;
+use kelson_sdk::{KillReason, Span, Task, TaskState, Work};
+
+use crate::spec::list;
+
+/// Of how many ports of the Service an action is told.
+const PORTS: usize = 8;
+/// Of how many instances, and in how many bytes for all ports together.
+const TARGETS: usize = 64;
+const TARGET_BYTES: usize = 1800;
+/// How many characters are told of how a task has ended.
+const END: usize = 200;
+
+/// One of `actions`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Action {
+    pub(crate) name: String,
+    /// Its place among the actions, and among the templates.
+    pub(crate) place: u32,
+    template: u32,
+    pub(crate) timeout: Span,
+    /// The names in its `run.env`: what a person may give another value.
+    pub(crate) parameters: Vec<String>,
+    /// The names of the Service's ports.
+    ports: Vec<String>,
+}
+
+impl Action {
+    /// Reads the actions of a specification with so many sidecars.
+    pub(crate) fn all(spec: &Value, sidecars: u32) -> Result<Vec<Self>, String> {
+        let read = |(action, place): (&Value, u32)| {
+            let env = action.pointer("/run/env").and_then(Value::as_object);
+            Some(Self {
+                name: action.get("name")?.as_str()?.to_owned(),
+                place,
+                template: 1 + sidecars + place,
+                timeout: Span(duration_ms(action.get("timeout")?.as_str()?)?),
+                parameters: env.into_iter().flat_map(|it| it.keys()).cloned().collect(),
+                ports: ports(spec).map(str::to_owned).collect(),
+            })
+        };
+        let all: Option<Vec<Self>> = list(spec, "actions").iter().zip(0..).map(read).collect();
+        all.ok_or_else(|| "/actions are no actions".to_owned())
+    }
+
+    /// Has it started in a slot, or asks for room. `targets`: the instances that it is about.
+    pub(crate) fn start<'t>(
+        &self,
+        work: &mut Work<'_, '_>,
+        (generation, slot): (u64, u32),
+        targets: impl Iterator<Item = &'t Task>,
+        parameters: &[(String, String)],
+    ) {
+        let offer = work.offers_for(generation, self.template, None).next();
+        let is_launched = offer.is_some_and(|offer| {
+            let given = self.variables(work, targets);
+            let all = given.iter().chain(parameters);
+            let all: Vec<(&str, &str)> = all.map(|(name, it)| (&**name, &**it)).collect();
+            work.launch_together(&[(slot, offer)], &all)
+        });
+        if !is_launched {
+            work.demand(generation, self.template, None, 1);
+        }
+    }
+
+    /// For each port, where the first working instance has it, and where all have that fit.
+    fn variables<'t>(
+        &self,
+        work: &Work<'_, '_>,
+        targets: impl Iterator<Item = &'t Task>,
+    ) -> Vec<(String, String)> {
+        let works = |it: &&Task| it.is_live() && it.is_working();
+        let targets = targets.filter(|it| works(it) && work.cluster.is_reachable(it.agent));
+        let targets: Vec<u64> = targets.map(|task| task.id).take(TARGETS).collect();
+        let endpoints = work.turn.read.endpoints(&targets);
+        let mut variables = Vec::new();
+        for port in &self.ports {
+            let named = endpoints.iter().filter(|it| it.name == *port);
+            let places = named.map(|it| match it.address.contains(':') {
+                true => format!("[{}]:{}", it.address, it.port),
+                false => format!("{}:{}", it.address, it.port),
+            });
+            let mut bytes = 0;
+            let fits = |place: &String| {
+                // The first stands in both.
+                bytes += place.len() * if bytes == 0 { 2 } else { 1 } + 1;
+                bytes <= TARGET_BYTES / self.ports.len()
+            };
+            let places: Vec<String> = places.take_while(fits).collect();
+            let values = [
+                places.first().cloned().unwrap_or_default(),
+                places.join(","),
+            ];
+            variables.extend(names_of(port).into_iter().zip(values));
+        }
+        variables
+    }
+}
+
+fn ports(spec: &Value) -> impl Iterator<Item = &str> {
+    let ports = list(spec, "ports").iter().take(PORTS);
+    ports.filter_map(|port| port.get("name")?.as_str())
+}
+
+fn names_of(port: &str) -> [String; 2] {
+    let port = port.to_ascii_uppercase().replace('-', "_");
+    [format!("TARGET_{port}"), format!("TARGETS_{port}")]
+}
+
+/// The variables that the actions of a specification are given.
+pub(crate) fn given(spec: &Value) -> Vec<String> {
+    ports(spec).flat_map(names_of).collect()
+}
+
+/// Ends the task of an action that has taken too long to start, or to run.
+pub(crate) fn limit(work: &mut Work<'_, '_>, task: &Task, timeout: Span) {
+    if task.is_live() && work.has_passed(timeout, task.state_since) {
+        work.kill(task.id, KillReason::Unhealthy);
+    }
+}
+
+/// How the task of an action has ended: `web.900000 exited with status 1`.
+pub(crate) fn end_of(work: &Work<'_, '_>, task: &Task, timeout: Span) -> String {
+    let how = match (task.state, task.exit_code) {
+        (TaskState::Finished, _) => "finished".to_owned(),
+        (TaskState::Killed, _) if !task.is_ended_by_hand && !task.is_agent_lost => {
+            format!("did not end within {timeout}")
+        }
+        (TaskState::Failed, Some(code)) if !task.is_out_of_memory => {
+            format!("exited with status {code}")
+        }
+        _ => {
+            let end = work.turn.read.end_of(task.id).unwrap_or_default();
+            format!("ended: {}", end.chars().take(END).collect::<String>())
+        }
+    };
+    format!("{}.{} {how}", work.name(), task.slot)
+}

@@ -1,0 +1,199 @@
+//! Actions, as gates and by hand.
+
+use kelson_sdk::Endpoint;
+
+use super::*;
+
+const SMOKE: u32 = 900_000;
+const RUN: u32 = 910_000;
+
+fn with_actions(update: &Value) -> String {
+    let actions = [member("smoke", GATE), member("load", 31)];
+    let fields = json!({"ports": [{"name": "http"}], "actions": actions, "update": update});
+    with(&spec(3, 1, 0), &fields)
+}
+
+/// Three tasks of version 100, each turn by a new instance.
+fn running() -> World {
+    let mut world = World::new(&[20]);
+    world.is_forgetful = true;
+    world.stage.endpoints = Vec::from([1, 2, 3, 4].map(|task| Endpoint {
+        task,
+        address: "a".to_owned(),
+        name: "http".to_owned(),
+        port: 8000 + u32::try_from(task).unwrap(),
+    }));
+    world.commit(100, &with_actions(&json!({})));
+    world.run();
+    world
+}
+
+/// The same with a canary of version 200, whose gates run.
+fn gated(step: &Value, on_failure: &str) -> World {
+    let mut world = running();
+    let update = json!({"steps": [step], "onFailure": on_failure});
+    world.commit(200, &with_actions(&update));
+    world.run_until(world.now + 10_000);
+    world
+}
+
+fn smoked(on_failure: &str) -> World {
+    gated(&json!({"share": 1, "gates": ["smoke"]}), on_failure)
+}
+
+fn a_while(world: &mut World) {
+    world.run_until(world.now + 30_000);
+}
+
+/// How many instances have version 200, and the reason of the status.
+fn standing(world: &World) -> (usize, &str) {
+    let new = world.instances().filter(|task| task.template_id == 200);
+    (new.count(), &world.said().reason)
+}
+
+#[test]
+fn a_step_is_passed_when_all_its_gates_have_succeeded_against_the_new_tasks() {
+    let mut world = gated(&json!({"share": 1, "gates": ["smoke", "load"]}), "rollback");
+    assert_eq!(world.variables[&5]["TARGETS_HTTP"], "a:8004");
+    world.exit(SMOKE, 0);
+    a_while(&mut world);
+    assert_eq!(standing(&world), (1, "Gated"));
+    assert!(world.said().message.contains("waits for its gate load"));
+    world.exit(SMOKE + 1, 0);
+    world.run();
+    assert_eq!((standing(&world), world.launched), ((3, ""), 8));
+    assert!(world.tasks.values().all(|task| task.template == 0));
+}
+
+#[test]
+fn a_gate_that_fails_or_takes_too_long_gives_the_version_up() {
+    for (code, how) in [
+        (Some(3), "exited with status 3"),
+        (None, "did not end within 1m"),
+    ] {
+        let mut world = smoked("rollback");
+        code.into_iter().for_each(|code| world.exit(SMOKE, code));
+        world.run();
+        assert_eq!(
+            (standing(&world), world.least_served),
+            ((0, "RolledBack"), 3)
+        );
+        let told = format!("generation 2 failed its gate smoke (web1.900000 {how}) and was");
+        assert!(
+            world.said().message.starts_with(&told),
+            "{:?}",
+            world.said()
+        );
+        assert_eq!(world.live().count(), 3);
+    }
+}
+
+#[test]
+fn where_a_failed_gate_pauses_a_person_runs_it_again_or_overrules_it() {
+    let mut world = smoked("pause");
+    for verb in ["resume", "promote"] {
+        world.exit(SMOKE, 1);
+        world.run();
+        assert_eq!(standing(&world), (1, "GateFailed"));
+        assert_eq!((world.said().health, world.said().rollout), (2, 3));
+        world.call(verb, json!({})).unwrap();
+        a_while(&mut world);
+    }
+    assert_eq!((standing(&world), world.launched), ((3, ""), 8));
+}
+
+#[test]
+fn a_gate_that_is_ended_from_outside_has_said_nothing_and_runs_again() {
+    let mut world = smoked("rollback");
+    let task = world.tasks.get_mut(&5).unwrap();
+    (task.state, task.is_agent_lost) = (TaskState::Lost, true);
+    world.changed.insert(5);
+    a_while(&mut world);
+    assert_eq!((standing(&world), world.launched), ((1, "Gated"), 6));
+}
+
+#[test]
+fn the_verdict_of_a_gate_counts_though_it_has_brought_the_canary_down() {
+    let mut world = smoked("rollback");
+    world.exit(0, 1);
+    world.exit(SMOKE, 1);
+    world.run();
+    assert_eq!(standing(&world), (0, "RolledBack"));
+}
+
+#[test]
+fn the_gate_of_blue_and_green_is_about_green_and_decides_which_stays() {
+    for (code, new) in [(0, 3), (1, 0)] {
+        let step = json!({"share": "100%", "keepOld": true, "gates": ["smoke"]});
+        let mut world = gated(&step, "rollback");
+        assert_eq!(world.variables[&7]["TARGET_HTTP"], "a:8004");
+        assert_eq!(world.instances().count(), 6);
+        world.exit(SMOKE, code);
+        world.run();
+        assert_eq!((standing(&world).0, world.live().count()), (new, 3));
+        assert_eq!((world.launched, world.least_served), (7, 3));
+    }
+}
+
+#[test]
+fn a_step_with_a_gate_and_a_soak_waits_for_both() {
+    let step = json!({"share": 1, "gates": ["smoke"], "soak": "1h"});
+    let mut world = gated(&step, "rollback");
+    world.exit(SMOKE, 0);
+    a_while(&mut world);
+    assert_eq!(standing(&world), (1, "Soaking"));
+    world.run();
+    assert_eq!((standing(&world), world.launched), ((3, ""), 7));
+}
+
+#[test]
+fn a_gate_of_a_version_that_is_wanted_no_more_is_ended() {
+    let mut world = smoked("rollback");
+    world.commit(100, &with_actions(&json!({})));
+    world.run();
+    assert!(world.tasks.values().all(|task| task.template == 0));
+    assert_eq!(standing(&world), (0, ""));
+}
+
+#[test]
+fn an_action_by_hand_runs_once_and_its_end_is_told() {
+    for (code, how) in [(0, "finished"), (2, "exited with status 2")] {
+        let mut world = running();
+        let arguments = json!({"action": "load", "parameters": {"MODE": "dry"}});
+        assert!(
+            world
+                .call("run", arguments)
+                .unwrap()
+                .contains("web1.910000")
+        );
+        a_while(&mut world);
+        let variables = &world.variables[&4];
+        assert_eq!(variables["MODE"], "dry");
+        assert_eq!(variables["TARGETS_HTTP"], "a:8001,a:8002,a:8003");
+        world.exit(RUN, code);
+        world.run();
+        let end = format!("action load: web1.910000 {how}");
+        assert_eq!(world.notes, ["action load: asked for by ada", &end]);
+        assert_eq!((world.launched, world.tasks.len()), (4, 3));
+        assert_eq!(standing(&world), (0, ""), "it is no matter of health");
+    }
+}
+
+#[test]
+fn actions_by_hand_are_those_of_the_manifest_few_at_a_time_and_not_for_ever() {
+    let mut world = running();
+    let other = json!({"action": "load", "parameters": {"LD_PRELOAD": "x"}});
+    for (arguments, why) in [(json!({"action": "rm"}), "smoke, load"), (other, "run.env")] {
+        assert!(world.call("run", arguments).unwrap_err().contains(why));
+    }
+    world.room[0] = 5;
+    let answers = [(); 5].map(|()| world.call("run", json!({"action": "load"})).is_ok());
+    assert_eq!(answers, [true, true, true, true, false]);
+    world.run();
+    let told = |words: &str| world.notes.iter().filter(|it| it.contains(words)).count();
+    assert_eq!(
+        (told("did not end within 1m"), told("found no place")),
+        (2, 2)
+    );
+    assert!(world.demand.is_empty() && world.tasks.len() == 3);
+}

@@ -1,0 +1,147 @@
+//! Which slots a Service wants: 0 to `instances` - 1, unless it chooses which tasks go when fewer
+//! are wanted. Then they are those of the tasks that have stayed, and the lowest that are free.
+
+use std::collections::BTreeMap;
+
+use kelson_sdk::{Cluster, Task, Work};
+
+use crate::spec::Spec;
+
+/// Among how many instances at the most attributes of agents are looked up: that takes fuel.
+const EVENED: usize = 4000;
+
+/// Which instances go first when fewer are wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Selection {
+    /// Those with the highest slots.
+    #[default]
+    Highest,
+    /// Those that were started last.
+    Youngest,
+    /// Those that were started first.
+    Oldest,
+}
+
+/// The wanted slots.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Roster {
+    instances: u32,
+    /// In order; empty where they have no gaps.
+    slots: Vec<u32>,
+}
+
+impl Roster {
+    /// The slots from 0 on.
+    pub fn first(instances: u32) -> Self {
+        Self {
+            instances,
+            slots: Vec::new(),
+        }
+    }
+
+    /// The slots that are most worth keeping. Those that were left out have no live task
+    /// afterwards, so the next look chooses the same.
+    pub(crate) fn chosen(spec: &Spec, tasks: &[&Task], work: &mut Work<'_, '_>) -> Self {
+        let (instances, cluster) = (spec.instances, work.cluster);
+        let rank = |task: &&Task| Rank {
+            worth: Worth::of(task, cluster),
+            before: 0,
+            age: match spec.selection {
+                Selection::Highest => 0,
+                Selection::Youngest => task.id,
+                Selection::Oldest => u64::MAX - task.id,
+            },
+            slot: task.slot,
+            agent: task.agent,
+        };
+        work.spend(tasks.len() / 2);
+        let wanted = usize::try_from(instances).unwrap_or(usize::MAX);
+        let by_slot = tasks.chunk_by(|one, other| one.slot == other.slot);
+        let mut ranks: Vec<_> = by_slot.filter_map(|it| it.iter().map(rank).min()).collect();
+        if ranks.len() > wanted {
+            if let Some(attribute) = spec.group_by.as_ref().filter(|_| ranks.len() <= EVENED) {
+                even_out(&mut ranks, attribute, work);
+            }
+            ranks.select_nth_unstable(wanted);
+            ranks.truncate(wanted);
+        }
+        let mut slots: Vec<u32> = ranks.into_iter().map(|rank| rank.slot).collect();
+        slots.sort_unstable();
+        if slots.last().is_none_or(|last| *last < instances) {
+            return Self::first(instances);
+        }
+        let free = (0..instances).filter(|slot| slots.binary_search(slot).is_err());
+        let free: Vec<u32> = free.take(wanted - slots.len()).collect();
+        slots.extend(free);
+        slots.sort_unstable();
+        Self { instances, slots }
+    }
+
+    /// Whether there are gaps.
+    pub(crate) fn has_gaps(&self) -> bool {
+        !self.slots.is_empty()
+    }
+
+    /// The slots, in order.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = u32> {
+        let first = if self.has_gaps() { 0 } else { self.instances };
+        (0..first).chain(self.slots.iter().copied())
+    }
+}
+
+/// Where a slot stands among those that may stay: the first are kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    worth: Worth,
+    /// How many stay before it where the attribute of `groupBy` has the same value.
+    before: u32,
+    age: u64,
+    slot: u32,
+    agent: u32,
+}
+
+/// Has the values of an attribute take turns in keeping a slot.
+fn even_out(ranks: &mut [Rank], attribute: &str, work: &mut Work<'_, '_>) {
+    let mut values: BTreeMap<u32, Option<String>> = BTreeMap::new();
+    let mut counts: BTreeMap<Option<String>, u32> = BTreeMap::new();
+    ranks.sort_unstable();
+    for rank in ranks.iter_mut() {
+        let value = values.entry(rank.agent).or_insert_with(|| {
+            let mut all = work.turn.read.attributes(rank.agent).into_iter();
+            all.find_map(|(name, value)| (name == attribute).then_some(value))
+        });
+        let count = counts.entry(value.clone()).or_default();
+        rank.before = *count;
+        *count += 1;
+    }
+    work.spend(ranks.len() + 3 * values.len());
+}
+
+/// What is lost with a task, the most first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Worth {
+    Serves,
+    HasToMove,
+    OnItsWay,
+    Failed,
+    Ended,
+}
+
+impl Worth {
+    fn of(task: &Task, cluster: &Cluster) -> Self {
+        if !task.is_live() {
+            return if task.is_stop_asked {
+                Self::Ended
+            } else {
+                Self::Failed
+            };
+        }
+        if !task.is_working() || !cluster.is_reachable(task.agent) {
+            Self::OnItsWay
+        } else if cluster.is_draining(task.agent) || task.deadline.is_some() {
+            Self::HasToMove
+        } else {
+            Self::Serves
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! One-off commands: a person has one of a Service's actions run.
+//!
+//! *Guarantees*: a run has one task at the most, whatever becomes of that; its end is told as an
+//! event. It has a slot of its own, and the row of its task is forgotten only once the run is.
+
+use kelson_sdk::serde_json::{Value, json, to_vec};
+use kelson_sdk::{Call, Span, Task, Work};
+use serde::{Deserialize, Serialize};
+
+use crate::actions;
+use crate::lanes::{RUNS, in_slot};
+use crate::spec::Spec;
+
+/// The most runs of a Service at a time.
+const AT_ONCE: usize = 4;
+/// The most parameters of a run, and their bytes as JSON.
+const PARAMETERS: usize = 16;
+const PARAMETER_BYTES: usize = 512;
+/// After how many runs a slot is used again.
+const SLOTS: u32 = 1000;
+
+/// The runs of a Service that have not ended.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Runs {
+    /// Where the slot of the next one is looked for.
+    next: u32,
+    open: Vec<Run>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Run {
+    slot: u32,
+    action: String,
+    parameters: Vec<(String, String)>,
+    /// When it was asked for, in cluster time.
+    since: u64,
+    timeout: Span,
+}
+
+impl Runs {
+    /// Takes the verb `run` of the Service with this name, and answers it.
+    ///
+    /// # Errors
+    /// Says why nothing is run.
+    pub(crate) fn add(&mut self, spec: &Spec, name: &str, call: &Call) -> Result<Value, String> {
+        let asked = call.arguments.get("action").and_then(Value::as_str);
+        let Some(action) = asked.and_then(|asked| spec.action(asked)) else {
+            let names: Vec<&str> = spec.actions.iter().map(|it| it.name.as_str()).collect();
+            return Err(match names.is_empty() {
+                true => "it has no `actions`".to_owned(),
+                false => format!("say which action: {}", names.join(", ")),
+            });
+        };
+        let parameters = parameters(call, &action.parameters)?;
+        let slots = (0..SLOTS).map(|step| RUNS + (self.next + step) % SLOTS);
+        let mut free = slots.filter(|slot| self.open.iter().all(|run| run.slot != *slot));
+        let slot = free.next().filter(|_| self.open.len() < AT_ONCE);
+        let slot = slot.ok_or(format!("{AT_ONCE} of its actions have not ended yet"))?;
+        self.next = slot - RUNS + 1;
+        self.open.push(Run {
+            slot,
+            action: action.name.clone(),
+            parameters,
+            since: call.since,
+            timeout: action.timeout,
+        });
+        let task = format!("{name}.{slot}");
+        Ok(json!({"task": task, "message": format!("runs {} as {task}", action.name)}))
+    }
+
+    /// Tells of the run that was added last, for an event.
+    pub(crate) fn asked_by(&self, caller: &str) -> String {
+        let action = self.open.last().map_or("", |run| &run.action);
+        format!("action {action}: asked for by {caller}")
+    }
+
+    /// Starts what waits, from the wanted generation, and tells what has ended.
+    pub(crate) fn tend(
+        &mut self,
+        work: &mut Work<'_, '_>,
+        (generation, spec): (u64, &Spec),
+        tasks: &[&Task],
+        instances: &[&Task],
+    ) {
+        let is_over = |task: &&&Task| self.open.iter().all(|run| run.slot != task.slot);
+        for task in tasks.iter().filter(is_over) {
+            if task.state.is_terminal() {
+                work.forget(task.id);
+            }
+        }
+        self.open.retain(|run| {
+            let end = match (in_slot(tasks, run.slot).last(), spec.action(&run.action)) {
+                (Some(task), _) if task.state.is_terminal() => {
+                    // For the look that forgets it.
+                    work.wake_at(work.turn.now);
+                    actions::end_of(work, task, run.timeout)
+                }
+                (Some(task), _) => {
+                    actions::limit(work, task, run.timeout);
+                    return true;
+                }
+                (None, None) => "it is not run, since it is none of its actions any more".into(),
+                (None, Some(_)) if work.has_passed(run.timeout, run.since) => {
+                    format!("it is not run, since it found no place in {}", run.timeout)
+                }
+                (None, Some(action)) => {
+                    let (place, targets) = ((generation, run.slot), instances.iter().copied());
+                    action.start(work, place, targets, &run.parameters);
+                    return true;
+                }
+            };
+            let note = format!("action {}: {end}", run.action);
+            work.turn.note(work.row.id, note);
+            false
+        });
+    }
+}
+
+/// The parameters of a call, where the action has them all.
+fn parameters(call: &Call, known: &[String]) -> Result<Vec<(String, String)>, String> {
+    let given = match call.arguments.get("parameters") {
+        None => return Ok(Vec::new()),
+        Some(Value::Object(given)) => given,
+        Some(_) => return Err(r#"write parameters as {"NAME": "VALUE"}"#.to_owned()),
+    };
+    if given.len() > PARAMETERS || to_vec(given).unwrap_or_default().len() > PARAMETER_BYTES {
+        return Err(format!(
+            "a run takes {PARAMETERS} parameters, of {PARAMETER_BYTES} bytes together"
+        ));
+    }
+    let read = |(name, value): (&String, &Value)| match value.as_str() {
+        _ if !known.contains(name) => Err(format!("{name} is not in the action's run.env")),
+        Some(value) if !value.contains('\0') => Ok((name.clone(), value.to_owned())),
+        _ => Err(format!("the value of {name} is no text")),
+    };
+    given.iter().map(read).collect()
+}

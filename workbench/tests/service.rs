@@ -1,0 +1,24 @@
+//! The component of `kind: Service` in its scenarios: with the kernel's own offers, each of them
+//! warm, restored and with numbers of a later kernel.
+
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+use std::path::Path;
+use std::sync::Arc;
+
+use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_workbench::{Scenario, Subject};
+
+#[test]
+fn the_scenarios_of_services_pass() {
+    let cache = concat!(env!("CARGO_TARGET_TMPDIR"), "/compiled");
+    let host = Arc::new(WasmHost::new(HostConfig::new(cache).patient()).unwrap());
+    let component = kelson_sim::guest("kelson-plugin-service").unwrap();
+    let subject = Subject::load(&host, &component).unwrap();
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/service/scenarios");
+    for file in std::fs::read_dir(folder).unwrap() {
+        let file = file.unwrap().path();
+        let verdict = subject.test(&Scenario::read(&file).unwrap());
+        assert_eq!(verdict.failure, None, "{}", file.display());
+    }
+}
