@@ -2,6 +2,7 @@
 //! writes, the examples, and the probes in `tests/languages`.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -110,6 +111,21 @@ fn target() -> PathBuf {
     programs.parent().map(Path::to_owned).unwrap()
 }
 
+/// Projects in Rust are built in the same place, under the same name: by whoever holds this.
+fn lock_builds_in_rust() -> File {
+    let lock = File::create(target().join("projects.lock")).unwrap();
+    lock.lock().unwrap();
+    lock
+}
+
+/// The component of a project of this repository, once it is certified.
+pub(crate) fn certified_in_rust(project: &str) -> Vec<u8> {
+    let (_lock, mut desk) = (lock_builds_in_rust(), Desk::of("rust").unwrap());
+    desk.copy(project);
+    desk.run("kelson framework certify --level production && cp frameworks/*.wasm built");
+    std::fs::read(desk.folder.join("built")).unwrap()
+}
+
 /// A new project is certified, does as those of all other languages do, and runs under git.
 fn from_an_empty_folder(language: &str) -> Option<Desk> {
     let mut desk = Desk::of(language)?;
@@ -165,9 +181,9 @@ fn probe(language: &str, checks: &str) {
     }
 }
 
-/// Both in one: they are built in the same place, under the same name.
 #[test]
 fn rust_goes_from_an_empty_folder_to_a_cluster_and_its_example_is_certified() {
+    let _lock = lock_builds_in_rust();
     let desk = from_an_empty_folder("rust").unwrap();
     let inspected = desk.run("kelson framework inspect frameworks/my-kind.wasm");
     assert!(

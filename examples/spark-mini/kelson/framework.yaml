@@ -1,0 +1,5 @@
+apiVersion: kelson/v1
+kind: Framework
+metadata: {name: spark-mini}
+spec:
+  component: {path: frameworks/spark-mini.wasm}
