@@ -147,7 +147,7 @@ def word_count(cluster, path, results):
     most = sorted(counts.items(), key=lambda row: (-row[1], row[0]))[:10]
     answer = "".join(f"{times} {word}\n" for word, times in most)
     answer += f"{counts.total()} words, {len(counts)} different, in "
-    results["details"].update(bytes=path.stat().st_size, words=counts.total(), different=len(counts))
+    results["details"].update(bytes=path.stat().st_size, words=counts.total())
 
     def is_half_way(name):
         there = re.match(r"job 1: (\d+) of", cluster.status(name).get("message", ""))
@@ -218,13 +218,15 @@ def main():
     parser.add_argument("--debug-build", action="store_true", help="kelson is not optimised")
     parser.add_argument("--note", action="append", default=[], help="for who reads the results")
     options = parser.parse_args()
+    revision = output("git", "describe", "--always", "--dirty", "--abbrev=12", cwd=PROJECT)
     results = {
         "workload": "spark-mini",
-        "what": f"word count in 44 partitions, and {ITERATIONS} iterations of k-means over {POINTS} "
-        f"points of {DIMENSIONS} dimensions in 22; a driver and {AGENTS - 1} workers in Python, each "
-        "on an agent of its own, all on one machine; by the driver's clock, from its start; an agent "
-        "and its worker are killed when half of the text is read, and after the fourth iteration",
-        "revision": output("git", "describe", "--always", "--dirty", "--abbrev=12", cwd=PROJECT).strip(),
+        "what": f"word count in 44 partitions, and {ITERATIONS} iterations of k-means over "
+        f"{POINTS} points of {DIMENSIONS} dimensions in 22; a driver and {AGENTS - 1} workers in "
+        "Python, each on an agent of its own, all on one machine; by the driver's clock, from its "
+        "start; an agent and its worker are killed when half of the text is read, and after the "
+        "fourth iteration",
+        "revision": revision.strip(),
         "isOptimised": not options.debug_build,
         "isQuick": False,
         "notes": options.note,

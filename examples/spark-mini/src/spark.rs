@@ -7,7 +7,7 @@ use kelson_sdk::{
     Amount, Framework, Health, KillReason, Message, Problem, Rolling, Rollout, Slots, Span, Spec,
     Status, Task, TaskState, Turn, Work,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::plan::{Block, Plan, Said};
 
@@ -26,14 +26,6 @@ struct Spark {
     /// How many workers it has. It goes on with fewer.
     #[schemars(range(min = 1, max = 64))]
     workers: u32,
-}
-
-/// What a program has come to. It holds until the task template is another.
-#[derive(Serialize, Deserialize)]
-struct End {
-    template: u64,
-    is_success: bool,
-    message: String,
 }
 
 impl Spec for Spark {
@@ -66,10 +58,9 @@ impl Spec for Spark {
             ended.for_each(|task| turn.discard(workload, &inbox(task.id)));
         });
         let mut plan: Plan = work.kept("plan")?.unwrap_or_default();
-        if let Some(end) = end(&plan, work)? {
-            Slots::count(0).keep(work);
-            work.turn.discard(workload, "plan");
-            say(work, Some(end.is_success), end.message);
+        let driver = tasks.iter().rfind(|task| task.slot == DRIVER);
+        if let Some(driver) = driver.filter(|task| is_end(task, work)) {
+            wind_up(driver, &plan, work);
             return Ok(());
         }
         // Two versions of a program cannot work together, so all tasks are replaced at once.
@@ -107,37 +98,33 @@ fn inbox(task: u64) -> String {
     format!("said/{task}")
 }
 
-/// What the program has come to, once its driver has ended by itself. One that was lost or ended by
-/// others begins again.
-fn end(plan: &Plan, work: &mut Work<'_, '_>) -> Result<Option<End>, String> {
-    let template = work.row.template_id;
-    match work.kept::<End>("end")? {
-        Some(end) if end.template == template => return Ok(Some(end)),
-        _ => work.turn.discard(work.row.id, "end"),
+/// Whether a driver has ended the program. One that was lost, or ended by others, begins again.
+fn is_end(driver: &Task, work: &Work<'_, '_>) -> bool {
+    driver.template_id == work.row.template_id
+        && matches!(driver.state, TaskState::Finished | TaskState::Failed)
+        && !driver.is_agent_lost
+        && !driver.is_refused()
+}
+
+/// Ends the workers. The driver's row stays, so that what it has printed can be read, and the
+/// program is over until the template is another.
+fn wind_up(driver: &Task, plan: &Plan, work: &mut Work<'_, '_>) {
+    for task in work.tasks.clone().iter().filter(|it| it.id != driver.id) {
+        if task.state.is_terminal() {
+            work.forget(task.id);
+        } else if task.is_live() {
+            work.kill(task.id, KillReason::ScaledDown);
+        }
     }
-    let driver = work.tasks.iter().rfind(|task| task.slot == DRIVER);
-    let driver = driver.filter(|it| it.template_id == template);
-    let Some(driver) = driver.filter(|it| !it.is_agent_lost && !it.is_refused()) else {
-        return Ok(None);
+    let is_success = driver.state == TaskState::Finished;
+    let message = if is_success {
+        let (jobs, computed, lost) = (plan.jobs, plan.computed, plan.lost);
+        format!("jobs: {jobs}, blocks computed: {computed}, lost: {lost}")
+    } else {
+        let how = work.turn.read.end_of(driver.id).unwrap_or_default();
+        format!("the driver has failed: {how}")
     };
-    let message = match driver.state {
-        TaskState::Finished => {
-            let (jobs, computed, lost) = (plan.jobs, plan.computed, plan.lost);
-            format!("jobs: {jobs}, blocks computed: {computed}, lost: {lost}")
-        }
-        TaskState::Failed => {
-            let how = work.turn.read.end_of(driver.id).unwrap_or_default();
-            format!("the driver has failed: {how}")
-        }
-        _ => return Ok(None),
-    };
-    let end = End {
-        template,
-        is_success: driver.state == TaskState::Finished,
-        message,
-    };
-    work.keep("end", &end);
-    Ok(Some(end))
+    say(work, Some(is_success), message);
 }
 
 /// Tells the plan what tasks have said, and which are left.
