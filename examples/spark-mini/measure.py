@@ -37,7 +37,7 @@ def wait_for(look):
     while not (found := look()):
         if time.monotonic() > deadline:
             raise TimeoutError
-        time.sleep(0.3)
+        time.sleep(0.5)
     return found
 
 
@@ -87,7 +87,7 @@ class Cluster:
     def kill_machine(self, workload):
         """Ends the agent of a worker, and the worker, by SIGKILL."""
         tasks = self.items("tasks", workload)
-        worker = next(it for it in tasks if it["slot"] > 0 and it["state"] == "running")
+        worker = next(it for it in tasks if it["name"] == f"{workload}.1" and it["pid"])
         name = next(it["name"] for it in self.items("agents") if it["id"] == worker["agent"])
         agent = self.agents.pop(name)
         agent.kill()
@@ -103,7 +103,7 @@ class Cluster:
             return self.ask("logs", f"{workload}.0")
         return ""
 
-    def run(self, name, program, *arguments, kill_when=None):
+    def run(self, name, program, *arguments, kill_when):
         """Runs a program to its end; gives what it has printed, and its last status."""
         self.fill_up()
         sources = [f"programs/{program}", "worker/spark.py", "worker/wire.py"]
@@ -117,9 +117,8 @@ class Cluster:
         manifest = dict(apiVersion="kelson/v1", kind="Spark", metadata={"name": name}, spec=spec)
         (self.repo / f"kelson/{name}.yaml").write_text(json.dumps(manifest))
         self.commit()
-        if kill_when:
-            wait_for(lambda: kill_when(name))
-            self.kill_machine(name)
+        wait_for(lambda: kill_when(name))
+        self.kill_machine(name)
         wait_for(lambda: self.status(name).get("health") in ["Healthy", "Degraded"])
         printed, status = self.printed(name), self.status(name)
         print(printed, status["message"], flush=True)
@@ -153,12 +152,10 @@ def word_count(cluster, path, results):
         there = re.match(r"job 1: (\d+) of", cluster.status(name).get("message", ""))
         return there and int(there[1]) >= 22
 
-    runs = [("calm", "word count", None), ("hit", "word count, an agent killed", is_half_way)]
-    for name, what, when in runs:
-        printed, status = cluster.run(name, "wordcount.py", path, 44, kill_when=when)
-        assert printed.startswith(answer), answer
-        results["measures"].append(measure(what, [float(printed.split()[-2])]))
-        results["details"][what] = status
+    printed, status = cluster.run("words", "wordcount.py", path, 44, kill_when=is_half_way)
+    assert printed.startswith(answer), answer
+    results["measures"].append(measure("word count, an agent killed", [float(printed.split()[-2])]))
+    results["details"]["word count"] = status
 
 
 def k_means(cluster, path, results):
