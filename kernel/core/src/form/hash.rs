@@ -47,10 +47,11 @@ impl fmt::Display for StateHash {
 
 /// The sums of all tables.
 type Sums = [u128; TABLES.len()];
+const NO_SUMS: Sums = [0; TABLES.len()];
 
 /// The hashes of a state, with the rows that they are of, so that those of another state cost what
 /// differs between them.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Hashed {
     records: Records,
     sums: Sums,
@@ -66,13 +67,22 @@ struct Change<'a> {
     put: &'a dyn Fn(&mut Writer),
 }
 
+impl Default for Hashed {
+    fn default() -> Self {
+        Self {
+            records: Records::default(),
+            sums: NO_SUMS,
+        }
+    }
+}
+
 impl Hashed {
     /// The hashes of other records.
     fn of(&self, after: &Records) -> Self {
         let none = Records::default();
         let has_other_forms = has_other_forms(self.records.cluster_version, after.cluster_version);
         let (before, mut sums) = match has_other_forms {
-            true => (&none, Sums::default()),
+            true => (&none, NO_SUMS),
             false => (&self.records, self.sums),
         };
         let mut rows = Rows::new(after.cluster_version);
@@ -214,6 +224,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         tasks,
         agents,
         frameworks,
+        probations,
         seats,
         sources,
         staged,
@@ -238,6 +249,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
     of_map(Table::Sources, &before.sources, sources, see);
     of_map(Table::Clients, &before.clients, clients, see);
     of_map(Table::Frameworks, &before.frameworks, frameworks, see);
+    of_map(Table::Probations, &before.probations, probations, see);
     of_map(Table::Namespaces, &before.namespaces, namespaces, see);
     of_map(Table::Members, &before.members, members, see);
     of_map(Table::Tokens, &before.tokens, tokens, see);
@@ -274,6 +286,14 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         of_part(Table::Calls, id, (old, new), |seat| &seat.calls, see);
         of_part(Table::Messages, id, (old, new), |seat| &seat.messages, see);
         of_part(Table::Talks, id, (old, new), |seat| &seat.talks, see);
+        of_part(
+            Table::PairsBefore,
+            id,
+            (old, new),
+            |seat| &seat.pairs_before,
+            see,
+        );
+        of_part(Table::Skipped, id, (old, new), |seat| &seat.skipped, see);
     });
     each(&before.staged, staged, &mut |source, old, new| {
         of_staged(source, old.map(AsRef::as_ref), new.map(AsRef::as_ref), see);
