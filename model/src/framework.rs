@@ -105,6 +105,15 @@ pub struct KindDescription {
 }
 
 impl KindDescription {
+    /// Whether the tasks of its first template alone are what `count` counts: all others are listed
+    /// ones, such as sidecars.
+    pub fn counts_first_only(&self) -> bool {
+        let is_listed = |pointer: &String| crate::template::list_of(pointer).is_some();
+        let split = self.templates.split_first();
+        self.count.is_some()
+            && split.is_some_and(|(first, rest)| !is_listed(first) && rest.iter().all(is_listed))
+    }
+
     /// Whether its workloads want a task on each agent that suits them, as the annotation
     /// `x-kelson-per-agent` of its schema says.
     pub fn is_per_agent(&self) -> bool {

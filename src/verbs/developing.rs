@@ -34,8 +34,19 @@ pub(super) fn run(host: Arc<WasmHost>, context: &Context) -> Result<Exit> {
     let project = Project::open(Path::new("."))?;
     runtime::of_process(async {
         let mut endings = Endings::watch(false)?;
+        let client = context.client().await?;
+        // Only `kelson dev` is spoken to in plain.
+        if client.address().dialer().scheme() != "http" {
+            let message = format!(
+                "{} is no `kelson dev`, and a save must not upgrade it",
+                client.address()
+            );
+            return Err(Failure::usage(message)
+                .with_hint("start `kelson dev` in this folder")
+                .into());
+        }
         let mut desk = Desk {
-            client: context.client().await?,
+            client,
             host,
             key: None,
             committed: None,

@@ -1,5 +1,7 @@
 //! A framework's component is replaced under its tasks, and its turns are recorded and replayed.
 
+use std::sync::LazyLock;
+
 use kelson_testkit::processes::{self, Signal};
 use kelson_testkit::{Look, status};
 use serde_json::Value;
@@ -9,7 +11,8 @@ use crate::frameworks::component;
 
 /// Writes the framework: a component that differs by its version, and what it is to do wrong.
 fn write(cluster: &Cluster, version: u8, fails: &str, more: &str) {
-    let mut bytes = component("kelson-test-careless");
+    static BUILT: LazyLock<Vec<u8>> = LazyLock::new(|| component("kelson-test-careless"));
+    let mut bytes = BUILT.clone();
     // A custom section, of which the name is all that there is.
     bytes.extend([0, 2, 1, b'0' + version]);
     cluster.repo.write("careless.wasm", bytes).unwrap();
@@ -78,6 +81,9 @@ fn an_upgrade_is_foretold_held_and_taken_back_and_the_tasks_run_on() {
     cluster.repo.commit("it ends all").unwrap();
     let held = until(&cluster, FRAMEWORK, "/reason", |it| it == "Unconfirmed");
     assert_eq!(cluster.pids("Careless/first"), pids);
+    write(&cluster, 2, "cannot-read", "");
+    let plan = cluster.dev.ok(&["plan"]).unwrap();
+    assert!(plan.contains("first is Degraded: it is strange"), "{plan}");
     // This one fails over something that is not there yet.
     write(&cluster, 2, "poison", "");
     let plan = cluster.dev.ok(&["plan"]).unwrap();
@@ -86,13 +92,11 @@ fn an_upgrade_is_foretold_held_and_taken_back_and_the_tasks_run_on() {
     until(&cluster, FRAMEWORK, "/message", |it| {
         it.to_string().contains("on probation")
     });
-    let kill_kernel = || {
-        let all = cluster.dev.processes();
-        let kernel = all.iter().find(|it| it.is_kelson("kernel")).unwrap();
-        assert!(processes::signal(kernel.pid, Signal::KILL));
-    };
-    kill_kernel();
+    let all = cluster.dev.processes();
+    let kernel = all.iter().find(|it| it.is_kelson("kernel")).unwrap();
+    assert!(processes::signal(kernel.pid, Signal::KILL));
     add(&cluster, "poison");
+    prints(&cluster, &["status"], "poison");
     let why = until(&cluster, FRAMEWORK, "/reason", |it| it == "WentBack");
     assert!(why.contains("5 turns of careless@default"), "{why}");
     until(&cluster, "Careless/poison", "/health", |it| it == "Healthy");

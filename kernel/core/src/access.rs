@@ -445,6 +445,12 @@ impl Command {
             {
                 (Role::Admin, Place::Everywhere)
             }
+            // Whoever may take signers away needs none.
+            Self::SetField(set)
+                if set.object.kind == "Framework" && set.path.starts_with("/spec/certified") =>
+            {
+                (Role::Admin, Place::Everywhere)
+            }
             // What a namespace may hold is for whoever administers the one around it.
             Self::SetField(set) if set.object.kind == NAMESPACE => {
                 let around = declared(&set.object).and_then(|namespace| namespace.parent());

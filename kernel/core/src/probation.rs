@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use kelson_model::id::{Index, WorkloadId};
+use kelson_model::id::{Digest, Index, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::time::ClusterTime;
 
@@ -23,7 +23,7 @@ pub const MOST_STRIKES: u32 = 5;
 /// What is kept of a framework while its component is new.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probation {
-    /// What was in force before.
+    /// What was in force before, and was not on probation itself.
     pub before: Arc<Framework>,
     /// The entry that has switched.
     pub since: Index,
@@ -84,6 +84,12 @@ impl State {
         let from = self.seats.range(SeatId::first_of(framework)..);
         let own = from.take_while(move |(id, _)| id.framework == *framework);
         own.map(|(_, seat)| seat)
+    }
+
+    /// Whether this is the component from before a framework's probation.
+    pub fn would_go_back(&self, framework: &ObjectKey, component: &Digest) -> bool {
+        let probation = self.probations.get(framework);
+        probation.is_some_and(|it| it.before.component.as_ref() == Some(component))
     }
 
     /// The probation of a seat's component, where no turn of that has counted here yet.

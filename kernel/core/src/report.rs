@@ -259,6 +259,13 @@ pub(crate) fn desired_count(state: &State, object: &Object) -> Option<u64> {
     count.as_u64()
 }
 
+/// Whether tasks of other templates than its first are no instances of an object.
+pub(crate) fn counts_first_only(state: &State, object: &Object) -> bool {
+    let framework = state.framework_for(&object.key.kind, &object.key.namespace);
+    let kind = framework.and_then(|it| it.kind(&object.key.kind));
+    kind.is_some_and(|(_, kind)| kind.counts_first_only())
+}
+
 fn task_counts(state: &State, object: &Object) -> TaskCounts {
     let mut counts = TaskCounts::default();
     if !object.is_removed {
@@ -268,6 +275,10 @@ fn task_counts(state: &State, object: &Object) -> TaskCounts {
         let known = state.counts_of(workload);
         (counts.running, counts.healthy) = (known.running, known.healthy);
         counts.finished = known.finished;
+        if known.others_running > 0 && counts_first_only(state, object) {
+            counts.running = known.running.saturating_sub(known.others_running);
+            counts.healthy = known.healthy.saturating_sub(known.others_healthy);
+        }
     }
     counts
 }

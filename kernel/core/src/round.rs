@@ -35,7 +35,7 @@ use crate::allocator::{Declines, Offers, Precedence, Progress, Rooms, cut_offers
 use crate::command::{Command, CommitTurn};
 use crate::demand::demand_after;
 use crate::fairness::Queue;
-use crate::port::{CallRow, Demand, Message, Offer, SeatId, SeatRows, TurnOutcome, TurnRequest};
+use crate::port::{CallRow, Demand, Offer, SeatId, SeatRows, TurnOutcome, TurnRequest};
 use crate::record::{Call, Seat};
 use crate::rows::{Changes, StateView, rows_of};
 use crate::state::State;
@@ -341,15 +341,7 @@ fn plan_turn(
     let calls = record.waiting_calls(now).filter(|_| hears).map(call_row);
     let hears_tasks = hears && !gives_up;
     let messages = record.messages.range(..=heard).filter(|_| hears_tasks);
-    let is_heard = |said: &&Message| {
-        let task = state
-            .tasks
-            .get(said.task)
-            .filter(|_| !record.skipped.is_empty());
-        let object = task.and_then(|task| state.object_of(task.workload()));
-        object.is_none_or(|object| !state.is_skipped(seat, object))
-    };
-    let messages = messages.flat_map(|(_, said)| said.iter().filter(is_heard).cloned());
+    let messages = messages.flat_map(|(_, said)| said.iter().cloned());
     let turn_no = record.turn_no + 1;
     let request = TurnRequest {
         seat: seat.clone(),

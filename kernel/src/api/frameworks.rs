@@ -8,11 +8,12 @@ use axum::extract::{Query, State as Shared};
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use kelson_kernel_core::State;
-use kelson_kernel_core::access::Who;
+use kelson_kernel_core::access::{Place, Who};
 use kelson_kernel_core::command::RecordDeed;
 use kelson_kernel_core::port::{LogLine, SeatId};
 use kelson_kernel_core::record::Framework;
 use kelson_kernel_core::round::plan_query;
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::framework::{FrameworkSpec, RecordRequest};
 use kelson_model::id::Index;
@@ -24,6 +25,7 @@ use kelson_model::time::WallTime;
 use kelson_model::view::{LogLineView, QueryReport, QueryRequest, ResetReport, ResetRequest};
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::http::{Answered, Failure, list, reply};
@@ -136,22 +138,33 @@ pub(super) async fn recording(
     Ok(recording.into_response())
 }
 
+/// A seat, also one whose framework has gone.
 fn seat_named(state: &State, framework: &str, namespace: &Namespace) -> Result<SeatId, Failure> {
-    let mut seats = named(state, framework)?.into_iter().map(|it| SeatId {
-        framework: it.key.clone(),
-        namespace: namespace.clone(),
-    });
-    let seat = seats.find(|seat| state.seats.contains_key(seat));
-    seat.ok_or_else(|| {
+    let seats = state.seats.keys();
+    let seats = seats.filter(|it| it.framework.name == framework && it.namespace == *namespace);
+    let seat = seats.max_by_key(|it| state.frameworks.contains_key(&it.framework));
+    seat.cloned().ok_or_else(|| {
         not_found(format!(
             "framework {framework} has no seat in namespace {namespace}"
         ))
     })
 }
 
-/// The components that a preview's Frameworks name, as far as somebody has stored them.
-pub(super) async fn candidates(kernel: &Kernel, request: &PlanRequest) -> Candidates {
+/// The components that a preview's Frameworks name, as far as somebody has stored them; for
+/// operators, and one preview at a time, which holds the permit: they may have to be compiled.
+pub(super) async fn candidates(
+    kernel: &Kernel,
+    who: &Who,
+    request: &PlanRequest,
+) -> (Candidates, Option<SemaphorePermit<'static>>) {
+    static PLACE: Semaphore = Semaphore::const_new(1);
     let state = kernel.state();
+    let allowed = kernel
+        .rules(&state)
+        .allow(who, &[Role::Operator], &Place::Everywhere);
+    if allowed.is_err() {
+        return (Candidates::default(), None);
+    }
     let frameworks = request
         .objects
         .iter()
@@ -166,6 +179,10 @@ pub(super) async fn candidates(kernel: &Kernel, request: &PlanRequest) -> Candid
             .then(|| (object.key.clone(), digest))
     });
     let named: Vec<_> = named.take(MOST_CANDIDATES).collect();
+    let permit = match named.is_empty() {
+        true => None,
+        false => PLACE.acquire().await.ok(),
+    };
     let mut candidates = Candidates {
         ceiling: kernel.config().ceiling.clone(),
         ..Candidates::default()
@@ -177,7 +194,7 @@ pub(super) async fn candidates(kernel: &Kernel, request: &PlanRequest) -> Candid
                 .insert(key, (digest, component.into()));
         }
     }
-    candidates
+    (candidates, permit)
 }
 
 /// Lets a framework's paused seats try again at once.

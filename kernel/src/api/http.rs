@@ -512,12 +512,17 @@ async fn requests(
     }
 }
 
-async fn plan(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
+async fn plan(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    body: Bytes,
+) -> Answered {
     let request: PlanRequest =
         serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
     reads::state(&kernel, Freshness::Linearizable).await?;
-    let candidates = frameworks::candidates(&kernel, &request).await;
+    let (candidates, permit) = frameworks::candidates(&kernel, &who, &request).await;
     let shown = tokio::task::spawn_blocking(move || {
+        let _held = permit;
         preview(
             &kernel.state(),
             kernel.now(),

@@ -16,11 +16,13 @@ use kelson_kernel_core::command::{
     Command, EndProbation, FailFramework, InstallFramework, UpgradeFramework, framework_objection,
     has_gone_back,
 };
+use kelson_kernel_core::form::waits_for_lists;
 use kelson_kernel_core::port::LoadFault;
 use kelson_kernel_core::{Reply, State};
 use kelson_model::framework::{FaultCause, FrameworkSpec, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::template::list_of;
 use kelson_trust::check_certified;
 use serde::Deserialize;
 use tracing::{info, warn};
@@ -136,7 +138,7 @@ async fn end_probations(kernel: &Tenure, state: &State) {
         let fails = || {
             let memory = kernel.memory();
             let mut seats = state.seats_of(key).map(|seat| &seat.id);
-            seats.any(|it| probation.counts(&it.namespace) && memory.pauses().contains_key(it))
+            seats.any(|it| probation.counts(&it.namespace) && memory.failing(state, it).is_some())
         };
         if state.has_served(key, kernel.now()) && !fails() {
             let end = EndProbation {
@@ -232,7 +234,12 @@ async fn install_object(
             Err(error) => Err(format!("{} cannot be read: {error}", wanted.path)),
         };
         if let Err(reason) = checked {
-            return refuse_for(FaultCause::NotCertified, digest, reason).await;
+            // Members of an older version cannot read the word for it.
+            let cause = match state.cluster_version >= UpgradeFramework::SINCE {
+                true => FaultCause::NotCertified,
+                false => FaultCause::NotAllowed,
+            };
+            return refuse_for(cause, digest, reason).await;
         }
     }
     if !kernel.components().contains(&digest) {
@@ -305,15 +312,15 @@ async fn install(
 async fn put_in_force(kernel: &Tenure, install: InstallFramework) -> Result<Looked, SubmitError> {
     let state = kernel.state();
     let command = match replaced(&state, &install).cloned() {
-        None => Command::InstallFramework(Box::new(install.clone())),
+        None => Command::InstallFramework(Box::new(as_known(&state, &install))),
         Some(before) => match upgrade(kernel, state, before, &install).await {
             Some(command) => command,
             None => return Ok(Looked::Again),
         },
     };
     let is_upgrade = matches!(command, Command::UpgradeFramework(_));
-    let has_to_wait =
-        matches!(&command, Command::FailFramework(it) if it.cause != FaultCause::Unconfirmed);
+    let has_to_wait = matches!(&command, Command::FailFramework(it) if it.cause != FaultCause::Unconfirmed)
+        || matches!(&command, Command::InstallFramework(it) if **it != install);
     match kernel.propose(command).await {
         Ok(Reply::Refused(_)) if is_upgrade => Ok(Looked::Again),
         Ok(_) => {
@@ -344,6 +351,18 @@ async fn put_in_force(kernel: &Tenure, install: InstallFramework) -> Result<Look
         }
         Err(error) => Err(error),
     }
+}
+
+/// A framework as all members can take it: one in the box does without its lists of templates until
+/// they know these, since there is no component before it that could stay.
+fn as_known(state: &State, install: &InstallFramework) -> InstallFramework {
+    let mut known = install.clone();
+    if install.is_built_in && waits_for_lists(state, &install.description).is_some() {
+        for kind in &mut known.description.kinds {
+            kind.templates.retain(|pointer| list_of(pointer).is_none());
+        }
+    }
+    known
 }
 
 /// What is to be proposed for a component that would take over from another, after its dry run;
@@ -377,10 +396,6 @@ async fn upgrade(
     let verdict = verdict.await.ok()?;
     let is_confirmed = spec.confirmed.as_ref() == Some(&install.component);
     match verdict.held.filter(|_| !is_confirmed) {
-        Some(why) if verdict.is_disturbed => {
-            warn!(framework = %install.key, %why, "the dry run is tried again");
-            None
-        }
         Some(why) => Some(hold(FaultCause::Unconfirmed, why)),
         None => Some(Command::UpgradeFramework(Box::new(UpgradeFramework {
             install: install.clone(),

@@ -59,7 +59,7 @@ pub fn preview(
     request: &PlanRequest,
     candidates: &Candidates,
 ) -> Result<Preview, kelson_model::request::Refusal> {
-    let origin = Fork::of(origin, now, wall);
+    let mut origin = Fork::of(origin, now, wall);
     let mut fork = origin.clone();
     if let Ok(revision) = "0".repeat(40).parse::<Revision>() {
         fork.accept(request, &revision)?;
@@ -116,6 +116,8 @@ pub(super) struct Fork {
     now: ClusterTime,
     term: u64,
     wall: WallTime,
+    /// How many more rounds it may run.
+    pub(super) rounds_left: usize,
 }
 
 impl Fork {
@@ -125,11 +127,12 @@ impl Fork {
             now,
             term: origin.term,
             wall,
+            rounds_left: MAX_STEPS * MAX_ROUNDS,
         }
     }
 
     /// Shows everything that would happen from here on.
-    pub(super) fn foretell(mut self, turns: &dyn ForkTurns, memory: &mut RoundMemory) -> Preview {
+    pub(super) fn foretell(&mut self, turns: &dyn ForkTurns, memory: &mut RoundMemory) -> Preview {
         let last_real = self.state.last_task;
         let mut preview = Preview::default();
         let mut lookout = Lookout::default();
@@ -306,7 +309,8 @@ impl Fork {
         statuses: &mut BTreeMap<ObjectKey, StatusOf>,
         last_real: TaskId,
     ) -> bool {
-        for _ in 0..MAX_ROUNDS {
+        for _ in 0..MAX_ROUNDS.min(self.rounds_left) {
+            self.rounds_left -= 1;
             let round = plan_round(&self.state, memory, self.now);
             if round.turns.is_empty() {
                 // A scheduler that goes through many objects asks for its next turn at once.
@@ -526,6 +530,7 @@ impl Fork {
             .state
             .seats
             .values()
+            .filter(|seat| !memory.pauses().contains_key(&seat.id))
             .filter(|seat| memory.standing(&self.state, &seat.id, self.now) != Standing::Loading)
             .filter_map(|seat| self.state.wakes_at(seat))
             .chain(self.claims().map(|(at, _)| at))
@@ -533,9 +538,6 @@ impl Fork {
         let Some(at) = wakes.min().filter(|at| at.since(self.now).0 <= HORIZON_MS) else {
             return false;
         };
-        if !memory.pauses().is_empty() {
-            return false;
-        }
         self.now = at;
         true
     }

@@ -16,9 +16,9 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use kelson_kernel_core::command::{Command, EndProbation};
-use kelson_kernel_core::port::{SchedulerHost, TurnFault, TurnOutcome};
+use kelson_kernel_core::port::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
 use kelson_kernel_core::probation::MOST_STRIKES;
-use kelson_kernel_core::round::{PlannedTurn, RoundMemory, plan_round, says_nothing};
+use kelson_kernel_core::round::{Pause, PlannedTurn, RoundMemory, plan_round, says_nothing};
 use kelson_kernel_core::{Reply, State};
 use kelson_model::framework::LogLevel;
 use kelson_model::id::Digest;
@@ -306,10 +306,15 @@ async fn settle(
     match ground.propose(command).await {
         Ok(reply @ Reply::Counted { .. }) => {
             ground.metrics().turn_ended("counted");
-            let mut memory = ground.memory();
-            let state = ground.watch().borrow().clone();
-            memory.turn_committed(turn, &state, is_full, &reply, ground.now());
-            Ok(())
+            {
+                let mut memory = ground.memory();
+                let state = ground.watch().borrow().clone();
+                memory.turn_committed(turn, &state, is_full, &reply, ground.now());
+            }
+            match is_full {
+                true => send_back(ground, seat).await,
+                false => Ok(()),
+            }
         }
         Ok(reply) => {
             warn!(?reply, "the turn did not count");
@@ -335,26 +340,28 @@ fn is_in_force(state: &State, turn: &PlannedTurn) -> bool {
     framework.is_some_and(|it| it.component.as_ref() == Some(&turn.request.component))
 }
 
-/// Pauses the seat; sends its component back where that is on probation and has failed too often.
 async fn void(
     ground: &impl Ground,
     turn: &PlannedTurn,
     fault: &TurnFault,
 ) -> Result<(), SubmitError> {
-    let seat = &turn.request.seat;
     warn!(%fault, "the turn is void");
     ground.metrics().turn_ended("void");
-    ground.host().drop_instance(seat);
+    ground.host().drop_instance(&turn.request.seat);
     let now = ground.now();
-    let strikes = {
-        let mut memory = ground.memory();
-        memory.turn_was_void(turn, fault, now);
-        memory.pauses().get(seat).map_or(0, |pause| pause.strikes)
-    };
+    ground.memory().turn_was_void(turn, fault, now);
+    send_back(ground, &turn.request.seat).await
+}
+
+/// Has a component go back that is on probation and fails too often in this seat.
+async fn send_back(ground: &impl Ground, seat: &SeatId) -> Result<(), SubmitError> {
     let state = ground.watch().borrow().clone();
-    let has_failed = strikes >= MOST_STRIKES && is_in_force(&state, turn);
     let probation = state.probations.get(&seat.framework);
-    let Some(probation) = probation.filter(|it| has_failed && it.counts(&seat.namespace)) else {
+    let Some(probation) = probation.filter(|it| it.counts(&seat.namespace)) else {
+        return Ok(());
+    };
+    let failing = ground.memory().failing(&state, seat).cloned();
+    let Some(Pause { strikes, fault, .. }) = failing.filter(|it| it.strikes >= MOST_STRIKES) else {
         return Ok(());
     };
     let failure = format!("{strikes} turns of {seat} in a row were void in its probation: {fault}");

@@ -9,7 +9,7 @@ use serde_path_to_error::Segment;
 
 use crate::cluster::Cluster;
 use crate::describe::{Description, Kind, Problem};
-use crate::migration::migrate;
+use crate::migration::{check_form, migrate};
 use crate::rows::{Call, Message, Workload};
 use crate::scheduler::Scheduler;
 use crate::spec::Spec;
@@ -73,6 +73,7 @@ impl<S: Spec> AnySpec for S {
     }
 
     fn query(&self, row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String> {
+        check_form::<S>(row.id, read)?;
         Spec::query(self, row, read, verb)
     }
 }

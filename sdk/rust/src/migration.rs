@@ -2,6 +2,7 @@
 
 use crate::kept;
 use crate::spec::Spec;
+use crate::treaty::Reads;
 use crate::turn::Turn;
 
 /// The name under which the form of a workload's values is kept beside them.
@@ -9,14 +10,9 @@ const FORM: &str = "#form";
 
 /// Has what is kept of a workload brought to the form of this version.
 pub(crate) fn migrate<S: Spec>(workload: u64, turn: &mut Turn<'_>) -> Result<(), String> {
-    if S::KEPT_FORM == 0 {
-        return Ok(());
-    }
-    let (found, own) = (turn.read.kept(workload, FORM)?.unwrap_or(0), S::KEPT_FORM);
+    let (found, own) = (form_of(workload, turn.read)?, S::KEPT_FORM);
     if found > own {
-        return Err(format!(
-            "what is kept of it has form {found}, and this version knows forms up to {own}"
-        ));
+        return Err(other_form(found, own));
     }
     if found < own {
         if !kept::keys(turn.read, workload).is_empty() {
@@ -25,6 +21,22 @@ pub(crate) fn migrate<S: Spec>(workload: u64, turn: &mut Turn<'_>) -> Result<(),
         turn.keep(workload, FORM, &own);
     }
     Ok(())
+}
+
+/// Refuses to read what no turn has migrated yet.
+pub(crate) fn check_form<S: Spec>(workload: u64, read: Reads<'_>) -> Result<(), String> {
+    match form_of(workload, read)? {
+        found if found == S::KEPT_FORM || kept::keys(read, workload).is_empty() => Ok(()),
+        found => Err(other_form(found, S::KEPT_FORM)),
+    }
+}
+
+fn form_of(workload: u64, read: Reads<'_>) -> Result<u32, String> {
+    Ok(read.kept(workload, FORM)?.unwrap_or(0))
+}
+
+fn other_form(found: u32, own: u32) -> String {
+    format!("what is kept of it has form {found}, and this version reads form {own}")
 }
 
 #[cfg(test)]
@@ -65,7 +77,8 @@ mod tests {
         }
         migrate::<Feeder<3>>(1, &mut turn).unwrap();
         assert_eq!(turn.read.kept(1, "seeds"), Ok(Some(3000)));
-        let older = migrate::<Feeder<2>>(1, &mut turn).unwrap_err();
+        assert!(check_form::<Feeder<4>>(1, turn.read).is_err());
+        let older = migrate::<Feeder<0>>(1, &mut turn).unwrap_err();
         assert!(older.contains("has form 3"), "{older}");
         migrate::<Feeder<3>>(2, &mut turn).unwrap();
         turn.keep(2, "seeds", &5);

@@ -256,9 +256,12 @@ impl<'a> Trial<'a> {
                 let Some(agent) = agent.map(|it| Arc::clone(&it.description)) else {
                     continue;
                 };
-                let before = running(&play);
                 play.attach_like(&agent)?;
+                let first = running(&play);
                 play.pass(MINUTE)?;
+                // A rollout may have had more tasks than it keeps.
+                let mut before = running(&play);
+                before.retain(|key, _| first.contains_key(key));
                 let said = play.transcript.statuses.clone();
                 follow(&mut play, [step(agent.name.clone()), Step::Wait(span)].into_iter())?;
                 let after = running(&play);

@@ -18,7 +18,7 @@ use crate::port::Demand;
 use crate::record::Agent;
 use crate::state::State;
 use crate::tasks::TaskRef;
-use crate::volumes::homes;
+use crate::volumes::{homes, wanted_of};
 
 /// The domains of one demand.
 #[derive(Debug, Default)]
@@ -248,7 +248,11 @@ fn tasks_by_agent(
         slots.insert(task.slot());
     }
     let homes = homes(state, object, template).into_iter();
-    let empty = homes.filter(|(slot, _)| !slots.contains(slot));
+    // Among several templates, a slot that has other volumes only is another one's.
+    let generation = object.generation_of(demand.generation);
+    let is_alone = generation.is_none_or(|it| it.templates.len() == 1);
+    let has_own = |slot: u32| !wanted_of(state, &object.key, slot, &template.volumes).is_empty();
+    let empty = homes.filter(|(slot, _)| !slots.contains(slot) && (is_alone || has_own(*slot)));
     for agent in empty.filter_map(|(_, agent)| agent) {
         *on_agents.entry(agent).or_default() += 1;
     }

@@ -488,12 +488,19 @@ impl Budgets {
     /// would have nothing to spare.
     fn read(&self, state: &State, workload: WorkloadId) -> Option<(u64, u64)> {
         let object = state.object_of(workload)?;
-        let had: BTreeSet<u32> = state.tasks_of(workload).map(TaskRef::slot).collect();
+        let is_first_only = crate::report::counts_first_only(state, object);
+        let is_instance = |task: &TaskRef<'_>| !is_first_only || task.template() == 0;
+        let had = state.tasks_of(workload).filter(is_instance);
+        let had: BTreeSet<u32> = had.map(TaskRef::slot).collect();
         let had = u64::try_from(had.len()).unwrap_or(u64::MAX);
         let wanted = desired_count(state, object).unwrap_or(had).min(had);
         let most = stated_part(object, "/update/maxUnavailable", wanted)?;
         let stays = |task: &TaskRef<'_>| serves(state, *task) && !self.leaving.contains(&task.id());
-        let serving = state.live_tasks_of(workload).filter(stays).count();
+        let live = || state.live_tasks_of(workload);
+        // Any other task that gives way may take an instance along.
+        let along = live().filter(|task| !is_instance(task) && self.leaving.contains(&task.id()));
+        let serving = live().filter(is_instance).filter(stays).count();
+        let serving = serving.saturating_sub(along.count());
         let serving = u64::try_from(serving).unwrap_or(u64::MAX);
         Some((serving, wanted.saturating_sub(most)))
     }

@@ -1,4 +1,4 @@
-//! EndProbation: a new component stays, or the one before it comes back with the pairs that it left.
+//! EndProbation: a new component stays, or the one before it comes back with its pairs.
 
 use std::sync::Arc;
 
@@ -8,8 +8,9 @@ use kelson_model::id::{Digest, Index};
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
 
-use super::commit_turn::pair_size;
-use super::install_framework::{self, FailFramework, InstallFramework, framework_objection};
+use super::install_framework::{
+    FailFramework, InstallFramework, framework_objection, note_fault, put_in_force,
+};
 use crate::context::Context;
 use crate::record::Framework;
 use crate::reply::{Reply, refusal};
@@ -36,28 +37,33 @@ pub(super) fn apply(
     let is_due = command.failure.is_some() || state.has_served(key, context.now);
     let probation = state.probations.get(key);
     let probation = probation.filter(|it| is_due && it.since == command.since);
-    let Some((probation, failed)) = probation.zip(state.frameworks.get(key)) else {
+    let Some((probation, tried)) = probation.zip(state.frameworks.get(key)) else {
         let message = format!("{key} has no such probation, or has not served it");
         return Err(refusal(Code::NoSuchObject, message, "nothing was changed"));
     };
-    let (before, failed) = (install_of(&probation.before), Arc::clone(failed));
-    let name = &key.name;
-    let (reason, message) = match (&command.failure, before) {
-        (Some(failure), Some(before)) => match framework_objection(state, &before) {
-            None => return go_back(state, context, &before, &failed, failure),
-            Some((_, why)) => (
-                "FrameworkFailed",
-                format!("framework {name} fails and cannot go back, since {why}: {failure}"),
-            ),
-        },
-        _ => (
-            "ProbationPassed",
-            format!("the component of framework {name} has passed its probation"),
-        ),
-    };
-    state.push_event(context.event(reason, Some(key), message));
-    state.close_probation(key);
+    let (before, tried) = (install_of(&probation.before), Arc::clone(tried));
+    match command.failure.as_ref().zip(before) {
+        Some((failure, before)) => go_back(state, context, &before, &tried, failure),
+        None => pass(state, context, &tried),
+    }
     Ok(context.done(None))
+}
+
+fn pass(state: &mut State, context: &Context, tried: &Framework) {
+    let (key, name) = (&tried.key, &tried.key.name);
+    let message = format!("the component of framework {name} has passed its probation");
+    state.push_event(context.event("ProbationPassed", Some(key), message));
+    state.close_probation(key);
+    // It may have failed for a while, and could not go back.
+    let is_own = tried.fault.as_ref().map(|(of, _)| of) == tried.component.as_ref();
+    if is_own && tried.cause == FaultCause::Held {
+        state.put_framework(Framework {
+            fault: None,
+            cause: FaultCause::default(),
+            fault_generation: None,
+            ..tried.clone()
+        });
+    }
 }
 
 fn install_of(before: &Framework) -> Option<InstallFramework> {
@@ -74,28 +80,34 @@ fn install_of(before: &Framework) -> Option<InstallFramework> {
     })
 }
 
+/// Where it cannot, the probation goes on, and the next void turn asks again.
 fn go_back(
     state: &mut State,
     context: &Context,
     before: &InstallFramework,
     failed: &Framework,
     failure: &str,
-) -> Result<Reply, Refusal> {
+) {
     let key = &before.key;
-    state.change_seats(key, |seat| {
-        seat.pairs = seat.pairs_before.clone();
-        let sizes = seat.pairs.iter().map(|(key, it)| pair_size(key, it.len()));
-        seat.pairs_size = sizes.sum();
-    });
-    install_framework::apply(state, context, before)?;
+    let (cause, reason) = match framework_objection(state, before) {
+        Some((_, why)) => {
+            let reason =
+                format!("its turns are void, and the component before cannot come back: {why}");
+            (FaultCause::Held, reason)
+        }
+        None => {
+            put_in_force(state, context, before);
+            (FaultCause::WentBack, failure.to_owned())
+        }
+    };
     let component = failed.component.clone().unwrap_or(Digest::of(b""));
     let asked = state.objects.get(key).filter(|it| names(it, &component));
     let generation = asked.map(|it| it.generation);
     let fault = FailFramework {
         generation,
-        ..FailFramework::new(key.clone(), component, FaultCause::WentBack, failure)
+        ..FailFramework::new(key.clone(), component, cause, &reason)
     };
-    let reply = install_framework::apply_fault(state, context, &fault)?;
+    note_fault(state, context, &fault);
     // Git may name a third one by now, and why that is not in force is still what people ask.
     if let Some(known) = state.frameworks.get(key).filter(|_| generation.is_none()) {
         state.put_framework(Framework {
@@ -105,5 +117,4 @@ fn go_back(
             ..Framework::clone(known)
         });
     }
-    Ok(reply)
 }

@@ -14,6 +14,7 @@ use kelson_model::request::Refusal;
 use kelson_model::text;
 use serde::Deserialize;
 
+use super::commit_turn::pair_size;
 use crate::context::Context;
 use crate::form::waits_for_lists;
 use crate::leaving::{is_leaving, objects_of};
@@ -238,6 +239,10 @@ pub(super) fn apply(
     if !command.is_built_in {
         state.check_blob(&command.key, &command.component)?;
     }
+    if !command.is_built_in && has_gone_back(state, &command.key, command.generation) {
+        let message = format!("{} has gone back from this component", command.key);
+        return Err(refusal(Code::NoSuchObject, message, "commit another one"));
+    }
     if let Some((cause, reason)) = framework_objection(state, command) {
         let (key, component) = (command.key.clone(), command.component.clone());
         let fault = FailFramework {
@@ -247,6 +252,19 @@ pub(super) fn apply(
         };
         return apply_fault(state, context, &fault);
     }
+    put_in_force(state, context, command);
+    Ok(context.done(None))
+}
+
+/// Whether this generation of a Framework has failed in its probation: it is not tried again.
+pub fn has_gone_back(state: &State, key: &ObjectKey, generation: Option<u64>) -> bool {
+    let known = state.frameworks.get(key);
+    known.is_some_and(|it| it.cause == FaultCause::WentBack && it.fault_generation == generation)
+}
+
+/// Puts in force what nothing speaks against. The component from before a probation ends that, and
+/// finds the pairs that it has left.
+pub(super) fn put_in_force(state: &mut State, context: &Context, command: &InstallFramework) {
     let framework = Framework {
         key: command.key.clone(),
         component: Some(command.component.clone()),
@@ -264,15 +282,19 @@ pub(super) fn apply(
         .get(&command.key)
         .is_some_and(|known| **known == framework)
     {
-        return Ok(context.done(None));
+        return;
     }
     let message = format!(
         "framework {} runs {} {}",
         command.key.name, command.description.name, command.description.version
     );
     state.push_event(context.event("FrameworkInstalled", Some(&command.key), message));
-    let known = state.frameworks.get(&command.key);
-    if known.is_some_and(|known| known.component != framework.component) {
+    if state.would_go_back(&command.key, &command.component) {
+        state.change_seats(&command.key, |seat| {
+            seat.pairs = seat.pairs_before.clone();
+            let sizes = seat.pairs.iter().map(|(key, it)| pair_size(key, it.len()));
+            seat.pairs_size = sizes.sum();
+        });
         state.close_probation(&command.key);
     }
     // Kinds that it handled until now may fall to another framework.
@@ -282,7 +304,6 @@ pub(super) fn apply(
     take_over(state, &command.key, &brought);
     kinds.extend(brought);
     bind_objects(state, &kinds);
-    Ok(context.done(None))
 }
 
 /// The kinds that a framework handles.
@@ -344,6 +365,12 @@ pub(super) fn apply_fault(
         state.push_event(context.event("FrameworkFailed", Some(&command.key), message));
         return Ok(context.done(None));
     }
+    note_fault(state, context, command);
+    Ok(context.done(None))
+}
+
+/// Keeps a fault, and tells people where it is news.
+pub(super) fn note_fault(state: &mut State, context: &Context, command: &FailFramework) {
     let mut framework = match state.frameworks.get(&command.key) {
         Some(framework) => Framework::clone(framework),
         None => Framework {
@@ -363,13 +390,13 @@ pub(super) fn apply_fault(
     let fault = Some((command.component.clone(), reason.clone()));
     let is_known = framework.fault == fault && framework.cause == command.cause;
     if is_known && framework.fault_generation == command.generation {
-        return Ok(context.done(None));
+        return;
     }
     framework.fault_generation = command.generation;
     if is_known {
         // Of another generation of its object, and no news for people.
         state.put_framework(framework);
-        return Ok(context.done(None));
+        return;
     }
     framework.fault = fault;
     framework.cause = command.cause;
@@ -392,5 +419,4 @@ pub(super) fn apply_fault(
     };
     state.push_event(context.event("FrameworkFailed", Some(&command.key), message));
     state.put_framework(framework);
-    Ok(context.done(None))
 }

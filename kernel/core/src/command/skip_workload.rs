@@ -1,7 +1,7 @@
 //! SkipWorkload: a scheduler that fails over one workload goes on with the others.
 //!
 //! The workload's rows are shown as before, so that its tasks and what is kept of it stay; its
-//! specification is not, nor what its tasks say.
+//! specification is not.
 
 use kelson_model::code::Code;
 use kelson_model::request::{Refusal, SkipWorkload};

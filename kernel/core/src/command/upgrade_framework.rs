@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::framework::FaultCause;
 use kelson_model::id::Digest;
-use kelson_model::object::ObjectKey;
 use kelson_model::quantity::Millis;
 use kelson_model::request::Refusal;
 
@@ -33,12 +31,6 @@ impl UpgradeFramework {
     pub const SINCE: u32 = 2;
 }
 
-/// Whether this generation of a Framework has failed in its probation: it is not tried again.
-pub fn has_gone_back(state: &State, key: &ObjectKey, generation: Option<u64>) -> bool {
-    let known = state.frameworks.get(key);
-    known.is_some_and(|it| it.cause == FaultCause::WentBack && it.fault_generation == generation)
-}
-
 pub(super) fn apply(
     state: &mut State,
     context: &Context,
@@ -46,18 +38,23 @@ pub(super) fn apply(
 ) -> Result<Reply, Refusal> {
     let (install, key) = (&command.install, &command.install.key);
     let before = state.frameworks.get(key).map(Arc::clone);
-    let is_as_tried = state.objects.get(key).map(|it| it.generation) == install.generation
-        && !has_gone_back(state, key, install.generation);
+    let is_as_tried = state.objects.get(key).map(|it| it.generation) == install.generation;
     let before =
         before.filter(|it| is_as_tried && it.component.as_ref() == Some(&command.replaces));
     let Some(before) = before else {
         let message = format!("{key} is not what it was in the dry run");
         return Err(refusal(Code::NoSuchObject, message, "it is tried again"));
     };
-    let is_objected_to = framework_objection(state, install).is_some();
+    let is_new = framework_objection(state, install).is_none()
+        && !state.would_go_back(key, &install.component);
     let reply = install_framework::apply(state, context, install)?;
-    if !is_objected_to {
-        state.change_seats(key, |seat| seat.pairs_before = seat.pairs.clone());
+    if is_new {
+        // One that has not passed its own probation is nothing to go back to.
+        let proven = state.probations.get(key).map(|it| Arc::clone(&it.before));
+        if proven.is_none() {
+            state.change_seats(key, |seat| seat.pairs_before = seat.pairs.clone());
+        }
+        let before = proven.unwrap_or(before);
         let probation = Probation {
             before,
             since: context.index,

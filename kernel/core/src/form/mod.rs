@@ -56,5 +56,5 @@ pub(crate) use recording::{bytes_of, value_of};
 pub use reply::{decode_reply, encode_reply};
 pub(crate) use statement::Form;
 pub use table::{CHUNK_BYTES, Chunk, MAX_ROW_BYTES, TABLES, Table, TableForm, chunks};
-pub(crate) use templates::waits_for_lists;
+pub use templates::waits_for_lists;
 pub use version::{CLUSTER_VERSION, FORM, keep_up, too_old};

@@ -21,7 +21,7 @@ const ALWAYS: [&str; 3] = ["cpus", "memory", "disk"];
 
 /// Why a framework has to wait: a member that does not know lists would find no template at all in
 /// the workloads of such a kind.
-pub(crate) fn waits_for_lists(state: &State, description: &Description) -> Option<String> {
+pub fn waits_for_lists(state: &State, description: &Description) -> Option<String> {
     let mut pointers = description.kinds.iter().flat_map(|kind| &kind.templates);
     let waits = state.cluster_version < SINCE && pointers.any(|it| list_of(it).is_some());
     waits.then(|| {

@@ -44,6 +44,9 @@ pub enum TurnFault {
         /// What exactly.
         message: String,
     },
+    /// It has counted as far as it went, and that has changed nothing.
+    #[error("the turn is full, and nothing of it could be done")]
+    Fruitless,
     /// It is the first turn of a new component, and ends more than its dry run did.
     #[error("its first turn ends {ends} of its tasks, and its dry run ended {foretold}")]
     Unforeseen {

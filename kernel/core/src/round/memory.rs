@@ -202,6 +202,17 @@ impl RoundMemory {
         &self.pauses
     }
 
+    /// How a seat's component fails now: in all turns, or in those that are told what waits for it.
+    pub fn failing(&self, state: &State, seat: &SeatId) -> Option<&Pause> {
+        let component = state.frameworks.get(&seat.framework)?.component.as_ref()?;
+        let is_called = state.seats.get(seat)?.is_called();
+        let known = self.seats.get(seat).filter(|_| is_called);
+        let both = [self.pauses.get(seat), known.and_then(|it| it.deaf.as_ref())];
+        let own = both.into_iter().flatten();
+        own.filter(|it| it.component == *component)
+            .max_by_key(|it| it.strikes)
+    }
+
     /// Lets a paused seat be tried again at once.
     pub fn reset(&mut self, seat: &SeatId) {
         self.pauses.remove(seat);
@@ -406,14 +417,11 @@ impl RoundMemory {
     /// somebody says, that may be why: the next one is told nothing, and the others ever later.
     pub fn turn_was_void(&mut self, turn: &PlannedTurn, fault: &TurnFault, now: ClusterTime) {
         let before = self.pauses.remove(&turn.request.seat);
-        self.pause(turn, before, fault.to_string(), now);
-        if let Some(pause) = self.pauses.get_mut(&turn.request.seat) {
-            pause.strikes += u32::from(!matches!(fault, TurnFault::TimedOut { .. }));
-        }
+        self.pause(turn, before, fault, now);
         self.show_again(turn);
         if !turn.request.calls.is_empty() || !turn.request.messages.is_empty() {
             let known = self.seat(&turn.request.seat);
-            let mut deaf = Pause::after(known.deaf.take(), turn, fault.to_string(), now);
+            let mut deaf = Pause::after(known.deaf.take(), turn, fault, now);
             deaf.until = deaf.until.after(FIRST_PAUSE);
             known.deaf = Some(deaf);
         }
@@ -423,7 +431,7 @@ impl RoundMemory {
         &mut self,
         turn: &PlannedTurn,
         before: Option<Pause>,
-        fault: String,
+        fault: &TurnFault,
         now: ClusterTime,
     ) {
         let pause = Pause::after(before, turn, fault, now);
@@ -456,8 +464,7 @@ impl RoundMemory {
                 ..
             }
         ) {
-            let fault = "the turn is full, and nothing of it could be done";
-            self.pause(turn, pause, fault.to_owned(), now);
+            self.pause(turn, pause, &TurnFault::Fruitless, now);
         }
     }
 
@@ -608,15 +615,20 @@ impl RoundMemory {
 
 impl Pause {
     /// The pause after a turn that was void, one longer than that before it of the same component.
-    fn after(before: Option<Self>, turn: &PlannedTurn, fault: String, now: ClusterTime) -> Self {
+    fn after(
+        before: Option<Self>,
+        turn: &PlannedTurn,
+        fault: &TurnFault,
+        now: ClusterTime,
+    ) -> Self {
         let component = &turn.request.component;
         let before = before.filter(|pause| pause.component == *component);
         let (failures, strikes) = before.map_or((0, 0), |it| (it.failures, it.strikes));
         let failures = failures.saturating_add(1);
         Self {
-            fault,
+            fault: fault.to_string(),
             failures,
-            strikes,
+            strikes: strikes + u32::from(!matches!(fault, TurnFault::TimedOut { .. })),
             until: now.after(pause_after(failures)),
             component: component.clone(),
         }

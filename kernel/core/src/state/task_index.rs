@@ -43,15 +43,22 @@ pub struct Counts {
     pub healthy: u64,
     /// Those that have ended by themselves with status 0.
     pub finished: u64,
+    /// Those that run another template than the first.
+    pub others_running: u64,
+    /// Those of them that are healthy.
+    pub others_healthy: u64,
 }
 
 impl Counts {
     fn of(task: TaskRef<'_>) -> Self {
         let is_running = task.state() == TaskState::Running;
+        let is_healthy = is_running && task.health() == CheckState::Healthy;
         Self {
+            others_running: u64::from(is_running && task.template() > 0),
+            others_healthy: u64::from(is_healthy && task.template() > 0),
             live: u64::from(!task.state().is_terminal()),
             running: u64::from(is_running),
-            healthy: u64::from(is_running && task.health() == CheckState::Healthy),
+            healthy: u64::from(is_healthy),
             finished: u64::from(task.state() == TaskState::Finished),
         }
     }
@@ -62,6 +69,8 @@ impl Counts {
             running: self.running + other.running,
             healthy: self.healthy + other.healthy,
             finished: self.finished + other.finished,
+            others_running: self.others_running + other.others_running,
+            others_healthy: self.others_healthy + other.others_healthy,
         }
     }
 
@@ -71,6 +80,8 @@ impl Counts {
             running: self.running.saturating_sub(other.running),
             healthy: self.healthy.saturating_sub(other.healthy),
             finished: self.finished.saturating_sub(other.finished),
+            others_running: self.others_running.saturating_sub(other.others_running),
+            others_healthy: self.others_healthy.saturating_sub(other.others_healthy),
         }
     }
 }

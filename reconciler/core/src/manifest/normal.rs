@@ -342,7 +342,7 @@ fn takes_otherwise(facets: &[&Value], value: &Value) -> bool {
             && match schema.get("type").and_then(Value::as_str) {
                 Some("string") => value.is_string(),
                 Some("integer" | "number") => value.is_number(),
-                _ => false,
+                _ => schema.get("const") == Some(value),
             }
     })
 }

@@ -76,6 +76,7 @@ impl Spec for Careless {
                 }
             }
             "upgrade/state" if is_first && !tasks.is_empty() => return Err("it is strange".into()),
+            "cannot-read" => return Err("it is strange".into()),
             "poison" if work.name() == "poison" => std::process::abort(),
             _ => {}
         }

@@ -1,9 +1,9 @@
 use kelson_kernel_core::command::{
-    Command, CommitTurn, EndProbation, InstallFramework, RecordBlobs, SetClusterVersion,
-    UpgradeFramework,
+    CallFramework, Command, CommitTurn, EndProbation, InstallFramework, RecordBlobs,
+    SetClusterVersion, UpgradeFramework,
 };
 use kelson_kernel_core::port::{Op, SeatId, SeatView, StateWrite, TurnFault, TurnOutcome};
-use kelson_kernel_core::probation::{DryRun, Foretold};
+use kelson_kernel_core::probation::{DryRun, Foretold, MOST_STRIKES};
 use kelson_kernel_core::report::object_status;
 use kelson_kernel_core::round::{RoundMemory, plan_round, says_nothing};
 use kelson_kernel_core::{Reply, StateView};
@@ -157,7 +157,8 @@ fn the_component_before_comes_back_with_its_pairs_and_the_tasks_run_on() {
     world.refused(again);
     // No leader tries it again, until git says something else.
     let same = commit(&mut world, "2");
-    world.refused(upgrade(&world, same, 0));
+    world.refused(upgrade(&world, same.clone(), 0));
+    world.refused(Command::InstallFramework(Box::new(same)));
     let third = commit(&mut world, "3");
     world.done(upgrade(&world, third, 0));
     assert_eq!(world.state.frameworks[&birds()].fault, None);
@@ -208,9 +209,66 @@ fn a_component_does_not_go_back_where_tasks_would_lose_their_scheduler() {
     world.done(end(&world, Some("it traps")));
     let framework = &world.state.frameworks[&birds()];
     assert_eq!(framework.component, Some(component("3")));
-    assert_ne!(framework.cause, FaultCause::WentBack);
-    let said = &world.state.events.last().unwrap().message;
-    assert!(said.contains("cannot go back"), "{said}");
+    assert_eq!(framework.cause, FaultCause::Held);
+    let said = object_status(&world.state, &world.object(&birds()))
+        .message
+        .unwrap();
+    assert!(said.contains("cannot come back"), "{said}");
+    world.say(world.state.last_task, TaskState::Failed);
+    world.done(end(&world, Some("it traps")));
+    assert_eq!(world.state.frameworks[&birds()].cause, FaultCause::WentBack);
+}
+
+#[test]
+fn the_way_back_outlasts_further_commits_and_is_taken_by_a_revert_and_by_one_that_leaves() {
+    for is_reverted in [true, false] {
+        let (mut world, _) = on_probation(0);
+        let before = world.state.seats[&seat()].pairs.clone();
+        counted(turn(&mut world, Vec::new(), &[("seeds", "many")]));
+        let third = commit(&mut world, "3");
+        world.done(upgrade(&world, third, 0));
+        if is_reverted {
+            let first = commit(&mut world, "1");
+            world.done(Command::InstallFramework(Box::new(first)));
+        } else {
+            world.commit(Vec::new(), vec![birds()]);
+            world.done(end(&world, Some("it traps")));
+        }
+        assert_eq!(
+            world.state.frameworks[&birds()].component,
+            Some(component("1"))
+        );
+        assert_eq!(world.state.seats[&seat()].pairs, before);
+        assert!(world.state.probations.is_empty());
+    }
+}
+
+#[test]
+fn turns_that_fail_over_what_is_said_are_strikes_though_others_count_in_between() {
+    let (mut world, _) = on_probation(0);
+    world.done(Command::CallFramework(CallFramework {
+        framework: "birds".to_owned(),
+        namespace: ns("shop"),
+        verb: "feed".to_owned(),
+        arguments: "null".into(),
+    }));
+    let mut memory = RoundMemory::default();
+    for _ in 0..60 {
+        let turns = plan_round(&world.state, &mut memory, world.now).turns;
+        for turn in turns {
+            match turn.request.calls.is_empty() {
+                true => memory.turn_counted(&turn, &world.state),
+                false => {
+                    memory.turn_was_void(&turn, &TurnFault::OutOfFuel { call: "turn" }, world.now)
+                }
+            }
+        }
+        world.wait(500);
+    }
+    assert_eq!(
+        memory.failing(&world.state, &seat()).unwrap().strikes,
+        MOST_STRIKES
+    );
 }
 
 #[test]
