@@ -60,7 +60,10 @@ impl<S: Spec> AnySpec for S {
     }
 
     fn problems(&self, whole: &Value) -> Vec<Problem> {
-        let mut problems = checks::problems(whole, &self.variables());
+        let mut problems = match S::TEMPLATES {
+            None => checks::problems(whole, &self.variables()),
+            Some(field) => problems_of_listed(self, whole, field),
+        };
         problems.extend(Spec::problems(self, whole));
         problems
     }
@@ -74,15 +77,33 @@ impl<S: Spec> AnySpec for S {
     }
 }
 
+/// What is wrong with each of the templates that a field lists.
+fn problems_of_listed(spec: &impl Spec, whole: &Value, field: &str) -> Vec<Problem> {
+    let templates = whole.get(field).and_then(Value::as_array);
+    let mut problems = Vec::new();
+    for (place, template) in templates.into_iter().flatten().enumerate() {
+        let own = spec.variables_of(place);
+        let mut given = spec.variables();
+        given.extend(own.iter().map(String::as_str));
+        for Problem { pointer, message } in checks::problems(template, &given) {
+            problems.push(Problem::new(format!("/{field}/{place}{pointer}"), message));
+        }
+    }
+    problems
+}
+
 fn describe<S: Spec>() -> Kind {
-    let mut schema = schema::of_kind::<S>();
+    let (mut schema, templates) = match S::TEMPLATES {
+        None => (schema::of_kind::<S>(), String::new()),
+        Some(field) => (schema::of_listing::<S>(field), format!("/{field}/*")),
+    };
     if let Some(schema) = schema.as_object_mut().filter(|_| S::IS_PER_AGENT) {
         schema.insert("x-kelson-per-agent".to_owned(), true.into());
     }
     Kind {
         kind: S::schema_name().into_owned(),
         schema,
-        templates: vec![String::new()],
+        templates: vec![templates],
         count: S::COUNT.map(|field| format!("/{field}")),
     }
 }

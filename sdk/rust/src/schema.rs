@@ -5,12 +5,14 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
+const TEMPLATE: &str = "urn:kelson:template";
+
 /// The schema of a specification that is a task template, as `wit/schemas/template.json` has it,
 /// with the `properties` that the kind adds. What they say of a field of the template goes over it.
 pub fn template(properties: Value) -> Value {
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
-        "$ref": "urn:kelson:template",
+        "$ref": TEMPLATE,
         "unevaluatedProperties": false,
         "properties": properties
     })
@@ -32,6 +34,18 @@ pub(crate) fn of_kind<T: JsonSchema>() -> Value {
     if let (Some(schema), Value::Object(mut own)) = (schema.as_object_mut(), of::<T>()) {
         own.remove("additionalProperties");
         schema.extend(own);
+    }
+    schema
+}
+
+/// The schema of a kind whose specification is a `T`, with task templates as the items of a field.
+pub(crate) fn of_listing<T: JsonSchema>(field: &str) -> Value {
+    let mut schema = of::<T>();
+    let item = schema.pointer_mut(&format!("/properties/{field}/items"));
+    if let Some(item) = item.and_then(Value::as_object_mut) {
+        item.remove("additionalProperties");
+        item.insert("$ref".to_owned(), TEMPLATE.into());
+        item.insert("unevaluatedProperties".to_owned(), false.into());
     }
     schema
 }

@@ -20,6 +20,9 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     const COUNT: Option<&'static str> = None;
     /// Whether it wants a task on each agent: it is looked at whenever agents change.
     const IS_PER_AGENT: bool = false;
+    /// The field that lists its task templates, where it has several and is none itself. Its items
+    /// have a flattened [`Listed`](crate::template::Listed), and [`Work::start_listed`] starts them.
+    const TEMPLATES: Option<&'static str> = None;
     /// How many bytes one look may keep, where that is more than 2,048; 200 KiB at the most.
     const KEPT_BYTES: u64 = 0;
 
@@ -37,6 +40,12 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
 
     /// The variables that it gives to tasks as it starts them, so that manifests may name them.
     fn variables(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
+    /// Those that it gives beside them to tasks of the template at this place of
+    /// [`Self::TEMPLATES`].
+    fn variables_of(&self, _template: usize) -> Vec<String> {
         Vec::new()
     }
 

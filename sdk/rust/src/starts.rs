@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 
 use crate::place::place;
 use crate::rows::Offer;
-use crate::turn::Demand;
+use crate::template::Template;
+use crate::turn::{Demand, Placement};
 use crate::work::{Work, room};
 
 /// Bytes that the variables of one launch may count in a turn.
 const VARIABLES: u64 = 6 << 10;
 const GENERATION_BITS: u32 = 10;
+/// Where the place of a template stands in a key: above workload and generation.
+const TEMPLATE_SHIFT: u32 = 46;
 /// From here on keys are of demand that one agent alone will do for.
 const PINNED: u64 = 1 << 52;
 
-/// The demand of one workload, by generation and the only agent that will do.
-pub(crate) type Wanted = BTreeMap<(u64, Option<u32>), Demand>;
+/// The demand of one workload, by generation, template and the only agent that will do.
+pub(crate) type Wanted = BTreeMap<(u64, u32, Option<u32>), Demand>;
 
 /// Gives keys to rows of demand.
 #[derive(Debug, Default)]
@@ -27,7 +30,8 @@ impl Keys {
     pub(crate) fn of(&mut self, row: &Demand) -> u64 {
         if row.agent.is_none() {
             let generation = row.generation & ((1 << GENERATION_BITS) - 1);
-            return row.workload << GENERATION_BITS | generation;
+            let template = u64::from(row.template) << TEMPLATE_SHIFT;
+            return template | row.workload << GENERATION_BITS | generation;
         }
         self.pinned += 1;
         PINNED | self.pinned
@@ -61,6 +65,15 @@ pub struct Unmet {
 /// Variables for the task of a slot.
 type Variables<'v> = &'v dyn Fn(u32) -> Vec<(&'v str, String)>;
 
+/// What tasks are made from.
+#[derive(Clone, Copy)]
+struct Source {
+    generation: u64,
+    template: u32,
+    placement: Placement,
+    may_have_volumes: bool,
+}
+
 impl Work<'_, '_> {
     /// Has tasks of a generation started in these slots, the most urgent first: launches where
     /// there are offers, and states demand for the others.
@@ -76,10 +89,39 @@ impl Work<'_, '_> {
         starts: &[Start],
         variables: Variables<'_>,
     ) -> Unmet {
+        let source = Source {
+            generation,
+            template: 0,
+            placement: self.template.placement,
+            may_have_volumes: self.template.has_volumes || generation != self.row.generation,
+        };
+        self.start_from(source, starts, variables)
+    }
+
+    /// The same for one of the templates that a kind [lists](crate::Spec::TEMPLATES): `template`
+    /// is what stands at `place` of that list in this generation.
+    pub fn start_listed(
+        &mut self,
+        generation: u64,
+        place: u32,
+        template: &Template,
+        starts: &[Start],
+        variables: Variables<'_>,
+    ) -> Unmet {
+        let source = Source {
+            generation,
+            template: place,
+            placement: template.placement,
+            may_have_volumes: template.has_volumes,
+        };
+        self.start_from(source, starts, variables)
+    }
+
+    fn start_from(&mut self, source: Source, starts: &[Start], variables: Variables<'_>) -> Unmet {
+        let (generation, template) = (source.generation, source.template);
         let mut unmet = Unmet::default();
-        let may_have_volumes = self.template.has_volumes || generation != self.row.generation;
-        let homes = match may_have_volumes && !starts.is_empty() {
-            true => self.turn.read.volumes(self.row.id, generation, 0),
+        let homes = match source.may_have_volumes && !starts.is_empty() {
+            true => self.turn.read.volumes(self.row.id, generation, template),
             false => BTreeMap::new(),
         };
         let mut by_agent: BTreeMap<Option<u32>, Vec<u32>> = BTreeMap::new();
@@ -94,7 +136,8 @@ impl Work<'_, '_> {
         }
         // An offer is taken for what it is, whichever instance has asked for it.
         let mut offers: BTreeMap<Option<u32>, Vec<Offer>> = BTreeMap::new();
-        let is_meant = |offer: &mut Offer| offer.generation == generation;
+        let is_meant =
+            |offer: &mut Offer| (offer.generation, offer.template) == (generation, template);
         for offer in self.offers.extract_if(.., is_meant) {
             let only = (offer.key & PINNED != 0).then_some(offer.agent);
             offers.entry(only).or_default().push(offer);
@@ -102,10 +145,10 @@ impl Work<'_, '_> {
         for (agent, mut slots) in by_agent {
             if let Some(offers) = offers.get_mut(&agent) {
                 unmet.had_offers = true;
-                let launched = self.launch(&slots, agent, offers, variables);
+                let launched = self.launch(source, &slots, agent, offers, variables);
                 slots.drain(..launched);
             }
-            self.want(generation, agent, slots.len());
+            self.want(source, agent, slots.len());
             unmet.slots.extend(slots);
         }
         self.offers.extend(offers.into_values().flatten());
@@ -115,6 +158,7 @@ impl Work<'_, '_> {
     /// Launches the first slots, as far as offers and the turn have room; returns how many.
     fn launch(
         &mut self,
+        source: Source,
         slots: &[u32],
         agent: Option<u32>,
         offers: &mut [Offer],
@@ -127,7 +171,7 @@ impl Work<'_, '_> {
                 *load.entry(task.agent).or_default() += 1;
             }
         }
-        let places = place(slots.len(), offers, &load, self.template.placement);
+        let places = place(slots.len(), offers, &load, source.placement);
         let mut launched = 0;
         for (slot, place) in slots.iter().zip(places) {
             let variables = variables(*slot);
@@ -139,26 +183,33 @@ impl Work<'_, '_> {
             let variables = variables.iter().map(|(name, it)| (*name, it.as_str()));
             let variables: Vec<(&str, &str)> = variables.collect();
             let (workload, generation) = (self.row.id, offer.generation);
-            self.turn
-                .launch_with(workload, generation, 0, *slot, offer, &variables);
+            self.turn.launch_with(
+                workload,
+                generation,
+                source.template,
+                *slot,
+                offer,
+                &variables,
+            );
             offer.count -= 1;
             launched += 1;
         }
         launched
     }
 
-    fn want(&mut self, generation: u64, agent: Option<u32>, count: usize) {
+    fn want(&mut self, source: Source, agent: Option<u32>, count: usize) {
         if count == 0 {
             return;
         }
-        let row = self.memo.demand.entry((generation, agent));
+        let (generation, template) = (source.generation, source.template);
+        let row = self.memo.demand.entry((generation, template, agent));
         let row = row.or_insert(Demand {
             key: 0,
             workload: self.row.id,
             generation,
-            template: 0,
+            template,
             count: 0,
-            placement: self.template.placement,
+            placement: source.placement,
             priority: 0,
             agent,
             choices: 0,

@@ -1,8 +1,15 @@
 //! What a specification says of its tasks, as far as it matters to whoever starts them.
 
+use serde::Deserialize;
 use serde_json::Value;
 
+use crate::quantity::{Span, duration_ms};
 use crate::turn::Placement;
+
+/// How long an agent goes on without a word of the kernel, and how long it may take to kill what
+/// has not ended within its grace; in ms.
+const LEASE: u64 = 10_000;
+const KILLING: u64 = 5000;
 
 /// What a scheduler needs to know of a task template. Fields that came later are left alone.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,6 +22,67 @@ pub struct Template {
     pub has_fixed_port: bool,
     /// What one task asks for, in messages: `0.5 cpus and 256Mi`.
     pub shape: String,
+}
+
+/// One of the templates that a kind [lists](crate::Spec::TEMPLATES). It stands in the type of the
+/// items as a field with `#[serde(flatten)]` and `#[schemars(skip)]`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "Value")]
+pub struct Listed {
+    /// What is known of every template.
+    pub template: Template,
+    /// Names what a task is made from: where it is the same, a task need not be replaced. It is
+    /// not the number in [`Task::template_id`](crate::Task::template_id).
+    pub content: u64,
+    /// The names of its ports, as they are written.
+    pub ports: Vec<String>,
+    /// The names of its volumes, sorted.
+    pub volumes: Vec<String>,
+    /// How long after its agent is unreachable a task has ended there; absent: it is not fenced.
+    pub fenced_after: Option<Span>,
+}
+
+impl From<Value> for Listed {
+    fn from(spec: Value) -> Self {
+        let text = |pointer: &str| spec.pointer(pointer).and_then(Value::as_str);
+        let names = |field: &str| -> Vec<String> {
+            let items = spec.get(field).and_then(Value::as_array).into_iter();
+            let names = items.flatten().filter_map(|it| it.get("name")?.as_str());
+            names.map(str::to_owned).collect()
+        };
+        let mut volumes = names("volumes");
+        volumes.sort();
+        let is_fenced = text("/unreachable/tasks") == Some("fence");
+        let grace = text("/stop/grace").and_then(duration_ms);
+        // Clocks of machines run at the same rate within a tenth.
+        let there = grace
+            .filter(|_| is_fenced)
+            .map(|it| it.saturating_add(LEASE));
+        Self {
+            template: read(&spec),
+            ports: names("ports"),
+            volumes,
+            fenced_after: there.map(|it| Span(it.saturating_add(it / 10 + KILLING))),
+            content: content(spec),
+        }
+    }
+}
+
+/// A hash (FNV-1a) of a template, without what changes under a running task.
+fn content(mut spec: Value) -> u64 {
+    let forget = |value: Option<&mut Value>, field: &str| {
+        value.and_then(Value::as_object_mut)?.remove(field)
+    };
+    forget(Some(&mut spec), "priority");
+    forget(spec.get_mut("placement"), "preferences");
+    forget(spec.get_mut("placement"), "strategy");
+    forget(spec.get_mut("unreachable"), "replaceAfter");
+    let volumes = spec.get_mut("volumes").and_then(Value::as_array_mut);
+    for volume in volumes.into_iter().flatten() {
+        forget(Some(volume), "size");
+    }
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    spec.to_string().bytes().fold(0xcbf2_9ce4_8422_2325, mix)
 }
 
 /// Reads the template that a normalised specification is.
@@ -60,5 +128,32 @@ pub fn read(spec: &Value) -> Template {
         has_volumes,
         has_fixed_port: !numbers.is_empty(),
         shape: format!("{cpus} cpus and {memory}{others}{ports}{limits}{volumes}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn listed(command: &str, size: &str, priority: i32) -> Listed {
+        Listed::from(json!({"run": {"command": command}, "priority": priority,
+            "volumes": [{"name": "data", "size": size, "path": "data"}],
+            "stop": {"grace": "10s"}, "unreachable": {"tasks": "fence"}}))
+    }
+
+    #[test]
+    fn what_changes_under_a_running_task_is_no_other_content() {
+        let content = listed("db", "1Gi", 0).content;
+        assert_eq!(listed("db", "2Gi", 5).content, content);
+        assert_ne!(listed("db2", "1Gi", 0).content, content);
+    }
+
+    #[test]
+    fn a_fence_has_closed_after_the_lease_and_the_grace_with_time_to_spare() {
+        assert_eq!(listed("db", "1Gi", 0).fenced_after, Some(Span(27_000)));
+        let kept = Listed::from(json!({"stop": {"grace": "10s"}}));
+        assert_eq!(kept.fenced_after, None);
     }
 }
