@@ -199,7 +199,7 @@ fn the_readme_names_both_commands() {
 /// The kinds in the box.
 fn kinds() -> Kinds {
     // Tests of the schedulers keep these files equal to what their components say.
-    let descriptions = ["service", "batch", "daemon"].map(|name| {
+    let descriptions = ["service", "batch", "daemon", "stateful"].map(|name| {
         let golden = read(format!("plugins/{name}/golden/description.json"));
         (name, serde_json::from_str::<Description>(&golden).unwrap())
     });
@@ -222,7 +222,7 @@ fn walk(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
 #[test]
 fn every_field_in_the_box_has_a_sentence_and_unknown_ones_are_refused_at_every_level() {
     let kinds = kinds();
-    for kind in ["Service", "Job", "CronJob", "Daemon"] {
+    for kind in ["Service", "Job", "CronJob", "Daemon", "Stateful"] {
         walk(kinds.schema(kind).unwrap(), kind, &mut |path, part| {
             // Agents name resources as they like; the reconciler refuses slips in known names.
             if part.get("properties").is_some() && !path.ends_with("/resources") {

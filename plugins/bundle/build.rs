@@ -8,13 +8,14 @@ use kelson_plugins_builder::build_component;
 
 /// The schedulers in the box: the name of each framework and the package that its component is made
 /// from.
-const SCHEDULERS: [(&str, &str); 3] = [
+const SCHEDULERS: [(&str, &str); 4] = [
     ("service", "kelson-plugin-service"),
     ("batch", "kelson-plugin-batch"),
     ("daemon", "kelson-plugin-daemon"),
+    ("stateful", "kelson-plugin-stateful"),
 ];
 /// What the schedulers are made from.
-const SOURCES: [&str; 11] = [
+const SOURCES: [&str; 13] = [
     "wit",
     "sdk/rust/src",
     "sdk/rust/Cargo.toml",
@@ -24,6 +25,8 @@ const SOURCES: [&str; 11] = [
     "plugins/batch/Cargo.toml",
     "plugins/daemon/src",
     "plugins/daemon/Cargo.toml",
+    "plugins/stateful/src",
+    "plugins/stateful/Cargo.toml",
     "Cargo.toml",
     "Cargo.lock",
 ];

@@ -264,7 +264,7 @@ impl World {
 #[test]
 fn the_descriptions_are_the_golden_ones() {
     let components = Components::new().unwrap();
-    for name in ["batch", "daemon"] {
+    for name in ["batch", "daemon", "stateful"] {
         let folder = format!("{}/../plugins/{name}/golden", env!("CARGO_MANIFEST_DIR"));
         let path = format!("{folder}/description.json");
         let (_, description) = described(&components, name);

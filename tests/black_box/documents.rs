@@ -356,6 +356,11 @@ fn every_command_of_the_page_about_daemons_works() {
     follow("docs/guides/daemons.md");
 }
 
+#[test]
+fn every_command_of_the_page_about_members_with_data_works() {
+    follow("docs/guides/stateful.md");
+}
+
 /// What `kelson ARGS --help` prints.
 fn help(args: &[&str]) -> String {
     let folder = tempfile::tempdir().unwrap();

@@ -31,6 +31,7 @@ mod renewal;
 mod restarts;
 mod servers;
 mod simulate;
+mod stateful;
 mod storm;
 mod upgrade;
 mod volumes;

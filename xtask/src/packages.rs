@@ -40,6 +40,18 @@ const SERVERS: &[Server] = &[
         program: "usr/sbin/nginx",
         check: "-v",
     },
+    Server {
+        name: "postgresql",
+        // The last two are what its clients want beside the libraries of the server.
+        packages: &[
+            "postgresql-15",
+            "postgresql-client-15",
+            "libpq5",
+            "libreadline8",
+        ],
+        program: "usr/lib/postgresql/15/bin/postgres",
+        check: "--version",
+    },
 ];
 
 /// Unpacks what is not there yet. What cannot be had is said; in CI it is an error.

@@ -116,7 +116,8 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
 /// The kind that is nearest to what another system's kind does.
 pub(crate) fn of_kind(kind: &str) -> Option<&'static str> {
     match kind {
-        "Deployment" | "StatefulSet" | "ReplicaSet" | "Pod" => Some("Service"),
+        "Deployment" | "ReplicaSet" | "Pod" => Some("Service"),
+        "StatefulSet" => Some("Stateful"),
         "DaemonSet" => Some("Daemon"),
         _ => None,
     }

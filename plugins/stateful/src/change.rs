@@ -1,0 +1,81 @@
+//! From one generation to the next: what cannot change, and what begins where it can.
+
+use crate::ledger::{Ledger, RunState};
+use crate::look::Look;
+use crate::plans::{DEPLOY, RECOVER, UPDATE};
+use crate::spec::{Goal, Stateful, TaskType};
+
+/// Why the members of one specification cannot go on under another.
+pub(crate) fn refusal(old: &Stateful, new: &Stateful, ledger: &Ledger) -> Option<String> {
+    for (place, group) in old.groups.iter().enumerate() {
+        let name = &group.name;
+        let Some(next) = new.groups.get(place).filter(|it| it.name == *name) else {
+            return Some(format!(
+                "group {name} cannot be renamed, moved or removed, since its place says whose \
+                 volumes are whose; it can have count 0"
+            ));
+        };
+        if next.primary.is_some() != group.primary.is_some() {
+            return Some(format!("whether group {name} has a primary cannot change"));
+        }
+        if new.volumes(name) != old.volumes(name) {
+            return Some(format!(
+                "the names of the volumes of group {name} cannot change: others would be empty"
+            ));
+        }
+        let primary = ledger.leads.get(name).and_then(|lead| lead.primary);
+        if let Some(slot) = primary.filter(|slot| next.count > 0 && !new.wants(*slot)) {
+            let member = old.member(slot);
+            return Some(format!(
+                "{member} is the primary, and cannot be removed before another is promoted"
+            ));
+        }
+    }
+    old.tasks.iter().find_map(|task| of_task(task, new))
+}
+
+fn of_task(old: &TaskType, new: &Stateful) -> Option<String> {
+    let what = match new.task(&old.group, &old.name) {
+        Some(next) if next.goal != old.goal => "cannot get another goal",
+        Some(next) if next.has_volumes() != old.has_volumes() => "cannot take or leave volumes",
+        None if old.goal == Goal::Running && old.has_volumes() => {
+            "has the volumes, and cannot be renamed or removed"
+        }
+        Some(_) | None => return None,
+    };
+    Some(format!("task {} of group {} {what}", old.name, old.group))
+}
+
+impl Look<'_, '_, '_> {
+    /// Puts a generation in force. The plans that bring members to it begin anew.
+    pub(crate) fn accept(&mut self, generation: u64) {
+        let (ledger, plans) = (&mut self.ledger, self.plans);
+        let is_first = std::mem::replace(&mut ledger.generation, generation) == 0;
+        // The kernel keeps the good one, however many are refused after it.
+        let workload = self.work.row.id;
+        self.work.turn.set_good_generation(workload, generation);
+        let plan = |name: &str| plans.iter().find(|plan| plan.name == name);
+        ledger.runs.retain(|name, _| plan(name).is_some());
+        for (name, run) in &mut ledger.runs {
+            if run.is_under_way() && [DEPLOY, RECOVER].contains(&name.as_str()) {
+                run.turn_to(RunState::UnderWay);
+            }
+            let is_there = |phase: &str| plan(name).is_some_and(|it| it.phase(phase).is_some());
+            run.phases.retain(|phase, _| is_there(phase));
+        }
+        if !is_first {
+            ledger.run(UPDATE).turn_to(RunState::UnderWay);
+        }
+        for member in ledger.members.values_mut() {
+            member.step = member.step.take().and_then(|mut step| {
+                if plan(&step.plan)?.renews(step.phase(plans)?) {
+                    // What is on its way to its end is not broken off for this.
+                    let awaited = member.tasks.get(step.awaited.as_ref()?)?;
+                    awaited.launched.as_ref()?;
+                    step.next = 0;
+                }
+                Some(step)
+            });
+        }
+    }
+}

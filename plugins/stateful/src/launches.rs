@@ -1,0 +1,205 @@
+//! Starts the tasks that are due, and tells each who it is, and where the others are.
+
+use std::collections::BTreeMap;
+
+use kelson_sdk::Start;
+
+use crate::ledger::{Launched, Member, Version};
+use crate::look::{Look, ROWS_OF_A_SPEC};
+use crate::plans::{self, Role};
+use crate::spec::{Goal, SLOTS_OF_A_GROUP, Stateful, TaskType};
+
+/// Bytes of the parameters of a run, names included.
+pub(crate) const PARAMETER_BYTES: usize = 1024;
+/// Bytes of the addresses that a task is given: what a launch may give, without the parameters and
+/// what says who the task is.
+const ADDRESS_BYTES: usize = 4096 - PARAMETER_BYTES - 128;
+
+const MEMBER: &str = "MEMBER";
+const ORDINAL: &str = "ORDINAL";
+const ROLE: &str = "ROLE";
+const EPOCH: &str = "PRIMARY_EPOCH";
+const HOST: &str = "PRIMARY_HOST";
+
+/// A task of a member that is to start.
+pub(crate) struct Due<'l> {
+    pub(crate) slot: u32,
+    pub(crate) task: &'l TaskType,
+    /// Absent: the one that is in force.
+    pub(crate) generation: Option<u64>,
+    /// The machine of its member, where that has one.
+    pub(crate) agent: Option<u32>,
+}
+
+/// The name of a variable: `PEERS_NAME_RPC` of `name:rpc`.
+fn variable(prefix: &str, name: &str) -> String {
+    format!("{prefix}_{}", name.to_uppercase().replace(['-', ':'], "_"))
+}
+
+/// Whether Kelson or this scheduler gives a variable of this name.
+pub(crate) fn is_taken(name: &str) -> bool {
+    let mut prefixes = ["PRIMARY_", "PEERS_", "PORT_", "KELSON_"].into_iter();
+    [MEMBER, ORDINAL, ROLE, "HOST", "PORT"].contains(&name)
+        || prefixes.any(|it| name.starts_with(it))
+}
+
+/// The variables that a task can count on.
+pub(crate) fn names(spec: &Stateful, task: &TaskType) -> Vec<String> {
+    let mut names = [MEMBER, ORDINAL].map(str::to_owned).to_vec();
+    names.extend(task.peers.iter().map(|peers| variable("PEERS", peers)));
+    if (spec.group(&task.group)).is_some_and(|group| group.primary.is_some()) {
+        names.extend([ROLE, EPOCH, HOST].map(str::to_owned));
+        let ports = (spec.server(&task.group).into_iter()).flat_map(|it| &it.listed.ports);
+        names.extend(ports.map(|port| variable("PRIMARY_PORT", port)));
+    }
+    let mut plans = plans::all(spec);
+    plans.retain(|plan| task.goal != Goal::Running && plan.names(task));
+    for parameter in plans.iter().take(1).flat_map(|plan| &plan.parameters) {
+        let mut lists = plans.iter().map(|plan| &plan.parameters);
+        if lists.all(|list| list.iter().any(|it| it.name == parameter.name)) {
+            names.push(parameter.name.clone());
+        }
+    }
+    names
+}
+
+/// All places at which a task is reached, as one text that changes when one of them does.
+pub(crate) fn address(launched: &Launched) -> String {
+    let endpoints = &launched.seen.endpoints;
+    let host = endpoints.first().map(|it| it.address.clone());
+    let ports = endpoints.iter().map(|it| format!(":{}", it.port));
+    host.into_iter().chain(ports).collect()
+}
+
+/// Where a member is: its host, or host and port of the task that has a port. Empty where it has
+/// no such place.
+fn place_of(member: &Member, port: Option<&str>) -> String {
+    let Some(port) = port else {
+        return member.host.clone();
+    };
+    let mut endpoints = member.launched().flat_map(|it| &it.seen.endpoints);
+    let endpoint = endpoints.find(|it| it.name == port);
+    endpoint.map_or_else(String::new, |it| format!("{}:{}", it.address, it.port))
+}
+
+impl Look<'_, '_, '_> {
+    pub(crate) fn launch(&mut self, due: &[Due<'_>]) {
+        let in_force = self.ledger.generation;
+        let mut older: BTreeMap<u64, Option<Stateful>> = BTreeMap::new();
+        let mut alike: BTreeMap<(u64, &str, &str), Vec<Start>> = BTreeMap::new();
+        for due in due {
+            let is_kept = |generation: &u64| {
+                let read = || {
+                    self.work.spend(ROWS_OF_A_SPEC);
+                    Stateful::of(self.work.turn.read, self.work.row.id, *generation)
+                };
+                *generation != in_force && older.entry(*generation).or_insert_with(read).is_some()
+            };
+            let generation = due.generation.filter(is_kept).unwrap_or(in_force);
+            let starts = alike.entry((generation, &due.task.group, &due.task.name));
+            let (slot, agent) = (due.slot, due.agent);
+            starts.or_default().push(Start { slot, agent });
+        }
+        for ((generation, group, name), starts) in alike {
+            let spec = older.get(&generation).and_then(Option::as_ref);
+            if let Some((task, place)) = spec.unwrap_or(self.spec).placed(group, name) {
+                self.start(generation, task, place, &starts);
+            }
+        }
+    }
+
+    /// Starts one version of one task in some members, as far as there is room.
+    fn start(&mut self, generation: u64, task: &TaskType, place: u32, starts: &[Start]) {
+        let addresses = self.addresses(task);
+        let bytes = addresses.iter().map(|(name, it)| name.len() + it.len());
+        if bytes.sum::<usize>() > ADDRESS_BYTES {
+            let wait = format!(
+                "fewer peers: {} is told {ADDRESS_BYTES} bytes at most",
+                task.name
+            );
+            let waits = starts.iter().map(|start| (start.slot, wait.clone()));
+            return self.waits.extend(waits);
+        }
+        let (spec, ledger) = (self.spec, &self.ledger);
+        let variables = |slot: u32| {
+            let ordinal = (slot % SLOTS_OF_A_GROUP).to_string();
+            let mut all = vec![(MEMBER, spec.member(slot)), (ORDINAL, ordinal)];
+            all.extend((ledger.role(spec, slot)).map(|role| (ROLE, role.word().to_owned())));
+            let step = ledger.members.get(&slot).and_then(|it| it.step.as_ref());
+            let run = step.and_then(|step| ledger.runs.get(&step.plan));
+            let run = run.filter(|_| task.goal != Goal::Running);
+            let others = run.into_iter().flat_map(|run| &run.parameters);
+            let others = others.chain(&addresses);
+            all.extend(others.map(|(name, value)| (name.as_str(), value.clone())));
+            all
+        };
+        let template = &task.listed.template;
+        let unmet = (self.work).start_listed(generation, place, template, starts, &variables);
+        for start in starts {
+            if unmet.slots.contains(&start.slot) {
+                let there = start.agent.map_or("", |_| " on its machine");
+                let wait = format!("{}{there}", template.shape);
+                self.waits.insert(start.slot, wait);
+            } else {
+                self.note_launch(generation, task, place, start.slot);
+            }
+        }
+    }
+
+    /// What all tasks of one name are told of others.
+    fn addresses(&self, task: &TaskType) -> BTreeMap<String, String> {
+        let mut all = BTreeMap::new();
+        for peers in &task.peers {
+            let parts = peers.split_once(':');
+            let (group, port) = parts.map_or((peers.as_str(), None), |(it, port)| (it, Some(port)));
+            let members = self.ledger.members.range(self.spec.slots(group));
+            let places: Vec<String> = members.map(|(_, it)| place_of(it, port)).collect();
+            all.insert(variable("PEERS", peers), places.join(","));
+        }
+        if let Some(lead) = self.ledger.leads.get(&task.group) {
+            // One that is removed and comes back counts anew, and its data remember.
+            let epoch = format!("{}.{}", self.work.row.id, lead.epoch);
+            all.insert(EPOCH.to_owned(), epoch);
+            let server = self.ledger.primary_server(self.spec, &task.group);
+            let endpoints = server.map_or(&[][..], |it| &it.seen.endpoints);
+            let host = endpoints.first().map(|it| it.address.clone());
+            all.insert(HOST.to_owned(), host.unwrap_or_default());
+            for port in (self.spec.server(&task.group).iter()).flat_map(|it| &it.listed.ports) {
+                let number = endpoints.iter().find(|it| it.name == *port);
+                let number = number.map(|it| it.port.to_string()).unwrap_or_default();
+                all.insert(variable("PRIMARY_PORT", port), number);
+            }
+        }
+        all
+    }
+
+    fn note_launch(&mut self, generation: u64, task: &TaskType, place: u32, slot: u32) {
+        let version = Version {
+            generation,
+            content: task.listed.content,
+        };
+        let is_follower = self.ledger.role(self.spec, slot) == Some(Role::Follower);
+        let primary = self.ledger.primary_server(self.spec, &task.group);
+        let launched = Launched {
+            version,
+            template: place,
+            epoch: self.ledger.epoch(&task.group),
+            follows: (primary.filter(|_| is_follower).map(address)).unwrap_or_default(),
+            fenced_after: task.listed.fenced_after,
+            ..Launched::default()
+        };
+        let Some(member) = self.ledger.members.get_mut(&slot) else {
+            return;
+        };
+        member.is_lost = false;
+        // It may throw its data away, to copy those of the primary.
+        member.is_in_sync &= !task.has_volumes();
+        let record = member.tasks.entry(task.name.clone()).or_default();
+        record.launched = Some(launched);
+        if task.goal == Goal::Running {
+            record.wanted = Some(version);
+        } else if let Some(step) = &mut member.step {
+            (step.awaited, step.has_succeeded) = (Some(task.name.clone()), false);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Plans as a manifest says them, and the three that every Stateful has.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::spec::{Goal, NAME, Stateful, TaskType};
+
+/// The plan for members that are new.
+pub(crate) const DEPLOY: &str = "deploy";
+/// The plan for members whose tasks have changed.
+pub(crate) const UPDATE: &str = "update";
+/// The plan for members that have lost their data, and for groups that have lost their primary.
+pub(crate) const RECOVER: &str = "recover";
+
+#[derive(Clone, Default, Deserialize, JsonSchema)]
+pub(crate) struct Plan {
+    /// deploy is for new members, update for those whose tasks have changed, and recover for those
+    /// that have lost their data; any other is started by hand.
+    #[schemars(regex(pattern = NAME))]
+    pub(crate) name: String,
+    /// Whether its phases come one after the other, or at once.
+    #[serde(default)]
+    pub(crate) strategy: Strategy,
+    /// What is said as it is started. Its tasks that run to an end get them as variables.
+    #[serde(default)]
+    #[schemars(length(max = 8))]
+    pub(crate) parameters: Vec<Parameter>,
+    /// Its phases. Each has a step for each of its members.
+    #[schemars(length(min = 1, max = 16))]
+    pub(crate) phases: Vec<Phase>,
+}
+
+#[derive(Clone, Deserialize, JsonSchema)]
+pub(crate) struct Parameter {
+    /// The name of the variable.
+    #[schemars(regex(pattern = "^[A-Z][A-Z0-9_]{0,31}$"))]
+    pub(crate) name: String,
+    /// Its value where none is said; without one it has to be said.
+    #[schemars(length(max = 256))]
+    pub(crate) default: Option<String>,
+}
+
+#[derive(Clone, Default, Deserialize, JsonSchema)]
+pub(crate) struct Phase {
+    /// Tells it from the other phases of its plan.
+    #[schemars(regex(pattern = NAME))]
+    pub(crate) name: String,
+    /// The group whose members it is for.
+    pub(crate) group: String,
+    /// Only for the members with these numbers.
+    #[schemars(length(min = 1, max = 100))]
+    pub(crate) only: Option<Vec<u32>>,
+    /// Only for the primary, or for its followers.
+    pub(crate) role: Option<Role>,
+    /// What a step does: these tasks of its member reach their goals, one after the other.
+    #[schemars(length(min = 1, max = 16))]
+    pub(crate) tasks: Vec<String>,
+    /// Whether its steps come one after the other, or at once.
+    #[serde(default)]
+    pub(crate) strategy: Strategy,
+    /// Where it waits for a person to say continue: before its first step, or after it.
+    pub(crate) gate: Option<Gate>,
+    /// In recover: its step makes a follower the primary, once the old one has ended, is fenced or
+    /// gone; its tasks are those of the new one.
+    #[serde(default)]
+    pub(crate) promote: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Strategy {
+    #[default]
+    Serial,
+    Parallel,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Gate {
+    Before,
+    AfterFirst,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Role {
+    Primary,
+    Follower,
+}
+
+impl Role {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Primary => "primary",
+            Self::Follower => "follower",
+        }
+    }
+}
+
+impl Plan {
+    pub(crate) fn is_by_hand(&self) -> bool {
+        ![DEPLOY, UPDATE, RECOVER].contains(&self.name.as_str())
+    }
+
+    /// Whether the steps of a phase bring tasks to their newest version, and leave out those that
+    /// have reached their goal in it.
+    pub(crate) fn renews(&self, phase: &Phase) -> bool {
+        !self.is_by_hand() && !phase.promote
+    }
+
+    pub(crate) fn phase(&self, name: &str) -> Option<&Phase> {
+        self.phases.iter().find(|phase| phase.name == name)
+    }
+
+    pub(crate) fn names(&self, task: &TaskType) -> bool {
+        let mut phases = self.phases.iter();
+        phases.any(|phase| phase.group == task.group && phase.tasks.contains(&task.name))
+    }
+
+    /// Adds those of some phases of `deploy` for whose groups it has none.
+    fn fill(&mut self, phases: impl Iterator<Item = Phase>) {
+        let own = self.phases.clone();
+        let is_missing = |it: &Phase| own.iter().all(|own| own.promote || own.group != it.group);
+        for mut phase in phases.filter(is_missing) {
+            if self.phase(&phase.name).is_some() {
+                phase.name = format!("{DEPLOY}.{}", phase.name);
+            }
+            self.phases.push(phase);
+        }
+    }
+}
+
+/// All plans of a specification, the most urgent first.
+pub(crate) fn all(spec: &Stateful) -> Vec<Plan> {
+    let deploy = deploy(spec);
+    let (recover, update) = (recover(spec, &deploy), update(spec, &deploy));
+    let others = spec.plans.iter().filter(|plan| plan.is_by_hand()).cloned();
+    let own = [recover, deploy, update];
+    own.into_iter().chain(others).collect()
+}
+
+/// A plan as it is written; without phases where it is not.
+fn written(spec: &Stateful, name: &str) -> Plan {
+    let plan = spec.plans.iter().find(|plan| plan.name == name);
+    plan.cloned().unwrap_or_else(|| Plan {
+        name: name.to_owned(),
+        ..Plan::default()
+    })
+}
+
+/// Where it says nothing of a group: member by member, all tasks but those of other plans.
+fn deploy(spec: &Stateful) -> Plan {
+    let is_meant = |task: &&TaskType| {
+        task.goal == Goal::Running || !spec.plans.iter().any(|plan| plan.names(task))
+    };
+    let phases = spec.groups.iter().map(|group| {
+        let tasks = spec.tasks_of(&group.name).filter(is_meant);
+        Phase {
+            name: group.name.clone(),
+            group: group.name.clone(),
+            tasks: tasks.map(|task| task.name.clone()).collect(),
+            ..Phase::default()
+        }
+    });
+    let mut plan = written(spec, DEPLOY);
+    plan.fill(phases);
+    plan
+}
+
+/// Where it says nothing of a group: as `deploy`, but never two members at once, and without what
+/// is run once, which may be meant for a member without data.
+fn update(spec: &Stateful, deploy: &Plan) -> Plan {
+    let phases = deploy.phases.iter().cloned().map(|mut phase| {
+        let goal = |name: &str| spec.task(&phase.group, name).map(|task| task.goal);
+        phase.tasks.retain(|name| goal(name) != Some(Goal::Once));
+        phase.strategy = Strategy::Serial;
+        phase
+    });
+    let mut plan = written(spec, UPDATE);
+    plan.fill(phases.filter(|phase| !phase.tasks.is_empty()));
+    plan
+}
+
+/// Where it says nothing of a group: its primary is replaced at once, and members begin as in
+/// `deploy`, without gates.
+fn recover(spec: &Stateful, deploy: &Plan) -> Plan {
+    let mut plan = written(spec, RECOVER);
+    for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
+        if promotion(&plan, &group.name).is_none() {
+            let server = spec.server(&group.name).map(|task| task.name.clone());
+            let phase = Phase {
+                name: format!("promote.{}", group.name),
+                group: group.name.clone(),
+                tasks: server.into_iter().collect(),
+                promote: true,
+                ..Phase::default()
+            };
+            plan.phases.insert(0, phase);
+        }
+    }
+    let phases = deploy.phases.iter().cloned();
+    plan.fill(phases.map(|it| Phase { gate: None, ..it }));
+    plan
+}
+
+/// The phase of `recover` that gives a group another primary.
+pub(crate) fn promotion<'p>(recover: &'p Plan, group: &str) -> Option<&'p Phase> {
+    let mut phases = recover.phases.iter();
+    phases.find(|phase| phase.promote && phase.group == group)
+}

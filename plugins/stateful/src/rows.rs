@@ -1,0 +1,143 @@
+//! From the rows to the ledger: how the tasks do that were launched, and what came of those that
+//! have ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use kelson_sdk::{Check, Endpoint, KillReason, Span, Task, TaskState, Work};
+
+use crate::ledger::{Ending, Failed, Launched, Record, Seen};
+use crate::look::Look;
+use crate::spec::{Goal, TaskType};
+
+/// After a healthy life of this many ms a failure is the first of a new row.
+const STEADY: u64 = 60_000;
+/// How many characters are kept of how a task ended.
+const LONGEST_END: usize = 100;
+
+impl Look<'_, '_, '_> {
+    pub(crate) fn read_rows(&mut self) {
+        self.read_homes();
+        let (spec, work) = (self.spec, &mut *self.work);
+        let rows = Rc::clone(&work.tasks);
+        let there = rows.iter().filter(|row| !row.state.is_terminal());
+        let there: Vec<u64> = there.map(|row| row.id).collect();
+        let mut endpoints: BTreeMap<u64, Vec<Endpoint>> = BTreeMap::new();
+        for endpoint in work.turn.read.endpoints(&there) {
+            endpoints.entry(endpoint.task).or_default().push(endpoint);
+        }
+        let mut known = BTreeSet::new();
+        for (slot, member) in &mut self.ledger.members {
+            let group = spec.group_of(*slot).map_or("", |group| &group.name);
+            for (name, record) in &mut member.tasks {
+                let Some(launched) = &mut record.launched else {
+                    continue;
+                };
+                let source = (launched.version.generation, launched.template);
+                let own = work.cluster.tasks_in(work.row.id, *slot);
+                let own = own.filter(|row| (row.generation, row.template) == source);
+                let Some(row) = own.last() else {
+                    // The kernel keeps only the last few of a slot that have ended.
+                    record.launched = None;
+                    continue;
+                };
+                known.insert(row.id);
+                let task = spec.task(group, name);
+                let has_run = matches!(row.state, TaskState::Running | TaskState::Finished);
+                member.has_data |= has_run && task.is_some_and(TaskType::has_volumes);
+                let is_kept = task.is_some_and(|task| task.goal == Goal::Running);
+                if !row.state.is_terminal() {
+                    see(launched, row, spec.min_healthy_time, work);
+                    launched.seen.endpoints = endpoints.remove(&row.id).unwrap_or_default();
+                    if let Some(endpoint) = launched.seen.endpoints.first() {
+                        member.host.clone_from(&endpoint.address);
+                    }
+                    let content = launched.version.content;
+                    let is_wanted = record.wanted.is_some_and(|it| it.content == content);
+                    if is_wanted && launched.seen.is_proved {
+                        record.reached = Some(content);
+                    }
+                } else if work.forget(row.id) {
+                    member.is_lost |= row.state == TaskState::Lost;
+                    let has_succeeded = count(record, row, is_kept, work);
+                    let step = member.step.as_mut();
+                    if let Some(step) = step.filter(|it| it.awaited.as_ref() == Some(name)) {
+                        step.has_succeeded = has_succeeded;
+                    }
+                }
+            }
+        }
+        for row in rows.iter().filter(|row| !known.contains(&row.id)) {
+            self.strays.insert(row.slot);
+            if row.state.is_terminal() {
+                work.forget(row.id);
+            } else if row.is_live() {
+                work.kill(row.id, KillReason::Replaced);
+            }
+        }
+    }
+
+    fn read_homes(&mut self) {
+        let (read, workload) = (self.work.turn.read, self.work.row.id);
+        for group in &self.spec.groups {
+            let tasks = self.spec.tasks.iter().zip(0..);
+            let tasks = tasks.filter(|(task, _)| task.group == group.name && task.has_volumes());
+            if let Some((_, place)) = tasks.min_by_key(|(task, _)| task.goal != Goal::Running) {
+                let homes = read.volumes(workload, self.ledger.generation, place);
+                let own = homes.range(self.spec.all_slots(&group.name));
+                self.homes.extend(own);
+            }
+        }
+    }
+}
+
+/// Takes the row of a task that has not ended.
+fn see(launched: &mut Launched, row: &Task, min_healthy_time: Span, work: &mut Work<'_, '_>) {
+    let cluster = work.cluster;
+    let is_reachable = cluster.is_reachable(row.agent);
+    let is_working = is_reachable && row.is_live() && row.is_working();
+    let healthy_since = row.healthy_since.filter(|_| is_working);
+    let silent = cluster.agent(row.agent).filter(|_| !is_reachable);
+    let fence = launched.fenced_after.zip(silent);
+    launched.task = Some(row.id);
+    launched.seen = Seen {
+        agent: Some(row.agent),
+        is_live: row.is_live(),
+        is_working,
+        is_proved: healthy_since.is_some_and(|since| work.has_passed(min_healthy_time, since)),
+        is_unreachable: !is_reachable,
+        is_fenced_off: fence.is_some_and(|(span, agent)| work.has_passed(span, agent.since)),
+        has_to_move: row.deadline.is_some() || cluster.is_draining(row.agent),
+        endpoints: Vec::new(),
+    };
+    if is_reachable && row.health == Check::Unhealthy {
+        launched.end(Ending::Unhealthy);
+    }
+}
+
+/// Counts the end of a task; returns whether that has reached its goal by it. The kernel's count of
+/// attempts will not do: it is of a slot, which has several tasks here.
+fn count(record: &mut Record, row: &Task, is_kept: bool, work: &Work<'_, '_>) -> bool {
+    let Some(launched) = record.launched.take() else {
+        return false;
+    };
+    let (content, before) = (launched.version.content, record.failed.take());
+    if !is_kept && row.state == TaskState::Finished {
+        record.reached = Some(content);
+        return true;
+    }
+    let is_by_order = row.is_stop_asked && launched.ending != Some(Ending::Unhealthy);
+    if !is_by_order && !row.is_agent_lost {
+        let lived = |since: u64| row.state_since.saturating_sub(since);
+        let was_steady = is_kept && row.healthy_since.is_some_and(|it| lived(it) >= STEADY);
+        let before = before.filter(|it| it.content == content && !was_steady);
+        let how = work.turn.read.end_of(row.id).unwrap_or_default();
+        record.failed = Some(Failed {
+            times: before.map_or(0, |it| it.times).saturating_add(1),
+            at: row.state_since,
+            content,
+            how: how.chars().take(LONGEST_END).collect(),
+        });
+    }
+    false
+}

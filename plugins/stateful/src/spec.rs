@@ -1,0 +1,228 @@
+//! The manifest of a Stateful: groups of members, and the tasks that they run.
+
+use std::ops::Range;
+
+use kelson_sdk::serde_json::{Value, json};
+use kelson_sdk::template::Listed;
+use kelson_sdk::{Backoff, Call, Problem, Reads, Span, Spec, Turn, Work, Workload};
+use schemars::{JsonSchema, Schema};
+use serde::{Deserialize, Serialize};
+
+use crate::plans::Plan;
+use crate::{answers, launches, ledger, look, validate, verbs};
+
+/// What groups, tasks, plans and phases are called.
+pub(crate) const NAME: &str = "^[a-z][a-z0-9-]{0,23}$";
+/// How many slots each group has: those of the second begin at 100.
+pub(crate) const SLOTS_OF_A_GROUP: u32 = 100;
+
+/// Runs members that have a name and data of their own, and starts, changes and replaces them in
+/// the order of its plans.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Stateful {
+    /// The groups of members that are alike. A group keeps its place in this list.
+    #[schemars(length(min = 1, max = 8))]
+    pub(crate) groups: Vec<Group>,
+    /// The tasks that members run.
+    #[schemars(length(min = 1, max = 32))]
+    pub(crate) tasks: Vec<TaskType>,
+    /// In which order things are done. deploy, update and recover begin by themselves, and need not
+    /// be written; all others are started by hand.
+    #[serde(default)]
+    #[schemars(length(max = 8))]
+    pub(crate) plans: Vec<Plan>,
+    /// How long a task must be healthy and ready before its step goes on.
+    #[serde(default = "five_seconds")]
+    pub(crate) min_healthy_time: Span,
+    /// How a task that failed is tried again.
+    #[serde(default)]
+    pub(crate) restart: Restart,
+}
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Restart {
+    #[serde(default)]
+    pub(crate) backoff: Backoff,
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(crate) struct Group {
+    /// Its members are called NAME-0, NAME-1 and so on.
+    #[schemars(regex(pattern = NAME))]
+    pub(crate) name: String,
+    /// How many members it has. Where it had more, the highest go first, one at a time.
+    #[serde(default = "one")]
+    #[schemars(range(max = 100))]
+    pub(crate) count: u32,
+    /// One member is the primary, at first NAME-0, and the others follow it. The group's first task
+    /// with the goal running is its server.
+    pub(crate) primary: Option<Primary>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Primary {
+    /// How long a server that has ended is tried again before a follower is promoted. One that is
+    /// fenced or gone is not waited for.
+    #[serde(default = "ten_seconds")]
+    pub(crate) fail_over_after: Span,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(transform = wait_without_end)]
+pub(crate) struct TaskType {
+    /// Tells it from the other tasks of its group.
+    #[schemars(regex(pattern = NAME))]
+    pub(crate) name: String,
+    /// The group whose members run it. All tasks of a member are on one machine.
+    pub(crate) group: String,
+    /// It is kept running; or it runs to its end for each version of it (finish), or once for the
+    /// data of its member (once).
+    #[serde(default)]
+    pub(crate) goal: Goal,
+    /// Whose addresses it is given as it starts: GROUP for the hosts in PEERS_<GROUP>, GROUP:PORT
+    /// for hosts with ports in PEERS_<GROUP>_<PORT>.
+    #[serde(default)]
+    #[schemars(length(max = 8))]
+    pub(crate) peers: Vec<String>,
+    #[serde(flatten)]
+    #[schemars(skip)]
+    pub(crate) listed: Listed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Goal {
+    #[default]
+    Running,
+    Finish,
+    Once,
+}
+
+fn one() -> u32 {
+    1
+}
+
+fn five_seconds() -> Span {
+    Span(5000)
+}
+
+fn ten_seconds() -> Span {
+    Span(10_000)
+}
+
+/// Gives the template another default: a task that is taken for lost may still run.
+fn wait_without_end(schema: &mut Schema) {
+    if let Some(Value::Object(fields)) = schema.get_mut("properties") {
+        let never = json!({"properties": {"replaceAfter": {"default": "never"}}});
+        fields.insert("unreachable".to_owned(), never);
+    }
+}
+
+impl TaskType {
+    pub(crate) fn has_volumes(&self) -> bool {
+        !self.listed.volumes.is_empty()
+    }
+
+    /// Whether it needs the volumes for a while, which the task that is kept running has to leave.
+    pub(crate) fn borrows_volumes(&self) -> bool {
+        self.goal != Goal::Running && self.has_volumes()
+    }
+}
+
+impl Stateful {
+    /// The specification of a generation, where that is still kept.
+    pub(crate) fn of(read: Reads<'_>, workload: u64, generation: u64) -> Option<Self> {
+        Self::deserialize(read.spec(workload, generation)?).ok()
+    }
+
+    pub(crate) fn group(&self, name: &str) -> Option<&Group> {
+        self.groups.iter().find(|group| group.name == name)
+    }
+
+    pub(crate) fn group_of(&self, slot: u32) -> Option<&Group> {
+        let place = usize::try_from(slot / SLOTS_OF_A_GROUP).ok()?;
+        self.groups.get(place)
+    }
+
+    /// The slots of the members that a group is to have.
+    pub(crate) fn slots(&self, group: &str) -> Range<u32> {
+        let mut groups = self.groups.iter().zip(0..);
+        let found = groups.find(|(it, _)| it.name == group);
+        found.map_or(0..0, |(group, place)| {
+            let first = place * SLOTS_OF_A_GROUP;
+            first..first + group.count
+        })
+    }
+
+    /// All slots that a group may ever have.
+    pub(crate) fn all_slots(&self, group: &str) -> Range<u32> {
+        let first = self.slots(group).start;
+        first..first + SLOTS_OF_A_GROUP
+    }
+
+    pub(crate) fn wants(&self, slot: u32) -> bool {
+        let group = self.group_of(slot);
+        group.is_some_and(|group| slot % SLOTS_OF_A_GROUP < group.count)
+    }
+
+    /// What the member in a slot is called: `data-2`.
+    pub(crate) fn member(&self, slot: u32) -> String {
+        let group = self.group_of(slot).map_or("", |group| &group.name);
+        format!("{group}-{}", slot % SLOTS_OF_A_GROUP)
+    }
+
+    pub(crate) fn tasks_of(&self, group: &str) -> impl Iterator<Item = &TaskType> {
+        self.tasks.iter().filter(move |task| task.group == group)
+    }
+
+    pub(crate) fn task(&self, group: &str, name: &str) -> Option<&TaskType> {
+        self.placed(group, name).map(|(task, _)| task)
+    }
+
+    /// A task with the place of its template.
+    pub(crate) fn placed(&self, group: &str, name: &str) -> Option<(&TaskType, u32)> {
+        let mut tasks = self.tasks.iter().zip(0..);
+        tasks.find(|(task, _)| task.group == group && task.name == name)
+    }
+
+    /// The first task of a group that is kept running.
+    pub(crate) fn server(&self, group: &str) -> Option<&TaskType> {
+        let mut tasks = self.tasks.iter();
+        tasks.find(|task| task.group == group && task.goal == Goal::Running)
+    }
+
+    /// The names of the volumes that each member of a group has.
+    pub(crate) fn volumes(&self, group: &str) -> &[String] {
+        let mut tasks = self.tasks.iter();
+        let first = tasks.find(|task| task.group == group && task.has_volumes());
+        first.map_or(&[], |task| &task.listed.volumes)
+    }
+}
+
+impl Spec for Stateful {
+    const TEMPLATES: Option<&'static str> = Some("tasks");
+    const KEPT_BYTES: u64 = ledger::MOST_BYTES;
+
+    fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        look::tend(self, work)
+    }
+
+    fn problems(&self, whole: &Value) -> Vec<Problem> {
+        validate::problems(self, whole)
+    }
+
+    fn variables_of(&self, template: usize) -> Vec<String> {
+        let task = self.tasks.get(template);
+        task.map_or_else(Vec::new, |task| launches::names(self, task))
+    }
+
+    fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
+        verbs::call(row, turn, call)
+    }
+
+    fn query(&self, row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String> {
+        answers::query(row, read, verb)
+    }
+}

@@ -1,0 +1,183 @@
+//! How a Stateful does, in one sentence: the worst that there is to say, and what to do about it.
+
+use kelson_sdk::{Health, Rollout, Status};
+
+use crate::ledger::{Hold, Member};
+use crate::look::Look;
+use crate::plans::Plan;
+
+/// From which failure in a row on a task counts as failing.
+const FAILING: u32 = 3;
+
+/// A health, its reason, and a sentence.
+type Finding = (Health, &'static str, String);
+
+impl Look<'_, '_, '_> {
+    /// `refusal`: why the newest generation is not in force.
+    pub(crate) fn status(&self, refusal: Option<String>) -> Status {
+        let refused = refusal.map(|why| {
+            let generation = self.ledger.generation;
+            let message =
+                format!("the change is refused, and generation {generation} goes on: {why}");
+            (Health::Degraded, "ChangeRefused", message)
+        });
+        let is_refused = refused.is_some();
+        let finding = refused
+            .or_else(|| self.of_primaries())
+            .or_else(|| self.of_members(Self::fault))
+            .or_else(|| self.plans.iter().find_map(|plan| self.of_plan(plan)))
+            .or_else(|| self.of_members(Self::absence));
+        let wanted = self.ledger.members.iter();
+        let wanted = wanted.filter(|(slot, _)| self.spec.wants(**slot));
+        let (all, up) = (wanted.clone(), wanted.filter(|(_, it)| it.is_up()));
+        let mut message = format!("{} of {} members are ready", up.count(), all.count());
+        let (health, reason, what) = finding.unwrap_or_else(|| self.at_rest());
+        if !what.is_empty() {
+            message = format!("{message}; {what}");
+        }
+        Status {
+            generation: self.work.row.generation,
+            health,
+            rollout: match health {
+                Health::Healthy => Rollout::Complete,
+                Health::Degraded if is_refused => Rollout::Paused,
+                Health::Progressing | Health::Degraded | Health::Suspended => Rollout::Progressing,
+            },
+            reason: reason.to_owned(),
+            message,
+        }
+    }
+
+    fn of_primaries(&self) -> Option<Finding> {
+        let what = self.spec.groups.iter().find_map(|group| {
+            let name = group.name.as_str();
+            if self.undecided.contains(name) {
+                return Some(format!(
+                    "{name} has lost its primary: continue recover to promote a follower"
+                ));
+            }
+            self.ledger.lacks_primary(self.spec, name).then(|| {
+                format!("no member of {name} is known to have all data: promote one, with force")
+            })
+        })?;
+        Some((Health::Degraded, "NoPrimary", what))
+    }
+
+    fn of_members(&self, find: fn(&Self, u32, &Member) -> Option<Finding>) -> Option<Finding> {
+        self.ledger.members.iter().find_map(|(slot, member)| {
+            let (health, reason, what) = find(self, *slot, member)?;
+            Some((
+                health,
+                reason,
+                format!("{} {what}", self.spec.member(*slot)),
+            ))
+        })
+    }
+
+    /// What is wrong with a member that may not mend itself.
+    fn fault(&self, slot: u32, member: &Member) -> Option<Finding> {
+        let has_volumes = self.homes.contains_key(&slot);
+        let give_up = format!("`kelson volumes delete` gives up the volumes of slot {slot}");
+        if member.launched().any(|it| it.seen.is_unreachable) {
+            let what = "cannot be reached, and is waited for until `kelson agents gone`";
+            return Some((Health::Degraded, "Unreachable", what.to_owned()));
+        }
+        if has_volumes && member.hold == Some(Hold::Replaced) {
+            let what = format!("begins anew once {give_up}");
+            return Some((Health::Suspended, "Replacing", what));
+        }
+        if has_volumes && member.is_lost {
+            let what = format!("waits for the machine that has its data, or until {give_up}");
+            return Some((Health::Degraded, "MachineGone", what));
+        }
+        let current = (member.step.as_ref()).and_then(|step| step.task(self.spec, self.plans));
+        member.tasks.iter().find_map(|(name, record)| {
+            let failed = record.failed.as_ref().filter(|it| it.times >= FAILING)?;
+            let awaited = current.filter(|task| task.name == *name);
+            let content = record.wanted.map(|it| it.content);
+            let content = content.or(awaited.map(|task| task.listed.content))?;
+            let launched = record.launched.as_ref();
+            let is_over = record.wanted.is_some() && launched.is_some_and(|it| it.seen.is_proved);
+            (failed.content == content && !is_over && member.hold.is_none()).then(|| {
+                let (times, how) = (failed.times, &failed.how);
+                let what = format!("has failed {times} times in a row with {name}: {how}");
+                (Health::Degraded, "CrashLoop", what)
+            })
+        })
+    }
+
+    /// Where a plan stands that is under way.
+    fn of_plan(&self, plan: &Plan) -> Option<Finding> {
+        let run = self.ledger.runs.get(&plan.name);
+        let (run, name) = (run.filter(|run| run.is_under_way())?, &plan.name);
+        let doing = self.ledger.members.iter().find_map(|(slot, member)| {
+            let step = member.step.as_ref().filter(|step| step.plan == *name)?;
+            let task = &step.task(self.spec, self.plans)?.name;
+            let (phase, member, wait) = (&step.phase, self.spec.member(*slot), self.wait(*slot));
+            Some(format!(
+                "{name}, phase {phase}: {member} is at {task}{wait}"
+            ))
+        });
+        if let Some(doing) = doing {
+            return Some((Health::Progressing, "Step", doing));
+        }
+        if run.is_paused {
+            let what = format!("{name} is paused until somebody says continue");
+            return Some((Health::Suspended, "Paused", what));
+        }
+        if let Some((phase, _)) = run.phases.iter().find(|(_, it)| it.is_at_gate) {
+            let what =
+                format!("{name} is at the gate of phase {phase} until somebody says continue");
+            return Some((Health::Suspended, "Gate", what));
+        }
+        let waiting = plan.phases.iter().find_map(|phase| {
+            let mut steps = self.ledger.steps(self.spec, plan, phase).into_iter();
+            let slot = steps.find(|it| !run.is_done(phase, *it) && self.waits.contains_key(it))?;
+            let (phase, member) = (&phase.name, self.spec.member(slot));
+            Some(format!(
+                "{name}, phase {phase}: {member} is next{}",
+                self.wait(slot)
+            ))
+        });
+        let what = waiting.unwrap_or_else(|| format!("{name} is under way"));
+        Some((Health::Progressing, "Waiting", what))
+    }
+
+    /// Why a member is not up, where no plan is about it.
+    fn absence(&self, slot: u32, member: &Member) -> Option<Finding> {
+        if !self.spec.wants(slot) {
+            let is_next = self.leaving() == Some(slot);
+            return is_next.then(|| (Health::Progressing, "Removing", "is removed".to_owned()));
+        }
+        if member.hold == Some(Hold::Suspended) {
+            let what = "is suspended until somebody says resume".to_owned();
+            return Some((Health::Suspended, "Suspended", what));
+        }
+        let what = || format!("starts again{}", self.wait(slot));
+        (!member.is_up()).then(|| (Health::Progressing, "Starting", what()))
+    }
+
+    fn wait(&self, slot: u32) -> String {
+        let wait = self.waits.get(&slot);
+        wait.map_or_else(String::new, |it| format!(", and waits for {it}"))
+    }
+
+    fn at_rest(&self) -> Finding {
+        let primaries = self.ledger.leads.values().filter_map(|lead| lead.primary);
+        let primaries = primaries.filter(|slot| self.spec.wants(*slot));
+        let primaries = primaries.map(|slot| format!("{} is the primary", self.spec.member(slot)));
+        let behind = self.ledger.members.iter().find_map(|(slot, member)| {
+            let mut tasks = self.spec.tasks_of(&self.spec.group_of(*slot)?.name);
+            let task = tasks.find(|task| {
+                let wanted = member.tasks.get(&task.name).and_then(|it| it.wanted);
+                wanted.is_some_and(|it| it.content != task.listed.content)
+            })?;
+            let (member, task) = (self.spec.member(*slot), &task.name);
+            Some(format!(
+                "{member} was left out of update, and runs an older {task}"
+            ))
+        });
+        let all: Vec<String> = primaries.chain(behind).collect();
+        (Health::Healthy, "", all.join("; "))
+    }
+}

@@ -1,0 +1,240 @@
+//! What people ask of a plan or a member. A verb changes the ledger; the look that follows in the
+//! same turn carries it out.
+
+use std::collections::BTreeMap;
+
+use kelson_sdk::serde_json::{Value, json};
+use kelson_sdk::{Call, Turn, Workload};
+use serde::Deserialize;
+
+use crate::launches::PARAMETER_BYTES;
+use crate::ledger::{Ending, Hold, LEDGER, Ledger, RunState};
+use crate::plans::{self, Plan, UPDATE};
+use crate::spec::{Goal, Stateful};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Arguments {
+    #[expect(dead_code, reason = "the SDK has found the workload by it")]
+    name: String,
+    plan: Option<String>,
+    member: Option<String>,
+    #[serde(default)]
+    parameters: BTreeMap<String, String>,
+    #[serde(default)]
+    force: bool,
+}
+
+/// One call, and what it is about.
+struct Asked<'a> {
+    spec: &'a Stateful,
+    plans: &'a [Plan],
+    ledger: &'a mut Ledger,
+    arguments: Arguments,
+}
+
+pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
+    let (mut ledger, spec) = Ledger::read(turn.read, row)?;
+    // Of a turn that was full, the ledger may have counted without the answer.
+    if ledger.call == call.id {
+        return Ok(json!({"message": "is as it was asked for"}));
+    }
+    let arguments = Arguments::deserialize(&call.arguments);
+    let mut asked = Asked {
+        spec: &spec,
+        plans: &plans::all(&spec),
+        ledger: &mut ledger,
+        arguments: arguments.map_err(|error| format!("its arguments: {error}"))?,
+    };
+    let message = match call.verb.as_str() {
+        "start" => asked.start(),
+        "stop" => asked.stop(),
+        "pause" => asked.pause(),
+        "continue" => asked.go_on(),
+        "skip" => asked.skip(),
+        "complete" => asked.complete(),
+        "restart" => asked.restart(),
+        "replace" => asked.hold(Some(Hold::Replaced)),
+        "suspend" => asked.hold(Some(Hold::Suspended)),
+        "resume" => asked.hold(None),
+        "promote" => asked.promote(),
+        other => Err(format!(
+            "there is no verb '{other}': start, stop, pause, continue or skip for a plan; \
+             complete, restart, replace, suspend, resume or promote for a member"
+        )),
+    }?;
+    ledger.call = call.id;
+    turn.keep(row.id, LEDGER, &ledger);
+    Ok(json!({"message": message}))
+}
+
+impl<'a> Asked<'a> {
+    fn plan(&self) -> Result<&'a Plan, String> {
+        let mut plans = self.plans.iter();
+        let plan = plans.find(|plan| Some(&plan.name) == self.arguments.plan.as_ref());
+        plan.ok_or_else(|| {
+            let names: Vec<&str> = self.plans.iter().map(|it| it.name.as_str()).collect();
+            format!(r#"say which "plan": {}"#, names.join(", "))
+        })
+    }
+
+    fn plan_under_way(&mut self) -> Result<&'a Plan, String> {
+        let plan = self.plan()?;
+        match self.ledger.run(&plan.name).is_under_way() {
+            true => Ok(plan),
+            false => Err(format!("{} is not under way", plan.name)),
+        }
+    }
+
+    /// The slot and the name of the member that is meant.
+    fn member(&self) -> Result<(u32, String), String> {
+        let slots = self.ledger.members.keys();
+        let wanted = slots.filter(|slot| self.spec.wants(**slot));
+        let mut members = wanted.map(|slot| (*slot, self.spec.member(*slot)));
+        let member = members.find(|(_, name)| Some(name) == self.arguments.member.as_ref());
+        let first = self.spec.member(0);
+        member.ok_or_else(|| format!(r#"say which "member" of those that there are, as {first}"#))
+    }
+
+    fn start(&mut self) -> Result<String, String> {
+        let plan = self.plan()?;
+        let name = &plan.name;
+        if !plan.is_by_hand() && name != UPDATE {
+            return Err(format!("{name} begins by itself"));
+        }
+        if self.ledger.run(name).is_under_way() {
+            return Err(format!("{name} is under way: wait for it, or stop it"));
+        }
+        let mut parameters = BTreeMap::new();
+        for parameter in &plan.parameters {
+            let said = self.arguments.parameters.remove(&parameter.name);
+            let value = said.or_else(|| parameter.default.clone());
+            let missing = || format!(r#"{name} wants {} among its "parameters""#, parameter.name);
+            parameters.insert(parameter.name.clone(), value.ok_or_else(missing)?);
+        }
+        if let Some(other) = self.arguments.parameters.keys().next() {
+            return Err(format!("{name} has no parameter {other}"));
+        }
+        let bytes = parameters.iter().map(|(name, it)| name.len() + it.len());
+        let has_control = parameters.values().any(|it| it.contains(char::is_control));
+        if bytes.sum::<usize>() > PARAMETER_BYTES || has_control {
+            return Err(format!(
+                "parameters have {PARAMETER_BYTES} bytes at the most, and no control characters"
+            ));
+        }
+        let run = self.ledger.run(name);
+        run.turn_to(RunState::UnderWay);
+        run.parameters = parameters;
+        Ok(format!("{name} begins"))
+    }
+
+    fn stop(&mut self) -> Result<String, String> {
+        let plan = self.plan_under_way()?;
+        let name = &plan.name;
+        if !plan.is_by_hand() {
+            return Err(format!(
+                "{name} follows git: pause it, or change the manifest"
+            ));
+        }
+        self.ledger.run(name).turn_to(RunState::Stopped);
+        for member in self.ledger.members.values_mut() {
+            member.step.take_if(|step| step.plan == *name);
+        }
+        Ok(format!("{name} is stopped"))
+    }
+
+    fn pause(&mut self) -> Result<String, String> {
+        let name = &self.plan()?.name;
+        self.ledger.run(name).is_paused = true;
+        Ok(format!("{name} begins no more steps"))
+    }
+
+    /// Ends a pause, or else opens the gates at which a plan stands.
+    fn go_on(&mut self) -> Result<String, String> {
+        let name = &self.plan()?.name;
+        let run = self.ledger.run(name);
+        let mut has_waited = std::mem::take(&mut run.is_paused);
+        if !has_waited {
+            for progress in run.phases.values_mut().filter(|it| it.is_at_gate) {
+                (progress.is_gate_open, has_waited) = (true, true);
+            }
+        }
+        match has_waited {
+            true => Ok(format!("{name} goes on")),
+            false => Err(format!("{name} is neither paused nor at a gate")),
+        }
+    }
+
+    fn skip(&mut self) -> Result<String, String> {
+        let (plan, (slot, member)) = (&self.plan_under_way()?.name, self.member()?);
+        self.ledger.run(plan).skipped.insert(slot);
+        Ok(format!("{plan} goes on without {member}"))
+    }
+
+    /// Takes the task that a member's step is at for having reached its goal.
+    fn complete(&mut self) -> Result<String, String> {
+        let (slot, name) = self.member()?;
+        let mut passed = || {
+            let member = self.ledger.members.get_mut(&slot)?;
+            let step = member.step.as_mut()?;
+            let task = step.task(self.spec, self.plans)?;
+            step.pass(task);
+            let record = member.tasks.get_mut(&task.name)?;
+            record.reached = match task.goal {
+                Goal::Running => record.wanted.map(|it| it.content),
+                Goal::Finish | Goal::Once => Some(task.listed.content),
+            };
+            Some(format!("{name} goes on behind {}", task.name))
+        };
+        passed().ok_or_else(|| format!("{name} has no step under way"))
+    }
+
+    fn restart(&mut self) -> Result<String, String> {
+        let (slot, name) = self.member()?;
+        if let Some(member) = self.ledger.members.get_mut(&slot) {
+            member.end_all(Ending::Replaced);
+            member.tasks.values_mut().for_each(|it| it.failed = None);
+        }
+        Ok(format!("{name} gets new tasks, and keeps its data"))
+    }
+
+    fn hold(&mut self, hold: Option<Hold>) -> Result<String, String> {
+        let (slot, name) = self.member()?;
+        if let Some(member) = self.ledger.members.get_mut(&slot) {
+            member.hold = hold;
+        }
+        let group = self.spec.group_of(slot);
+        let has_volumes = group.is_some_and(|it| !self.spec.volumes(&it.name).is_empty());
+        Ok(match hold {
+            None => format!("{name} goes on"),
+            Some(Hold::Suspended) => format!("{name} runs nothing until it is resumed"),
+            Some(Hold::Replaced) if has_volumes => format!(
+                "{name} ends, and begins anew once `kelson volumes delete` gives up the volumes \
+                 of slot {slot}"
+            ),
+            Some(Hold::Replaced) => format!("{name} begins anew"),
+        })
+    }
+
+    fn promote(&mut self) -> Result<String, String> {
+        let (slot, name) = self.member()?;
+        let group = self.spec.group_of(slot);
+        let lead = group.and_then(|group| self.ledger.leads.get_mut(&group.name));
+        let both = lead.zip(self.ledger.members.get(&slot));
+        let (lead, member) = both.ok_or_else(|| format!("the group of {name} has no primary"))?;
+        if lead.primary == Some(slot) {
+            lead.asked = None;
+            return Ok(format!("{name} stays the primary"));
+        }
+        if member.hold.is_some() {
+            return Err(format!("{name} runs nothing: resume it first"));
+        }
+        if (!member.is_in_sync || member.is_lost) && !self.arguments.force {
+            return Err(format!(
+                r#"{name} is not known to have all data: with "force": true, what it lacks is lost"#
+            ));
+        }
+        lead.asked = Some(slot);
+        Ok(format!("{name} is promoted once no other is the primary"))
+    }
+}

@@ -1,0 +1,267 @@
+//! `kind: Stateful`: its scenarios and its certificate, and the examples with unmodified servers
+//! under the loss of a machine.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use kelson_testkit::processes::{belonging_to, kill_all};
+use kelson_testkit::programs::{self, Package};
+use kelson_testkit::{Cli, Look, Members, TestRepo, status, wait_for};
+use serde_json::{Value, json};
+
+use crate::cluster::{DEADLINE, text};
+use crate::frameworks::component;
+
+/// Writes that are acknowledged before the machine goes, at least.
+const WRITES: u64 = 50;
+/// Between two looks at what takes half a minute.
+const PAUSE: Duration = Duration::from_millis(500);
+
+#[test]
+fn the_scheduler_passes_its_scenarios_and_is_certified_for_production() {
+    let home = tempfile::tempdir().unwrap();
+    let file = home.path().join("stateful.wasm");
+    std::fs::write(&file, component("kelson-plugin-stateful")).unwrap();
+    // What is compiled here, the kernels of tests find compiled.
+    let compiled = programs::folder().unwrap().with_file_name("tmp/compiled");
+    std::fs::create_dir_all(&compiled).unwrap();
+    std::fs::create_dir(home.path().join("kelson")).unwrap();
+    std::os::unix::fs::symlink(compiled, home.path().join("kelson/components")).unwrap();
+    let project = programs::workspace().unwrap().join("plugins/stateful");
+    let output = Cli::new(programs::kelson().unwrap(), None, project)
+        .command(&["framework", "certify", "--level", "production"])
+        .env("KELSON_COMPONENT", file)
+        .env("XDG_CACHE_HOME", home.path())
+        .output()
+        .unwrap();
+    let said = [output.stdout, output.stderr].concat();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&said)
+    );
+}
+
+/// One of the examples on three machines.
+struct Example {
+    name: &'static str,
+    members: Members,
+    cli: Cli,
+    _repo: TestRepo,
+}
+
+impl Example {
+    /// Its script finds the programs of a package, which stand in `programs` there.
+    fn deploy(name: &'static str, package: &Package, programs: &str) -> Self {
+        let repo = TestRepo::init().unwrap();
+        let examples = programs::workspace().unwrap().join("examples");
+        repo.copy_from(&examples.join(name)).unwrap();
+        let (path, libraries) = (package.file(programs), package.library_path());
+        let path = path.display();
+        let found =
+            format!("export PATH=\"{path}:$PATH\" LD_LIBRARY_PATH=\"{libraries}\"\nset -eu");
+        let script = format!("kelson/{name}.sh");
+        repo.commit_edit(&script, "set -eu", &found, name).unwrap();
+        let mut members = Members::following(repo.path(), 1).unwrap();
+        for _ in 0..3 {
+            let gives = ["--cpus", "1", "--memory", "1Gi", "--disk", "2Gi"];
+            members.join_agent(&gives).unwrap();
+        }
+        let example = Self {
+            name,
+            cli: members.cli(),
+            members,
+            _repo: repo,
+        };
+        example.wait_until("2 of 2 members are ready", "-0 is the primary");
+        example
+    }
+
+    /// Waits until the status begins and ends so.
+    fn wait_until(&self, begins: &str, ends: &str) {
+        let object = format!("Stateful/{}", self.name);
+        wait_for(&format!("{begins} … {ends}"), DEADLINE, || {
+            let now = self.cli.status()?;
+            let said = status::object(&now, &object).map_or("", |it| text(it, "/message"));
+            if said.starts_with(begins) && said.ends_with(ends) {
+                return Ok(Look::Found(()));
+            }
+            std::thread::sleep(PAUSE);
+            Ok(Look::NotYet(now.to_string()))
+        })
+        .with_context(|| self.cli.ok(&["logs", &object]).unwrap_or_default())
+        .unwrap();
+    }
+
+    fn ask(&self, how: &str, verb: &str, mut arguments: Value) -> Value {
+        arguments["name"] = self.name.into();
+        let words = ["framework", how, "stateful", verb, &arguments.to_string()];
+        self.cli.json(&words).unwrap()
+    }
+
+    fn member(&self, ordinal: usize) -> Value {
+        self.ask("query", "members", json!({}))["items"][ordinal].clone()
+    }
+
+    /// The host and port of a member's server.
+    fn address(&self, ordinal: usize) -> String {
+        let member = self.member(ordinal);
+        let mut endpoints = member["endpoints"].as_object().unwrap().values();
+        text(endpoints.next().unwrap(), "").to_owned()
+    }
+
+    /// The id of the agent that a member is on, and its number among the machines.
+    fn machine_of(&self, ordinal: usize) -> (String, usize) {
+        let server = &self.member(ordinal)["tasks"]["server"];
+        let tasks = self.cli.tasks().unwrap();
+        let agent = &tasks.iter().find(|it| it["id"] == *server).unwrap()["agent"];
+        let agents = self.cli.json(&["agents"]).unwrap();
+        let mut agents = agents["items"].as_array().unwrap().iter();
+        let name = text(agents.find(|it| it["id"] == *agent).unwrap(), "/name");
+        let number = name.trim_start_matches("machine-").parse().unwrap();
+        (text(agent, "").to_owned(), number)
+    }
+
+    /// Writes 1, 2, 3 and so on until that fails, and has the primary's machine die meanwhile, with
+    /// all that runs there. Gives the last number that was acknowledged, once a follower has taken
+    /// over.
+    fn lose_primary(&mut self, mut write: impl FnMut(u64) -> Result<()> + Send) -> u64 {
+        let (_, machine) = self.machine_of(0);
+        let folder = self.members.agent_dir(machine).unwrap().to_owned();
+        let last = AtomicU64::new(0);
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| -> Result<()> {
+                (1..).try_for_each(|it| write(it).map(|()| last.store(it, Ordering::SeqCst)))
+            });
+            let is_under_way = || last.load(Ordering::SeqCst) >= WRITES || writer.is_finished();
+            let waited = wait_for("it writes", DEADLINE, || {
+                Ok(match is_under_way() {
+                    true => Look::Found(()),
+                    false => Look::NotYet(String::new()),
+                })
+            });
+            self.members.kill_agent(machine).unwrap();
+            kill_all(&folder, DEADLINE).unwrap();
+            let end = writer.join().unwrap();
+            assert!(
+                waited.is_ok() && last.load(Ordering::SeqCst) >= WRITES,
+                "{end:?}"
+            );
+        });
+        assert!(belonging_to(&folder).is_empty());
+        wait_for("the follower serves as the primary", DEADLINE, || {
+            let recover = &self.ask("query", "plans", json!({}))["items"][0];
+            if recover["state"] == "complete" {
+                return Ok(Look::Found(()));
+            }
+            std::thread::sleep(PAUSE);
+            Ok(Look::NotYet(self.cli.status()?.to_string()))
+        })
+        .unwrap();
+        assert_eq!(self.member(1)["role"], "primary");
+        last.into_inner()
+    }
+
+    /// Gives up the machine of the first member and its data; it begins anew on the third.
+    fn replace_first(&self) {
+        let (agent, _) = self.machine_of(0);
+        self.cli.ok(&["agents", "gone", &agent, "--yes"]).unwrap();
+        self.cli
+            .ok(&["volumes", "delete", "vol_1", "--yes"])
+            .unwrap();
+        self.wait_until("2 of 2 members are ready", "-1 is the primary");
+        assert_eq!(self.member(0)["inSync"], true);
+    }
+
+    fn run(&self, plan: &str, file: &std::path::Path) {
+        let arguments = json!({"plan": plan, "parameters": {"FILE": file}});
+        self.ask("call", "start", arguments);
+        self.wait_until("2 of 2 members are ready", "-1 is the primary");
+    }
+}
+
+/// A connection to Redis, for commands whose answer is one line.
+fn redis(address: &str) -> impl FnMut(&str) -> Result<String> + use<> {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    let mut lines = BufReader::new(stream.try_clone().unwrap()).lines();
+    move |command| {
+        stream.write_all(format!("{command}\r\n").as_bytes())?;
+        Ok(lines.next().context("it has gone")??)
+    }
+}
+
+#[test]
+fn redis_has_each_write_that_its_replica_has_confirmed_after_the_loss_of_its_primary() {
+    let Some(package) = Package::find("redis-server").unwrap() else {
+        return;
+    };
+    let mut example = Example::deploy("redis", &package, "usr/bin");
+    let writer = |address: String| {
+        let mut ask = redis(&address);
+        move |number: u64| {
+            let answers = [
+                ask(&format!("ZADD written {number} {number}"))?,
+                ask("WAIT 1 0")?,
+            ];
+            ensure!(answers == [":1", ":1"], "{answers:?}");
+            Ok(())
+        }
+    };
+    let count = |address: String, last: u64| redis(&address)(&format!("ZCOUNT written 1 {last}"));
+    let last = example.lose_primary(writer(example.address(0)));
+    assert_eq!(count(example.address(1), last).unwrap(), format!(":{last}"));
+
+    example.replace_first();
+    assert_eq!(count(example.address(0), last).unwrap(), format!(":{last}"));
+    writer(example.address(1))(last + 2).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("dump.rdb");
+    example.run("backup", &file);
+    assert!(std::fs::read(file).unwrap().starts_with(b"REDIS"));
+}
+
+#[test]
+fn postgres_has_each_commit_after_the_loss_of_its_primary_and_takes_a_backup_back() {
+    let Some(package) = Package::find("postgresql").unwrap() else {
+        return;
+    };
+    let programs = "usr/lib/postgresql/15/bin";
+    let sql = |address: &str, statement: &str| -> Result<String> {
+        let output = Command::new(package.file(programs).join("psql"))
+            .env("LD_LIBRARY_PATH", package.library_path())
+            .args(["-XAtc", statement])
+            .arg(format!("postgresql://postgres@{address}/postgres"))
+            .output()?;
+        // A commit that the standby has not confirmed comes with a warning.
+        ensure!(
+            output.status.success() && output.stderr.is_empty(),
+            "{output:?}"
+        );
+        Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+    };
+    let write = |address: &str, number: u64| {
+        sql(address, &format!("insert into written values ({number})")).map(drop)
+    };
+    let mut example = Example::deploy("postgres", &package, programs);
+    let first = example.address(0);
+    sql(&first, "create table written (number int primary key)").unwrap();
+    let last = example.lose_primary(|number| write(&first, number));
+    let count = format!("select count(*) from written where number <= {last}");
+    let second = example.address(1);
+    assert_eq!(sql(&second, &count).unwrap(), last.to_string());
+
+    example.replace_first();
+    assert_eq!(sql(&example.address(0), &count).unwrap(), last.to_string());
+    write(&second, last + 2).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("dump");
+    example.run("backup", &file);
+    sql(&second, "delete from written").unwrap();
+    example.run("restore", &file);
+    assert_eq!(sql(&second, &count).unwrap(), last.to_string());
+}
