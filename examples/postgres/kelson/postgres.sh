@@ -55,7 +55,8 @@ ready.primary)
     test "$(psql -h "$HOST" -p "$PORT_SQL" -Atc 'select pg_is_in_recovery()')" = f
     ;;
 ready.follower)
-    # The primary waits for it with each commit: only then may it be promoted.
+    # It follows, and the primary waits for it with each commit: only then may it be promoted.
+    test "$(psql -h "$HOST" -p "$PORT_SQL" -Atc 'select status from pg_stat_wal_receiver')" = streaming
     test "$(psql -Atc "select state from pg_stat_replication where sync_state = 'sync'")" = streaming
     ;;
 dump.*)

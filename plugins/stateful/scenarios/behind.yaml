@@ -11,9 +11,8 @@ steps:
   - slow: 30s
   - wait: 10s
   - cut: m1
-  - slow: 0s
-  - wait: 10s
   - exit: {task: db.1, code: 1}
+  - slow: 0s
   - wait: 1h
   - expect: {workload: db, slots: [0], started: 2, health: Degraded}
   - call: {verb: promote, arguments: {name: db, member: db-1, force: true}}

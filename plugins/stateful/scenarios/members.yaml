@@ -22,6 +22,7 @@ steps:
   - expect: {workload: log, slots: [1, 2], health: Suspended}
   - query: {verb: members, arguments: {name: log}}
   - call: {verb: resume, arguments: {name: log, member: broker-0}}
+  - wait: 10s
   - call: {verb: restart, arguments: {name: log, member: broker-3}, error: say which}
   # Nobody takes the place of one that cannot be reached, and nobody goes before it.
   - cut: m3

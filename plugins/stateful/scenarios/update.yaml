@@ -41,7 +41,7 @@ steps:
   - cut: m3
   - apply: {kind: Stateful, name: ring, spec: {groups: [{name: node, count: 3}], tasks: [{name: server, group: node, run: {command: v4}, volumes: [{name: data, size: 1Gi, path: data}]}], plans: [{name: update, phases: [{name: roll, group: node, tasks: [server], gate: afterFirst}]}]}}
   - wait: 1m
-  - expect: {workload: ring, started: 12}
+  - expect: {workload: ring, started: 12, says: 2 of 3}
   - call: {verb: skip, arguments: {name: ring, plan: update, member: node-2}}
   - call: {verb: continue, arguments: {name: ring, plan: update}}
   - wait: 1m

@@ -1,6 +1,6 @@
 //! From one generation to the next: what cannot change, and what begins where it can.
 
-use crate::ledger::{Ledger, RunState};
+use crate::ledger::{Ledger, Record, RunState};
 use crate::look::Look;
 use crate::plans::{DEPLOY, RECOVER, UPDATE};
 use crate::spec::{Goal, Stateful, TaskType};
@@ -67,6 +67,7 @@ impl Look<'_, '_, '_> {
             ledger.run(UPDATE).turn_to(RunState::UnderWay);
         }
         for member in ledger.members.values_mut() {
+            member.tasks.values_mut().for_each(Record::stay);
             member.step = member.step.take().and_then(|mut step| {
                 if plan(&step.plan)?.renews(step.phase(plans)?) {
                     // What is on its way to its end is not broken off for this.

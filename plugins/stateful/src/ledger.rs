@@ -228,8 +228,20 @@ impl Launched {
 }
 
 impl Record {
-    pub(crate) fn works(&self) -> bool {
-        self.launched.as_ref().is_some_and(Launched::works)
+    /// Whether it has worked for `minHealthyTime`, and is not to end.
+    pub(crate) fn is_proved(&self) -> bool {
+        let launched = self.launched.as_ref();
+        launched.is_some_and(|it| it.works() && it.seen.is_proved)
+    }
+
+    /// Wants what runs, where a step has wanted another version and not yet ended it for that.
+    pub(crate) fn stay(&mut self) {
+        let launched = self.launched.as_ref().filter(|it| it.ending.is_none());
+        if let Some((wanted, launched)) = self.wanted.as_mut().zip(launched)
+            && wanted.content != launched.version.content
+        {
+            *wanted = launched.version;
+        }
     }
 
     /// Whether it has reached its goal as a task is now.
@@ -254,10 +266,11 @@ impl Member {
         launched.for_each(|it| it.end(ending));
     }
 
-    /// Whether all works that it is to keep running.
+    /// Whether it has begun, and all works that it is to keep running.
     pub(crate) fn is_up(&self) -> bool {
         let mut kept = self.tasks.values().filter(|it| it.wanted.is_some());
-        self.stage == Stage::Deployed && self.hold.is_none() && kept.all(Record::works)
+        let has_begun = self.stage == Stage::Deployed || kept.clone().next().is_some();
+        has_begun && self.hold.is_none() && kept.all(Record::is_proved)
     }
 
     pub(crate) fn is_in(&self, plan: &Plan, phase: &Phase) -> bool {

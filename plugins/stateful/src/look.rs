@@ -31,6 +31,8 @@ pub(crate) struct Look<'l, 'a, 'b> {
     pub(crate) strays: BTreeSet<u32>,
     /// What members wait for, for people.
     pub(crate) waits: BTreeMap<u32, String>,
+    /// The same of plans whose next step cannot begin.
+    pub(crate) obstacles: BTreeMap<String, String>,
     /// The groups whose primary would be replaced, were it not for a gate or a pause.
     pub(crate) undecided: BTreeSet<&'l str>,
 }
@@ -58,6 +60,7 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
         homes: BTreeMap::new(),
         strays: BTreeSet::new(),
         waits: BTreeMap::new(),
+        obstacles: BTreeMap::new(),
         undecided: BTreeSet::new(),
     };
     if is_changed && refusal.is_none() {

@@ -5,10 +5,10 @@
 //! person insists, it is one that was ready under that primary. *Assumes*: a follower is ready only
 //! when it has all that was acknowledged, and nothing is acknowledged from then on without it.
 
-use crate::ledger::{Member, Stage, Step};
+use crate::ledger::{Member, Step};
 use crate::look::Look;
 use crate::plans::{Plan, RECOVER, promotion};
-use crate::spec::{Group, TaskType};
+use crate::spec::{Goal, Group, Stateful, TaskType};
 
 impl<'l> Look<'l, '_, '_> {
     pub(crate) fn tend_primaries(&mut self) {
@@ -108,9 +108,8 @@ impl<'l> Look<'l, '_, '_> {
             if member.is_in(recover, phase) {
                 member.step = None;
             }
-            // One that has still to begin does so by its own plan.
-            if *other == slot && member.stage == Stage::Deployed {
-                member.step = Some(Step::of(recover, phase));
+            if *other == slot {
+                take_over(member, self.spec, Step::of(recover, phase), group);
             }
         }
         let old = old.map(|old| format!(", in place of {}", self.spec.member(old)));
@@ -118,5 +117,20 @@ impl<'l> Look<'l, '_, '_> {
         let note = format!("{new} is promoted to be the primary{old}");
         self.work.turn.note(self.work.row.id, note);
         true
+    }
+}
+
+/// Gives a new primary its step, in place of any other. One that has never served has its own plan
+/// still before it.
+fn take_over(member: &mut Member, spec: &Stateful, step: Step, group: &Group) {
+    if member.tasks.values().all(|it| it.wanted.is_none()) {
+        return;
+    }
+    member.step = Some(step);
+    // A deploy that is under way must not prepare its volumes as those of a first primary.
+    let tasks = spec.tasks_of(&group.name);
+    for task in tasks.filter(|task| task.goal == Goal::Once && task.has_volumes()) {
+        let record = member.tasks.entry(task.name.clone()).or_default();
+        record.reached.get_or_insert(task.listed.content);
     }
 }

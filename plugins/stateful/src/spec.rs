@@ -115,8 +115,9 @@ fn ten_seconds() -> Span {
 /// Gives the template another default: a task that is taken for lost may still run.
 fn wait_without_end(schema: &mut Schema) {
     if let Some(Value::Object(fields)) = schema.get_mut("properties") {
-        let never = json!({"properties": {"replaceAfter": {"default": "never"}}});
-        fields.insert("unreachable".to_owned(), never);
+        let never = json!({"type": "string", "default": "never"});
+        let unreachable = json!({"properties": {"replaceAfter": never}});
+        fields.insert("unreachable".to_owned(), unreachable);
     }
 }
 

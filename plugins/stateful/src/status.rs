@@ -130,16 +130,10 @@ impl Look<'_, '_, '_> {
                 format!("{name} is at the gate of phase {phase} until somebody says continue");
             return Some((Health::Suspended, "Gate", what));
         }
-        let waiting = plan.phases.iter().find_map(|phase| {
-            let mut steps = self.ledger.steps(self.spec, plan, phase).into_iter();
-            let slot = steps.find(|it| !run.is_done(phase, *it) && self.waits.contains_key(it))?;
-            let (phase, member) = (&phase.name, self.spec.member(slot));
-            Some(format!(
-                "{name}, phase {phase}: {member} is next{}",
-                self.wait(slot)
-            ))
-        });
-        let what = waiting.unwrap_or_else(|| format!("{name} is under way"));
+        let what = match self.obstacles.get(name) {
+            Some(obstacle) => format!("{name}, {obstacle}"),
+            None => format!("{name} is under way"),
+        };
         Some((Health::Progressing, "Waiting", what))
     }
 

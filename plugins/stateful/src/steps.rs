@@ -80,7 +80,9 @@ impl Look<'_, '_, '_> {
                 break;
             }
             if let Some(obstacle) = self.obstacle(plan, phase, &steps, slot) {
-                self.waits.insert(slot, obstacle);
+                let (phase, member) = (&phase.name, self.spec.member(slot));
+                let what = || format!("phase {phase}: {member} is next, and waits for {obstacle}");
+                self.obstacles.entry(plan.name.clone()).or_insert_with(what);
                 match is_serial {
                     true => break,
                     false => continue,
@@ -156,8 +158,10 @@ impl Look<'_, '_, '_> {
                 });
             }
             let has_reached = match task.goal {
-                Goal::Running if !renews => (record.launched.as_ref())
-                    .is_some_and(|it| it.works() && it.seen.is_proved && it.epoch == epoch),
+                Goal::Running if !renews => {
+                    let told = record.launched.as_ref().map(|it| it.epoch);
+                    record.is_proved() && told == Some(epoch)
+                }
                 Goal::Finish if !renews => {
                     step.has_succeeded && step.awaited.as_ref() == Some(&task.name)
                 }
