@@ -87,6 +87,7 @@ impl Example {
         wait_for(&format!("{begins} … {ends}"), DEADLINE, || {
             let now = self.cli.status()?;
             let said = status::object(&now, &object).map_or("", |it| text(it, "/message"));
+            ensure!(!said.contains("times in a row"), "{said}");
             if said.starts_with(begins) && said.ends_with(ends) {
                 return Ok(Look::Found(()));
             }

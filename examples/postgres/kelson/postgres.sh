@@ -12,7 +12,7 @@ fi
 # Debian keeps the server's programs off PATH.
 for programs in /usr/lib/postgresql/*/bin; do PATH=$PATH:$programs; done
 export PGDATA="$PWD/data/cluster" PGUSER=postgres
-export PGHOST="$PRIMARY_HOST" PGPORT="$PRIMARY_PORT_SQL"
+if [ -n "$PRIMARY_HOST" ]; then export PGHOST="$PRIMARY_HOST" PGPORT="$PRIMARY_PORT_SQL"; fi
 
 serve() {
     # No other task has the volume, so whoever has left this is dead.
