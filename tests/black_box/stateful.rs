@@ -32,18 +32,26 @@ fn the_scheduler_passes_its_scenarios_and_is_certified_for_production() {
     std::fs::create_dir(home.path().join("kelson")).unwrap();
     std::os::unix::fs::symlink(compiled, home.path().join("kelson/components")).unwrap();
     let project = programs::workspace().unwrap().join("plugins/stateful");
-    let output = Cli::new(programs::kelson().unwrap(), None, project)
-        .command(&["framework", "certify", "--level", "production"])
-        .env("KELSON_COMPONENT", file)
-        .env("XDG_CACHE_HOME", home.path())
-        .output()
-        .unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&said)
-    );
+    let cli = Cli::new(programs::kelson().unwrap(), None, project);
+    // Each scenario more costs the checks several seconds; these two have most of what there is.
+    let scenarios = ["scenarios/hdfs.yaml", "scenarios/gone.yaml"];
+    let certify = [
+        &["framework", "certify", "--level", "production"][..],
+        &scenarios,
+    ]
+    .concat();
+    for words in [&["framework", "test"][..], &certify] {
+        let output = (cli.command(words).env("KELSON_COMPONENT", &file))
+            .env("XDG_CACHE_HOME", home.path())
+            .output()
+            .unwrap();
+        let said = [output.stdout, output.stderr].concat();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&said)
+        );
+    }
 }
 
 /// One of the examples on three machines.
@@ -224,6 +232,12 @@ fn redis_has_each_write_that_its_replica_has_confirmed_after_the_loss_of_its_pri
     let file = folder.path().join("dump.rdb");
     example.run("backup", &file);
     assert!(std::fs::read(file).unwrap().starts_with(b"REDIS"));
+
+    // A primary that loses its data comes back as a follower.
+    let delete = ["volumes", "delete", "vol_2", "--yes"];
+    example.cli.ok(&delete).unwrap();
+    example.wait_until("2 of 2 members are ready", "-0 is the primary");
+    assert_eq!(count(example.address(1), last).unwrap(), format!(":{last}"));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::spec::{Goal, SLOTS_OF_A_GROUP, Stateful, TaskType};
 
 /// Under which name it is kept.
 pub(crate) const LEDGER: &str = "ledger";
-/// How large it can be within the limits of a manifest.
+/// What a turn leaves free for it: enough for as many members and tasks as a manifest may have.
 pub(crate) const MOST_BYTES: u64 = 160 << 10;
 
 #[derive(Default, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 //! The scheduler of `kind: Stateful`: members with a name and data of their own, and plans that say
 //! in which order their tasks begin and change.
 //!
-//! It decides what each member runs, which step is next, and who is the primary of a group. It never
-//! makes or deletes a volume, and never takes a task for ended that may still run.
+//! It decides what each member runs, which step is next, and who is the primary of a group. It
+//! never makes or deletes a volume, and never takes a task for ended that may still run.
 //!
 //! Read next: `spec.rs` for the manifest, `ledger.rs` for what is kept, `look.rs` for the order in
 //! which all the rest happens.

@@ -21,7 +21,7 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     /// Whether it wants a task on each agent: it is looked at whenever agents change.
     const IS_PER_AGENT: bool = false;
     /// The field that lists its task templates, where it has several and is none itself. Its items
-    /// have a flattened [`Listed`](crate::template::Listed), and [`Work::start_listed`] starts them.
+    /// have a flattened [`Listed`](crate::template::Listed); [`Work::start_listed`] starts them.
     const TEMPLATES: Option<&'static str> = None;
     /// How many bytes one look may keep, where that is more than 2,048; 200 KiB at the most.
     const KEPT_BYTES: u64 = 0;
