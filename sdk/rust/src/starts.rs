@@ -9,12 +9,12 @@ use crate::turn::{Demand, Placement};
 use crate::work::{Work, room};
 
 /// Bytes that the variables of one launch may count in a turn.
-const VARIABLES: u64 = 6 << 10;
+pub(crate) const VARIABLES: u64 = 6 << 10;
 const GENERATION_BITS: u32 = 10;
 /// Where the place of a template stands in a key: above workload and generation.
 const TEMPLATE_SHIFT: u32 = 46;
 /// From here on keys are of demand that one agent alone will do for.
-const PINNED: u64 = 1 << 52;
+pub(crate) const PINNED: u64 = 1 << 52;
 
 /// The demand of one workload, by generation, template and the only agent that will do.
 pub(crate) type Wanted = BTreeMap<(u64, u32, Option<u32>), Demand>;
@@ -148,7 +148,10 @@ impl Work<'_, '_> {
                 let launched = self.launch(source, &slots, agent, offers, variables);
                 slots.drain(..launched);
             }
-            self.want(source, agent, slots.len());
+            if !slots.is_empty() {
+                let row = self.demand(generation, template, agent, slots.len());
+                row.placement = source.placement;
+            }
             unmet.slots.extend(slots);
         }
         self.offers.extend(offers.into_values().flatten());
@@ -195,28 +198,5 @@ impl Work<'_, '_> {
             launched += 1;
         }
         launched
-    }
-
-    fn want(&mut self, source: Source, agent: Option<u32>, count: usize) {
-        if count == 0 {
-            return;
-        }
-        let (generation, template) = (source.generation, source.template);
-        let row = self.memo.demand.entry((generation, template, agent));
-        let row = row.or_insert(Demand {
-            key: 0,
-            workload: self.row.id,
-            generation,
-            template,
-            count: 0,
-            placement: source.placement,
-            priority: 0,
-            agent,
-            choices: 0,
-            together: None,
-            spares_others: false,
-        });
-        let count = u32::try_from(count).unwrap_or(u32::MAX);
-        row.count = row.count.saturating_add(count);
     }
 }
