@@ -33,6 +33,7 @@ mod restarts;
 mod servers;
 mod simulate;
 mod spark;
+mod stateful;
 mod storm;
 mod upgrade;
 mod volumes;
