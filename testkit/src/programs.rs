@@ -84,6 +84,19 @@ pub fn build_faulty_kelson() -> Result<()> {
     Ok(())
 }
 
+/// The cargo that runs this program, without what that has told it about its own package: the
+/// build script of ring watches these variables, and all that stands on it would be built again.
+pub fn cargo() -> Command {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    for (name, _) in std::env::vars_os() {
+        let is = |begin: &&str| name.as_encoded_bytes().starts_with(begin.as_bytes());
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(is) {
+            cargo.env_remove(name);
+        }
+    }
+    cargo
+}
+
 /// Builds, from a source in C, what answers a program in place of the system where `LD_PRELOAD`
 /// names it.
 ///
@@ -218,9 +231,8 @@ fn find(program: &str, package: &str) -> Result<PathBuf> {
 }
 
 fn build(what: &[&str]) -> Result<()> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let workspace: PathBuf = workspace()?;
-    let output = Command::new(cargo)
+    let output = cargo()
         .arg("build")
         .args(what)
         .current_dir(Path::new(&workspace))

@@ -29,7 +29,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     }
     crate::setup::ensure_tools(root)?;
     // Together, so that both are made from the same dependencies, and nothing is built twice.
-    let mut build = Command::new(shell::cargo());
+    let mut build = shell::cargo();
     build.args(["build", "--release", "--package", "kelson"]);
     build.args(["--package", "kelson-bench"]);
     shell::run(root, &mut build)?;
@@ -43,7 +43,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
 fn workloads(root: &Path) -> Result<Vec<String>> {
     let metadata = shell::output(
         root,
-        Command::new(shell::cargo()).args(["metadata", "--no-deps", "--format-version", "1"]),
+        shell::cargo().args(["metadata", "--no-deps", "--format-version", "1"]),
     )?;
     let metadata: Value = serde_json::from_str(&metadata)?;
     let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();

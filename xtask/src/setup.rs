@@ -37,7 +37,7 @@ pub(crate) fn build_programs(root: &Path) -> Result<()> {
     }
     shell::run(
         root,
-        Command::new(shell::cargo()).args([
+        shell::cargo().args([
             "build",
             "--package",
             "kelson",

@@ -1,15 +1,10 @@
 //! Running other programs.
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
-
-/// The cargo that runs this program.
-pub(crate) fn cargo() -> OsString {
-    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
-}
+pub(crate) use kelson_testkit::programs::cargo;
 
 /// Is there such a program that answers to `--version`?
 pub(crate) fn has(program: &str) -> bool {

@@ -2,7 +2,6 @@
 //! compiler.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::Result;
 use kelson_testkit::programs;
@@ -18,22 +17,17 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
     // made from the same dependencies, and nothing is built twice.
     shell::run(
         root,
-        Command::new(shell::cargo()).args(["test", "--workspace", "--no-run"]),
+        shell::cargo().args(["test", "--workspace", "--no-run"]),
     )?;
     programs::build_faulty_kelson()?;
     // It has the schedulers in the box compiled, which the first tests would all do side by side.
     // Should it fail, it does so again among the others.
     let first = ["test", "--quiet", "--workspace", "--test", "clusters"];
-    let _is_compiled = shell::run(
-        root,
-        Command::new(shell::cargo())
-            .args(first)
-            .arg("the_box_says_of_each"),
-    );
+    let _is_compiled = shell::run(root, shell::cargo().args(first).arg("the_box_says_of_each"));
     if has_nextest(root) {
         shell::run(
             root,
-            Command::new(shell::cargo())
+            shell::cargo()
                 .args(["nextest", "run", "--workspace", "--no-fail-fast"])
                 .args(filters),
         )?;
@@ -41,13 +35,7 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
         if filters.is_empty() {
             shell::run(
                 root,
-                Command::new(shell::cargo()).args([
-                    "test",
-                    "--quiet",
-                    "--package",
-                    "kelson-sdk",
-                    "--doc",
-                ]),
+                shell::cargo().args(["test", "--quiet", "--package", "kelson-sdk", "--doc"]),
             )?;
         }
         return Ok(());
@@ -55,16 +43,12 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
     eprintln!("cargo-nextest is not installed: cargo test does it too, a little slower");
     shell::run(
         root,
-        Command::new(shell::cargo())
+        shell::cargo()
             .args(["test", "--workspace", "--no-fail-fast"])
             .args(filters),
     )
 }
 
 fn has_nextest(root: &Path) -> bool {
-    shell::output(
-        root,
-        Command::new(shell::cargo()).args(["nextest", "--version"]),
-    )
-    .is_ok()
+    shell::output(root, shell::cargo().args(["nextest", "--version"])).is_ok()
 }

@@ -615,8 +615,8 @@ pub trait SchedulerHost: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Begins to record the turns of a seat, or drops what was recorded. Says whether there was room
-    /// for that.
+    /// Begins to record the turns of a seat, or drops what was recorded. Says whether there was
+    /// room for that.
     fn record(&self, _seat: &SeatId, _records: bool) -> bool {
         false
     }

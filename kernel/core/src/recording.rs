@@ -209,7 +209,7 @@ impl Recorder {
         Self { request, view }
     }
 
-    /// The turn as bytes. `before`: the seat's pairs in the turn that it follows, if it follows one.
+    /// The turn as bytes. `before`: the seat's pairs in the turn that it follows, if any.
     pub fn finish(
         self,
         before: Option<&Pairs>,
