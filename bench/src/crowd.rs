@@ -227,7 +227,11 @@ impl Crowd {
     }
 }
 
-fn framework(component: Digest, description: Description) -> InstallFramework {
+fn framework(component: Digest, mut description: Description) -> InstallFramework {
+    // A crowd has no sidecars, and its cluster the first version, which knows no lists of them.
+    for kind in &mut description.kinds {
+        kind.templates.truncate(1);
+    }
     InstallFramework {
         key: key("Framework", "service"),
         component,

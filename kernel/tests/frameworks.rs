@@ -118,7 +118,10 @@ async fn a_component_that_no_framework_uses_any_more_is_let_go_of() {
     let old = Digest::of(old.as_bytes());
     let in_force = judged(&kernel, "birds").await.component.clone();
     assert_eq!(in_force.as_ref(), Some(&old));
-    let birds = framework(&kernel, "birds", new, json!({})).await;
+    let mut birds = framework(&kernel, "birds", new, json!({})).await;
+    let mut spec = birds.spec.value();
+    spec["probation"] = json!("100ms");
+    birds.spec = spec.into();
     accept(&kernel, vec![birds]).await;
     let mut components = kernel.watch_components();
     let gone = components.wait_for(|components| !components.contains(&old));

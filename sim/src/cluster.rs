@@ -11,9 +11,11 @@ use anyhow::{Result, bail};
 use kelson_kernel::leader::preview::{Candidates, preview};
 use kelson_kernel::raft::MAX_PAYLOAD_BYTES;
 use kelson_kernel_core::command::{
-    Command, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent, SettleAgents,
+    Command, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent, SetClusterVersion,
+    SettleAgents,
 };
 use kelson_kernel_core::form::CLUSTER_VERSION;
+use kelson_kernel_core::form::waits_for_lists;
 use kelson_kernel_core::port::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
 use kelson_kernel_core::preemption::Lookout;
 use kelson_kernel_core::round::{
@@ -189,6 +191,10 @@ impl Cluster {
         limits: Limits,
         config: &Value,
     ) {
+        if waits_for_lists(&self.state, &description).is_some() {
+            let version = CLUSTER_VERSION;
+            self.apply(Command::SetClusterVersion(SetClusterVersion { version }));
+        }
         self.apply(Command::InstallFramework(Box::new(InstallFramework {
             key: framework_key(name),
             component,

@@ -293,7 +293,10 @@ fn told(file: &Path, verdict: &Verdict, shows_all: bool, palette: Palette) -> St
 }
 
 fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Result<Exit> {
-    let signer = arguments.sign.as_deref().map(Signer::read).transpose()?;
+    let signer = arguments.sign.as_deref().map(Signer::read).transpose();
+    let signer = signer.map_err(|error| {
+        Failure::usage(error.to_string()).with_hint("`kelson framework signer KEY` makes a key")
+    })?;
     // First, since the build may write over it.
     let previous = arguments.previous.as_deref();
     let previous = previous.map(|file| load(host, file)).transpose()?;

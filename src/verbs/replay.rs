@@ -23,7 +23,6 @@ const MOST_BYTES: usize = 512 << 20;
 #[derive(Debug, Args)]
 pub(crate) struct Replay {
     /// The framework whose seat in the namespace of -n is recorded [default: that of the component]
-    #[arg(conflicts_with = "from")]
     framework: Option<String>,
     /// The component [default: the one in the box of that name, else the project in this folder is
     /// built]
@@ -69,6 +68,7 @@ pub(super) fn run(arguments: &Replay, host: &Arc<WasmHost>, context: &Context) -
             emit(&told(&turn, shows_all, context.palette()))?;
         }
         if arguments.step && turn.difference.is_none() {
+            say("Enter takes the next turn");
             std::io::stdin().read_line(&mut String::new())?;
         }
         items.push(turn);

@@ -189,7 +189,7 @@ async fn listen(
     waiting: &mut Waiting,
     patience: &mut Patience,
 ) -> Result<StatusReport> {
-    const ROWS: &str = "object,task,source";
+    const ROWS: &str = "object,task,source,framework";
     let (mut changes, limit) = match client.watch(ROWS, None, None).await {
         // Whoever may see one namespace only looks there.
         Err(failure) if failure.code == Some(Code::Denied.into()) && question.limit.is_some() => {

@@ -170,7 +170,7 @@ fn operation(Operation { group, op }: &Operation) -> String {
             message,
         } => {
             format!(
-                "say of {workload} (generation {generation}): {health} {rollout:?} {reason} {message}"
+                "status of {workload} (generation {generation}): {health}, rollout {rollout:?}, reason '{reason}': {message}"
             )
         }
         Op::SetGoodGeneration {

@@ -18,6 +18,7 @@ use kelson_kernel_core::command::{
 };
 use kelson_kernel_core::form::waits_for_lists;
 use kelson_kernel_core::port::LoadFault;
+use kelson_kernel_core::round::Standing;
 use kelson_kernel_core::{Reply, State};
 use kelson_model::framework::{FaultCause, FrameworkSpec, Limits};
 use kelson_model::id::Digest;
@@ -25,6 +26,7 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::template::list_of;
 use kelson_trust::check_certified;
 use serde::Deserialize;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::dry_run::{dry_run, replaced};
@@ -43,6 +45,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How long one step may take before somebody should look: reading a component, or putting one in
 /// force.
 const STEP: Duration = Duration::from_secs(60);
+
+/// By when a new leader has looked at what is new to its seats.
+const FIRST_ROUND: Duration = Duration::from_secs(5);
 
 /// What came of looking at one framework.
 enum Looked {
@@ -66,8 +71,19 @@ pub async fn run_frameworks(kernel: Tenure) {
         .map(|boxed| (boxed.clone(), None))
         .collect();
     let mut looked: BTreeMap<ObjectKey, (u64, Looked)> = BTreeMap::new();
+    let (began, mut in_force) = (Instant::now(), view.newest().frameworks.clone());
     loop {
         let state = view.newest();
+        // A hold is about what a component did beside the one that was in force then.
+        for (key, before) in &std::mem::replace(&mut in_force, state.frameworks.clone()) {
+            let held = state
+                .frameworks
+                .get(key)
+                .filter(|it| it.cause == FaultCause::Unconfirmed);
+            if held.is_some_and(|it| it.component != before.component) {
+                looked.remove(key);
+            }
+        }
         let mut is_late = false;
         let mut left = Vec::new();
         for (boxed, waiting) in built_in {
@@ -120,7 +136,7 @@ pub async fn run_frameworks(kernel: Tenure) {
                 }
             }
         }
-        end_probations(&kernel, &state).await;
+        end_probations(&kernel, &state, began.elapsed()).await;
         let is_late = is_late || !state.probations.is_empty();
         heart.waits("for a change", is_late.then_some(RETRY.saturating_mul(10)));
         tokio::select! {
@@ -132,13 +148,22 @@ pub async fn run_frameworks(kernel: Tenure) {
 }
 
 /// Lets the components stay that have served their probation and do not fail just now. What the
-/// log does not take is tried again at the next look.
-async fn end_probations(kernel: &Tenure, state: &State) {
+/// log does not take is tried again at the next look. A leader that is new knows of no failure
+/// before the seats have had their turns.
+async fn end_probations(kernel: &Tenure, state: &State, led_for: Duration) {
     for (key, probation) in &state.probations {
         let fails = || {
             let memory = kernel.memory();
             let mut seats = state.seats_of(key).map(|seat| &seat.id);
-            seats.any(|it| probation.counts(&it.namespace) && memory.failing(state, it).is_some())
+            let is_unknown = |seat| match memory.standing(state, seat, kernel.now()) {
+                Standing::Waits { .. } => led_for < FIRST_ROUND,
+                Standing::Loading => true,
+                _ => led_for < STEP,
+            };
+            seats.any(|it| {
+                probation.counts(&it.namespace)
+                    && (memory.failing(state, it).is_some() || is_unknown(it))
+            })
         };
         if state.has_served(key, kernel.now()) && !fails() {
             let end = EndProbation {

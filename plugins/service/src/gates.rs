@@ -34,17 +34,25 @@ pub(crate) struct Gates<'a> {
 
 impl<'a> Gates<'a> {
     /// Looks at the gates with these names. Only tasks of the newest generation count, and only
-    /// those that are younger than `after`.
+    /// those that are younger than `after`. One that has not succeeded says nothing where an
+    /// instance has moved since it began: it was asking the place where that was.
     pub(crate) fn judge(
         work: &mut Work<'_, '_>,
         spec: &'a Spec,
         (names, after): (&[String], u64),
-        tasks: &[&Task],
+        (tasks, instances): (&[&Task], &[&Task]),
     ) -> Self {
+        let version = work.row.template_id;
+        // Behind a task that has failed by itself comes a further attempt.
+        let moved = instances
+            .iter()
+            .filter(|it| it.template_id == version && it.attempts == 1);
+        let moved = moved.map(|it| it.id).max().unwrap_or(0);
         let mut gates = Self::default();
         for gate in spec.actions.iter().filter(|it| names.contains(&it.name)) {
             let last = in_slot(tasks, GATES + gate.place).last().copied();
             let judge = last.filter(|it| it.id > after && it.generation == work.row.generation);
+            let judge = judge.filter(|it| it.id > moved || it.state == TaskState::Finished);
             gates.judges.extend(judge.map(|task| task.id));
             match judge {
                 Some(task) if task.state == TaskState::Finished => continue,

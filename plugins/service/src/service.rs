@@ -180,7 +180,7 @@ impl Memo {
         let progress = Progress::of(&work.row, &spec.steps, work.turn);
         let gates = progress.as_ref().map(|it| it.gates(&spec.steps));
         let gates = gates.map_or_else(Gates::default, |it| {
-            Gates::judge(work, &spec, it, look.gates)
+            Gates::judge(work, &spec, it, (look.gates, look.instances))
         });
         let is_paused = progress.as_ref().is_some_and(Progress::is_paused);
         if let Verdict::Failed(why) = &gates.verdict

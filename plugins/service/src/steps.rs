@@ -315,6 +315,7 @@ pub(crate) fn call(
         reason: "Waiting".to_owned(),
         message: format!("it {message}"),
     };
-    turn.set_status(row.id, status);
+    // In the group of the call it would come behind that of the look which follows, and stay.
+    turn.alone(|turn| turn.set_status(row.id, status));
     Ok(json!({"message": message}))
 }

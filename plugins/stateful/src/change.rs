@@ -66,8 +66,28 @@ impl Look<'_, '_, '_> {
         if !is_first {
             ledger.run(UPDATE).turn_to(RunState::UnderWay);
         }
-        for member in ledger.members.values_mut() {
+        for (slot, member) in &mut ledger.members {
             member.tasks.values_mut().for_each(Record::stay);
+            // No update comes to a member that is promoted, and its version may be why that lasts.
+            let phase = member.step.as_ref().and_then(|step| step.phase(plans));
+            let server = self
+                .spec
+                .group_of(*slot)
+                .and_then(|it| self.spec.server(&it.name));
+            if let Some(server) = server.filter(|_| phase.is_some_and(|it| it.promote))
+                && let Some(record) = member.tasks.get_mut(&server.name)
+                && !record.launched.as_ref().is_some_and(|it| it.works())
+                && record
+                    .wanted
+                    .is_some_and(|it| it.content != server.listed.content)
+            {
+                let content = server.listed.content;
+                record.wanted = Some(crate::ledger::Version {
+                    generation,
+                    content,
+                });
+                record.reached = None;
+            }
             member.step = member.step.take().and_then(|mut step| {
                 if plan(&step.plan)?.renews(step.phase(plans)?) {
                     // What is on its way to its end is not broken off for this.

@@ -5,6 +5,8 @@
 //! person insists, it is one that was ready under that primary. *Assumes*: a follower is ready only
 //! when it has all that was acknowledged, and nothing is acknowledged from then on without it.
 
+use kelson_sdk::AgentState;
+
 use crate::ledger::{Member, Step};
 use crate::look::Look;
 use crate::plans::{Plan, RECOVER, promotion};
@@ -48,8 +50,18 @@ impl<'l> Look<'l, '_, '_> {
         let Some(lead) = self.ledger.leads.get_mut(&group.name) else {
             return false;
         };
-        let Some(member) = lead.primary.and_then(|it| self.ledger.members.get(&it)) else {
-            return true;
+        let members = &self.ledger.members;
+        lead.asked
+            .take_if(|it| members.get(it).is_some_and(|it| it.hold.is_some()));
+        let Some(member) = lead.primary.and_then(|it| members.get(&it)) else {
+            // A task of an earlier Stateful of this name may still have volumes, and write.
+            let is_own = |slot| {
+                members
+                    .get(slot)
+                    .is_some_and(|it| it.launched().next().is_some())
+            };
+            let mut homes = self.homes.range(spec.all_slots(&group.name));
+            return homes.all(|(slot, home)| home.is_some() || is_own(slot));
         };
         let task = (member.step.as_ref()).and_then(|step| step.task(spec, self.plans));
         if works || task.is_some_and(TaskType::borrows_volumes) {
@@ -79,7 +91,17 @@ impl<'l> Look<'l, '_, '_> {
             member.is_in_sync && member.hold.is_none() && !member.is_lost && !is_silent
         };
         let members = self.ledger.members.range(self.spec.slots(&group.name));
-        let fit = members.filter(|(_, member)| is_fit(member));
+        let can_start = |slot: &u32| match self.homes.get(slot) {
+            None => true,
+            Some(home) => home.is_some_and(|agent| match self.work.cluster.agent(agent) {
+                Some(known) => known.state == AgentState::Ready,
+                // Of others, only those that take tasks are told of.
+                None => !self.work.turn.read.attributes(agent).is_empty(),
+            }),
+        };
+        let fit = members.filter(|(slot, member)| {
+            is_fit(member) && (member.launched().next().is_some() || can_start(slot))
+        });
         let best = fit.min_by_key(|(_, member)| member.launched().next().is_none());
         let asked = asked.filter(|slot| self.spec.wants(*slot));
         asked.or(best.map(|(slot, _)| *slot))

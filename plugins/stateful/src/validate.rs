@@ -84,6 +84,13 @@ fn of_group(spec: &Stateful, group: &Group) -> Faults {
     } else if group.primary.is_some() && spec.server(&group.name).is_none() {
         faults.push(fault("/primary", "wants a task with the goal running"));
     }
+    // Nobody tells a scheduler that one of several is empty, and followers would copy that.
+    if group.primary.is_some() && spec.volumes(&group.name).len() > 1 {
+        faults.push(fault(
+            "/primary",
+            "wants one volume for each member at the most: put all data into one",
+        ));
+    }
     faults
 }
 

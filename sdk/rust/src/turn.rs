@@ -278,6 +278,14 @@ impl<'a> Turn<'a> {
         self.set_group(before);
     }
 
+    /// What is asked for within stands on its own, also inside [`Self::together`], and becomes true
+    /// before all groups.
+    pub fn alone(&mut self, ask: impl FnOnce(&mut Self)) {
+        let before = self.set_group(0);
+        ask(self);
+        self.set_group(before);
+    }
+
     /// Returns the group to go back to.
     pub(crate) fn begin_group(&mut self) -> u32 {
         self.groups = self.groups.saturating_add(1);
