@@ -1,6 +1,6 @@
 //! From one generation to the next: what cannot change, and what begins where it can.
 
-use crate::ledger::{Ledger, Record, RunState};
+use crate::ledger::{Ledger, Record, RunState, Version};
 use crate::look::Look;
 use crate::plans::{DEPLOY, RECOVER, UPDATE};
 use crate::spec::{Goal, Stateful, TaskType};
@@ -82,7 +82,7 @@ impl Look<'_, '_, '_> {
                     .is_some_and(|it| it.content != server.listed.content)
             {
                 let content = server.listed.content;
-                record.wanted = Some(crate::ledger::Version {
+                record.wanted = Some(Version {
                     generation,
                     content,
                 });

@@ -51,8 +51,18 @@ impl<'l> Look<'l, '_, '_> {
             return false;
         };
         let members = &self.ledger.members;
-        lead.asked
-            .take_if(|it| members.get(it).is_some_and(|it| it.hold.is_some()));
+        let is_unfit =
+            |it: &Member| it.hold.is_some() || it.launched().any(|it| it.seen.is_unreachable);
+        if let Some(slot) = lead
+            .asked
+            .take_if(|it| members.get(it).is_some_and(is_unfit))
+        {
+            let note = format!(
+                "{} is not promoted: it is held, or cannot be reached",
+                spec.member(slot)
+            );
+            self.work.turn.note(self.work.row.id, note);
+        }
         let Some(member) = lead.primary.and_then(|it| members.get(&it)) else {
             // A task of an earlier Stateful of this name may still have volumes, and write.
             let is_own = |slot| {

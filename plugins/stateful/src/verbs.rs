@@ -229,9 +229,6 @@ impl<'a> Asked<'a> {
         if member.hold.is_some() {
             return Err(format!("{name} runs nothing: resume it first"));
         }
-        if member.launched().any(|it| it.seen.is_unreachable) {
-            return Err(format!("{name} cannot be reached"));
-        }
         if (!member.is_in_sync || member.is_lost) && !self.arguments.force {
             return Err(format!(
                 r#"{name} is not known to have all data: with "force": true, what it lacks is lost"#

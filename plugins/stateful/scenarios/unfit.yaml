@@ -1,0 +1,32 @@
+# Nobody takes the primary's place who cannot serve: not by hand, nor beside an earlier primary.
+steps:
+  - agents: {count: 2}
+  - apply: &db
+      kind: Stateful
+      name: db
+      spec:
+        groups: [{name: db, count: 2, primary: {}}]
+        tasks:
+          - {name: server, group: db, run: {command: v1}, ports: [{name: sql}], readiness: {tcp: {port: sql}}, volumes: [{name: data, size: 1Gi, path: data}]}
+  - wait: 20s
+  - cut: m2
+  - wait: 1m
+  - call: {verb: promote, arguments: {name: db, member: db-1}}
+  - wait: 1m
+  - mend: m2
+  - wait: 1m
+  - expect: {workload: db, started: 2, health: Healthy}
+  - cut: m1
+  - remove: db
+  - wait: 10s
+  - apply: *db
+  - wait: 10s
+  - call: {verb: promote, arguments: {name: db, member: db-1, force: true}}
+  - wait: 1m
+  - expect: {workload: db, reason: NoPrimary}
+  - invalid:
+      kind: Stateful
+      spec:
+        groups: [{name: db, primary: {}}]
+        tasks: [{name: server, group: db, run: {command: v1}, volumes: [{name: a, size: 1Gi, path: a}, {name: b, size: 1Gi, path: b}]}]
+      says: one volume
