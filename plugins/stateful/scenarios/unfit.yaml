@@ -28,5 +28,5 @@ steps:
       kind: Stateful
       spec:
         groups: [{name: db, primary: {}}]
-        tasks: [{name: server, group: db, run: {command: v1}, volumes: [{name: a, size: 1Gi, path: a}, {name: b, size: 1Gi, path: b}]}]
+        tasks: [{name: server, group: db, run: {command: v1}, ports: [{name: sql}], readiness: {tcp: {port: sql}}, volumes: [{name: a, size: 1Gi, path: a}, {name: b, size: 1Gi, path: b}]}]
       says: one volume
