@@ -34,7 +34,7 @@ pub(crate) struct Gates<'a> {
 
 impl<'a> Gates<'a> {
     /// Looks at the gates with these names. Only tasks of the newest generation count, and only
-    /// those that are younger than `after`. One that has not succeeded says nothing where an
+    /// those that are younger than `after`. One that has not ended by itself says nothing where an
     /// instance has moved since it began: it was asking the place where that was.
     pub(crate) fn judge(
         work: &mut Work<'_, '_>,
@@ -52,7 +52,10 @@ impl<'a> Gates<'a> {
         for gate in spec.actions.iter().filter(|it| names.contains(&it.name)) {
             let last = in_slot(tasks, GATES + gate.place).last().copied();
             let judge = last.filter(|it| it.id > after && it.generation == work.row.generation);
-            let judge = judge.filter(|it| it.id > moved || it.state == TaskState::Finished);
+            let has_spoken = |it: &Task| {
+                it.state == TaskState::Finished || it.state.is_terminal() && !it.is_stop_asked
+            };
+            let judge = judge.filter(|it| it.id > moved || has_spoken(it));
             gates.judges.extend(judge.map(|task| task.id));
             match judge {
                 Some(task) if task.state == TaskState::Finished => continue,

@@ -66,9 +66,25 @@ impl Look<'_, '_, '_> {
         if !is_first {
             ledger.run(UPDATE).turn_to(RunState::UnderWay);
         }
-        for (slot, member) in &mut ledger.members {
+        for member in ledger.members.values_mut() {
             member.tasks.values_mut().for_each(Record::stay);
-            // No update comes to a member that is promoted, and its version may be why that lasts.
+            member.step = member.step.take().and_then(|mut step| {
+                if plan(&step.plan)?.renews(step.phase(plans)?) {
+                    // What is on its way to its end is not broken off for this.
+                    let awaited = member.tasks.get(step.awaited.as_ref()?)?;
+                    awaited.launched.as_ref()?;
+                    step.next = 0;
+                }
+                Some(step)
+            });
+        }
+    }
+
+    /// Gives the version in force to a server that is being promoted and does not work: no update
+    /// comes to it, and its version may be why. Only once the rows are read is that known.
+    pub(crate) fn renew_promoted(&mut self) {
+        let (generation, plans) = (self.ledger.generation, self.plans);
+        for (slot, member) in &mut self.ledger.members {
             let phase = member.step.as_ref().and_then(|step| step.phase(plans));
             let server = self
                 .spec
@@ -88,15 +104,6 @@ impl Look<'_, '_, '_> {
                 });
                 record.reached = None;
             }
-            member.step = member.step.take().and_then(|mut step| {
-                if plan(&step.plan)?.renews(step.phase(plans)?) {
-                    // What is on its way to its end is not broken off for this.
-                    let awaited = member.tasks.get(step.awaited.as_ref()?)?;
-                    awaited.launched.as_ref()?;
-                    step.next = 0;
-                }
-                Some(step)
-            });
         }
     }
 }

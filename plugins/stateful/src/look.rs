@@ -63,10 +63,14 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
         obstacles: BTreeMap::new(),
         undecided: BTreeSet::new(),
     };
-    if is_changed && refusal.is_none() {
+    let is_new = is_changed && refusal.is_none();
+    if is_new {
         look.accept(generation);
     }
     look.read_rows();
+    if is_new {
+        look.renew_promoted();
+    }
     look.tend_members();
     look.tend_primaries();
     look.tend_plans();

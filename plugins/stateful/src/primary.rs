@@ -5,12 +5,13 @@
 //! person insists, it is one that was ready under that primary. *Assumes*: a follower is ready only
 //! when it has all that was acknowledged, and nothing is acknowledged from then on without it.
 
-use kelson_sdk::AgentState;
-
 use crate::ledger::{Member, Step};
 use crate::look::Look;
 use crate::plans::{Plan, RECOVER, promotion};
 use crate::spec::{Goal, Group, Stateful, TaskType};
+
+/// When a machine is looked for again that a follower could be promoted on, in ms.
+const AGAIN: u64 = 10_000;
 
 impl<'l> Look<'l, '_, '_> {
     pub(crate) fn tend_primaries(&mut self) {
@@ -21,6 +22,12 @@ impl<'l> Look<'l, '_, '_> {
         for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
             self.note_followers(group);
             let successor = self.is_vacant(group).then(|| self.successor(group));
+            let mut members = self.ledger.members.range(spec.slots(&group.name));
+            let is_away = |member: &Member| member.is_in_sync && member.launched().next().is_none();
+            if successor == Some(None) && members.any(|(_, it)| is_away(it)) {
+                // Nothing tells of a machine that is back and has no task.
+                self.work.wake_at(self.work.turn.now + AGAIN);
+            }
             // One in a look, so that the notes fit any turn; the next look comes at once.
             if (successor.flatten()).is_some_and(|slot| self.promote(recover, group, slot)) {
                 return;
@@ -101,12 +108,14 @@ impl<'l> Look<'l, '_, '_> {
             member.is_in_sync && member.hold.is_none() && !member.is_lost && !is_silent
         };
         let members = self.ledger.members.range(self.spec.slots(&group.name));
+        let (read, server) = (self.work.turn.read, self.spec.server(&group.name));
+        let placed = server.and_then(|it| self.spec.placed(&group.name, &it.name));
+        let template = placed.map(|(_, place)| place);
         let can_start = |slot: &u32| match self.homes.get(slot) {
             None => true,
-            Some(home) => home.is_some_and(|agent| match self.work.cluster.agent(agent) {
-                Some(known) => known.state == AgentState::Ready,
-                // Of others, only those that take tasks are told of.
-                None => !self.work.turn.read.attributes(agent).is_empty(),
+            // Read anew: the rows of agents without a task of this seat are not kept up.
+            Some(home) => home.zip(template).is_some_and(|(agent, template)| {
+                read.takes(agent, self.work.row.id, self.ledger.generation, template)
             }),
         };
         let fit = members.filter(|(slot, member)| {

@@ -402,6 +402,16 @@ impl<'a> Reads<'a> {
         }
     }
 
+    /// Whether an agent suits one of a workload's templates, and takes tasks now.
+    pub fn takes(&self, agent: u32, workload: u64, generation: u64, template: u32) -> bool {
+        let before = agent.saturating_sub(1);
+        let rows = self
+            .treaty
+            .suitable_agents(workload, generation, template, before);
+        rows.agent.first() == Some(&agent)
+            && rows.suitable_flags.first().is_some_and(|it| it & 1 != 0)
+    }
+
     /// The framework's `spec.config`; null where there is none.
     pub fn config(&self) -> Value {
         serde_json::from_str(&self.treaty.config()).unwrap_or(Value::Null)
