@@ -107,6 +107,18 @@ codes! {
         Unlikely = "K0129", "A value is hardly what was meant";
         /// More is guaranteed in a namespace than it has itself.
         Overcommitted = "K0130", "More is guaranteed than there is to give";
+        /// An object that its source may not touch.
+        BeyondRights = "K0131", "A source may not touch this";
+        /// An Overlay that cannot be laid over its bases.
+        BadOverlay = "K0132", "An overlay does not fit its bases";
+        /// An object that a Policy denies.
+        PolicyDenies = "K0133", "A policy denies an object";
+        /// An object that a Policy warns of: a warning.
+        PolicyWarns = "K0134", "A policy warns of an object";
+        /// Objects that wait for each other.
+        Cycle = "K0135", "Objects wait for each other";
+        /// A commit without a signature that counts, which is applied all the same: a warning.
+        Unsigned = "K0136", "A commit is not signed by anybody who may";
     }
     Requests {
         /// A plan that was made against another state than the present one.
@@ -181,6 +193,12 @@ codes! {
         NoSuchVolume = "K0360", "There is no such volume";
         /// A volume that is to go where no object has it, and one has.
         VolumeOwned = "K0361", "An object has this volume";
+        /// A source that is not there.
+        NoSuchSource = "K0370", "There is no such source";
+        /// An override that cannot begin or end.
+        OverrideRefused = "K0371", "An override is refused";
+        /// An object that a source has, and a hand is to set or remove.
+        OwnedBySource = "K0372", "A source has this object";
     }
 }
 
@@ -188,7 +206,10 @@ impl Code {
     /// Whether a fault of this code keeps something of a revision back. The others say something of
     /// a source that is applied all the same.
     pub fn keeps_back(self) -> bool {
-        !matches!(self, Self::TooMuchDrift | Self::Unlikely)
+        !matches!(
+            self,
+            Self::TooMuchDrift | Self::Unlikely | Self::PolicyWarns | Self::Unsigned
+        )
     }
 
     /// The codes of an area, in the order of their numbers.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, ParseIdError};
+pub use crate::lifecycle::Lifecycle;
 use crate::spec::Spec;
 
 /// A namespace: a path of names, `shop/checkout`.
@@ -170,18 +171,6 @@ pub enum DriftPolicy {
     Report,
 }
 
-/// `metadata.lifecycle`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Lifecycle {
-    /// What happens when no manifest wants the object any more.
-    #[serde(default)]
-    pub prune: PrunePolicy,
-    /// What happens when the object is changed by hand.
-    #[serde(default)]
-    pub drift: DriftPolicy,
-}
-
 /// One object as a revision asks for it: defaults applied, quantities canonical, files pinned by
 /// digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -267,6 +256,20 @@ pub enum RolloutState {
     RolledBack,
     /// The newest generation failed and waits for a person.
     Paused,
+}
+
+impl Health {
+    /// How bad it is: what several objects come to is the worst of them.
+    pub fn badness(self) -> u8 {
+        match self {
+            Self::Healthy => 0,
+            Self::Suspended => 1,
+            Self::Progressing => 2,
+            Self::Unknown => 3,
+            Self::Missing => 4,
+            Self::Degraded => 5,
+        }
+    }
 }
 
 impl fmt::Display for Health {

@@ -78,6 +78,22 @@ words! {
         Unborn,
         /// The folder of the manifests is not in the revision.
         EmptyTree,
+        /// The repository cannot be fetched.
+        Unreachable,
+        /// The repository shows a commit before the one that is applied.
+        Behind,
+        /// A commit is not signed by anybody who may.
+        Unverified,
+        /// A person has suspended the source.
+        Suspended,
+        /// The plan waits for a person (`approve: manual`).
+        Approval,
+        /// No window allows it now, or one denies it.
+        Window,
+        /// It has a fault, and the source takes all or nothing (`apply: atomic`).
+        Atomic,
+        /// No revision has been healthy in the environment before.
+        Promotion,
     }
 }
 
@@ -104,13 +120,22 @@ words! {
         RolledBack,
         /// A framework that git has no more, while objects of its kinds are there.
         InUse,
+        /// Its change is released once others do well, or have gone.
+        WaitsForOthers,
+        /// A person has suspended it.
+        Suspended,
+        /// Another source may be about to take it over.
+        Transferring,
     }
 }
 
 impl KeptReason {
-    /// Whether the object is wanted and waits for a framework of its commit.
+    /// Whether the object waits for a framework of its commit, or for other objects.
     pub fn waits(&self) -> bool {
-        matches!(self, Self::WaitsForFramework | Self::FrameworkHeld)
+        matches!(
+            self,
+            Self::WaitsForFramework | Self::FrameworkHeld | Self::WaitsForOthers
+        )
     }
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::member::MemberRow;
 use crate::object::{Health, ObjectKey, Origin, RolloutState, Sync};
+use crate::overrides::Override;
 use crate::resources::Resources;
 use crate::source::{Fault, Held, Kept};
 
@@ -22,8 +23,11 @@ pub struct StatusReport {
     pub kind: String,
     /// The state that this is about.
     pub index: u64,
-    /// The source; absent before one has reported.
+    /// The first of `sources`; absent before one has reported.
     pub source: Option<SourceStatus>,
+    /// All sources: the one that members are started with first, then by name.
+    #[serde(default)]
+    pub sources: Vec<SourceStatus>,
     /// One row an object.
     pub objects: Vec<ObjectStatus>,
     /// Loops of the kernel that are late or have ended; none while all is well.
@@ -132,6 +136,12 @@ pub struct SourceStatus {
     /// How many objects wait for a framework beside those in `kept`.
     #[serde(default, skip_serializing_if = "crate::source::is_zero")]
     pub waiting_more: u32,
+    /// The worst of its objects.
+    #[serde(default)]
+    pub health: Health,
+    /// Where something else is said than the branch does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overrides: Vec<Override>,
 }
 
 /// One object in a status report.
@@ -148,6 +158,12 @@ pub struct ObjectStatus {
     pub generation: u64,
     /// The revision that it was last accepted from.
     pub revision: Option<String>,
+    /// The source that has it, or had it.
+    #[serde(default)]
+    pub source: Option<String>,
+    /// Whether that source is declared no more.
+    #[serde(default, skip_serializing_if = "crate::source::is_zero")]
+    pub is_orphan: bool,
     /// Whether what is accepted is what git asks for and what runs is what is accepted.
     pub sync: Sync,
     /// How well it does.

@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::code::ToldCode;
 use crate::drift::DriftItem;
 use crate::id::{AgentId, Digest, Index, Revision, TaskId, VolumeId};
-use crate::object::{DesiredObject, Namespace, ObjectKey, Sync};
+use crate::object::{DesiredObject, Health, Namespace, ObjectKey, Sync};
+use crate::overrides::SetOverride;
 use crate::principal::Principal;
 use crate::quantity::Millis;
 use crate::source::{Fault, Held, Kept};
@@ -83,6 +84,44 @@ pub enum Request {
     CallFramework(CallFramework),
     /// Keeps a workload's specification from its scheduler, or shows it again.
     SkipWorkload(SkipWorkload),
+    /// Suspends, pins, promotes or approves; or ends that.
+    SetOverride(SetOverride),
+    /// Says how a revision has turned out.
+    RecordFate(RecordFate),
+    /// Declares a source by hand.
+    DeclareSource(DeclareSource),
+    /// Removes an object that no source has.
+    RemoveObject(RemoveObject),
+}
+
+/// Says how the applied revision of a source has turned out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RecordFate {
+    /// The source's name.
+    pub source: String,
+    /// The revision; where another one is applied, nothing is recorded.
+    pub revision: Revision,
+    /// The worst of its objects.
+    pub health: Health,
+    /// Which object that is, in a sentence.
+    pub message: String,
+}
+
+/// Declares a source by hand, or changes one that was.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DeclareSource {
+    /// A Source, normalised.
+    pub object: DesiredObject,
+}
+
+/// Removes an orphan, or a source that was declared by hand.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RemoveObject {
+    /// Which.
+    pub object: ObjectKey,
 }
 
 /// Keeps the specification of a workload from its scheduler, which fails over it, until it changes.

@@ -5,7 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::code::{Code, ToldCode};
 use crate::id::{Digest, Revision};
-use crate::object::{ObjectKey, Sync};
+use crate::object::{Health, ObjectKey, Sync};
+use crate::overrides::{Order, Override};
 use crate::quantity::Millis;
 use crate::reason::{HoldReason, KeptReason};
 use crate::time::WallTime;
@@ -252,9 +253,62 @@ pub struct SourceRecord {
     /// Who made `applied`, as git says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_by: Option<String>,
+    /// Where something else is said than the branch does; some may have ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overrides: Vec<Override>,
+    /// How `applied` has turned out; absent: that is not known yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fate: Option<Fate>,
+}
+
+/// How a revision has turned out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Fate {
+    /// The worst of the source's objects, once all of the revision is released.
+    pub health: Health,
+    /// Since when.
+    pub since: WallTime,
+    /// The last of Healthy and Degraded that it was.
+    pub settled: Health,
 }
 
 impl SourceRecord {
+    /// The overrides that have not ended.
+    pub fn in_force(&self, now: WallTime) -> impl Iterator<Item = &Override> {
+        self.overrides.iter().filter(move |it| it.holds(now))
+    }
+
+    /// The override that suspends just this object or, without one, the whole source.
+    pub fn suspension(&self, object: Option<&ObjectKey>, now: WallTime) -> Option<&Override> {
+        let is_it =
+            |it: &&Override| matches!(&it.order, Order::Suspend(of) if of.as_ref() == object);
+        self.in_force(now).find(is_it)
+    }
+
+    /// The revision that is followed in place of the newest, and by what.
+    pub fn pin(&self, now: WallTime) -> Option<(&Revision, &Override)> {
+        let pins = self.in_force(now).filter_map(|it| match &it.order {
+            Order::Pin(revision) => Some((0, revision, it)),
+            Order::Promote(revision) => Some((1, revision, it)),
+            Order::Suspend(_) | Order::Approve(_) => None,
+        });
+        let first = pins.min_by_key(|(rank, ..)| *rank);
+        first.map(|(_, revision, by)| (revision, by))
+    }
+
+    /// Whether a person has approved the plan with this digest.
+    pub fn is_approved(&self, plan: &Digest, now: WallTime) -> bool {
+        let is_it = |it: &Override| matches!(&it.order, Order::Approve(of) if of == plan);
+        self.in_force(now).any(is_it)
+    }
+
+    /// The applied revision, where it does well, and since when.
+    pub fn healthy(&self) -> Option<(&Revision, WallTime)> {
+        let fate = self.fate.filter(|fate| fate.health == Health::Healthy)?;
+        Some((self.applied.as_ref()?, fate.since))
+    }
+
     /// How many revisions that took something away are remembered one by one.
     pub const KEPT_PRUNED: usize = 100;
 

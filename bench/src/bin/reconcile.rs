@@ -335,7 +335,7 @@ impl Bench {
             let live = ObservedObject {
                 key: wish.key.clone(),
                 labels: wish.labels.clone(),
-                lifecycle: wish.lifecycle,
+                lifecycle: wish.lifecycle.clone(),
                 spec: wish.spec.clone(),
                 generation: 1,
                 origin: Some(wish.origin.clone()),

@@ -27,7 +27,7 @@ pub(crate) fn object_row(state: &State, object: &Object) -> ObjectRow {
     ObjectRow {
         key: object.key.clone(),
         labels: object.labels.clone(),
-        lifecycle: object.lifecycle,
+        lifecycle: object.lifecycle.clone(),
         origin: object.origin.clone(),
         spec: object.spec.clone(),
         generation: object.generation,
@@ -69,7 +69,7 @@ pub(crate) fn object_view(state: &State, object: &Object) -> ObjectView {
             name: object.key.name.clone(),
             namespace: object.key.namespace.clone(),
             labels: object.labels.clone(),
-            lifecycle: object.lifecycle,
+            lifecycle: object.lifecycle.clone(),
         },
         spec: object.spec.clone(),
         status: report::object_status(state, object),

@@ -70,8 +70,8 @@ pub fn diff(
     let mut found = Vec::new();
     compare(
         &Place::default(),
-        &content(&desired.labels, desired.lifecycle, &desired.spec),
-        &content(&observed.labels, observed.lifecycle, &live),
+        &content(&desired.labels, &desired.lifecycle, &desired.spec),
+        &content(&observed.labels, &observed.lifecycle, &live),
         &mut found,
     );
     found
@@ -109,14 +109,14 @@ pub(crate) fn written(object: &LoadedObject) -> Vec<Difference> {
     let mut found = Vec::new();
     spell_out(
         &Place::default(),
-        &content(&desired.labels, desired.lifecycle, &desired.spec),
+        &content(&desired.labels, &desired.lifecycle, &desired.spec),
         &object.spans,
         &mut found,
     );
     found
 }
 
-fn content(labels: &BTreeMap<String, String>, lifecycle: Lifecycle, spec: &Spec) -> Value {
+fn content(labels: &BTreeMap<String, String>, lifecycle: &Lifecycle, spec: &Spec) -> Value {
     let spec = spec.value();
     json!({"metadata": {"labels": labels, "lifecycle": lifecycle}, "spec": spec})
 }

@@ -73,7 +73,7 @@ impl ObservedObject {
         DesiredObject {
             key: self.key.clone(),
             labels: self.labels.clone(),
-            lifecycle: self.lifecycle,
+            lifecycle: self.lifecycle.clone(),
             spec: self.accepted_spec().clone(),
             origin: self.origin.clone().unwrap_or(Origin {
                 file: String::new(),

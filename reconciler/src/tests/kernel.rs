@@ -91,6 +91,8 @@ fn name_of(request: &Request) -> &'static str {
         | Request::MoveTasks(_) => "agents",
         Request::DeleteVolume(_) => "volumes",
         Request::CallFramework(_) | Request::SkipWorkload(_) => "call",
+        Request::SetOverride(_) | Request::DeclareSource(_) | Request::RemoveObject(_) => "hand",
+        Request::RecordFate(_) => "fate",
     }
 }
 
@@ -383,6 +385,10 @@ impl State {
             | Request::MoveTasks(_)
             | Request::DeleteVolume(_)
             | Request::SkipWorkload(_)
+            | Request::SetOverride(_)
+            | Request::DeclareSource(_)
+            | Request::RemoveObject(_)
+            | Request::RecordFate(_)
             | Request::CallFramework(_) => Some(refused(Code::UnreadableRequest)),
         };
         answer.unwrap_or(Answer::Done {

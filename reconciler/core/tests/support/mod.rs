@@ -94,7 +94,7 @@ pub(crate) fn accepted(object: &DesiredObject) -> ObservedObject {
     ObservedObject {
         key: object.key.clone(),
         labels: object.labels.clone(),
-        lifecycle: object.lifecycle,
+        lifecycle: object.lifecycle.clone(),
         spec: object.spec.clone(),
         generation: 1,
         origin: Some(object.origin.clone()),

@@ -1,0 +1,113 @@
+//! History: what has become of the revisions of sources, with who and when.
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{Index, Revision};
+use crate::object::ObjectKey;
+use crate::principal::Principal;
+use crate::time::{WallTime, rfc3339};
+
+/// What has happened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Outcome {
+    /// A revision, or a part of it, was accepted.
+    Applied,
+    /// It has errors.
+    Refused,
+    /// It waits.
+    Held,
+    /// A person has released it.
+    Confirmed,
+    /// All objects of the source do well with it.
+    Healthy,
+    /// One does not, and is not on its way.
+    Degraded,
+    /// An override has begun.
+    Overridden,
+    /// An override was ended.
+    Lifted,
+    /// The source is declared no more.
+    Removed,
+}
+
+impl Outcome {
+    /// As manifests and JSON have it.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Applied => "applied",
+            Self::Refused => "refused",
+            Self::Held => "held",
+            Self::Confirmed => "confirmed",
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Overridden => "overridden",
+            Self::Lifted => "lifted",
+            Self::Removed => "removed",
+        }
+    }
+}
+
+/// What was done to an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Operation {
+    /// It was made.
+    Created,
+    /// Its specification is another.
+    Changed,
+    /// It has gone.
+    Removed,
+    /// Another source has it now.
+    Transferred,
+}
+
+/// One object that was touched.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Change {
+    /// Which.
+    pub object: ObjectKey,
+    /// How.
+    pub operation: Operation,
+    /// Its generation afterwards.
+    pub generation: u64,
+}
+
+/// One row of the history; `kelson history -o json` prints one a line.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Happening {
+    /// Counts up from 1, without gaps.
+    pub number: u64,
+    /// The entry of the log.
+    pub index: Index,
+    /// When.
+    #[serde(with = "rfc3339")]
+    pub at: WallTime,
+    /// Who: a person, or the author of the commit.
+    pub by: Principal,
+    /// The source's name.
+    pub source: String,
+    /// The revision that it is about.
+    pub revision: Option<Revision>,
+    /// What.
+    pub outcome: Outcome,
+    /// A sentence of at most [`Happening::MAX_MESSAGE`] characters.
+    pub message: String,
+    /// The first [`Happening::MAX_CHANGES`] objects that were touched.
+    pub changes: Vec<Change>,
+    /// How many more were.
+    pub more: u64,
+}
+
+impl Happening {
+    /// How many rows are kept, at most.
+    pub const KEPT: usize = 5000;
+    /// How many changes all rows together name, at most; beyond it the oldest rows go.
+    pub const KEPT_CHANGES: usize = 50_000;
+    /// How many changes one row names, at most.
+    pub const MAX_CHANGES: usize = 1000;
+    /// Most characters of a message.
+    pub const MAX_MESSAGE: usize = 500;
+}
