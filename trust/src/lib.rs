@@ -26,6 +26,7 @@ mod keyed;
 mod listener;
 mod provider;
 mod secret;
+mod shared;
 mod signer;
 mod strangers;
 mod tls;
@@ -43,7 +44,9 @@ pub use identity::{Certified, Identity, member_host};
 pub use key::PrivateKey;
 pub use keyed::{KeyedCertificate, TrustFolder, is_due};
 pub use listener::{Limits, Listener, Peer, PlainOutsideError};
-pub use provider::{BadToken, Expected, FetchError, Fetcher, Provided, ProviderKeys};
+pub use provider::{
+    Answer, BadToken, Call, CallError, Expected, FetchError, Fetcher, Provided, ProviderKeys,
+};
 pub use secret::Secret;
 pub use signer::{Signer, check_certified};
 pub use tls::{ClientTls, Protocol, ServerTls, explain};

@@ -1,10 +1,11 @@
-//! Getting what an identity provider publishes.
+//! Asking those outside the cluster: an identity provider for what it publishes, and whoever is
+//! told of something.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http::{HeaderValue, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -21,6 +22,7 @@ use crate::tls;
 
 /// How long one answer may take, connection included.
 const PATIENCE: Duration = Duration::from_secs(10);
+const HTTPS_ONLY: &str = "other machines are spoken to over https only";
 
 /// Why something could not be fetched.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +34,45 @@ pub struct FetchError {
     pub why: String,
 }
 
-/// Reads small documents over HTTPS.
+/// One request. Its address and its headers may be secrets: no error repeats them.
+pub struct Call<'a> {
+    /// `GET`, `POST`, …
+    pub method: &'static str,
+    /// `https://…`; `http://` for an address of loopback only.
+    pub url: &'a str,
+    /// Names and values.
+    pub headers: &'a [(&'static str, &'a str)],
+    /// JSON.
+    pub body: Option<String>,
+    /// How long all of it may take.
+    pub patience: Duration,
+    /// Most bytes of the answer.
+    pub most: usize,
+}
+
+/// What was answered, whatever its status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Answer {
+    /// `200`.
+    pub status: u16,
+    /// When to ask again, where that is said in seconds.
+    pub retry_after: Option<Duration>,
+    /// At most [`Call::most`] bytes.
+    pub body: Vec<u8>,
+}
+
+/// Why a call has no answer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    /// It cannot be made as it is.
+    #[error("{0}")]
+    Unfit(&'static str),
+    /// It was tried.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Asks over HTTPS, and follows nobody elsewhere.
 #[derive(Debug, Clone)]
 pub struct Fetcher {
     tls: Arc<ClientConfig>,
@@ -101,32 +141,58 @@ impl Fetcher {
             url: url.to_owned(),
             why,
         };
-        let reading = timeout(PATIENCE, self.read(url)).await;
-        reading
-            .map_err(|_| fail(format!("no answer within {} s", PATIENCE.as_secs())))?
-            .map_err(fail)
+        let call = Call {
+            method: "GET",
+            url,
+            headers: &[],
+            body: None,
+            patience: PATIENCE,
+            most: ProviderKeys::MAX_BYTES,
+        };
+        let answer = self.call(call).await;
+        let answer = answer.map_err(|error| fail(error.to_string()))?;
+        if answer.status != StatusCode::OK {
+            return Err(fail(format!("it answers {}", answer.status)));
+        }
+        String::from_utf8(answer.body).map_err(|error| fail(error.to_string()))
     }
 
-    async fn read(&self, url: &str) -> Result<String, String> {
-        let uri: Uri = url.parse().map_err(|_| "this is no address".to_owned())?;
-        let host = uri.host().ok_or("it names no host")?;
+    /// Makes one request, on a connection of its own.
+    ///
+    /// # Errors
+    /// It cannot be made, or no whole answer comes within its limits.
+    pub async fn call(&self, call: Call<'_>) -> Result<Answer, CallError> {
+        let patience = call.patience;
+        let late = |_| failed(format!("no answer within {} s", patience.as_secs()));
+        timeout(patience, self.connect(call)).await.map_err(late)?
+    }
+
+    async fn connect(&self, call: Call<'_>) -> Result<Answer, CallError> {
+        let uri = call.url.parse::<Uri>();
+        let uri = uri.map_err(|_| CallError::Unfit("this is no address"))?;
+        let host = uri.host().ok_or(CallError::Unfit("it names no host"))?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let is_secure = match uri.scheme_str() {
             Some("https") => true,
             Some("http") if is_loopback(host) => false,
-            _ => return Err("other machines are spoken to over https only".to_owned()),
+            _ => return Err(CallError::Unfit(HTTPS_ONLY)),
         };
+        let most = call.most;
+        let request = request(call, &uri)?;
         let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let tcp = TcpStream::connect((host, port)).await;
-        let tcp = tcp.map_err(|error| error.to_string())?;
+        let tcp = TcpStream::connect((host, port)).await.map_err(failed)?;
         if !is_secure {
-            return ask(tcp, &uri).await;
+            return ask(tcp, request, most).await;
         }
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
+        let name = ServerName::try_from(host.to_owned()).map_err(failed)?;
         let connector = TlsConnector::from(Arc::clone(&self.tls));
-        let secure = connector.connect(name, tcp).await;
-        ask(secure.map_err(|error| error.to_string())?, &uri).await
+        let secure = connector.connect(name, tcp).await.map_err(failed)?;
+        ask(secure, request, most).await
     }
+}
+
+fn failed(error: impl ToString) -> CallError {
+    CallError::Failed(error.to_string())
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -134,28 +200,45 @@ fn is_loopback(host: &str) -> bool {
         .is_ok_and(|host| host.is_loopback())
 }
 
+fn request(call: Call<'_>, uri: &Uri) -> Result<Request<Full<Bytes>>, CallError> {
+    let host = uri.authority().map_or("", |authority| authority.as_str());
+    if host.contains('@') {
+        return Err(CallError::Unfit("an address holds no name or password"));
+    }
+    let mut request = Request::builder()
+        .method(call.method)
+        .uri(uri.path_and_query().map_or("/", |path| path.as_str()))
+        .header(header::HOST, host)
+        .header(header::USER_AGENT, "kelson")
+        .header(header::ACCEPT, "application/json");
+    if call.body.is_some() {
+        request = request.header(header::CONTENT_TYPE, "application/json");
+    }
+    for (name, value) in call.headers {
+        request = request.header(*name, *value);
+    }
+    let request = request.body(Full::from(call.body.unwrap_or_default()));
+    request.map_err(|_| CallError::Unfit("a header holds what none may"))
+}
+
 async fn ask(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    uri: &Uri,
-) -> Result<String, String> {
-    let told = |error: hyper::Error| error.to_string();
+    request: Request<Full<Bytes>>,
+    most: usize,
+) -> Result<Answer, CallError> {
     let begun = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = begun.map_err(told)?;
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let host = uri.authority().map_or("", |authority| authority.as_str());
-    let request = Request::get(path)
-        .header(header::HOST, host)
-        .header(header::ACCEPT, "application/json")
-        .body(Empty::<Bytes>::new())
-        .map_err(|error| error.to_string())?;
+    let (mut sender, connection) = begun.map_err(failed)?;
     let answering = async {
-        let answer = sender.send_request(request).await.map_err(told)?;
-        if answer.status() != StatusCode::OK {
-            return Err(format!("it answers {}", answer.status()));
-        }
-        let body = Limited::new(answer.into_body(), ProviderKeys::MAX_BYTES);
-        let body = body.collect().await.map_err(|error| error.to_string())?;
-        String::from_utf8(body.to_bytes().into()).map_err(|error| error.to_string())
+        let answer = sender.send_request(request).await.map_err(failed)?;
+        let (head, body) = answer.into_parts();
+        let seconds = |value: &HeaderValue| value.to_str().ok()?.parse().ok();
+        let retry_after = head.headers.get(header::RETRY_AFTER).and_then(seconds);
+        let body = Limited::new(body, most).collect().await.map_err(failed)?;
+        Ok(Answer {
+            status: head.status.as_u16(),
+            retry_after: retry_after.map(Duration::from_secs),
+            body: body.to_bytes().into(),
+        })
     };
     tokio::pin!(answering);
     // The connection has to be driven for as long as there is an answer to come.

@@ -8,6 +8,6 @@ mod keys;
 mod signatures;
 mod token;
 
-pub use fetch::{FetchError, Fetcher};
+pub use fetch::{Answer, Call, CallError, FetchError, Fetcher};
 pub use keys::ProviderKeys;
 pub use token::{BadToken, Expected, Provided};
