@@ -15,3 +15,5 @@ pub mod manifest;
 pub mod observed;
 pub mod plan;
 pub mod render;
+pub mod review;
+pub mod template;

@@ -189,7 +189,7 @@ fn line(mark: Mark, text: &str) -> Line {
     }
 }
 
-fn step_lines(step: &Step, texts: &Texts, lines: &mut Vec<Line>) {
+pub(crate) fn step_lines(step: &Step, texts: &Texts, lines: &mut Vec<Line>) {
     let object = &step.object;
     let place = place(step.origin.as_ref());
     match step.kind {

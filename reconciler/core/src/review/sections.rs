@@ -1,0 +1,165 @@
+//! What a comment says under which heading: what may stop a merge first.
+
+use kelson_model::code::Code;
+use kelson_model::preview::{self, Preview, StopOf};
+use kelson_model::source::{Fault, Held};
+
+use super::subject::Review;
+use crate::manifest::FRAMEWORK;
+use crate::plan::{Step, StepKind};
+use crate::render::{Line, Mark, Texts, fault_place, shown_source, step_lines};
+
+/// One thing that is told, as lines of a diff: the first character of each gives its colour.
+pub(super) type Entry = Vec<String>;
+
+/// A heading with its entries, which are made only as far as there is room for them.
+pub(super) struct Section<'a> {
+    pub(super) title: &'static str,
+    pub(super) count: usize,
+    pub(super) entries: Box<dyn Iterator<Item = Entry> + 'a>,
+}
+
+fn section<'a, T: 'a>(
+    title: &'static str,
+    items: impl IntoIterator<Item = T>,
+    entry: impl Fn(T) -> Entry + 'a,
+) -> Section<'a> {
+    let items: Vec<T> = items.into_iter().collect();
+    Section {
+        title,
+        count: items.len(),
+        entries: Box::new(items.into_iter().map(entry)),
+    }
+}
+
+/// The heading of a step; `None`: it means nothing to a reviewer.
+pub(super) fn title_of(kind: StepKind) -> Option<&'static str> {
+    match kind {
+        StepKind::Create => Some("Created"),
+        StepKind::Update => Some("Changed"),
+        StepKind::Delete => Some("Removed"),
+        StepKind::Move => None,
+    }
+}
+
+/// The sections that have something to say, in their order.
+pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
+    let Review { plan, texts, .. } = review;
+    let steps = |kind| {
+        let steps = plan.steps.iter().filter(|step| step.kind == kind);
+        let title = title_of(kind).unwrap_or_default();
+        section(title, steps, move |it| step(it, texts))
+    };
+    let (denied, errors) = apart(review.errors, Code::PolicyDenies);
+    let (doubted, warnings) = apart(review.warnings, Code::PolicyWarns);
+    let mut sections = vec![
+        section("Errors", errors, |it| fault('-', it)),
+        section("Denied by a policy", denied, |it| fault('-', it)),
+        section("Held", &plan.holds, hold),
+        section("Would not start", review.waiting(), |it| {
+            vec![format!("! {}: {}: {}", it.workload, it.reason, it.message)]
+        }),
+        section("Evicted", review.evictions(), |it| vec![stop(it)]),
+        steps(StepKind::Delete),
+        section("Warnings of policies", doubted, |it| fault('!', it)),
+        section("Warnings", warnings, |it| fault('!', it)),
+        steps(StepKind::Update),
+        steps(StepKind::Create),
+        section("Left as they are", &plan.report, |it| {
+            vec![format!("= {}  {}", it.object, it.message)]
+        }),
+    ];
+    if let Some(preview) = review.preview {
+        sections.push(section("Frameworks", tried(review, preview), |it| vec![it]));
+        sections.push(section("Starts and stops", moves(preview), |it| it));
+    }
+    sections.retain(|section| section.count > 0);
+    sections
+}
+
+/// The faults of one code, and the others.
+fn apart(faults: &[Fault], code: Code) -> (Vec<&Fault>, Vec<&Fault>) {
+    faults.iter().partition(|fault| fault.code == code)
+}
+
+fn step(step: &Step, texts: &Texts) -> Entry {
+    let mut lines = Vec::new();
+    step_lines(step, texts, &mut lines);
+    let coloured = |Line { mark, text }| {
+        // A line of a file has its sign further in, where no forge looks for it.
+        let of_file = text.strip_prefix("    ");
+        match (mark, of_file.and_then(|it| it.strip_prefix(mark.sign()))) {
+            (Mark::Added | Mark::Removed, Some(rest)) => format!("{}    {rest}", mark.sign()),
+            (Mark::Added | Mark::Removed, None) | (Mark::Changed | Mark::Kept | Mark::Held, _) => {
+                text
+            }
+        }
+    };
+    lines.into_iter().map(coloured).collect()
+}
+
+fn fault(sign: char, fault: &Fault) -> Entry {
+    let place = fault_place(&fault.file, fault.line, fault.column);
+    let mut lines = vec![format!("{sign} {place}{} {}", fault.code, fault.message)];
+    if !fault.source_line.is_empty() {
+        let shown = shown_source(fault);
+        lines.push(format!("    | {}", shown.line));
+        lines.push(format!("    | {}{}", shown.before, shown.mark));
+    }
+    if !fault.hint.is_empty() {
+        lines.push(format!("    {}", fault.hint));
+    }
+    for related in &fault.related {
+        let place = fault_place(&related.file, related.line, related.column);
+        lines.push(format!("    {place}{}", related.message));
+    }
+    lines
+}
+
+fn hold(held: &Held) -> Entry {
+    let mut lines = vec![format!("! {}: {}", held.reason, held.message)];
+    lines.extend(held.confirm.iter().map(|command| format!("    {command}")));
+    lines
+}
+
+fn stop(stop: &StopOf) -> String {
+    let (namespace, why) = (&stop.workload.namespace, stop.reason.word());
+    format!("- stop {namespace}/{} ({why})", stop.task)
+}
+
+/// Which new components have decided the placements, and which have not.
+fn tried(review: Review<'_>, preview: &Preview) -> Vec<String> {
+    let is_new = |step: &&Step| {
+        let has_other = step.fields.iter().any(|field| field.path == "/spec/digest");
+        step.object.kind == FRAMEWORK && (step.kind == StepKind::Create || has_other)
+    };
+    let new = review.steps().filter(is_new).map(|step| &step.object);
+    let untried = new.filter(|key| !preview.tried.contains(key));
+    let untried = untried.map(|key| format!("! {key}: its new component was not tried"));
+    let tried = preview.tried.iter();
+    let tried = tried.map(|key| format!("+ {key} was tried with its new component"));
+    untried.chain(tried).collect()
+}
+
+/// An entry for each task that starts or ends; the first of a step has the step's head.
+fn moves(preview: &Preview) -> Vec<Entry> {
+    let is_shown = |step: &&preview::Step| !(step.launches.is_empty() && step.stops.is_empty());
+    let mut entries: Vec<Entry> = Vec::new();
+    for (number, step) in (1_usize..).zip(preview.steps.iter().filter(is_shown)) {
+        let when = match step.assumes {
+            None => "at once",
+            Some(_) => "once what has started is healthy, and what was stopped has ended",
+        };
+        let mut head = Some(format!("# step {number}, {when}"));
+        let starts = step.launches.iter().map(|it| {
+            let namespace = &it.workload.namespace;
+            format!("+ start {namespace}/{} on {}", it.task, it.agent)
+        });
+        let lines = step.stops.iter().map(stop).chain(starts);
+        entries.extend(lines.map(|line| head.take().into_iter().chain([line]).collect()));
+    }
+    if let Some(last) = entries.last_mut().filter(|_| preview.truncated) {
+        last.push("# and more steps".to_owned());
+    }
+    entries
+}

@@ -1,0 +1,280 @@
+//! Plans as reviewers see them, in `comments/`, and the templates of notifications.
+//!
+//! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test review` writes the comments anew;
+//! read the difference before you commit it.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+mod support;
+
+use std::path::Path;
+
+use kelson_model::code::Code;
+use kelson_model::history::Happening;
+use kelson_model::object::ObjectKey;
+use kelson_model::preview::{Preview, Waiting};
+use kelson_model::source::Fault;
+use kelson_reconciler_core::plan::{FieldChange, Plan, Step, StepKind};
+use kelson_reconciler_core::render::Texts;
+use kelson_reconciler_core::review::{MAX_COMMENT, Review, markdown, marker_of, remarks};
+use kelson_reconciler_core::template::{DEFAULT, check_template, fill};
+use serde_json::json;
+use support::plans::{plan_in, revision, services};
+use support::{accepted_all, key, load_commit, service};
+
+#[derive(Default)]
+struct Case {
+    errors: Vec<Fault>,
+    warnings: Vec<Fault>,
+    plan: Plan,
+    preview: Option<Preview>,
+    texts: Texts,
+}
+
+impl Case {
+    fn review(&self) -> Review<'_> {
+        Review {
+            source: "Source/shop",
+            revision: None,
+            errors: &self.errors,
+            warnings: &self.warnings,
+            plan: &self.plan,
+            preview: self.preview.as_ref(),
+            texts: &self.texts,
+        }
+    }
+
+    fn is_told_as(&self, name: &str) {
+        let revision = revision('b');
+        let found = markdown(Review {
+            revision: Some(&revision),
+            ..self.review()
+        });
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/comments");
+        if std::env::var_os("KELSON_BLESS").is_some() {
+            std::fs::write(golden.join(name), &found).unwrap();
+        }
+        assert_eq!(found, std::fs::read_to_string(golden.join(name)).unwrap());
+    }
+}
+
+fn field(at: &str, before: &str, after: &str) -> FieldChange {
+    FieldChange {
+        path: format!("/{}", at.replace('.', "/")),
+        at: at.to_owned(),
+        before: Some(before.into()),
+        after: Some(after.into()),
+        origin: None,
+    }
+}
+
+fn step(kind: StepKind, object: ObjectKey, fields: Vec<FieldChange>) -> Step {
+    let step = json!({"wave": 0, "kind": kind, "object": object, "fields": fields});
+    serde_json::from_value(step).unwrap()
+}
+
+/// `web` grows and has another page, `cart` is new and does not fit, `old` goes.
+fn a_usual_change() -> Case {
+    let before = accepted_all(&services(&["a", "b", "old", "web"]));
+    let web = service("web") + "  instances: 3\n";
+    let [a, b, cart] = ["a", "b", "cart"].map(service);
+    let after = load_commit(&[
+        ("a.yaml", a.as_bytes()),
+        ("b.yaml", b.as_bytes()),
+        ("cart.yaml", cart.as_bytes()),
+        ("web.yaml", web.as_bytes()),
+    ]);
+    let mut plan = plan_in(&after, &before, &[], false);
+    let web = plan.steps.iter_mut().find(|it| it.object == key("web"));
+    let page = field("spec.run.files[index.html].digest", "sha256:1", "sha256:2");
+    web.unwrap().fields.push(page);
+    let framework = |name| ObjectKey::new("Framework", "shop".parse().unwrap(), name);
+    for name in ["pack", "spread"] {
+        let digest = vec![field("spec.digest", "sha256:3", "sha256:4")];
+        let update = step(StepKind::Update, framework(name), digest);
+        plan.steps.push(update);
+    }
+    let start =
+        |task| json!({"workload": key("web"), "task": task, "agent": "agt_1", "generation": 2});
+    let stop =
+        |name, why| json!({"workload": key(name), "task": format!("{name}.0"), "reason": why});
+    let preview = json!({"index": 1, "truncated": true, "tried": [framework("pack")],
+        "steps": [
+            {"step": 1, "launches": [start("web.1")], "stops": [stop("a", "preempted")]},
+            {"step": 2, "launches": [], "stops": []},
+            {"step": 3, "assumes": "", "launches": [start("web.0")], "stops": [stop("web", "replaced")]}],
+        "waiting": [{"workload": key("cart"), "reason": "NoRoom", "message": "no agent has 4 cpus"}]});
+    let texts = [("sha256:1", "<h1>\nHello\n"), ("sha256:2", "<h1>\nSale\n")];
+    let doubt = Fault::of_file(Code::PolicyWarns, "cart.yaml", "it has no health check", "");
+    Case {
+        warnings: vec![doubt],
+        plan,
+        preview: serde_json::from_value(preview).unwrap(),
+        texts: texts.map(|(a, b)| (a.to_owned(), b.to_owned())).into(),
+        ..Case::default()
+    }
+}
+
+#[test]
+fn a_change_is_told_with_its_verdict_first_and_what_follows_for_tasks() {
+    a_usual_change().is_told_as("change.md");
+}
+
+#[test]
+fn where_nothing_changes_the_comment_is_short() {
+    let same = services(&["web"]);
+    let plan = plan_in(&same, &accepted_all(&same), &[], false);
+    let case = Case {
+        plan,
+        ..Case::default()
+    };
+    case.is_told_as("nothing.md");
+}
+
+#[test]
+fn a_hold_says_why_and_what_releases_it() {
+    let before = accepted_all(&services(&["a", "b", "c", "d", "e", "f", "g", "h"]));
+    let case = Case {
+        plan: plan_in(&services(&["a"]), &before, &[], false),
+        ..Case::default()
+    };
+    case.is_told_as("held.md");
+}
+
+#[test]
+fn errors_stand_with_their_lines_and_apart_from_what_policies_deny() {
+    let slip = service("web") + "  instnaces: 3\n";
+    let loaded = load_commit(&[("web.yaml", slip.as_bytes())]);
+    let denied = Fault::of_file(
+        Code::PolicyDenies,
+        "db.yaml",
+        "it runs as root",
+        "name a user",
+    );
+    let case = Case {
+        errors: loaded.faults.iter().cloned().chain([denied]).collect(),
+        plan: plan_in(&loaded, &accepted_all(&services(&["web"])), &[], false),
+        ..Case::default()
+    };
+    case.is_told_as("errors.md");
+}
+
+/// So many of everything, each with this text wherever a commit or a scheduler has its say.
+fn filled(count: usize, text: &str) -> Case {
+    let mut case = Case::default();
+    let mut preview = Preview::default();
+    let kinds = [StepKind::Create, StepKind::Update, StepKind::Delete];
+    let model = step(StepKind::Create, key("a"), vec![field(text, "a\nb", text)]);
+    for (number, kind) in (0..count).zip(kinds.into_iter().cycle()) {
+        let object = key(&format!("{text}{number}"));
+        case.plan.steps.push(Step {
+            kind,
+            object: object.clone(),
+            ..model.clone()
+        });
+        preview.waiting.push(Waiting {
+            workload: object,
+            reason: text.to_owned(),
+            message: text.to_owned(),
+        });
+        case.errors.push(Fault {
+            source_line: text.to_owned(),
+            ..Fault::of_file(Code::UnknownField, text, text, text)
+        });
+    }
+    case.warnings = vec![Fault::of_file(Code::Unlikely, "a.yaml", "the one", "")];
+    case.preview = Some(preview);
+    case
+}
+
+#[test]
+fn of_ten_thousand_objects_a_forge_is_given_what_it_takes_and_the_rest_is_counted() {
+    for (count, text) in [(10_000, "web".to_owned()), (300, "日\u{202e}".repeat(300))] {
+        let case = filled(count, &text);
+        let comment = markdown(case.review());
+        assert!((MAX_COMMENT / 2..=MAX_COMMENT).contains(&comment.len()));
+        assert!(comment.contains("the one"), "a short section is whole");
+        let waits = comment.split("\n#### ").nth(2).unwrap();
+        assert!(waits.starts_with(&format!("Would not start ({count})")));
+        let shown = waits.lines().filter(|it| it.starts_with('!')).count();
+        assert!(waits.contains(&format!("**{} more ", count - shown)));
+        assert_eq!(comment.matches("have no room here").count(), 5);
+        assert!(remarks(case.review()).len() <= 1_000);
+    }
+    assert!(markdown(filled(30, "web").review()).contains("<details>"));
+}
+
+#[test]
+fn what_others_have_written_never_leaves_its_block_nor_begins_a_line() {
+    for text in [
+        "\n```\n@EVIL",
+        "\r```\r/merge EVIL",
+        "```\n   ```\n</details><img src=EVIL>",
+        "` --> [EVIL](https://example.com)\u{2028}\u{85}\u{202e}\x1b[2J",
+    ] {
+        let case = filled(3, text);
+        let comment = markdown(Review {
+            source: &text.replace("EVIL", ""),
+            ..case.review()
+        });
+        let mut is_inside = false;
+        for line in comment.split('\n').skip(1) {
+            if line == "```diff" || line == "```" {
+                assert_eq!(is_inside, line == "```", "{comment}");
+                is_inside = !is_inside;
+            } else if is_inside {
+                let is_led = line.starts_with(['+', '-', '~', '!']) || line.starts_with("    ");
+                assert!(is_led, "{line}");
+            } else {
+                let is_foreign = line.contains("EVIL") || line.contains(['@', '[', '<']);
+                assert!(!is_foreign, "{line}");
+            }
+        }
+        assert!(!is_inside && comment.contains("EVIL"));
+        assert!(!comment.contains(['\r', '\x1b', '\u{85}', '\u{2028}', '\u{202e}']));
+        assert_eq!(marker_of(&comment).unwrap().matches('>').count(), 1);
+    }
+}
+
+#[test]
+fn remarks_stand_at_the_manifest_that_brings_them_about_and_warnings_come_first() {
+    let case = a_usual_change();
+    let remarks = remarks(case.review());
+    let told = remarks.iter().map(|it| {
+        let file = it.origin.map(|origin| origin.file.as_str());
+        (it.title, it.is_warning, file)
+    });
+    let expected = [
+        ("Waits", true, Some("cart.yaml")),
+        ("Evicted", true, None),
+        ("Removed", true, None),
+        ("Created", false, Some("cart.yaml")),
+        ("Changed", false, Some("web.yaml")),
+    ];
+    assert_eq!(told.collect::<Vec<_>>()[..5], expected);
+}
+
+#[test]
+fn a_template_is_filled_once_and_one_with_a_slip_is_refused() {
+    let change = json!({"object": key("web"), "operation": "changed", "generation": 2});
+    let happening = json!({"number": 7, "index": 9, "at": "2026-01-02T03:04:05Z",
+        "by": {"actor": "ann", "via": "git"}, "source": "dev", "revision": revision('b'),
+        "outcome": "applied", "message": "${by}\nsaid", "changes": [change], "more": 2});
+    let happening: Happening = serde_json::from_value(happening).unwrap();
+    let filled = |template| fill(template, &happening, |value| value).unwrap();
+    let short = revision('b').short().to_owned();
+    assert_eq!(
+        filled(DEFAULT),
+        format!("dev {short} applied: ${{by}} said")
+    );
+    assert_eq!(
+        filled("$5 $${by} ${by}: ${changes}"),
+        "$5 ${by} ann: changed Service shop/web, and 2 more"
+    );
+    assert!(
+        check_template("${revison}")
+            .unwrap_err()
+            .contains("revision")
+    );
+    assert!(check_template("${by").is_err());
+    assert!(check_template(&"x".repeat(2_001)).is_err());
+}
