@@ -24,6 +24,7 @@ mod foretold;
 mod hold;
 mod kinds;
 mod notes;
+pub mod notify;
 mod observed;
 mod offline;
 mod planning;

@@ -1,0 +1,256 @@
+//! Who is told when: a queue for each receiver, and retries.
+//!
+//! *Flow:* [`Notifier::tell`] puts a notice into an inbox. One task takes it from there, asks the
+//! receiver's folder whether the source may use it, and hands it to that receiver's own task, which
+//! delivers one notice after the other. *Guarantees:* telling never waits; a receiver hears things
+//! in the order in which they were told, and delays no other; a source that may not use a receiver
+//! takes no place in its queue; what is given up is logged. *Caveats:* queues are in memory, and go
+//! with the notifier; where an answer is lost, a receiver hears the same twice.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kelson_model::declared::Recipient;
+use kelson_model::history::Happening;
+use kelson_model::text::cut;
+use kelson_reconciler_core::template::{DEFAULT, fill};
+use kelson_trust::Fetcher;
+use tokio::sync::{OnceCell, mpsc};
+use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep};
+
+use super::forge::Session;
+use super::receiver::{Folder, Receiver};
+use super::undelivered::Undelivered::{self, Away, Unfit};
+use super::{command, webhook};
+
+/// Notices that wait to be handed to their receivers.
+const INBOX: usize = 4_096;
+/// Recipients of one happening.
+const MAX_RECIPIENTS: usize = 32;
+/// Beside a commit, its source and its id need no saying.
+const OF_A_FORGE: &str = "${outcome}: ${message}";
+
+/// How hard it is tried to deliver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pace {
+    /// How long one request, or a command, may take.
+    pub patience: Duration,
+    /// How often a notice is tried.
+    pub tries: u32,
+    /// The pause after the first try; each is twice the one before.
+    pub pause: Duration,
+    /// At which age a notice is tried no more.
+    pub lifetime: Duration,
+    /// How many notices wait for one receiver; more are dropped.
+    pub queue: usize,
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self {
+            patience: Duration::from_secs(10),
+            tries: 8,
+            pause: Duration::from_secs(1),
+            lifetime: Duration::from_mins(15),
+            queue: 256,
+        }
+    }
+}
+
+/// Tells receivers what has happened. When it is dropped its tasks end, and its commands.
+#[derive(Debug)]
+pub struct Notifier {
+    inbox: mpsc::Sender<Notice>,
+    sorting: AbortHandle,
+}
+
+impl Notifier {
+    /// One whose receivers are the folders in `credentials`. It is made inside a runtime of tokio.
+    pub fn new(credentials: PathBuf) -> Self {
+        Self::with_pace(credentials, Pace::default())
+    }
+
+    /// The same, with other limits.
+    pub fn with_pace(credentials: PathBuf, pace: Pace) -> Self {
+        let (inbox, notices) = mpsc::channel(INBOX);
+        let sorting = tokio::spawn(run_sorting(credentials, pace, notices)).abort_handle();
+        Self { inbox, sorting }
+    }
+
+    /// Tells those of the recipients who want to hear of this outcome. It never waits or fails.
+    pub fn tell(&self, recipients: &[Recipient], happening: &Happening) {
+        let wants = |it: &&Recipient| it.on.is_empty() || it.on.contains(&happening.outcome);
+        let mut shared = None;
+        for (at, recipient) in recipients.iter().filter(wants).enumerate() {
+            let notice = Notice {
+                recipient: recipient.clone(),
+                happening: Arc::clone(shared.get_or_insert_with(|| Arc::new(happening.clone()))),
+                told: Instant::now(),
+                is_settled: false,
+            };
+            if at == MAX_RECIPIENTS {
+                return notice.give_up("its source has too many recipients, from this one on");
+            }
+            notice.join(&self.inbox);
+        }
+    }
+}
+
+impl Drop for Notifier {
+    fn drop(&mut self) {
+        self.sorting.abort();
+    }
+}
+
+/// One happening for one receiver. However it goes without having arrived, that is logged.
+#[derive(Debug)]
+struct Notice {
+    recipient: Recipient,
+    happening: Arc<Happening>,
+    told: Instant,
+    /// Whether it has arrived, or it was said why not.
+    is_settled: bool,
+}
+
+impl Notice {
+    fn join(self, queue: &mpsc::Sender<Self>) {
+        if let Err(refused) = queue.try_send(self) {
+            refused.into_inner().give_up("too many wait");
+        }
+    }
+
+    fn give_up(mut self, why: &str) {
+        self.log(why);
+    }
+
+    fn log(&mut self, why: &str) {
+        self.is_settled = true;
+        tracing::warn!(
+            receiver = cut(&self.recipient.to, 100),
+            source = self.happening.source,
+            number = self.happening.number,
+            outcome = self.happening.outcome.word(),
+            why,
+            "a notification is dropped"
+        );
+    }
+}
+
+impl Drop for Notice {
+    fn drop(&mut self) {
+        if !self.is_settled {
+            self.log("this member notifies no more");
+        }
+    }
+}
+
+async fn run_sorting(credentials: PathBuf, pace: Pace, mut inbox: mpsc::Receiver<Notice>) {
+    // As many as the member has folders, whatever git names.
+    let mut queues: BTreeMap<String, mpsc::Sender<Notice>> = BTreeMap::new();
+    let mut couriers = JoinSet::new();
+    let fetcher = Arc::new(OnceCell::new());
+    while let Some(notice) = inbox.recv().await {
+        let name = notice.recipient.to.clone();
+        let (named, happening) = (Folder::named(&credentials, &name), notice.happening.clone());
+        let admitted = reading(move || {
+            let folder = named?;
+            folder.admit(&happening.source).map(|()| folder)
+        });
+        match admitted.await {
+            Err(why) => notice.give_up(&why.to_string()),
+            Ok(folder) => notice.join(queues.entry(name).or_insert_with(|| {
+                let (queue, notices) = mpsc::channel(pace.queue.max(1));
+                let courier = Courier {
+                    folder,
+                    pace,
+                    fetcher: Arc::clone(&fetcher),
+                };
+                couriers.spawn(courier.run(notices));
+                queue
+            })),
+        }
+    }
+}
+
+/// Does what reads files, beside the threads of the runtime.
+async fn reading<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, Undelivered> + Send + 'static,
+) -> Result<T, Undelivered> {
+    let read = spawn_blocking(read).await;
+    read.map_err(|error| Away(error.to_string()))?
+}
+
+/// Delivers to one receiver.
+struct Courier {
+    folder: Folder,
+    pace: Pace,
+    /// Made when it is first needed: most members never read the CAs of their machine.
+    fetcher: Arc<OnceCell<Fetcher>>,
+}
+
+impl Courier {
+    async fn run(self, mut notices: mpsc::Receiver<Notice>) {
+        while let Some(mut notice) = notices.recv().await {
+            match self.insist(&notice).await {
+                Ok(()) => notice.is_settled = true,
+                Err(why) => notice.give_up(&why.to_string()),
+            }
+        }
+    }
+
+    async fn insist(&self, notice: &Notice) -> Result<(), Undelivered> {
+        let left = || self.pace.lifetime.saturating_sub(notice.told.elapsed());
+        if left().is_zero() {
+            return Err(Away("it has waited too long behind others".to_owned()));
+        }
+        let (mut tried, mut pause) = (1, self.pace.pause);
+        while let Err(why) = self.deliver(notice).await {
+            let wait = why.pause().map(|least| least.max(pause));
+            let Some(wait) = wait.filter(|wait| tried < self.pace.tries && *wait < left()) else {
+                return Err(why);
+            };
+            let receiver = &notice.recipient.to;
+            tracing::info!(receiver, %why, ?wait, "a notification will be tried again");
+            sleep(wait).await;
+            (tried, pause) = (tried + 1, pause.saturating_mul(2));
+        }
+        Ok(())
+    }
+
+    /// One try. The folder is read anew, so that a secret is replaced without a restart.
+    async fn deliver(&self, notice: &Notice) -> Result<(), Undelivered> {
+        let (happening, patience) = (&*notice.happening, self.pace.patience);
+        let text = |default, escape: fn(String) -> String| {
+            let template = notice.recipient.template.as_deref();
+            fill(template.unwrap_or(default), happening, escape).map_err(Unfit)
+        };
+        let folder = self.folder.clone();
+        match reading(move || folder.receiver()).await? {
+            Receiver::Webhook { url, key } => {
+                let body = webhook::json(&text(DEFAULT, webhook::escaped)?, happening)?;
+                webhook::post(self.fetcher().await?, &url, key.as_ref(), body, patience).await
+            }
+            Receiver::Command(program) => {
+                let body = webhook::json(&text(DEFAULT, |value| value)?, happening)?;
+                command::run(&program, body, patience).await
+            }
+            Receiver::Forge(forge, deployments) => {
+                let session = Session {
+                    forge: &forge,
+                    fetcher: self.fetcher().await?,
+                    patience,
+                };
+                let text = text(OF_A_FORGE, |value| value)?;
+                session.report(happening, &text, deployments.as_ref()).await
+            }
+        }
+    }
+
+    async fn fetcher(&self) -> Result<&Fetcher, Undelivered> {
+        let make = || Fetcher::of_this_machine().map_err(|error| Away(error.to_string()));
+        self.fetcher.get_or_try_init(|| reading(make)).await
+    }
+}

@@ -1,0 +1,185 @@
+//! Webhooks and commands: what they are given, who may use them, and what happens when they fail.
+
+use std::path::Path;
+use std::time::Duration;
+
+use kelson_model::declared::Recipient;
+use kelson_model::history::Outcome;
+use kelson_reconciler::notify::Pace;
+use kelson_trust::Secret;
+use serde_json::Value;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe;
+use tokio::time::timeout;
+
+use crate::member::{Member, brisk, happening, to};
+use crate::server::{DEADLINE, Server};
+
+async fn hook(member: &Member, name: &str) -> Server {
+    let server = Server::start().await;
+    member.holds(name, &[("endpoint", &format!("{}/SECRET", server.url))]);
+    server
+}
+
+#[tokio::test]
+async fn a_webhook_gets_signed_json_with_a_text_in_which_a_commit_calls_nobody() {
+    // The second case of RFC 4231.
+    let known = Secret::new("Jefe").mac_of(&[b"what do ya want for nothing?"]);
+    assert!(known.expose().starts_with("5bdcc146bf60754e6a042426089575c7"));
+    let member = Member::start(brisk());
+    let server = hook(&member, "chat").await;
+    member.holds("chat", &[("signing-key", "SECRET")]);
+    let recipients = [Recipient {
+        on: vec![Outcome::Degraded],
+        template: Some("<!here> ${source}: ${message}".to_owned()),
+        ..to("chat")
+    }];
+    member.tell(&recipients, &happening(1, Outcome::Applied));
+    let mut degraded = happening(2, Outcome::Degraded);
+    degraded.message = "<!channel>".to_owned();
+    member.tell(&recipients, &degraded);
+
+    let request = server.next().await;
+    assert_eq!(request.line, "POST /SECRET");
+    assert_eq!(request.headers["content-type"], "application/json");
+    let signed = format!("{}.{}", request.headers["x-kelson-timestamp"], request.body);
+    let signature = Secret::new("SECRET").mac_of(&[signed.as_bytes()]);
+    let shown = &request.headers["x-kelson-signature"];
+    assert_eq!(*shown, format!("sha256={}", signature.expose()));
+    let body = request.answer(200, "", Value::Null).await;
+    assert_eq!(body["text"], "<!here> Source/shop: &lt;!channel&gt;");
+    assert_eq!(body["happening"], serde_json::to_value(degraded).unwrap());
+}
+
+#[tokio::test]
+async fn what_may_pass_is_tried_again_in_order_and_within_a_limit() {
+    let mut member = Member::start(brisk());
+    let server = hook(&member, "chat").await;
+    (1..=5).for_each(|number| member.applied("chat", number));
+    drop(server.next().await);
+    for (number, status) in [(1, 429), (1, 200), (2, 500), (2, 502), (2, 503), (3, 404)] {
+        assert_eq!(server.hear(status).await, number);
+    }
+    let later = "retry-after: 86400\r\n";
+    server.next().await.answer(429, later, Value::Null).await;
+    assert_eq!(server.hear(200).await, 5);
+    for (number, status) in [(2, 503), (3, 404), (4, 429)] {
+        let line = member.dropped().await;
+        assert!(line.contains(&format!("number={number}")), "{line}");
+        assert!(line.contains(&format!("it answers {status}")), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_receiver_that_hangs_delays_no_other_and_its_queue_has_an_end() {
+    let mut member = Member::start(Pace {
+        queue: 2,
+        ..brisk()
+    });
+    let (slow, quick) = (hook(&member, "slow").await, hook(&member, "quick").await);
+    member.applied("slow", 1);
+    let hanging = slow.next().await;
+    (2..=4).for_each(|number| member.applied("slow", number));
+    member.applied("quick", 5);
+    assert_eq!(quick.hear(200).await, 5);
+    assert!(member.dropped().await.contains("number=4"));
+    hanging.answer(200, "", Value::Null).await;
+    assert_eq!(slow.hear(200).await, 2);
+    let _last = slow.next().await;
+    member.notifier = None;
+    assert!(member.dropped().await.contains("notifies no more"));
+}
+
+#[tokio::test]
+async fn git_reaches_no_receiver_but_those_that_the_member_holds_for_its_source() {
+    let mut member = Member::start(brisk());
+    let server = hook(&member, "chat").await;
+    let endpoint = ("endpoint", server.url.as_str());
+    member.holds("../outside", &[endpoint]);
+    member.holds(
+        "bank",
+        &[endpoint, ("sources", "Source/sho\nSource/bank/*")],
+    );
+    std::fs::remove_file(member.holds("nobodys", &[endpoint]).join("sources")).unwrap();
+    member.holds("both", &[endpoint, ("command", "")]);
+    member.holds("unsigned", &[endpoint, ("signing-key", "")]);
+    member.holds("plain", &[("endpoint", "http://192.0.2.1/SECRET")]);
+    member.holds("named", &[("endpoint", "https://a:SECRET@192.0.2.1/")]);
+    for (name, why) in [
+        ("../outside", "no name"),
+        ("chat/../chat", "no name"),
+        ("", "no name"),
+        ("missing", "is not there"),
+        ("nobodys", "sources is not there"),
+        ("bank", "does not name this source"),
+        ("both", "exactly one"),
+        ("unsigned", "is empty"),
+        ("plain", "https only"),
+        ("named", "no name or password"),
+    ] {
+        member.applied(name, 1);
+        let line = member.dropped().await;
+        assert!(line.contains(why), "{line}");
+    }
+    member.holds("bank", &[("sources", "Source/*")]);
+    member.applied("bank", 2);
+    let request = server.next().await;
+    assert!(request.body.contains("\"number\":2"));
+    let elsewhere = format!("location: {}/other\r\n", server.url);
+    request.answer(307, &elsewhere, Value::Null).await;
+    assert!(member.dropped().await.contains("it answers 307"));
+}
+
+#[tokio::test]
+async fn a_command_reads_json_in_a_clean_environment_and_may_ask_for_another_try() {
+    let mut member = Member::start(Pace {
+        tries: 12,
+        ..brisk()
+    });
+    let script = "#!/bin/sh\n[ -e env ] || { env > env; exit 75; }\ncat > json\nexit 3";
+    let folder = member.holds("run", &[("command", script)]);
+    member.applied("run", 1);
+    assert!(member.dropped().await.contains("exit status: 3"));
+    let read = |name| std::fs::read_to_string(folder.join(name)).unwrap();
+    let body: Value = serde_json::from_str(&read("json")).unwrap();
+    assert_eq!(body["text"], "Source/shop 0123456 applied: 1 changed");
+    assert!(!read("env").contains("CARGO") && !read("env").contains("HOME"));
+}
+
+/// A command whose child holds a pipe open for as long as it lives.
+fn lingering(member: &Member) -> pipe::Receiver {
+    let script = "#!/bin/sh\n(echo; exec sleep 600) > pipe &\nwait";
+    let path = member.holds("run", &[("command", script)]).join("pipe");
+    let mode = rustix::fs::Mode::RWXU;
+    rustix::fs::mkfifoat(rustix::fs::CWD, Path::new(&path), mode).unwrap();
+    pipe::OpenOptions::new().open_receiver(path).unwrap()
+}
+
+#[tokio::test]
+async fn a_command_ends_with_the_notifier_and_so_does_all_that_it_has_started() {
+    let mut member = Member::start(Pace {
+        tries: 12,
+        ..brisk()
+    });
+    let mut pipe = lingering(&member);
+    member.applied("run", 1);
+    timeout(DEADLINE, pipe.read_u8()).await.unwrap().unwrap();
+    member.notifier = None;
+    let closed = timeout(DEADLINE, pipe.read_u8()).await.unwrap();
+    assert!(closed.is_err());
+}
+
+#[tokio::test]
+async fn whoever_takes_too_long_is_given_up() {
+    let mut member = Member::start(Pace {
+        patience: Duration::from_millis(20),
+        tries: 8,
+        ..brisk()
+    });
+    let _pipe = lingering(&member);
+    member.applied("run", 1);
+    assert!(member.dropped().await.contains("was killed"));
+    let _silent = hook(&member, "chat").await;
+    member.applied("chat", 2);
+    assert!(member.dropped().await.contains("no answer within"));
+}
