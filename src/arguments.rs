@@ -96,6 +96,8 @@ pub(crate) enum Verb {
     Validate(verbs::validate::Validate),
     /// Shows what manifests would change, with real placements
     Plan(verbs::plan::Plan),
+    /// Puts a plan into a merge request, in place of the one before
+    Comment(verbs::comment::Comment),
     /// Shows the source and all objects: sync, health, tasks
     Status(verbs::status::Status),
     /// Shows an object as the kernel has it
@@ -207,6 +209,7 @@ mod tests {
                 "simulate",
                 "validate",
                 "plan",
+                "comment",
                 "status",
                 "get",
                 "describe",

@@ -26,7 +26,7 @@ use clap::Parser as _;
 use arguments::{Arguments, Verb};
 use context::Context;
 use exit::{Exit, exit_of};
-use output::Palette;
+use output::{Output, Palette};
 
 /// A kernel that places many tasks spends a sixth less time than with the system's.
 #[global_allocator]
@@ -48,9 +48,12 @@ fn main() -> ExitCode {
 }
 
 fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
-    let is_validate = matches!(verb, Verb::Validate(_));
-    if context.common.output.format().is_none() && !is_validate {
-        let message = "only `kelson validate` prints sarif and github";
+    let output = context.common.output;
+    let is_its_own = matches!(verb, Verb::Plan(_))
+        || matches!(verb, Verb::Validate(_)) && output != Output::Markdown;
+    if output.format().is_none() && !is_its_own {
+        let message = "only `kelson plan` prints markdown, and only it and `kelson validate` \
+                       print sarif and github";
         return Err(exit::Failure::usage(message)
             .with_hint("-o table, json, yaml or wide")
             .into());
@@ -74,6 +77,7 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Completions(completions) => verbs::completions::run(&completions),
         Verb::Version(version) => verbs::version::run(&version, context),
         Verb::Plan(plan) => runtime::of_verb(verbs::plan::run(&plan, context)),
+        Verb::Comment(comment) => runtime::of_verb(verbs::comment::run(&comment, context)),
         Verb::Status(status) => runtime::of_verb(verbs::status::run(&status, context)),
         Verb::Get(get) => runtime::of_verb(verbs::get::run(&get, context)),
         Verb::Describe(describe) => runtime::of_verb(verbs::describe::run(&describe, context)),

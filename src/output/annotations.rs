@@ -102,7 +102,7 @@ fn related(related: &Related) -> Value {
 }
 
 /// A path as a reference of a URI.
-fn artifact(file: &str) -> Value {
+pub(super) fn artifact(file: &str) -> Value {
     let mut uri = String::new();
     for byte in file.bytes() {
         match byte {
@@ -117,7 +117,7 @@ fn artifact(file: &str) -> Value {
 
 /// A region; places that are not known are left out. SARIF ends a region as we do, with the first
 /// character behind it.
-fn region(line: u32, column: u32, end_line: u32, end_column: u32) -> Value {
+pub(super) fn region(line: u32, column: u32, end_line: u32, end_column: u32) -> Value {
     let mut region = serde_json::Map::new();
     region.insert("startLine".to_owned(), json!(line.max(1)));
     if column > 0 {
@@ -176,14 +176,14 @@ pub(crate) fn github(validation: &Validation) -> String {
 }
 
 /// A message, with what would end it or begin another command written otherwise.
-fn data(text: &str) -> String {
+pub(super) fn data(text: &str) -> String {
     text.replace('%', "%25")
         .replace('\r', "%0D")
         .replace('\n', "%0A")
 }
 
 /// A value of a property, which ends at a comma or a colon as well.
-fn property(text: &str) -> String {
+pub(super) fn property(text: &str) -> String {
     data(text).replace(':', "%3A").replace(',', "%2C")
 }
 

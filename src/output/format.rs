@@ -34,23 +34,26 @@ pub(crate) enum Output {
     Yaml,
     /// For people with a wide screen.
     Wide,
-    /// For tools that show faults beside the code (`validate` only).
+    /// For tools that show faults beside the code (`validate` and `plan`).
     #[value(hide = true)]
     Sarif,
-    /// For a workflow of GitHub (`validate` only).
+    /// For a workflow of GitHub (`validate` and `plan`).
     #[value(hide = true)]
     Github,
+    /// For a comment in a merge request (`plan` only).
+    #[value(hide = true)]
+    Markdown,
 }
 
 impl Output {
-    /// The form of an answer; `None` for what only `validate` prints.
+    /// The form of an answer; `None` for what only `validate` or `plan` prints.
     pub(crate) fn format(self) -> Option<Format> {
         match self {
             Self::Table => Some(Format::Table),
             Self::Json => Some(Format::Json),
             Self::Yaml => Some(Format::Yaml),
             Self::Wide => Some(Format::Wide),
-            Self::Sarif | Self::Github => None,
+            Self::Sarif | Self::Github | Self::Markdown => None,
         }
     }
 }

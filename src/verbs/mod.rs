@@ -5,6 +5,7 @@ pub(crate) mod agents;
 pub(crate) mod audit;
 mod authoring;
 pub(crate) mod ca;
+pub(crate) mod comment;
 pub(crate) mod completions;
 pub(crate) mod confirm;
 pub(crate) mod describe;

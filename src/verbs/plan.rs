@@ -16,6 +16,7 @@ use kelson_reconciler::{Desired, Foretold, Mirror, plan_source, validation};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 use kelson_reconciler_core::plan::Plan as CorePlan;
 use kelson_reconciler_core::render::{Mark, Texts, plan_lines, summary};
+use kelson_reconciler_core::review::Review;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -24,10 +25,14 @@ use super::validate::warned;
 use crate::client::{Client, WatchBatch};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Palette, Tint, fault, plain, print, say};
+use crate::output::{Palette, Tint, emit, fault, plain, print, reviewed, say};
 
 /// What may be typed behind `plan`.
 #[derive(Debug, Args)]
+#[command(
+    after_help = "Besides the common forms, -o markdown prints a comment for a merge request, -o \
+sarif a log of SARIF 2.1.0, and -o github commands of a GitHub workflow."
+)]
 pub(crate) struct Plan {
     #[command(flatten)]
     place: Where,
@@ -97,9 +102,13 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         preview,
     };
     let palette = context.palette();
-    print(context.format(), &report, |_| {
-        page(&report, &texts, palette)
-    })?;
+    let review = report.review(&record.name, &texts);
+    match reviewed(context.common.output, review) {
+        Some(text) => emit(&text)?,
+        None => print(context.format(), &report, |_| {
+            page(&report, &texts, palette)
+        })?,
+    }
     let is_no = !report.errors.is_empty() || (arguments.exit_code && report.changes);
     Ok(if is_no { Exit::No } else { Exit::Done })
 }
@@ -233,6 +242,20 @@ fn texts(
         }
     }
     texts
+}
+
+impl Report {
+    fn review<'a>(&'a self, source: &'a str, texts: &'a Texts) -> Review<'a> {
+        Review {
+            source,
+            revision: self.revision.as_ref(),
+            errors: &self.errors,
+            warnings: &self.warnings,
+            plan: &self.plan,
+            preview: self.preview.as_ref(),
+            texts,
+        }
+    }
 }
 
 fn page(report: &Report, texts: &Texts, palette: Palette) -> String {

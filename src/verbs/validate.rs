@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
             emit(&text)?;
         }
         Output::Github => emit(&github(&validation))?,
-        Output::Table | Output::Json | Output::Yaml | Output::Wide => {
+        Output::Table | Output::Json | Output::Yaml | Output::Wide | Output::Markdown => {
             let palette = context.palette();
             print(context.format(), &validation, |_| {
                 page(&validation, palette)

@@ -1,0 +1,73 @@
+//! `kelson comment`: puts a plan into a merge request, in place of the one before.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use kelson_model::report::API_VERSION;
+use kelson_reconciler::notify::{Dialect, Forge, Posted, Undelivered};
+use kelson_trust::{Fetcher, Secret};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::files;
+use crate::output::print;
+
+/// Where the token is. It is no flag, which everybody on the machine could read.
+const TOKEN: &str = "KELSON_FORGE_TOKEN";
+/// What GitHub takes.
+const MAX_BYTES: u64 = 65_536;
+
+/// What may be typed behind `comment`.
+#[derive(Debug, Args)]
+#[command(after_help = "The forge's token is read from KELSON_FORGE_TOKEN.")]
+pub(crate) struct Comment {
+    /// What `kelson plan -o markdown` has printed
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// github, gitlab or gitea
+    #[arg(long, value_name = "FORGE")]
+    forge: Dialect,
+    /// The root of the forge's API
+    #[arg(long, value_name = "URL")]
+    api: String,
+    /// The repository
+    #[arg(long, value_name = "OWNER/NAME")]
+    repository: String,
+    /// The number of the merge request
+    #[arg(long, value_name = "NUMBER")]
+    request: u64,
+}
+
+pub(crate) async fn run(arguments: &Comment, context: &Context) -> Result<Exit> {
+    let token = std::env::var(TOKEN).ok().filter(|it| !it.trim().is_empty());
+    let token = token.ok_or_else(|| Failure::usage(format!("{TOKEN} holds no token")))?;
+    let text = files::read_bounded(&arguments.file, MAX_BYTES)?;
+    let forge = Forge::new(
+        arguments.forge,
+        &arguments.api,
+        &arguments.repository,
+        Secret::new(token.trim()),
+    );
+    let (fetcher, text) = (Fetcher::of_this_machine()?, String::from_utf8_lossy(&text));
+    let request = arguments.request;
+    let posted = forge.comment(&fetcher, request, &text).await;
+    let posted = posted.map_err(failure)?;
+    let answer = json!({"apiVersion": API_VERSION, "kind": "Comment", "posted": posted});
+    print(context.format(), &answer, |_| match posted {
+        Posted::Created => format!("made a comment in request {request}\n"),
+        Posted::Updated => format!("updated the comment in request {request}\n"),
+    })?;
+    Ok(Exit::Done)
+}
+
+fn failure(why: Undelivered) -> Failure {
+    let message = format!("the comment is not with the forge: {why}");
+    match why {
+        Undelivered::Unfit(_) => Failure::usage(message),
+        Undelivered::Away(_) => Failure::new(Exit::NothingListens, message),
+        Undelivered::Answered { .. } => Failure::new(Exit::Refused, message)
+            .with_hint("see that the repository and the request exist, and the token may comment"),
+    }
+}
