@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use kelson_model::declared::Recipient;
@@ -11,7 +12,8 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tracing::subscriber::{DefaultGuard, set_default};
+use tracing::Dispatch;
+use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
 
 use crate::server::DEADLINE;
 
@@ -64,6 +66,9 @@ pub(crate) fn to(name: &str) -> Recipient {
 
 impl Member {
     pub(crate) fn start(pace: Pace) -> Self {
+        // While there is only one, tracing lets a thread that has none silence a line for all.
+        static SECOND: OnceLock<Dispatch> = OnceLock::new();
+        SECOND.get_or_init(|| Dispatch::new(NoSubscriber::new()));
         let top = tempfile::tempdir().unwrap();
         let (lines, log) = mpsc::unbounded_channel();
         let logging = tracing_subscriber::fmt().with_ansi(false);

@@ -25,7 +25,11 @@ async fn hook(member: &Member, name: &str) -> Server {
 async fn a_webhook_gets_signed_json_with_a_text_in_which_a_commit_calls_nobody() {
     // The second case of RFC 4231.
     let known = Secret::new("Jefe").mac_of(&[b"what do ya want for nothing?"]);
-    assert!(known.expose().starts_with("5bdcc146bf60754e6a042426089575c7"));
+    assert!(
+        known
+            .expose()
+            .starts_with("5bdcc146bf60754e6a042426089575c7")
+    );
     let member = Member::start(brisk());
     let server = hook(&member, "chat").await;
     member.holds("chat", &[("signing-key", "SECRET")]);
