@@ -322,6 +322,14 @@ impl Tenancy {
         self.first(key, |rights| rights.lack_of_key(key))
     }
 
+    /// Whether it is declared in a namespace, or may touch it.
+    pub fn concerns(&self, namespace: &Namespace) -> bool {
+        let place = Some(std::slice::from_ref(namespace));
+        self.chain.first().is_none_or(|(key, rights)| {
+            key.namespace == *namespace || rights.lack_of_all(place).is_none()
+        })
+    }
+
     fn first(&self, key: &ObjectKey, lack: impl Fn(&Rights) -> Option<String>) -> Option<String> {
         self.chain.iter().find_map(|(declaring, rights)| {
             if declaring == key {

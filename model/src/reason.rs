@@ -94,6 +94,8 @@ words! {
         Atomic,
         /// No revision has been healthy in the environment before.
         Promotion,
+        /// The release of the applied revision ends first.
+        Finishing,
     }
 }
 
@@ -126,6 +128,16 @@ words! {
         Suspended,
         /// Another source may be about to take it over.
         Transferring,
+    }
+}
+
+impl HoldReason {
+    /// Whether somebody wants it so: nothing has gone wrong.
+    pub fn is_planned(&self) -> bool {
+        matches!(
+            self,
+            Self::Suspended | Self::Approval | Self::Window | Self::Promotion | Self::Finishing
+        )
     }
 }
 

@@ -274,6 +274,18 @@ pub struct Fate {
 }
 
 impl SourceRecord {
+    /// Of how many objects it is kept why a plan leaves them as they are.
+    pub const MAX_KEPT: usize = 300;
+
+    /// The objects that it wants and that another source has; of very many, the first.
+    pub fn claims(&self) -> impl Iterator<Item = &ObjectKey> {
+        let claims = self
+            .kept
+            .iter()
+            .filter(|it| it.reason == KeptReason::OtherSource);
+        claims.map(|kept| &kept.object)
+    }
+
     /// The overrides that have not ended.
     pub fn in_force(&self, now: WallTime) -> impl Iterator<Item = &Override> {
         self.overrides.iter().filter(move |it| it.holds(now))

@@ -10,12 +10,14 @@ use core::net::IpAddr;
 
 use kelson_model::access::{Role, Subject};
 use kelson_model::code::Code;
+use kelson_model::declared::{RESERVED_KINDS, is_for_reconciler};
 use kelson_model::id::{AgentId, MemberId, TaskId, TokenId};
 use kelson_model::namespace::{NAMESPACE, declared};
 use kelson_model::object::Namespace;
+use kelson_model::overrides::Order;
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
-use kelson_model::request::Refusal;
+use kelson_model::request::{Refusal, SetField};
 use kelson_model::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -436,9 +438,34 @@ impl Command {
     pub fn wants(&self, state: &State) -> Option<(Role, Place)> {
         Some(match self {
             // What git says, which the reconciler beside a member says.
-            Self::Stage(_) | Self::Accept(_) | Self::ReportSource(_) | Self::RecordDrift(_) => {
+            Self::Stage(_)
+            | Self::Accept(_)
+            | Self::ReportSource(_)
+            | Self::RecordDrift(_)
+            | Self::RecordFate(_)
+            | Self::DeclareSource(_) => (Role::Admin, Place::Everywhere),
+            // These say what git may do.
+            Self::SetField(SetField { object, .. }) if is_for_reconciler(&object.kind) => {
                 (Role::Admin, Place::Everywhere)
             }
+            Self::RemoveObject(remove) if RESERVED_KINDS.contains(&&*remove.object.kind) => {
+                (Role::Admin, Place::Everywhere)
+            }
+            Self::RemoveObject(remove) => {
+                (Role::Operator, Place::In(remove.object.namespace.clone()))
+            }
+            Self::SetOverride(set) => match &set.order {
+                Order::Suspend(Some(object)) if !RESERVED_KINDS.contains(&&*object.kind) => {
+                    (Role::Operator, Place::In(object.namespace.clone()))
+                }
+                // Any commit of the repository can be named, also one that nobody has reviewed.
+                Order::Pin(revision) if !set.lifts && !state.has_applied(&set.source, revision) => {
+                    (Role::Admin, Place::Everywhere)
+                }
+                Order::Suspend(_) | Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => {
+                    (Role::Operator, Place::Everywhere)
+                }
+            },
             // What is reserved for a namespace is kept from the whole cluster.
             Self::SetField(set)
                 if set.object.kind == NAMESPACE && set.path.starts_with("/spec/reservations") =>

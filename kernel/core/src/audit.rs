@@ -70,6 +70,12 @@ impl Command {
         let about = match self {
             Self::Accept(accept) => format!("{} {}", accept.source, accept.revision),
             Self::SetField(set) => format!("{} {}", set.object, set.path),
+            Self::SetOverride(set) => {
+                let end = if set.lifts { " no more" } else { "" };
+                format!("{} {}{end}", set.source, set.order)
+            }
+            Self::DeclareSource(declare) => declare.object.key.to_string(),
+            Self::RemoveObject(remove) => remove.object.to_string(),
             Self::StopTask(stop) => stop.task.to_string(),
             Self::SkipWorkload(skip) => format!("{} skips={}", skip.object, skip.skips),
             Self::CallFramework(call) => {
@@ -143,6 +149,7 @@ impl Command {
             | Self::Stage(_)
             | Self::ReportSource(_)
             | Self::RecordDrift(_)
+            | Self::RecordFate(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordMember(_)

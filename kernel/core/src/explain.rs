@@ -8,9 +8,11 @@ mod reservations;
 mod together;
 mod volumes;
 
+use kelson_model::declared::is_for_reconciler;
 use kelson_model::framework::FaultCause;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey, Sync};
+use kelson_model::overrides::Order;
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::task::StopReason;
@@ -58,6 +60,15 @@ pub fn explain_object(
             .is_none_or(|source| source == record.name)
     }) {
         lines.extend(explain_holds(record));
+        let overrides = record
+            .in_force(state.wall_at(now))
+            .filter(|it| match &it.order {
+                Order::Suspend(Some(object)) => object == key,
+                Order::Pin(_) => true,
+                // The first is a hold, and the others no difference.
+                Order::Suspend(None) | Order::Promote(_) | Order::Approve(_) => false,
+            });
+        lines.extend(overrides.map(|it| line("Overridden", it.to_string())));
         for fault in record.errors.iter().filter(|fault| {
             object
                 .origin
@@ -72,6 +83,10 @@ pub fn explain_object(
             kept.filter(|kept| kept.reason != KeptReason::RolledBack)
                 .map(|kept| line(kept.reason.word(), kept.message.clone())),
         );
+    }
+    if state.is_orphan(object) {
+        let message = "its source is declared no more; one that has a manifest of it takes it over";
+        lines.push(line("Orphan", message));
     }
     if let Some(reason) = why_it_stays(state, key) {
         lines.push(line(FaultCause::Held.reason(), reason));
@@ -112,7 +127,7 @@ pub fn explain_object(
         }
     }
     match state.seat_of(key) {
-        None if key.kind == NAMESPACE => {
+        None if key.kind == NAMESPACE || is_for_reconciler(&key.kind) => {
             let status = object_status(state, object);
             let said = status.reason.zip(status.message);
             lines.extend(said.map(|(reason, message)| line(&reason, message)));
@@ -329,7 +344,11 @@ pub fn explain_absent(
     let mut key = ObjectKey::new(kind.unwrap_or_default(), namespace.clone(), name);
     let mut is_named = false;
     let mut lines = Vec::new();
-    for record in state.sources.values() {
+    for record in state
+        .sources
+        .values()
+        .filter(|it| state.is_told_of(&it.name, namespace))
+    {
         for kept in record.kept.iter().filter(|kept| is_meant(&kept.object)) {
             key = kept.object.clone();
             is_named = true;

@@ -181,6 +181,19 @@ impl Object {
         self.by_hand = Some(Arc::new(by_hand));
     }
 
+    /// Takes what the owner of an ignored field has set there as if git had said it.
+    pub(crate) fn take_owners_word(&mut self, accepted: Spec, path: &str) {
+        let Some(by_hand) = self.by_hand.take() else {
+            return;
+        };
+        self.desired = Some(accepted.digest());
+        if accepted != self.spec {
+            let mut fields = by_hand.fields.clone();
+            fields.retain(|field| !is_within(&field.path, path));
+            self.by_hand = Some(Arc::new(ByHand { accepted, fields }));
+        }
+    }
+
     /// The record with what was changed by hand, where it is from before that was kept: the
     /// accepted specification is among the generations. Where it is not, nobody here knows what git
     /// asked, until it is accepted anew, nor what was changed since. `None`: the record is whole.

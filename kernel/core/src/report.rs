@@ -1,10 +1,14 @@
 //! Reports: the contract's JSON, made from a state.
 
+use std::collections::BTreeSet;
+
+use kelson_model::declared::{self, declares, is_for_reconciler};
 use kelson_model::drift::{DriftItem, DriftState};
 use kelson_model::framework::FaultCause;
 use kelson_model::id::Digest;
 use kelson_model::namespace::{NAMESPACE, declared};
 use kelson_model::object::{Health, Namespace, ObjectKey, RolloutState, Sync};
+use kelson_model::overrides::{Order, Override};
 use kelson_model::report::{
     API_VERSION, DriftReport, DriftRow, DriftSummary, ExitRow, LossReport, ObjectStatus, Rollout,
     SourceStatus, Standing, StatusReport, StopRow, TaskCounts, TaskList, TaskRow,
@@ -12,6 +16,7 @@ use kelson_model::report::{
 use kelson_model::resources::Resources;
 use kelson_model::source::SourceRecord;
 use kelson_model::task::{CheckState, TaskState};
+use kelson_model::time::WallTime;
 
 use crate::command::place_objection;
 use crate::explain::{Explanation, explain_limits, explain_reservations};
@@ -21,20 +26,27 @@ use crate::state::{Losses, State};
 use crate::tasks::TaskRef;
 
 /// `GET /v1/status`; `namespace` absent: all.
-pub fn status_report(state: &State, namespace: Option<&Namespace>) -> StatusReport {
+pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime) -> StatusReport {
     let objects = state
         .objects
         .values()
         .filter(|object| namespace.is_none_or(|wanted| object.key.namespace == *wanted));
+    let differing = state
+        .objects
+        .values()
+        .filter(|it| it.sync() != Sync::Synced);
+    let differing: BTreeSet<&str> = differing.filter_map(|it| it.source.as_deref()).collect();
+    let sources: Vec<SourceStatus> = state
+        .sources_in_order()
+        .filter(|it| namespace.is_none_or(|wanted| state.is_told_of(&it.name, wanted)))
+        .map(|it| source_status(it, differing.contains(&*it.name), now))
+        .collect();
     StatusReport {
         api_version: API_VERSION.to_owned(),
         kind: "Status".to_owned(),
         index: state.index.0,
-        source: state
-            .sources
-            .values()
-            .next()
-            .map(|record| source_status(state, record)),
+        source: sources.first().cloned(),
+        sources,
         objects: objects.map(|object| object_status(state, object)).collect(),
         late: Vec::new(),
         members: Vec::new(),
@@ -54,13 +66,12 @@ fn loss_report(state: &State) -> Option<LossReport> {
     })
 }
 
-fn source_status(state: &State, record: &SourceRecord) -> SourceStatus {
-    let mut own = state
-        .objects
-        .values()
-        .filter(|object| object.source.as_deref() == Some(&record.name));
+/// `differs`: one of its objects is not in sync.
+fn source_status(record: &SourceRecord, differs: bool, now: WallTime) -> SourceStatus {
+    // What a person has suspended or pinned is a difference for as long as it lasts.
+    let is_hand = |it: &Override| matches!(it.order, Order::Suspend(_) | Order::Pin(_));
     let sync = match record.sync {
-        Sync::Synced if own.any(|object| object.sync() != Sync::Synced) => Sync::OutOfSync,
+        Sync::Synced if differs || record.in_force(now).any(is_hand) => Sync::OutOfSync,
         sync => sync,
     };
     SourceStatus {
@@ -76,6 +87,44 @@ fn source_status(state: &State, record: &SourceRecord) -> SourceStatus {
         held: record.held.clone(),
         holds: record.holds.clone(),
         errors: record.errors.clone(),
+        health: record.fate.map_or(Health::Unknown, |fate| fate.health),
+        overrides: record.in_force(now).cloned().collect(),
+    }
+}
+
+/// A Source or an Environment does as its objects do, unless it cannot go on; a Policy is in force.
+fn declared_health(
+    state: &State,
+    object: &Object,
+) -> (Health, Option<String>, Option<String>, Option<RolloutState>) {
+    let said =
+        |health, reason: &str, message| (health, Some(reason.to_owned()), Some(message), None);
+    if !declares(&object.key.kind) {
+        return (Health::Healthy, None, None, None);
+    }
+    let Some(record) = state.sources.get(&declared::name_of(&object.key)) else {
+        return said(
+            Health::Progressing,
+            "Fetching",
+            "nothing is fetched yet".to_owned(),
+        );
+    };
+    if let Some(fault) = record.errors.iter().find(|it| it.keeps_back()) {
+        let message = format!("{} {} {}", fault.file, fault.code, fault.message);
+        return said(Health::Degraded, "Invalid", message.trim_start().to_owned());
+    }
+    let health = record.fate.map_or(Health::Progressing, |fate| fate.health);
+    match &record.held {
+        Some(held) if held.reason.is_planned() && record.applied.is_some() => {
+            said(health, held.reason.word(), held.message.clone())
+        }
+        Some(held) if held.reason.is_planned() => said(
+            Health::Progressing,
+            held.reason.word(),
+            held.message.clone(),
+        ),
+        Some(held) => said(Health::Degraded, held.reason.word(), held.message.clone()),
+        None => (health, None, None, None),
     }
 }
 
@@ -86,6 +135,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         framework_health(state, object)
     } else if object.key.kind == NAMESPACE {
         namespace_health(state, object)
+    } else if is_for_reconciler(&object.key.kind) {
+        declared_health(state, object)
     } else if object.is_removed {
         (
             Health::Progressing,
@@ -126,6 +177,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         name: object.key.name.clone(),
         generation: object.generation,
         revision: object.revision.as_ref().map(ToString::to_string),
+        source: object.source.clone(),
+        is_orphan: state.is_orphan(object),
         sync: object.sync(),
         health,
         reason,
@@ -163,6 +216,7 @@ fn standing(state: &State, object: &Object) -> Option<Standing> {
 fn is_unhandled(state: &State, object: &Object) -> bool {
     let (kind, namespace) = (&object.key.kind, &object.key.namespace);
     kind != NAMESPACE
+        && !is_for_reconciler(kind)
         && (object.workload.is_none() || state.framework_for(kind, namespace).is_none())
 }
 
@@ -375,8 +429,7 @@ pub fn drift_report(state: &State, namespace: Option<&Namespace>) -> DriftReport
         api_version: API_VERSION.to_owned(),
         kind: "DriftReport".to_owned(),
         revision: state
-            .sources
-            .values()
+            .sources_in_order()
             .next()
             .and_then(|record| record.applied.as_ref())
             .map(ToString::to_string),

@@ -27,6 +27,7 @@ mod reservations;
 mod restore;
 mod rules;
 mod shared;
+mod sources;
 mod spaces;
 mod strangers;
 mod talks;
@@ -42,6 +43,7 @@ use imbl::{OrdMap, Vector};
 use kelson_model::access::Subject;
 use kelson_model::drift::DriftItem;
 use kelson_model::event::Event;
+use kelson_model::history::Happening;
 use kelson_model::id::{AgentId, Digest, Index, MemberId, TaskId, TokenId, VolumeId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::resources::Resources;
@@ -204,6 +206,9 @@ pub struct Records {
     /// so.
     #[serde(skip)]
     pub followers: OrdMap<Subject, Index>,
+    /// What has become of the revisions of sources.
+    #[serde(skip)]
+    pub history: Vector<Arc<Happening>>,
     /// The newest changes that somebody has asked for.
     #[serde(skip)]
     pub audit: Vector<Arc<Deed>>,

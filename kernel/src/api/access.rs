@@ -101,6 +101,7 @@ const ROUTES: &[Route] = &[
     route("/v1/frameworks/recording", OPERATOR, Scope::Everywhere),
     route("/v1/frameworks/call", OPERATOR, Scope::Namespace),
     route("/v1/rebalance", READER, Scope::Everywhere),
+    route("/v1/history", READER, Scope::Everywhere),
     route("/v1/drift", READER, Scope::Namespace),
     route("/v1/events", READER, Scope::MaybeObject),
     route("/v1/objects", READER, Scope::Namespace),

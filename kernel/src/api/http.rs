@@ -72,6 +72,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/v1/volumes", get(volumes))
         .route("/v1/rebalance", get(rebalance))
         .route("/v1/drift", get(drift))
+        .route("/v1/history", get(super::history::list))
         .route("/v1/events", get(events))
         .route("/v1/objects", get(objects))
         .route("/v1/object", get(object))
@@ -271,8 +272,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Asked {
 }
 
 async fn status(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let mut status =
-        report::status_report(&asked.state(&kernel).await?, asked.namespace()?.as_ref());
+    let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
+    let mut status = report::status_report(&state, namespace.as_ref(), kernel.wall());
     status.late = kernel.hearts().late();
     status.members = members::of_several(&kernel).await;
     reply(status)

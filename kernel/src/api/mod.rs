@@ -25,6 +25,7 @@ mod forward;
 mod frameworks;
 mod grants;
 mod guard;
+mod history;
 mod http;
 mod lasting;
 mod logs;

@@ -133,7 +133,10 @@ impl Wanted {
                 object.is_some_and(|object| object.namespace == *wanted)
             }
             RowKey::Agent(_) => false,
-            RowKey::Source(_) | RowKey::Drift => true,
+            RowKey::Source(name) => {
+                !state.sources.contains_key(&**name) || state.is_told_of(name, wanted)
+            }
+            RowKey::Drift => true,
         };
         is_of_it && self.has(kind_of(key))
     }
@@ -283,6 +286,8 @@ fn says_the_same(before: &State, state: &State, key: &RowKey) -> bool {
     match key {
         RowKey::Object(name) => {
             let known = before.objects.get(&**name).zip(state.objects.get(&**name));
+            // How one does that has no scheduler is read from other rows.
+            let known = known.filter(|(_, object)| object.workload.is_some());
             known.is_some_and(|(known, object)| is_same_but_words(known, object))
         }
         RowKey::Task(_)

@@ -20,10 +20,11 @@ use kelson_kernel_core::port::{ForkTurns, Op, SchedulerHost};
 use kelson_kernel_core::preemption::Lookout;
 use kelson_kernel_core::round::{RoundMemory, Standing, plan_round, says_nothing};
 use kelson_kernel_core::{Entry, State, apply};
+use kelson_model::declared::RESERVED_KINDS;
 use kelson_model::framework::{Ceiling, FaultCause, FrameworkSpec};
 use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
-use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::ObjectKey;
+use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::preview::{Launch, PlanRequest, Preview, StatusOf, Step, StopOf, Waiting};
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
@@ -251,6 +252,27 @@ impl Fork {
         apply(&mut self.state, index, &entry)
     }
 
+    /// Does what a person would before the plan is carried out: ends overrides, and approves it.
+    fn consent(&mut self, source: &str) -> Vec<Digest> {
+        let record = self.state.sources.get(source).cloned().unwrap_or_default();
+        let ended = record.overrides.iter().map(|it| (it.order.clone(), true));
+        let plan = Digest::of(b"preview");
+        for (order, lifts) in ended.chain([(Order::Approve(plan.clone()), false)]) {
+            let answer = self.apply(Command::SetOverride(SetOverride {
+                source: source.to_owned(),
+                order,
+                lifts,
+                reason: String::new(),
+                lasts: None,
+                soak: None,
+            }));
+            if !lifts && answer.refused().is_none() {
+                return vec![plan];
+            }
+        }
+        Vec::new()
+    }
+
     fn accept(
         &mut self,
         request: &PlanRequest,
@@ -278,7 +300,7 @@ impl Fork {
             prune: request.prune.clone(),
             objects,
             going: 0,
-            released: Vec::new(),
+            released: self.consent(&request.source),
             hands: None,
         };
         // Whoever carries the plan out stores its files first.
@@ -394,7 +416,7 @@ impl Fork {
                     (SCHEDULER_PAUSED, message)
                 }
                 None if object.is_removed => return None,
-                None if matches!(key.kind.as_str(), "Framework" | NAMESPACE) => return None,
+                None if RESERVED_KINDS.contains(&key.kind.as_str()) => return None,
                 None => {
                     let kind = &key.kind;
                     let message = format!(

@@ -93,6 +93,7 @@ pub fn summary(plan: &Plan) -> String {
         (count(StepKind::Create), "to create"),
         (count(StepKind::Update), "to update"),
         (count(StepKind::Delete) - held, "to delete"),
+        (count(StepKind::Transfer), "to go over to another source"),
         (held, "to delete once confirmed"),
         (plan.report.len(), "left as they are"),
         (plan.unchanged.saturating_sub(moved), "unchanged"),
@@ -206,6 +207,10 @@ fn step_lines(step: &Step, texts: &Texts, lines: &mut Vec<Line>) {
                 .as_ref()
                 .map_or_else(String::new, |reason| format!("  waits: {reason}"));
             lines.push(line(Mark::Removed, &format!("{object}{place}{waits}")));
+        }
+        StepKind::Transfer => {
+            let text = format!("{}  goes over to another source, and runs on", step.object);
+            lines.push(line(Mark::Changed, &text));
         }
         StepKind::Move => {}
         StepKind::Update => {

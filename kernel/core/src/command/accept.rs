@@ -3,20 +3,23 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::declared::{Approving, declares};
 use kelson_model::drift;
-use kelson_model::id::{Digest, Index, TaskId};
-use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
+use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::id::Digest;
+use kelson_model::object::{ObjectKey, PrunePolicy};
+use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{Accept, Refusal};
 use kelson_model::source::{Pruned, Release, SourceRecord};
-use kelson_model::spec::Spec;
-use kelson_model::task::StopReason;
 use kelson_model::time::WallTime;
 
+use super::report_source::of_source;
 use crate::context::Context;
 use crate::leaving;
-use crate::lifecycle::{grow_volumes, order_stop, orphan_volumes, settle_reservations};
-use crate::object::{Object, Status};
+use crate::lifecycle::{check_source_count, remove_object, set_object};
+use crate::object::Object;
+use crate::record::Staged;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
@@ -46,6 +49,7 @@ pub(super) fn apply(
             .released
             .iter()
             .any(|release| release.digest == *digest)
+            || source.is_approved(digest, context.wall)
     };
     if !command.released.iter().all(is_released) {
         return Err(refusal(
@@ -56,7 +60,7 @@ pub(super) fn apply(
     }
     let staged = match state.staged.get(&command.source) {
         // Whatever lies there is of another revision, or was given up.
-        _ if command.parts == 0 => Arc::new(crate::record::Staged {
+        _ if command.parts == 0 => Arc::new(Staged {
             revision: command.revision.clone(),
             parts: 0,
             objects: imbl::Vector::new(),
@@ -96,19 +100,8 @@ pub(super) fn apply(
         ));
     }
     let going = || staged.prune.iter().chain(&command.prune);
-    for key in going() {
-        let owner = state
-            .objects
-            .get(key)
-            .and_then(|object| object.source.clone());
-        if owner.is_some_and(|owner| owner != command.source) {
-            return Err(refusal(
-                Code::StalePlan,
-                format!("{key} belongs to another source"),
-                "only the owner of an object removes it",
-            ));
-        }
-    }
+    check_rights(state, command, &staged)?;
+    check_overrides(state, context, command, &source, &staged)?;
     let set = staged.objects.iter().map(|desired| &desired.key);
     let seen = command.hands.as_ref();
     if seen.is_some_and(|seen| *seen != hands_on(state, set.chain(going()))) {
@@ -118,13 +111,24 @@ pub(super) fn apply(
             "plan again",
         ));
     }
+    let mut changes = Vec::new();
     for desired in &staged.objects {
         state.check_blobs(&desired.key, &desired.spec)?;
-        accept_object(state, context, command, desired);
+        let from = (command.source.as_str(), Some(&command.revision));
+        changes.extend(set_object(state, context, from, desired));
     }
+    let heirs = state.heirs(&command.source);
     let mut unasked = 0_u32;
     for key in going() {
-        unasked += u32::from(remove_object(state, context, key) == Some(PrunePolicy::Auto));
+        if let Some(heir) = heirs.get(key) {
+            changes.extend(hand_over(state, context, key, heir));
+        } else if let Some((policy, change)) = remove_object(state, context, key) {
+            unasked += u32::from(policy == PrunePolicy::Auto);
+            changes.push(change);
+        }
+    }
+    if staged.objects.iter().any(|it| declares(&it.key.kind)) {
+        check_source_count(state)?;
     }
     leaving::let_go(state);
     for key in going() {
@@ -134,14 +138,24 @@ pub(super) fn apply(
         }
     }
     state.drop_staged(&command.source);
-    if source.applied.as_ref() != Some(&command.revision) {
-        let message = format!(
-            "revision {} accepted: {} objects set, {} removed",
-            command.revision.short(),
-            staged.objects.len(),
-            going().count()
-        );
-        state.push_event(context.event("RevisionAccepted", None, message));
+    let is_new = source.applied.as_ref() != Some(&command.revision);
+    let message = format!(
+        "revision {} accepted: {} objects set, {} removed",
+        command.revision.short(),
+        staged.objects.len(),
+        going().count()
+    );
+    if is_new || !changes.is_empty() {
+        let (name, revision) = (&command.source, Some(&command.revision));
+        let row = context.happening(name, revision, Outcome::Applied, &message);
+        state.push_history(Happening { changes, ..row });
+    }
+    if is_new {
+        state.push_event(context.event(
+            "RevisionAccepted",
+            None,
+            of_source(&command.source, message),
+        ));
     }
     let accepted = Some(command.revision.clone());
     // A confirmation is for one hold: the same revision may be held again later.
@@ -159,7 +173,12 @@ pub(super) fn apply(
     } else {
         count_pruned(source.pruned.clone(), unasked, context.wall)
     };
+    let mut overrides = source.overrides.clone();
+    overrides
+        .retain(|it| !matches!(&it.order, Order::Approve(plan) if command.released.contains(plan)));
     state.put_source(SourceRecord {
+        overrides,
+        fate: source.fate.filter(|_| !is_new),
         released,
         pruned,
         name: command.source.clone(),
@@ -171,72 +190,98 @@ pub(super) fn apply(
     Ok(context.done(None))
 }
 
+fn stale(message: String) -> Refusal {
+    refusal(Code::StalePlan, message, "plan again")
+}
+
+/// A source touches what it was given, and nothing that another one has.
+fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<(), Refusal> {
+    let source = &command.source;
+    let Some(tenancy) = state.tenancy(source) else {
+        return Err(stale(format!("the source {source} is declared no more")));
+    };
+    for desired in &staged.objects {
+        if let Some(objection) = tenancy.objection(&desired.key, &desired.spec) {
+            let hint = "give the source more in `spec.may`, where it is declared";
+            return Err(refusal(Code::BeyondRights, objection, hint));
+        }
+    }
+    let others = |key: &ObjectKey| {
+        let object = state.objects.get(key)?;
+        (object.source.as_ref()? != source).then_some(object)
+    };
+    let set = staged.objects.iter().filter_map(|it| others(&it.key));
+    let taken = set.filter(|it| !it.is_removed && !state.is_orphan(it));
+    let going = staged.prune.iter().chain(&command.prune);
+    match taken.chain(going.filter_map(others)).next() {
+        Some(object) => Err(refusal(
+            Code::StalePlan,
+            format!("{} belongs to another source", object.key),
+            "only the owner of an object sets or removes it",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// What a person has said holds from its entry on, whatever was planned before.
+fn check_overrides(
+    state: &State,
+    context: &Context,
+    command: &Accept,
+    record: &SourceRecord,
+    staged: &Staged,
+) -> Result<(), Refusal> {
+    let set = staged.objects.iter().map(|it| &it.key);
+    let touched = || set.clone().chain(&staged.prune).chain(&command.prune);
+    let suspending = record.in_force(context.wall).find(|it| match &it.order {
+        Order::Suspend(None) => true,
+        Order::Suspend(Some(object)) => touched().any(|key| key == object),
+        Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => false,
+    });
+    if let Some(suspending) = suspending {
+        return Err(stale(suspending.to_string()));
+    }
+    if record.applied.as_ref() == Some(&command.revision) {
+        return Ok(());
+    }
+    match record.pin(context.wall) {
+        Some((pinned, by)) if *pinned != command.revision => return Err(stale(by.to_string())),
+        // Who pins a revision approves it.
+        Some((_, by)) if matches!(by.order, Order::Pin(_)) => return Ok(()),
+        Some(_) | None => {}
+    }
+    let declaration = state.declaration(&command.source);
+    let is_manual = declaration.is_some_and(|it| it.approve == Approving::Manual);
+    let approves = |plan: &Digest| {
+        let is_it = |it: &Release| it.reason == HoldReason::Approval && it.digest == *plan;
+        record.released.iter().any(is_it) || record.is_approved(plan, context.wall)
+    };
+    if is_manual && touched().next().is_some() && !command.released.iter().any(approves) {
+        return Err(stale("nobody has approved the plan".to_owned()));
+    }
+    Ok(())
+}
+
+/// Gives an object that its source wants no more to one that does; its tasks run on.
+fn hand_over(state: &mut State, context: &Context, key: &ObjectKey, heir: &str) -> Option<Change> {
+    let mut object = Object::clone(state.objects.get(key).filter(|it| !it.is_removed)?);
+    object.source = Some(heir.to_owned());
+    let generation = object.generation;
+    state.put_object(object);
+    let message = format!("{key} goes over to the source {heir}");
+    state.push_event(context.event("ObjectTransferred", Some(key), message));
+    Some(Change {
+        object: key.clone(),
+        operation: Operation::Transferred,
+        generation,
+    })
+}
+
 /// Names what of these objects is changed by hand.
 fn hands_on<'a>(state: &State, keys: impl Iterator<Item = &'a ObjectKey>) -> Digest {
     let known = keys.filter_map(|key| state.objects.get_key_value(key));
     let changed = known.filter(|(_, object)| object.by_hand.is_some() && !object.is_removed);
     drift::hands(changed.map(|(key, object)| (key, object.generation)))
-}
-
-fn accept_object(state: &mut State, context: &Context, command: &Accept, desired: &DesiredObject) {
-    let pointers = state.template_pointers(&desired.key);
-    let seat = state.seat_of(&desired.key);
-    let before = state.objects.get(&desired.key);
-    // A framework that was leaving stays after all.
-    let is_back = before.is_some() && leaving::is_leaving(state, &desired.key);
-    let is_new = !is_back && before.is_none_or(|object| object.is_removed);
-    if is_new && state.objects.contains_key(&desired.key) {
-        // It was removed, its last tasks are still ending, and git wants it again: those tasks
-        // belong to the old one. They were asked to end, and are kept under their old number until
-        // the last one has.
-        state.orphan_tasks(&desired.key);
-    }
-    let mut object = match state.objects.get(&desired.key) {
-        Some(object) => Object::clone(object),
-        None => {
-            let workload = seat.is_some().then(|| state.next_workload());
-            new_object(desired, workload, context)
-        }
-    };
-    if is_back {
-        // A new generation, so that its component is looked at again: others may have taken kinds.
-        object.is_removed = false;
-        object.spec = Spec::default();
-    }
-    object.labels.clone_from(&desired.labels);
-    object.lifecycle = desired.lifecycle;
-    object.origin = Some(desired.origin.clone());
-    object.source = Some(command.source.clone());
-    object.revision = Some(command.revision.clone());
-    object.take_word(desired.spec.digest(), desired.written.clone());
-    let is_changed = object.put_spec(
-        &desired.spec,
-        &pointers,
-        context.now,
-        &context.principal,
-        context.wall,
-    );
-    if let Some(seat) = &seat {
-        state.ensure_seat(seat);
-    }
-    if is_changed {
-        let verb = if is_new { "created" } else { "changed" };
-        let message = format!("{} {verb}: generation {}", desired.key, object.generation);
-        state.push_event(context.event(
-            if is_new {
-                "ObjectCreated"
-            } else {
-                "ObjectChanged"
-            },
-            Some(&desired.key),
-            message,
-        ));
-    }
-    state.put_object(object);
-    if is_changed {
-        grow_volumes(state, context, &desired.key);
-        settle_reservations(state, context, &desired.key);
-    }
 }
 
 /// Adds what a revision took away to what is known of those before it.
@@ -253,79 +298,4 @@ fn count_pruned(mut pruned: Vec<Pruned>, objects: u32, at: WallTime) -> Vec<Prun
         }
     }
     pruned
-}
-
-fn new_object(
-    desired: &DesiredObject,
-    workload: Option<kelson_model::id::WorkloadId>,
-    context: &Context,
-) -> Object {
-    Object {
-        key: desired.key.clone(),
-        labels: desired.labels.clone(),
-        lifecycle: desired.lifecycle,
-        origin: Some(desired.origin.clone()),
-        spec: Spec::default(),
-        desired: None,
-        source: None,
-        revision: None,
-        generation: 0,
-        generation_since: context.now,
-        workload,
-        history: imbl::Vector::new(),
-        good_generation: 0,
-        quarantine: None,
-        status: Status::default(),
-        changed_by: context.principal.clone(),
-        changed_at: context.wall,
-        is_removed: false,
-        by_hand: None,
-        written: None,
-        row_changed: Index(0),
-    }
-}
-
-/// Removes an object; says how its lifecycle let it go, where it was there.
-fn remove_object(state: &mut State, context: &Context, key: &ObjectKey) -> Option<PrunePolicy> {
-    let object = state
-        .objects
-        .get(key)
-        .filter(|object| !object.is_removed)
-        .cloned()?;
-    let policy = object.lifecycle.prune;
-    state.push_event(context.event(
-        "ObjectRemoved",
-        Some(key),
-        format!("{key} is removed: no manifest wants it any more"),
-    ));
-    orphan_volumes(state, context, key);
-    let framework = state.frameworks.get(key);
-    // One that came in the box has a record without an object.
-    if framework.is_some_and(|framework| !framework.is_built_in) {
-        let mut object = Arc::unwrap_or_clone(object);
-        object.is_removed = true;
-        object.desired = None;
-        state.put_object(object);
-        return Some(policy);
-    }
-    let running: Vec<TaskId> = match object.workload {
-        Some(workload) => state
-            .live_tasks_of(workload)
-            .map(|task| task.id())
-            .collect(),
-        None => Vec::new(),
-    };
-    if running.is_empty() {
-        state.drop_object(key);
-        settle_reservations(state, context, key);
-        return Some(policy);
-    }
-    let mut object = Arc::unwrap_or_clone(object);
-    object.is_removed = true;
-    object.desired = None;
-    state.put_object(object);
-    for task in running {
-        order_stop(state, context, task, StopReason::Removed);
-    }
-    Some(policy)
 }

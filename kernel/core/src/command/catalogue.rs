@@ -1,5 +1,6 @@
 //! The catalogue of commands, and the way from each to its file.
 
+use kelson_model::overrides::SetOverride;
 use kelson_model::request::{self, Refusal, Request};
 use serde::Deserialize;
 
@@ -147,6 +148,18 @@ pub enum Command {
     /// Keeps a workload's specification from its scheduler.
     #[serde(skip)]
     SkipWorkload(request::SkipWorkload),
+    /// Suspends, pins, promotes or approves; or ends that.
+    #[serde(skip)]
+    SetOverride(SetOverride),
+    /// Says how a revision has turned out.
+    #[serde(skip)]
+    RecordFate(request::RecordFate),
+    /// Declares a source by hand.
+    #[serde(skip)]
+    DeclareSource(Box<request::DeclareSource>),
+    /// Removes an object that no source has.
+    #[serde(skip)]
+    RemoveObject(request::RemoveObject),
     /// Keeps a sentence.
     #[cfg(feature = "next")]
     #[serde(skip)]
@@ -172,6 +185,10 @@ impl From<Request> for Command {
             Request::DeleteVolume(delete) => Self::DeleteVolume(delete),
             Request::CallFramework(call) => Self::CallFramework(call.into()),
             Request::SkipWorkload(skip) => Self::SkipWorkload(skip),
+            Request::SetOverride(set) => Self::SetOverride(set),
+            Request::RecordFate(fate) => Self::RecordFate(fate),
+            Request::DeclareSource(declare) => Self::DeclareSource(Box::new(declare)),
+            Request::RemoveObject(remove) => Self::RemoveObject(remove),
         }
     }
 }
@@ -238,6 +255,10 @@ impl Command {
             Self::UpgradeFramework(command) => upgrade_framework::apply(state, context, command),
             Self::EndProbation(command) => end_probation::apply(state, context, command),
             Self::SkipWorkload(command) => skip_workload::apply(state, context, command),
+            Self::SetOverride(command) => set_override::apply(state, context, command),
+            Self::RecordFate(command) => Ok(record_fate::apply(state, context, command)),
+            Self::DeclareSource(command) => declare_source::apply(state, context, command),
+            Self::RemoveObject(command) => remove_object::apply(state, context, command),
             #[cfg(feature = "next")]
             Self::Note(_) => Ok(context.done(None)),
         }

@@ -1,6 +1,7 @@
 //! Confirm: a person releases one hold of a revision.
 
 use kelson_model::code::Code;
+use kelson_model::history::Outcome;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::request::{Confirm, Refusal};
 use kelson_model::source::{Held, Release, SourceRecord};
@@ -17,20 +18,26 @@ pub(super) fn apply(
     context: &Context,
     command: &Confirm,
 ) -> Result<Reply, Refusal> {
-    let named = state.sources.values().find_map(|record| {
+    let mut named = state.sources.values().filter_map(|record| {
         let is_source = command.source.is_empty() || record.name == command.source;
         let digits = command.revision.as_str();
         let observed = record.observed.as_ref()?;
         let is_named = digits.len() >= 7 && observed.as_str().starts_with(digits);
         (is_source && is_named && record.held.is_some()).then_some((record, observed))
     });
-    let Some((record, revision)) = named else {
+    let Some((record, revision)) = named.next() else {
         return Err(refusal(
             Code::NotHeld,
             format!("no held revision begins with '{}'", command.revision),
             held_now(state),
         ));
     };
+    if let Some((other, _)) = named.next() {
+        let (one, other) = (&record.name, &other.name);
+        let message = format!("{one} and {other} both hold {}", revision.short());
+        return Err(refusal(Code::NotHeld, message, "say which with --source"));
+    }
+    drop(named);
     let release = chosen(record, revision, &command.hold)?;
     let mut record = SourceRecord::clone(record);
     let message = format!(
@@ -43,6 +50,8 @@ pub(super) fn apply(
     record.released.push(release);
     let surplus = record.released.len().saturating_sub(MAX_RELEASED);
     record.released.drain(..surplus);
+    let revision = record.observed.as_ref();
+    state.push_history(context.happening(&record.name, revision, Outcome::Confirmed, &message));
     state.push_event(context.event("RevisionConfirmed", None, message));
     state.put_source(record);
     Ok(context.done(None))

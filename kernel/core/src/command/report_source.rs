@@ -1,24 +1,38 @@
 //! ReportSource: what the reconciler sees of its source.
 
+use kelson_model::code::Code;
+use kelson_model::declared;
+use kelson_model::history::Outcome;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, SourceRecord};
 
 use crate::context::Context;
-use crate::reply::Reply;
+use crate::reply::{Reply, refusal};
 use crate::state::State;
 
 /// Most faults that are kept of one revision.
 const MAX_FAULTS: usize = 1000;
 /// Most holds of one revision; there are fewer kinds of them.
 const MAX_HOLDS: usize = 8;
-/// Most objects of which it is kept why a plan leaves them as they are.
-const MAX_KEPT: usize = 300;
+
+/// The message of an event, with the source that it is about where that is a declared one.
+pub(super) fn of_source(source: &str, message: String) -> String {
+    match declared::key_of(source) {
+        Some(_) => format!("{source}: {message}"),
+        None => message,
+    }
+}
 
 pub(super) fn apply(
     state: &mut State,
     context: &Context,
     command: &SourceReport,
 ) -> Result<Reply, Refusal> {
+    let (source, observed) = (&command.source, command.observed.as_ref());
+    if state.tenancy(source).is_none() {
+        let message = format!("the source {source} is declared no more");
+        return Err(refusal(Code::StalePlan, message, "look again"));
+    }
     let before = state
         .sources
         .get(&command.source)
@@ -50,7 +64,12 @@ pub(super) fn apply(
         released,
         errors: command.errors.iter().take(MAX_FAULTS).cloned().collect(),
         prune_window: command.prune_window.or(before.prune_window),
-        kept: command.kept.iter().take(MAX_KEPT).cloned().collect(),
+        kept: command
+            .kept
+            .iter()
+            .take(SourceRecord::MAX_KEPT)
+            .cloned()
+            .collect(),
         waiting_more: command.waiting_more,
         observed_by: command.observed_by.clone(),
         applied_by: command.applied_by.clone(),
@@ -74,27 +93,22 @@ pub(super) fn apply(
             .collect()
     };
     let errors = keeping(&after);
-    if !errors.is_empty() && errors != keeping(&before) {
+    if let Some(first) = errors.first().filter(|_| errors != keeping(&before)) {
         let count = errors.len();
-        state.push_event(context.event(
-            "RevisionRefused",
-            None,
-            format!(
-                "{revision}has {count} {}; what was running goes on",
-                if count == 1 { "error" } else { "errors" }
-            ),
-        ));
+        let noun = if count == 1 { "error" } else { "errors" };
+        let message = format!("{revision}has {count} {noun}; what was running goes on");
+        let told = format!("{message}: {} {} {}", first.file, first.code, first.message);
+        state.push_history(context.happening(source, observed, Outcome::Refused, &told));
+        state.push_event(context.event("RevisionRefused", None, of_source(source, message)));
     }
     for held in after
         .holds
         .iter()
         .filter(|held| !before.holds.contains(held))
     {
-        state.push_event(context.event(
-            "RevisionHeld",
-            None,
-            format!("{revision}is held ({}): {}", held.reason, held.message),
-        ));
+        let message = format!("{revision}is held ({}): {}", held.reason, held.message);
+        state.push_history(context.happening(source, observed, Outcome::Held, &message));
+        state.push_event(context.event("RevisionHeld", None, of_source(source, message)));
     }
     state.put_source(after);
     Ok(context.done(None))

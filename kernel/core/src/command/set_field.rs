@@ -104,14 +104,12 @@ pub(super) fn apply(
         &context.principal,
         context.wall,
     ) {
-        object.note_hand(
-            &accepted,
-            HandField {
-                path: changed_path(&before, command).to_owned(),
-                by: context.principal.clone(),
-                at: context.wall,
-            },
-        );
+        let field = HandField {
+            path: changed_path(&before, command).to_owned(),
+            by: context.principal.clone(),
+            at: context.wall,
+        };
+        object.note_hand(&accepted, field);
         let message = format!(
             "{} set {} of {} to {}",
             context.principal,
@@ -120,6 +118,13 @@ pub(super) fn apply(
             shown(&command.value)
         );
         state.push_event(context.event("ChangedByHand", Some(&command.object), message));
+    }
+    let lifecycle = &object.lifecycle;
+    if lifecycle.is_owned_by(&command.path, &context.principal.actor) {
+        let mut accepted = object.accepted_spec().value();
+        if set_at(&mut accepted, pointer, &command.value).is_some() {
+            object.take_owners_word(accepted.into(), &command.path);
+        }
     }
     let generation = object.generation;
     state.put_object(object);

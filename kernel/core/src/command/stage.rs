@@ -18,6 +18,10 @@ pub(super) fn apply(
     context: &Context,
     command: &Stage,
 ) -> Result<Reply, Refusal> {
+    if state.tenancy(&command.source).is_none() {
+        let message = format!("the source {} is declared no more", command.source);
+        return Err(refusal(Code::StalePlan, message, "look again"));
+    }
     let before = state
         .staged
         .get(&command.source)

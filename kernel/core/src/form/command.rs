@@ -72,7 +72,7 @@ commands! {
     6 CommitTurn "commitTurn" &[0, 2];
     7 InstallFramework "installFramework" FIRST;
     8 FailFramework "failFramework" FIRST;
-    9 Stage "stage" FIRST;
+    9 Stage "stage" &[0, 2];
     10 Accept "accept" FIRST;
     11 ReportSource "reportSource" FIRST;
     12 RecordDrift "recordDrift" FIRST;
@@ -114,6 +114,10 @@ commands! {
     84 SkipWorkload "skipWorkload" SECOND;
     90 Preempt "preempt" SECOND;
     91 MoveTasks "moveTasks" SECOND;
+    100 SetOverride "setOverride" SECOND;
+    101 RecordFate "recordFate" SECOND;
+    102 DeclareSource "declareSource" SECOND;
+    103 RemoveObject "removeObject" SECOND;
     #[cfg(feature = "next")]
     1000 Note "note" &[3];
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, Vector};
 use kelson_model::event::Event;
+use kelson_model::history::Happening;
 use kelson_model::id::{Index, TaskId};
 use kelson_model::object::ObjectKey;
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
@@ -239,6 +240,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         grants,
         lockouts,
         audit,
+        history,
         provider,
         authorities,
         followers,
@@ -306,6 +308,8 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
     of_ring(Table::Events, (&before.events, events), at, see);
     let at = |deed: &Deed| (deed.index.0, 0);
     of_ring(Table::Audit, (&before.audit, audit), at, see);
+    let at = |row: &Happening| (row.number, 0);
+    of_ring(Table::History, (&before.history, history), at, see);
 }
 
 /// Tells the rows that one of two versions of a seat has and the other has not, of a part of it

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use imbl::Vector;
 use kelson_model::drift::{ByHand, DriftItem, DriftState, FieldDrift, HandField, Plane};
 use kelson_model::event::Event;
+use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored};
 use kelson_model::object::{
     DesiredObject, DriftPolicy, Health, Lifecycle, Origin, PrunePolicy, RolloutState, Sync,
 };
@@ -16,7 +17,9 @@ use super::writer::Writer;
 use crate::object::{Generation, Object, Quarantine, Status};
 
 form!(Origin { file as Name, line, column });
-form!(Lifecycle { prune, drift });
+form!(Lifecycle { prune, drift, wave since 2, depends_on since 2, hook since 2, ignore since 2 });
+form!(Dependency { kind as Name, name as Name, namespace, until });
+form!(Ignored { path as Name, owner as Name });
 form!(DesiredObject { key, labels as Name, lifecycle, spec, origin, written });
 form!(Quarantine {
     generation,
@@ -44,6 +47,8 @@ form!(DriftItem {
 form!(Event { index, place, at, reason as Name, object, message as Name, by });
 
 numbers!(PrunePolicy, "prune policy" { 0 = Auto, 1 = Confirm, 2 = Never });
+numbers!(Condition, "condition" { 0 = Healthy, 1 = Accepted });
+numbers!(Hook, "hook" { 0 = Before, 1 = After, 2 = OnFailure });
 numbers!(DriftPolicy, "drift policy" { 0 = Enforce, 1 = Report });
 numbers!(Health, "health" {
     0 = Unknown, 1 = Healthy, 2 = Progressing, 3 = Degraded, 4 = Suspended, 5 = Missing,

@@ -1,12 +1,19 @@
 //! Sources, and what is asked about them.
 
+use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::overrides::{Order, Override, SetOverride};
 use kelson_model::request::{
-    Accept, Confirm, DriftReportUpdate, Refusal, SetField, SetNamespace, SourceReport, Stage,
-    StopTask,
+    Accept, Confirm, DeclareSource, DriftReportUpdate, RecordFate, Refusal, RemoveObject, SetField,
+    SetNamespace, SourceReport, Stage, StopTask,
 };
 use kelson_model::source::{
-    Fault, Held, Kept, Pruned, Related, Release, Replacement, SourceRecord,
+    Fate, Fault, Held, Kept, Pruned, Related, Release, Replacement, SourceRecord,
 };
+
+use super::error::FormError;
+use super::reader::Reader;
+use super::statement::Form;
+use super::writer::Writer;
 
 form!(Stage { source as Name, revision, part, objects, prune });
 form!(Accept { source as Name, revision, previous, parts, prune, objects, going, released, hands });
@@ -60,5 +67,58 @@ form!(Kept {
 form!(SourceRecord {
     name as Name, branch as Name, observed, applied, sync, held, holds, errors,
     confirmed as Nothing, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
-    applied_by as Name,
+    applied_by as Name, overrides since 2, fate since 2,
 });
+form!(Fate {
+    health,
+    since,
+    settled
+});
+form!(Override {
+    order,
+    by,
+    reason,
+    at,
+    lasts
+});
+form!(SetOverride { source as Name, order, lifts, reason, lasts, soak });
+form!(RecordFate { source as Name, revision, health, message });
+form!(DeclareSource { object });
+form!(RemoveObject { object });
+form!(Happening {
+    number, index, at, by, source as Name, revision, outcome, message, changes, more,
+});
+form!(Change {
+    object,
+    operation,
+    generation
+});
+
+numbers!(Outcome, "outcome" {
+    0 = Applied, 1 = Refused, 2 = Held, 3 = Confirmed, 4 = Healthy, 5 = Degraded, 6 = Overridden,
+    7 = Lifted, 8 = Removed,
+});
+numbers!(Operation, "operation" { 0 = Created, 1 = Changed, 2 = Removed, 3 = Transferred });
+
+impl Form for Order {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Suspend(object) => (0_u8, object.clone()).put(to),
+            Self::Pin(revision) => (1_u8, revision.clone()).put(to),
+            Self::Promote(revision) => (2_u8, revision.clone()).put(to),
+            Self::Approve(plan) => (3_u8, plan.clone()).put(to),
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        match from.number()? {
+            0 => Form::take(from).map(Self::Suspend),
+            1 => Form::take(from).map(Self::Pin),
+            2 => Form::take(from).map(Self::Promote),
+            3 => Form::take(from).map(Self::Approve),
+            number => Err(FormError::Unknown {
+                what: "override",
+                number,
+            }),
+        }
+    }
+}

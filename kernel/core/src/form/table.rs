@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use kelson_model::event::Event;
+use kelson_model::history::Happening;
 use kelson_model::source::SourceRecord;
 
 use super::error::FormError;
@@ -79,7 +80,7 @@ tables! {
     /// What there is once: the cluster's name, counters, the floors of the journal.
     1 Head "the state" &[0, 2];
     /// Objects.
-    2 Objects "objects" FIRST;
+    2 Objects "objects" &[0, 2];
     /// The object of each workload.
     3 Workloads "workloads" FIRST;
     /// Tasks.
@@ -93,11 +94,11 @@ tables! {
     /// Pairs of seats.
     8 Pairs "pairs of seats" FIRST;
     /// Sources.
-    9 Sources "sources" FIRST;
+    9 Sources "sources" &[0, 2];
     /// What lies beside the state, without its parts.
     10 Staged "staged revisions" FIRST;
     /// Objects that lie beside the state.
-    11 StagedObjects "staged objects" FIRST;
+    11 StagedObjects "staged objects" &[0, 2];
     /// Objects that are staged to go.
     12 StagedGoing "objects staged to go" FIRST;
     /// Namespaces.
@@ -146,6 +147,8 @@ tables! {
     84 PairsBefore "pairs set aside" &[2];
     /// Workloads that schedulers are to skip.
     85 Skipped "skipped workloads" &[2];
+    /// What has become of revisions.
+    90 History "history" &[2];
 }
 
 impl Table {
@@ -250,6 +253,7 @@ impl Table {
                 row.put(to);
             }),
             Self::Audit => each(state, &state.audit, |row, to| row.put(to)),
+            Self::History => each(state, &state.history, |row, to| row.put(to)),
             Self::Provider => each(state, &state.provider, |row, to| row.put(to)),
             Self::Authorities => each(state, &state.authorities, |row, to| row.put(to)),
             Self::Followers => each(state, &state.followers, |(machine, since), to| {
@@ -405,6 +409,12 @@ impl Table {
                 let is_later = last.is_none_or(|last| last < row.index);
                 records.audit.push_back(row);
                 is_later
+            }
+            Self::History => {
+                let row: Arc<Happening> = Form::take(from)?;
+                let last = records.history.last().map(|last| last.number);
+                records.history.push_back(Arc::clone(&row));
+                last.is_none_or(|last| last < row.number)
             }
             Self::Provider => {
                 let row: Provider = Form::take(from)?;

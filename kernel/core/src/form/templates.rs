@@ -4,6 +4,7 @@
 //! read the template at all, and would have another state from then on.
 
 use kelson_model::code::Code;
+use kelson_model::declared::declares;
 use kelson_model::framework::Description;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, SetField};
@@ -55,7 +56,10 @@ fn spec_after(state: &State, set: &SetField) -> Option<Value> {
 
 fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     let pointers = state.template_pointers(key);
-    let Some(field) = pointers.iter().find_map(|pointer| new_field(spec, pointer)) else {
+    // Such a member would let a declared source touch everything.
+    let kind = declares(&key.kind).then(|| "kind".to_owned());
+    let field = || pointers.iter().find_map(|pointer| new_field(spec, pointer));
+    let Some(field) = kind.or_else(field) else {
         return Ok(());
     };
     let version = state.cluster_version;

@@ -10,7 +10,6 @@ use kelson_model::event::Event;
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::resources::Resources;
-use kelson_model::source::SourceRecord;
 use kelson_model::time::ClusterTime;
 
 use super::drift::{brief_healed, keep_fitting};
@@ -253,6 +252,10 @@ impl State {
     pub(crate) fn put_framework(&mut self, framework: Framework) {
         let key = framework.key.clone();
         self.journal.touch_framework(self.records.index, &key);
+        // How its object does is read from it.
+        if self.objects.contains_key(&key) {
+            self.journal.touch_object(self.records.index, &key);
+        }
         let known = self.records.frameworks.get(&key);
         let known = known.map(AsRef::as_ref);
         self.directory.put_framework(known, Some(&framework));
@@ -286,13 +289,6 @@ impl State {
             let is_leaving = self.records.is_leaving(key);
             self.directory.note_leaving(key, is_leaving);
         }
-    }
-
-    pub(crate) fn put_source(&mut self, source: SourceRecord) {
-        self.journal.touch_source(self.records.index, &source.name);
-        self.records
-            .sources
-            .insert(source.name.clone(), Arc::new(source));
     }
 
     pub(crate) fn put_staged(&mut self, source: &str, staged: Staged) {

@@ -110,7 +110,7 @@ pub(super) fn lay(findings: Vec<Finding>, sight: Sight<'_>) -> Scan {
 }
 
 /// Whether an item is this source's to close: its object is, or is gone.
-fn is_ours(item: &DriftItem, sight: Sight<'_>) -> bool {
+pub(super) fn is_ours(item: &DriftItem, sight: Sight<'_>) -> bool {
     sight
         .observed
         .get(&item.object)

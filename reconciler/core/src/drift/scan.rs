@@ -9,6 +9,7 @@ use super::{ledger, placement, specification};
 pub fn scan(sight: Sight<'_>) -> Scan {
     let mut findings = specification::find(sight);
     findings.extend(placement::find(sight));
+    findings.retain(|finding| ledger::is_ours(&finding.item, sight));
     let mut scan = ledger::lay(findings, sight);
     scan.items.extend(agents(sight));
     for items in [&mut scan.items, &mut scan.news] {

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::declared::{ENVIRONMENT, SOURCE};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::Namespace;
 use serde_json::Value;
 
+use super::declared::{environment_schema, source_schema};
 use super::framework::{FRAMEWORK, framework_schema};
 use super::namespace::namespace_schema;
 use super::nearest::{Meant, nearest};
@@ -119,6 +121,8 @@ impl Kinds {
         let mut configs = BTreeMap::new();
         let mut errors = Vec::new();
         let own = [
+            (SOURCE, source_schema()),
+            (ENVIRONMENT, environment_schema()),
             (FRAMEWORK, framework_schema()),
             (NAMESPACE, namespace_schema()),
         ];

@@ -9,6 +9,7 @@ mod advice;
 mod below;
 mod builder;
 mod constraint;
+mod declared;
 mod editor;
 mod envelope;
 mod file;
@@ -45,6 +46,7 @@ mod wrong_type;
 mod yaml;
 
 pub use advice::advice;
+pub use declared::{check_declarations, check_rights, flaws_of_declaration};
 pub use editor::editor_schema;
 pub use file::Outcome;
 pub use fix::{Fixed, fix};

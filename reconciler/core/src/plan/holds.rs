@@ -1,5 +1,6 @@
 //! The holds of a plan: what waits for a person, and what a person has released.
 
+use kelson_model::declared;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::reason::HoldReason;
@@ -59,16 +60,24 @@ impl<'a> Holds<'a> {
 
     /// All of them, each with the command that releases it, and what was released.
     pub(super) fn end(mut self) -> (Vec<Held>, Vec<Digest>) {
-        let is_only = self.found.len() == 1;
-        for held in &mut self.found {
-            held.confirm = self.context.revision.map(|revision| {
-                if is_only {
-                    format!("kelson confirm {revision}")
-                } else {
-                    format!("kelson confirm {revision} --hold {}", held.reason)
-                }
-            });
-        }
+        name_releases(&mut self.found, self.context);
         (self.found, self.released)
+    }
+}
+
+/// Gives each hold the command that releases it.
+pub(super) fn name_releases(holds: &mut [Held], context: Context<'_>) {
+    let is_only = holds.len() == 1;
+    for held in holds {
+        held.confirm = context.revision.map(|revision| {
+            let mut command = format!("kelson confirm {revision}");
+            if declared::key_of(context.source).is_some() {
+                command = format!("{command} --source {}", context.source);
+            }
+            match is_only {
+                true => command,
+                false => format!("{command} --hold {}", held.reason),
+            }
+        });
     }
 }

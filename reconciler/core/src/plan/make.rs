@@ -9,6 +9,7 @@ use kelson_model::reason::HoldReason;
 use super::holds::Holds;
 use super::prune::{leaving, prune};
 use super::shape::{Context, FieldChange, Plan, Step, StepKind, Why, is_ours, line};
+use super::transfer::is_orphan;
 use crate::diff::{Difference, diff, normal, written};
 use crate::manifest::{FRAMEWORK, Kinds, Loaded, LoadedObject};
 use crate::observed::ObservedObject;
@@ -21,12 +22,7 @@ pub fn plan(
 ) -> Plan {
     let mut plan = Plan::default();
     for object in &loaded.objects {
-        want(
-            object,
-            observed.get(&object.desired.key),
-            context,
-            &mut plan,
-        );
+        want(object, observed, context, &mut plan);
     }
     for waiting in &loaded.waiting {
         plan.report.push(match loaded.held_for(waiting) {
@@ -41,14 +37,14 @@ pub fn plan(
     let mut holds = Holds::new(context);
     let is_history_held = context.is_rewritten
         && holds.is_held(
-            HoldReason::ForcePush,
+            history_reason(context),
             &leaving(loaded, observed, context),
             rewritten(context),
         );
     plan.is_blocked |= is_history_held;
     prune(loaded, observed, context, &mut holds, &mut plan);
     if is_history_held {
-        wait_for_history(&mut plan);
+        wait_for_history(&mut plan, &history_reason(context));
     }
     (plan.holds, plan.released) = holds.end();
     for key in loaded
@@ -69,7 +65,7 @@ pub fn plan(
 
 fn want(
     object: &LoadedObject,
-    live: Option<&ObservedObject>,
+    observed: &BTreeMap<ObjectKey, ObservedObject>,
     context: Context<'_>,
     plan: &mut Plan,
 ) {
@@ -84,7 +80,7 @@ fn want(
         is_drift,
         held: None,
     };
-    let Some(live) = live else {
+    let Some(live) = observed.get(&desired.key) else {
         let fields = match context.is_unread {
             true => Vec::new(),
             false => changes(object, written(object)),
@@ -92,25 +88,27 @@ fn want(
         plan.steps.push(step(StepKind::Create, fields, false));
         return;
     };
-    if !is_ours(live, context.source) {
+    let is_adopted = is_orphan(live, observed) && !is_ours(live, context.source);
+    if !is_ours(live, context.source) && !is_adopted {
         let owner = live.source.as_deref().unwrap_or_default();
         plan.report.push(line(
             &desired.key,
             Why::OtherSource,
-            format!("the source {owner} owns it; take it out of there first"),
+            format!("the source {owner} owns it; once it is taken out of there it goes over"),
         ));
         return;
     }
     let differences = diff(desired, live, context.kinds);
     if differences.is_empty() {
         plan.unchanged += 1;
-        if live.quarantined {
+        if live.quarantined && !is_adopted {
             plan.report.push(line(
                 &desired.key,
                 Why::RolledBack,
                 "its newest version failed and was rolled back; it is tried again when git changes it",
             ));
         } else if live.origin.as_ref() != Some(&desired.origin)
+            || is_adopted
             || live.by_hand.is_some()
             || live.is_word_unknown
         {
@@ -118,7 +116,8 @@ fn want(
         }
         return;
     }
-    let is_drift = live.by_hand.is_some() && !has_git_changed(desired, live, context.kinds);
+    let is_drift =
+        !is_adopted && live.by_hand.is_some() && !has_git_changed(desired, live, context.kinds);
     if is_drift && desired.lifecycle.drift == DriftPolicy::Report {
         plan.report.push(line(
             &desired.key,
@@ -169,11 +168,18 @@ fn paths(differences: &[Difference]) -> String {
 }
 
 /// Deletions that no other hold stops wait for the word about the history.
-fn wait_for_history(plan: &mut Plan) {
+fn wait_for_history(plan: &mut Plan, reason: &HoldReason) {
     for step in &mut plan.steps {
         if step.kind == StepKind::Delete && step.held.is_none() {
-            step.held = Some(HoldReason::ForcePush);
+            step.held = Some(reason.clone());
         }
+    }
+}
+
+fn history_reason(context: Context<'_>) -> HoldReason {
+    match context.terms.is_behind {
+        true => HoldReason::Behind,
+        false => HoldReason::ForcePush,
     }
 }
 
@@ -181,6 +187,13 @@ fn rewritten(context: Context<'_>) -> String {
     let short = |revision: Option<&Revision>| {
         revision.map_or("the newest commit".to_owned(), |it| it.short().to_owned())
     };
+    if context.terms.is_behind {
+        return format!(
+            "the repository is at {}, before {}, which is applied: a replica that lags catches up by itself, and a branch that was set back needs a person's word",
+            short(context.revision),
+            short(context.applied)
+        );
+    }
     format!(
         "history was rewritten: {} does not come after {}, which is applied",
         short(context.revision),

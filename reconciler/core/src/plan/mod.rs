@@ -6,10 +6,13 @@
 //! the prune guard holds or history was rewritten, what is held is in the plan and says so, and
 //! every object that is left as it is although it differs has a line in the report.
 
+mod consent;
 mod holds;
 mod make;
 mod prune;
 mod shape;
+mod transfer;
 
+pub use consent::{consent, digest_of};
 pub use make::plan;
-pub use shape::{Context, FieldChange, Plan, ReportLine, Step, StepKind, Why, is_ours};
+pub use shape::{Context, FieldChange, Plan, ReportLine, Step, StepKind, Terms, Why, is_ours};

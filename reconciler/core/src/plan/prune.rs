@@ -7,6 +7,7 @@ use kelson_model::reason::HoldReason;
 
 use super::holds::Holds;
 use super::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
+use super::transfer::hand_over;
 use crate::manifest::{FRAMEWORK, Kinds, Loaded};
 use crate::observed::ObservedObject;
 use kelson_model::guard::{self, Toll};
@@ -41,7 +42,7 @@ pub(super) fn prune(
         .values()
         .filter(|live| is_ours(live, context.source))
         .collect();
-    let unwanted: Vec<&ObservedObject> = ours
+    let mut unwanted: Vec<&ObservedObject> = ours
         .iter()
         .copied()
         .filter(|live| !wanted.contains(&live.key))
@@ -53,6 +54,7 @@ pub(super) fn prune(
         keep_all(loaded, &unwanted, plan);
         return;
     }
+    hand_over(&mut unwanted, observed, context, plan);
     let mut going: Vec<&ObservedObject> = Vec::new();
     let mut asking: Vec<&ObservedObject> = Vec::new();
     for live in &unwanted {

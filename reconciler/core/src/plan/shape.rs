@@ -1,9 +1,11 @@
 //! The shape of a plan: steps, holds, and what is left as it is.
 
+use kelson_model::declared;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey, Origin, Sync};
+use kelson_model::overrides::Override;
 use kelson_model::reason::{HoldReason, KeptReason};
-use kelson_model::source::{Held, Release};
+use kelson_model::source::{Held, Release, SourceRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -30,6 +32,24 @@ pub struct Context<'a> {
     pub recently_pruned: usize,
     /// Whether it is only carried out: nobody reads the fields of what is new, which are left out.
     pub is_unread: bool,
+    /// What holds for this source, and which others there are.
+    pub terms: Terms<'a>,
+}
+
+/// What holds for a source beside its manifests.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Terms<'a> {
+    /// The overrides in force.
+    pub overrides: &'a [Override],
+    /// The other sources.
+    pub others: &'a [&'a SourceRecord],
+    /// Whether a fault keeps the whole revision back.
+    pub is_atomic: bool,
+    /// Whether a new revision waits for a person.
+    pub is_manual: bool,
+    /// Whether the revision that does not come after the applied one comes before it, and may be
+    /// that of a replica which lags.
+    pub is_behind: bool,
 }
 
 /// The kinds of steps.
@@ -45,6 +65,15 @@ pub enum StepKind {
     Move,
     /// No manifest wants the object any more.
     Delete,
+    /// No manifest of this source wants it, and another source does: it goes over, and runs on.
+    Transfer,
+}
+
+impl StepKind {
+    /// Whether the source has the object no more afterwards.
+    pub fn lets_go(self) -> bool {
+        matches!(self, Self::Delete | Self::Transfer)
+    }
 }
 
 /// One field that a step changes.
@@ -115,6 +144,10 @@ pub enum Why {
     RolledBack,
     /// A framework that no manifest wants is in force as long as it has objects.
     InUse,
+    /// A person has suspended it.
+    Suspended,
+    /// Another source, named in the message, takes objects over, and may want this one.
+    Transferring,
 }
 
 impl Why {
@@ -130,6 +163,8 @@ impl Why {
             Self::OtherSource => KeptReason::OtherSource,
             Self::RolledBack => KeptReason::RolledBack,
             Self::InUse => KeptReason::InUse,
+            Self::Suspended => KeptReason::Suspended,
+            Self::Transferring => KeptReason::Transferring,
         }
     }
 }
@@ -184,7 +219,7 @@ impl Plan {
     pub fn to_stage<'a>(&'a self, loaded: &'a Loaded) -> impl Iterator<Item = &'a DesiredObject> {
         self.steps
             .iter()
-            .filter(|step| step.kind != StepKind::Delete)
+            .filter(|step| !step.kind.lets_go())
             .filter_map(|step| loaded.object(&step.object))
             .map(|object| &object.desired)
     }
@@ -193,7 +228,7 @@ impl Plan {
     pub fn to_prune(&self) -> impl Iterator<Item = &ObjectKey> {
         self.steps
             .iter()
-            .filter(|step| step.kind == StepKind::Delete && step.held.is_none())
+            .filter(|step| step.kind.lets_go() && step.held.is_none())
             .map(|step| &step.object)
     }
 
@@ -214,10 +249,10 @@ impl Plan {
 
 /// Whether this source owns the object.
 pub fn is_ours(observed: &ObservedObject, source: &str) -> bool {
-    observed
-        .source
-        .as_deref()
-        .is_none_or(|owner| owner == source)
+    match &observed.source {
+        Some(owner) => owner == source,
+        None => declared::key_of(source).is_none(),
+    }
 }
 
 pub(super) fn line(object: &ObjectKey, why: Why, message: impl Into<String>) -> ReportLine {

@@ -1,0 +1,220 @@
+//! Objects: how one comes to be what is asked of it, and how it goes.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::declared::{
+    self, ENVIRONMENT, MAX_SOURCES, OnRemove, SOURCE, SourceSpec, declares,
+};
+use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::id::{Index, Revision, TaskId};
+use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
+use kelson_model::request::Refusal;
+use kelson_model::spec::Spec;
+use kelson_model::task::StopReason;
+
+use super::{grow_volumes, order_stop, orphan_volumes, settle_reservations};
+use crate::context::Context;
+use crate::leaving;
+use crate::object::{Object, Status};
+use crate::reply::refusal;
+use crate::state::State;
+
+/// Puts in force what a source asks for at a revision; says what has changed, where anything has.
+pub(crate) fn set_object(
+    state: &mut State,
+    context: &Context,
+    (source, revision): (&str, Option<&Revision>),
+    desired: &DesiredObject,
+) -> Option<Change> {
+    let pointers = state.template_pointers(&desired.key);
+    let seat = state.seat_of(&desired.key);
+    let before = state.objects.get(&desired.key);
+    // A framework that was leaving stays after all.
+    let is_back = before.is_some() && leaving::is_leaving(state, &desired.key);
+    let is_new = !is_back && before.is_none_or(|object| object.is_removed);
+    if is_new && state.objects.contains_key(&desired.key) {
+        // It was removed, its last tasks are still ending, and git wants it again: those tasks
+        // belong to the old one. They were asked to end, and are kept under their old number until
+        // the last one has.
+        state.orphan_tasks(&desired.key);
+    }
+    let mut object = match state.objects.get(&desired.key) {
+        Some(object) => Object::clone(object),
+        None => {
+            let workload = seat.is_some().then(|| state.next_workload());
+            new_object(desired, workload, context)
+        }
+    };
+    if is_back {
+        // A new generation, so that its component is looked at again: others may have taken kinds.
+        object.is_removed = false;
+        object.spec = Spec::default();
+    }
+    object.labels.clone_from(&desired.labels);
+    object.lifecycle.clone_from(&desired.lifecycle);
+    object.origin = revision.map(|_| desired.origin.clone());
+    object.source = Some(source.to_owned());
+    object.revision = revision.cloned();
+    let spec = desired
+        .lifecycle
+        .keeping_ignored(&desired.spec, object.accepted_spec());
+    object.take_word(spec.digest(), desired.written.clone());
+    let is_changed = object.put_spec(
+        &spec,
+        &pointers,
+        context.now,
+        &context.principal,
+        context.wall,
+    );
+    if let Some(seat) = &seat {
+        state.ensure_seat(seat);
+    }
+    if is_changed {
+        let verb = if is_new { "created" } else { "changed" };
+        let message = format!("{} {verb}: generation {}", desired.key, object.generation);
+        state.push_event(context.event(
+            if is_new {
+                "ObjectCreated"
+            } else {
+                "ObjectChanged"
+            },
+            Some(&desired.key),
+            message,
+        ));
+    }
+    let generation = object.generation;
+    state.put_object(object);
+    if is_changed {
+        grow_volumes(state, context, &desired.key);
+        settle_reservations(state, context, &desired.key);
+    }
+    is_changed.then(|| Change {
+        object: desired.key.clone(),
+        operation: if is_new {
+            Operation::Created
+        } else {
+            Operation::Changed
+        },
+        generation,
+    })
+}
+
+fn new_object(
+    desired: &DesiredObject,
+    workload: Option<kelson_model::id::WorkloadId>,
+    context: &Context,
+) -> Object {
+    Object {
+        key: desired.key.clone(),
+        labels: desired.labels.clone(),
+        lifecycle: desired.lifecycle.clone(),
+        origin: Some(desired.origin.clone()),
+        spec: Spec::default(),
+        desired: None,
+        source: None,
+        revision: None,
+        generation: 0,
+        generation_since: context.now,
+        workload,
+        history: imbl::Vector::new(),
+        good_generation: 0,
+        quarantine: None,
+        status: Status::default(),
+        changed_by: context.principal.clone(),
+        changed_at: context.wall,
+        is_removed: false,
+        by_hand: None,
+        written: None,
+        row_changed: Index(0),
+    }
+}
+
+/// Removes an object, where it is there; says how its lifecycle let it go.
+pub(crate) fn remove_object(
+    state: &mut State,
+    context: &Context,
+    key: &ObjectKey,
+) -> Option<(PrunePolicy, Change)> {
+    let object = state
+        .objects
+        .get(key)
+        .filter(|it| !it.is_removed)
+        .cloned()?;
+    let policy = object.lifecycle.prune;
+    let change = Change {
+        object: key.clone(),
+        operation: Operation::Removed,
+        generation: object.generation,
+    };
+    state.push_event(context.event(
+        "ObjectRemoved",
+        Some(key),
+        format!("{key} is removed: no manifest wants it any more"),
+    ));
+    orphan_volumes(state, context, key);
+    // One that came in the box has a record without an object.
+    let is_framework = state.frameworks.get(key).is_some_and(|it| !it.is_built_in);
+    let running: Vec<TaskId> = match object.workload {
+        Some(workload) => state.live_tasks_of(workload).map(|it| it.id()).collect(),
+        None => Vec::new(),
+    };
+    if running.is_empty() && !is_framework {
+        state.drop_object(key);
+        settle_reservations(state, context, key);
+        if declares(&key.kind) {
+            end_source(state, context, &object);
+        }
+        return Some((policy, change));
+    }
+    let mut object = Arc::unwrap_or_clone(object);
+    object.is_removed = true;
+    object.desired = None;
+    state.put_object(object);
+    for task in running {
+        order_stop(state, context, task, StopReason::Removed);
+    }
+    Some((policy, change))
+}
+
+/// The source that an object has declared is no more. Its objects stay unless it said otherwise,
+/// and so do those that were suspended.
+fn end_source(state: &mut State, context: &Context, declaring: &Object) {
+    let name = declared::name_of(&declaring.key);
+    let spec = SourceSpec::from_spec(&declaring.spec).unwrap_or_default();
+    let record = state.sources.get(&name).cloned().unwrap_or_default();
+    state.drop_source(&name);
+    let own = state.objects.values();
+    let own = own.filter(|it| it.source.as_ref() == Some(&name) && !it.is_removed);
+    let (going, staying): (Vec<_>, Vec<_>) = own.cloned().partition(|it| {
+        let is_suspended = |what| record.suspension(what, context.wall).is_some();
+        spec.on_remove == OnRemove::Delete
+            && it.lifecycle.prune == PrunePolicy::Auto
+            && !is_suspended(None)
+            && !is_suspended(Some(&it.key))
+    });
+    let gone = going
+        .iter()
+        .filter_map(|it| remove_object(state, context, &it.key));
+    let changes: Vec<Change> = gone.map(|(_, change)| change).collect();
+    let (gone, staying) = (changes.len(), staying.len());
+    let message = format!("source {name} is removed: {gone} objects go, {staying} stay as orphans");
+    state.push_history(Happening {
+        changes,
+        ..context.happening(&name, record.applied.as_ref(), Outcome::Removed, &message)
+    });
+    state.push_event(context.event("SourceRemoved", Some(&declaring.key), message));
+}
+
+/// Refuses a state in which more sources are declared than are followed.
+pub(crate) fn check_source_count(state: &State) -> Result<(), Refusal> {
+    let all = [SOURCE, ENVIRONMENT].into_iter();
+    if all.flat_map(|kind| state.objects_of_kind(kind)).count() <= MAX_SOURCES {
+        return Ok(());
+    }
+    Err(refusal(
+        Code::TooMuchAtOnce,
+        format!("a cluster has at most {MAX_SOURCES} Sources and Environments together"),
+        "let one source have several folders",
+    ))
+}

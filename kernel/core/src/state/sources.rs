@@ -1,0 +1,141 @@
+//! Sources: what each may touch, whose an object is, and the history of all.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kelson_model::declared::{self, SourceSpec, Tenancy};
+use kelson_model::history::{Happening, Outcome};
+use kelson_model::id::Revision;
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::source::SourceRecord;
+
+use super::{RowKey, State};
+use crate::context::Context;
+use crate::object::Object;
+
+/// The cluster version since which members keep a history.
+const KNOWN_SINCE: u32 = 2;
+
+impl State {
+    /// What the object says that declares a source, where one does.
+    pub fn declaration(&self, source: &str) -> Option<SourceSpec> {
+        let object = self.objects.get(&declared::key_of(source)?)?;
+        SourceSpec::from_spec(&object.spec).ok()
+    }
+
+    /// What a source may touch; `None`: it is declared no more.
+    pub fn tenancy(&self, source: &str) -> Option<Tenancy> {
+        Tenancy::of(source, |key| {
+            let object = self.objects.get(key)?;
+            Some((&object.spec, object.source.as_deref()))
+        })
+    }
+
+    /// Whether whoever may read a namespace is told of a source.
+    pub fn is_told_of(&self, source: &str, namespace: &Namespace) -> bool {
+        self.tenancy(source)
+            .is_some_and(|it| it.concerns(namespace))
+    }
+
+    /// Whether the source that had an object is declared no more.
+    pub fn is_orphan(&self, object: &Object) -> bool {
+        let declaring = object.source.as_deref().and_then(declared::key_of);
+        declaring.is_some_and(|key| !self.objects.contains_key(&key))
+    }
+
+    /// All sources: those that members are started with, then the declared ones.
+    pub fn sources_in_order(&self) -> impl Iterator<Item = &SourceRecord> {
+        let some = |is_declared: bool| {
+            let all = self.sources.values().map(Arc::as_ref);
+            all.filter(move |it| declared::key_of(&it.name).is_some() == is_declared)
+        };
+        some(false).chain(some(true))
+    }
+
+    /// The objects that other sources want and may have, each with the first of those.
+    pub(crate) fn heirs(&self, of: &str) -> BTreeMap<ObjectKey, String> {
+        let mut heirs = BTreeMap::new();
+        for other in self.sources_in_order().filter(|it| it.name != of) {
+            let Some(tenancy) = other.claims().next().and(self.tenancy(&other.name)) else {
+                continue;
+            };
+            let claims = other.claims();
+            for key in claims.filter(|key| tenancy.objection_to_key(key).is_none()) {
+                heirs
+                    .entry(key.clone())
+                    .or_insert_with(|| other.name.clone());
+            }
+        }
+        heirs
+    }
+
+    /// Whether a source has applied a revision, as far as the history goes back.
+    pub(crate) fn has_applied(&self, source: &str, revision: &Revision) -> bool {
+        self.history.iter().any(|it| {
+            it.outcome == Outcome::Applied
+                && it.source == source
+                && it.revision.as_ref() == Some(revision)
+        })
+    }
+
+    pub(crate) fn put_source(&mut self, source: SourceRecord) {
+        let at = self.records.index;
+        self.journal.touch_source(at, &source.name);
+        // How its object does is read from it.
+        let declaring = declared::key_of(&source.name);
+        if let Some(key) = declaring.filter(|key| self.objects.contains_key(key)) {
+            self.journal.touch_object(at, &key);
+        }
+        let sources = &mut self.records.sources;
+        sources.insert(source.name.clone(), Arc::new(source));
+    }
+
+    pub(crate) fn drop_source(&mut self, name: &str) {
+        self.drop_staged(name);
+        if self.records.sources.remove(name).is_some() {
+            self.bury(RowKey::Source(Arc::new(name.to_owned())));
+        }
+    }
+
+    /// Adds a row to the history; the oldest go where there is no room.
+    pub(crate) fn push_history(&mut self, mut row: Happening) {
+        if self.cluster_version < KNOWN_SINCE {
+            return;
+        }
+        let history = &mut self.records.history;
+        row.number = history.back().map_or(0, |last| last.number) + 1;
+        let surplus = row.changes.len().saturating_sub(Happening::MAX_CHANGES);
+        row.more = u64::try_from(surplus).unwrap_or(u64::MAX);
+        row.changes.truncate(Happening::MAX_CHANGES);
+        row.changes.shrink_to_fit();
+        history.push_back(Arc::new(row));
+        let mut changes: usize = history.iter().map(|row| row.changes.len()).sum();
+        while history.len() > Happening::KEPT || changes > Happening::KEPT_CHANGES {
+            changes -= history.pop_front().map_or(changes, |row| row.changes.len());
+        }
+    }
+}
+
+impl Context {
+    /// A row of the history that touches no object.
+    pub(crate) fn happening(
+        &self,
+        source: &str,
+        revision: Option<&Revision>,
+        outcome: Outcome,
+        message: &str,
+    ) -> Happening {
+        Happening {
+            number: 0,
+            index: self.index,
+            at: self.wall,
+            by: self.principal.clone(),
+            source: source.to_owned(),
+            revision: revision.cloned(),
+            outcome,
+            message: message.chars().take(Happening::MAX_MESSAGE).collect(),
+            changes: Vec::new(),
+            more: 0,
+        }
+    }
+}
