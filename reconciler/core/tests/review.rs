@@ -93,6 +93,8 @@ fn a_usual_change() -> Case {
         let update = step(StepKind::Update, framework(name), digest);
         plan.steps.push(update);
     }
+    plan.steps
+        .push(step(StepKind::Transfer, key("db"), Vec::new()));
     let start =
         |task| json!({"workload": key("web"), "task": task, "agent": "agt_1", "generation": 2});
     let stop =

@@ -7,7 +7,7 @@ use kelson_model::text::cut;
 
 use super::sections::title_of;
 use super::subject::Review;
-use crate::plan::StepKind;
+use crate::plan::{Step, StepKind};
 use crate::render::step_lines;
 
 /// Most remarks; warnings come first.
@@ -31,10 +31,9 @@ pub struct Remark<'a> {
 
 /// The remarks of a review.
 pub fn remarks(review: Review<'_>) -> Vec<Remark<'_>> {
-    let (removed, staying): (Vec<_>, Vec<_>) = review
-        .steps()
-        .partition(|step| step.kind == StepKind::Delete);
-    let origins = staying.iter();
+    let is_removed = |step: &&Step| step.kind == StepKind::Delete;
+    let (removed, staying): (Vec<_>, Vec<_>) = review.steps().partition(is_removed);
+    let origins = review.steps().filter(|step| !step.kind.lets_go());
     let origins = origins.filter_map(|step| Some((&step.object, step.origin.as_ref()?)));
     let origins: BTreeMap<&ObjectKey, &Origin> = origins.collect();
     let warning = |title, object: Option<&ObjectKey>, message: String| Remark {

@@ -2,11 +2,12 @@
 
 use kelson_model::code::Code;
 use kelson_model::preview::{self, Preview, StopOf};
+use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, Held};
 
 use super::subject::Review;
 use crate::manifest::FRAMEWORK;
-use crate::plan::{Step, StepKind};
+use crate::plan::{ReportLine, Step, StepKind};
 use crate::render::{Line, Mark, Texts, fault_place, shown_source, step_lines};
 
 /// One thing that is told, as lines of a diff: the first character of each gives its colour.
@@ -38,6 +39,7 @@ pub(super) fn title_of(kind: StepKind) -> Option<&'static str> {
         StepKind::Create => Some("Created"),
         StepKind::Update => Some("Changed"),
         StepKind::Delete => Some("Removed"),
+        StepKind::Transfer => Some("Transferred"),
         StepKind::Move => None,
     }
 }
@@ -46,12 +48,14 @@ pub(super) fn title_of(kind: StepKind) -> Option<&'static str> {
 pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
     let Review { plan, texts, .. } = review;
     let steps = |kind| {
-        let steps = plan.steps.iter().filter(|step| step.kind == kind);
+        let steps = review.steps().filter(|step| step.kind == kind);
         let title = title_of(kind).unwrap_or_default();
         section(title, steps, move |it| step(it, texts))
     };
     let (denied, errors) = apart(review.errors, Code::PolicyDenies);
     let (doubted, warnings) = apart(review.warnings, Code::PolicyWarns);
+    let is_later = |line: &&ReportLine| line.why.reason() == KeptReason::WaitsForOthers;
+    let (later, left): (Vec<_>, Vec<_>) = plan.report.iter().partition(is_later);
     let mut sections = vec![
         section("Errors", errors, |it| fault('-', it)),
         section("Denied by a policy", denied, |it| fault('-', it)),
@@ -65,9 +69,9 @@ pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
         section("Warnings", warnings, |it| fault('!', it)),
         steps(StepKind::Update),
         steps(StepKind::Create),
-        section("Left as they are", &plan.report, |it| {
-            vec![format!("= {}  {}", it.object, it.message)]
-        }),
+        steps(StepKind::Transfer),
+        section("Released later", later, kept),
+        section("Left as they are", left, kept),
     ];
     if let Some(preview) = review.preview {
         sections.push(section("Frameworks", tried(review, preview), |it| vec![it]));
@@ -120,6 +124,10 @@ fn hold(held: &Held) -> Entry {
     let mut lines = vec![format!("! {}: {}", held.reason, held.message)];
     lines.extend(held.confirm.iter().map(|command| format!("    {command}")));
     lines
+}
+
+fn kept(line: &ReportLine) -> Entry {
+    vec![format!("= {}  {}", line.object, line.message)]
 }
 
 fn stop(stop: &StopOf) -> String {
