@@ -139,6 +139,27 @@ pub(crate) enum Verb {
     Rebalance(verbs::rebalance::Rebalance),
     /// Releases a held revision
     Confirm(verbs::confirm::Confirm),
+    /// Lists, adds or removes the repositories that are followed
+    #[command(visible_alias = "sources")]
+    Source(verbs::source::Source),
+    /// Approves a saved plan, for a source that waits for approval
+    Apply(verbs::apply::Apply),
+    /// Applies nothing, and puts nothing back, of a source or one object
+    Suspend(verbs::overrides::Suspend),
+    /// Ends a suspension
+    Resume(verbs::overrides::Resume),
+    /// Keeps a source at one revision
+    Pin(verbs::overrides::Pin),
+    /// Ends a pin or a rollback
+    Unpin(verbs::source::Which),
+    /// Pins a source to the revision that was healthy before its last change
+    Rollback(verbs::overrides::Rollback),
+    /// Gives an environment the revision of the one before it, now
+    Promote(verbs::overrides::Promote),
+    /// Shows what has become of each revision, by whom and when
+    History(verbs::history::History),
+    /// Goes from a task or an object to its file, commit and author
+    Trace(verbs::history::Trace),
     /// Saves all that a cluster holds, or says what is in such a file
     Snapshot(verbs::snapshot::Snapshot),
     /// Examines the data directory of a kernel that does not run
@@ -228,6 +249,16 @@ mod tests {
                 "stop",
                 "rebalance",
                 "confirm",
+                "source",
+                "apply",
+                "suspend",
+                "resume",
+                "pin",
+                "unpin",
+                "rollback",
+                "promote",
+                "history",
+                "trace",
                 "snapshot",
                 "doctor",
                 "token",

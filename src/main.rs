@@ -100,6 +100,16 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Token(token) => runtime::of_verb(verbs::token::run(&token, context)),
         Verb::Snapshot(snapshot) => runtime::of_verb(verbs::snapshot::run(&snapshot, context)),
         Verb::Login(login) => runtime::of_verb(verbs::login::run(&login, context)),
+        Verb::Source(source) => runtime::of_verb(verbs::source::run(&source, context)),
+        Verb::Apply(apply) => runtime::of_verb(verbs::apply::run(&apply, context)),
+        Verb::Suspend(what) => runtime::of_verb(verbs::overrides::suspend(&what, context)),
+        Verb::Resume(what) => runtime::of_verb(verbs::overrides::resume(&what, context)),
+        Verb::Pin(pin) => runtime::of_verb(verbs::overrides::pin(&pin, context)),
+        Verb::Unpin(which) => runtime::of_verb(verbs::overrides::unpin(&which, context)),
+        Verb::Rollback(back) => runtime::of_verb(verbs::overrides::rollback(&back, context)),
+        Verb::Promote(what) => runtime::of_verb(verbs::overrides::promote(&what, context)),
+        Verb::History(history) => runtime::of_verb(verbs::history::run(&history, context)),
+        Verb::Trace(trace) => runtime::of_verb(verbs::history::trace(&trace, context)),
         Verb::Confirm(confirm) => runtime::of_verb(verbs::confirm::run(&confirm, context)),
     };
     exit.map(Into::into)

@@ -42,14 +42,24 @@ struct Beat {
 pub struct Heart {
     hearts: Hearts,
     name: String,
+    /// Whether it is meant to end.
+    is_passing: bool,
 }
 
 impl Hearts {
+    /// Begins to listen to a loop that is meant to end, and is forgotten then.
+    pub fn start_for_a_while(&self, name: &str) -> Heart {
+        let mut heart = self.start(name);
+        heart.is_passing = true;
+        heart
+    }
+
     /// Begins to listen to a loop.
     pub fn start(&self, name: &str) -> Heart {
         let heart = Heart {
             hearts: self.clone(),
             name: name.to_owned(),
+            is_passing: false,
         };
         heart.waits("to begin", None);
         heart
@@ -132,6 +142,9 @@ impl Heart {
 
 impl Drop for Heart {
     fn drop(&mut self) {
+        if self.is_passing {
+            return self.hearts.forget(&self.name);
+        }
         self.hearts
             .note(&self.name, "has ended".to_owned(), None, true);
     }

@@ -13,6 +13,8 @@ use crate::time::{WallTime, rfc3339};
 pub enum Outcome {
     /// A revision, or a part of it, was accepted.
     Applied,
+    /// What was changed by hand was put back.
+    Restored,
     /// It has errors.
     Refused,
     /// It waits.
@@ -36,6 +38,7 @@ impl Outcome {
     pub fn word(self) -> &'static str {
         match self {
             Self::Applied => "applied",
+            Self::Restored => "restored",
             Self::Refused => "refused",
             Self::Held => "held",
             Self::Confirmed => "confirmed",
@@ -60,6 +63,13 @@ pub enum Operation {
     Removed,
     /// Another source has it now.
     Transferred,
+}
+
+impl Operation {
+    /// Whether a generation has come of it.
+    pub fn sets(self) -> bool {
+        matches!(self, Self::Created | Self::Changed)
+    }
 }
 
 /// One object that was touched.

@@ -103,8 +103,8 @@ pub enum LoopState {
     Ended,
 }
 
-/// The source in a status report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A source in a status report.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceStatus {
     /// `dev`.

@@ -88,6 +88,8 @@ pub enum Request {
     SetOverride(SetOverride),
     /// Says how a revision has turned out.
     RecordFate(RecordFate),
+    /// Has the repository of a source looked at now.
+    AskFetch(AskFetch),
     /// Declares a source by hand.
     DeclareSource(DeclareSource),
     /// Removes an object that no source has.
@@ -106,6 +108,14 @@ pub struct RecordFate {
     pub health: Health,
     /// Which object that is, in a sentence.
     pub message: String,
+}
+
+/// Has the repository of a source looked at now, by whichever member leads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AskFetch {
+    /// The source's name.
+    pub source: String,
 }
 
 /// Declares a source by hand, or changes one that was.

@@ -4,7 +4,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::code::{Code, ToldCode};
-use crate::id::{Digest, Revision};
+use crate::id::{Digest, Index, Revision};
 use crate::object::{Health, ObjectKey, Sync};
 use crate::overrides::{Order, Override};
 use crate::quantity::Millis;
@@ -259,6 +259,9 @@ pub struct SourceRecord {
     /// How `applied` has turned out; absent: that is not known yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fate: Option<Fate>,
+    /// The entry that last asked for a fetch.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub asked: Index,
 }
 
 /// How a revision has turned out.
@@ -313,6 +316,11 @@ impl SourceRecord {
     pub fn is_approved(&self, plan: &Digest, now: WallTime) -> bool {
         let is_it = |it: &Override| matches!(&it.order, Order::Approve(of) if of == plan);
         self.in_force(now).any(is_it)
+    }
+
+    /// The worst of its objects, as far as that is told.
+    pub fn health(&self) -> Health {
+        self.fate.map_or(Health::Progressing, |fate| fate.health)
     }
 
     /// The applied revision, where it does well, and since when.

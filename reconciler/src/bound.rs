@@ -3,7 +3,7 @@
 use kelson_model::code::Code;
 use kelson_model::drift::DriftItem;
 use kelson_model::reason::KeptReason;
-use kelson_model::source::{Fault, Held, Kept};
+use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use kelson_reconciler_core::plan::{Plan, Step, StepKind};
 use serde::Serialize;
 
@@ -17,11 +17,11 @@ const HELD: usize = 300;
 const HELD_BYTES: usize = 60 << 10;
 
 /// Objects of which a report says why they are left as they are.
-const KEPT: usize = 300;
+const KEPT: usize = SourceRecord::MAX_KEPT;
 /// What is said of them together, as JSON.
 const KEPT_BYTES: usize = 16 << 10;
 /// Characters of what is said of one of them.
-const KEPT_CHARS: usize = 300;
+const KEPT_CHARS: usize = 600;
 
 /// Cuts what is said of a source.
 pub(crate) fn report(holds: &mut [Held], errors: &mut Vec<Fault>) {
@@ -65,12 +65,13 @@ pub(crate) fn pages(items: Vec<DriftItem>) -> Vec<Vec<DriftItem>> {
     pages
 }
 
-/// Why objects are left as they are, as much of it as is told, and how many that wait for a
-/// framework are not among them. Those come first: whoever waits for an object needs to know. What
-/// is new in a revision that is held as a whole is told too.
+/// Why objects are left as they are, as much of it as is told, and how many that wait are not among
+/// them. Those come first: whoever waits for an object needs to know, and so does the source that
+/// has it. What is new in a revision that is held as a whole is told too.
 pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
     let reasons = plan.report.iter().map(|line| (line, line.why.reason()));
-    let (waiting, others): (Vec<_>, Vec<_>) = reasons.partition(|(_, reason)| reason.waits());
+    let (waiting, others): (Vec<_>, Vec<_>) =
+        reasons.partition(|(_, reason)| reason.waits() || *reason == KeptReason::OtherSource);
     let count = waiting.len();
     let lines = waiting
         .into_iter()

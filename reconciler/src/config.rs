@@ -19,6 +19,8 @@ pub struct Config {
     pub branch: Option<String>,
     /// The folder of the manifests, from the top of the repository.
     pub subpath: Option<String>,
+    /// The overlay that the declaration of the source names.
+    pub overlay: Option<String>,
     /// The name of the source.
     pub source: String,
     /// How often references are looked at beside notifications.
@@ -36,6 +38,7 @@ impl Config {
             repository,
             branch: None,
             subpath: None,
+            overlay: None,
             source: "dev".to_owned(),
             poll: RefWatcher::INTERVAL,
             interval: Duration::from_secs(30),

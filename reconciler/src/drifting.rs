@@ -90,11 +90,10 @@ impl Drifting {
     /// there were any.
     pub(crate) async fn enforce(
         &mut self,
-        source: &str,
         mirror: &Mirror,
         record: &SourceRecord,
-        submitter: &mut Submitter,
-        lookout: &mut Lookout,
+        (submitter, lookout): (&mut Submitter, &mut Lookout),
+        now: WallTime,
     ) -> Result<bool, Trouble> {
         let version = mirror.version();
         let Some(applied) = record
@@ -104,7 +103,7 @@ impl Drifting {
         else {
             return Ok(false);
         };
-        let objects = to_put_back(source, mirror);
+        let objects = to_put_back(record, mirror, now);
         if objects.is_empty() {
             return Ok(false);
         }
@@ -131,12 +130,21 @@ fn back<'a>(applied: &'a Revision, objects: Vec<DesiredObject>, mirror: &Mirror)
     }
 }
 
-fn to_put_back(source: &str, mirror: &Mirror) -> Vec<DesiredObject> {
+fn to_put_back(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> Vec<DesiredObject> {
+    let reading = mirror.reading(&record.name);
+    let Some(reading) = reading.filter(|_| record.suspension(None, now).is_none()) else {
+        return Vec::new();
+    };
     let is_enforced = |live: &&ObservedObject| {
         live.by_hand.is_some()
             && !live.is_word_unknown
             && live.lifecycle.drift == DriftPolicy::Enforce
-            && is_ours(live, source)
+            && is_ours(live, &record.name)
+            && record.suspension(Some(&live.key), now).is_none()
+            && reading
+                .tenancy
+                .objection(&live.key, live.accepted_spec())
+                .is_none()
     };
     let objects = mirror.objects().values().filter(is_enforced);
     objects.map(ObservedObject::as_accepted).collect()

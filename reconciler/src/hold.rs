@@ -6,7 +6,9 @@ use std::path::Path;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Held;
 
-fn held(reason: HoldReason, message: String) -> Held {
+use crate::remote::RemoteError;
+
+pub(crate) fn held(reason: HoldReason, message: String) -> Held {
     Held {
         reason,
         message,
@@ -44,4 +46,12 @@ pub(crate) fn repository_missing(path: &Path) -> Held {
 /// The folder that `--path` names is not in the revision: that is no wish to have nothing.
 pub(crate) fn no_folder(message: String) -> Held {
     held(HoldReason::EmptyTree, message)
+}
+
+/// The repository elsewhere does not give what is asked for.
+pub(crate) fn unfetched(error: &RemoteError) -> Held {
+    held(
+        error.reason(),
+        format!("{error}; what was applied stays; {}", error.hint()),
+    )
 }

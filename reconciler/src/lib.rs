@@ -10,8 +10,11 @@
 //! kernel's rows), `planning.rs` (the plan), `apply.rs` and `submit.rs` (carrying out),
 //! `drifting.rs` (what was changed by hand) and `verdict.rs` (what is said). `client/` is the way
 //! to the kernel; `offline.rs` and `foretold.rs` are what the command line uses for `validate` and
-//! `plan`.
+//! `plan`. `sources.rs` runs one such loop for each declared source, on the mirror that
+//! `fetching.rs` keeps current by `remote/`; `aim.rs` says which revision a pass follows, and
+//! `notify/` tells others what has come of it.
 
+mod aim;
 mod apply;
 mod authors;
 mod bound;
@@ -20,6 +23,8 @@ pub mod client;
 mod config;
 mod desired;
 mod drifting;
+mod fate;
+mod fetching;
 mod foretold;
 mod hold;
 mod kinds;
@@ -33,6 +38,7 @@ mod rows;
 mod side_by_side;
 /// Where manifests come from: git branches and folders, and when to look again.
 pub mod source;
+mod sources;
 mod stage;
 mod submit;
 mod sync;
@@ -50,7 +56,8 @@ pub use foretold::{Components, Foretold, check_source};
 pub use kinds::of_rows;
 pub use observed::{Changes, MIRRORED, Mirror};
 pub use offline::{plan_source, validation};
-pub use planning::{Circumstances, plan_revision};
+pub use planning::{Circumstances, Lineage, plan_revision};
 pub use rows::RowError;
+pub use sources::{Declaration, Declarations, Means, run_sources};
 pub use sync::run_reconciler;
 pub use validator::{Problem, SchemaOnly, Validator};

@@ -1,17 +1,22 @@
 //! A mirror of the kernel's rows, as much of them as plan and drift look at.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::declared::{self, POLICY, SourceSpec, Tenancy, is_for_reconciler};
 use kelson_model::drift::{self, DriftItem, DriftState, Plane};
 use kelson_model::id::{Digest, Index, TaskId};
-use kelson_model::object::ObjectKey;
+use kelson_model::namespace::NAMESPACE;
+use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::source::SourceRecord;
+use kelson_model::spec::Spec;
 use kelson_model::task::is_ended_by_hand;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
+use kelson_reconciler_core::plan::is_ours;
 
 use crate::client::{Batch, Row, RowKind};
+use crate::desired::Reading;
 use crate::rows::{self, RowError};
 
 /// The rows that the mirror needs.
@@ -32,18 +37,21 @@ pub struct Changes {
     pub frameworks: bool,
     /// Tasks that somebody ended, and what came after them; the ledger.
     pub drift: bool,
+    /// How an object does.
+    pub health: bool,
 }
 
 impl Changes {
-    /// Whether nothing has.
+    /// Whether nothing has but how objects do.
     pub fn is_none(self) -> bool {
-        self == Self::default()
+        !(self.objects || self.frameworks || self.drift)
     }
 
     fn add(&mut self, other: Self) {
         self.objects |= other.objects;
         self.frameworks |= other.frameworks;
         self.drift |= other.drift;
+        self.health |= other.health;
     }
 }
 
@@ -53,6 +61,8 @@ impl Changes {
 /// [`is_current`](Self::is_current) is false it is not the whole, and nothing may be decided by it.
 #[derive(Debug, Default)]
 pub struct Mirror {
+    /// The source that it is for; absent: for all.
+    source: Option<String>,
     index: Index,
     is_current: bool,
     /// Whether it was the whole once, so that what comes now comes as it happens.
@@ -60,6 +70,10 @@ pub struct Mirror {
     /// Grows with every change that plan or drift may look at.
     version: u64,
     objects: BTreeMap<ObjectKey, ObservedObject>,
+    /// Those on their way out.
+    leaving: BTreeMap<ObjectKey, ObservedObject>,
+    /// The objects of the source that do not do well, the worst last.
+    unwell: BTreeSet<(u8, ObjectKey)>,
     /// The row's key of each object.
     object_keys: BTreeMap<String, ObjectKey>,
     /// Those of slots in which somebody has ended one: the kernel tells of no others. When one has
@@ -73,6 +87,14 @@ pub struct Mirror {
 }
 
 impl Mirror {
+    /// Makes one for the loop of a source: of the objects of others it keeps little.
+    pub(crate) fn of_source(source: &str) -> Self {
+        Self {
+            source: Some(source.to_owned()),
+            ..Self::default()
+        }
+    }
+
     /// Takes in a batch; `now` is for tasks that end with it.
     pub fn take_in(&mut self, batch: Batch, now: WallTime) -> Changes {
         let mut changes = Changes::default();
@@ -82,6 +104,7 @@ impl Mirror {
             let ended = ended.filter(has_ended_by_hand);
             seen_to_end.extend(ended.map(|task| (task.id, task.ended_at)));
             *self = Self {
+                source: self.source.take(),
                 seen_to_end,
                 version: self.version,
                 ..Self::default()
@@ -90,6 +113,7 @@ impl Mirror {
                 objects: true,
                 frameworks: true,
                 drift: true,
+                health: true,
             };
         }
         // What has ended before anybody looked has ended at a time that nobody knows.
@@ -121,7 +145,18 @@ impl Mirror {
             RowKind::Task => self.put_task(&row.key, json, now),
             RowKind::Source => {
                 let record = json.map(serde_json::from_str::<SourceRecord>).transpose()?;
-                let is_changed = self.sources.get(&row.key) != record.as_ref();
+                let before = self.sources.get(&row.key).zip(record.as_ref());
+                let is_changed = before.is_none_or(|(before, record)| {
+                    let is_own = self.source.as_ref() == Some(&row.key);
+                    let fate = if is_own { record.fate } else { before.fate };
+                    let asked = record.asked;
+                    *record
+                        != SourceRecord {
+                            fate,
+                            asked,
+                            ..before.clone()
+                        }
+                });
                 replace(&mut self.sources, row.key.clone(), record);
                 Ok(Changes {
                     objects: is_changed,
@@ -154,26 +189,49 @@ impl Mirror {
     }
 
     fn put_object(&mut self, row: &str, json: Option<&str>) -> Result<Changes, RowError> {
-        let object = json.map(rows::object).transpose()?.flatten();
-        let is_changed = match object {
-            Some(object) => {
-                self.object_keys.insert(row.to_owned(), object.key.clone());
-                let before = self.objects.insert(object.key.clone(), object.clone());
-                before.is_none_or(|mut before| {
-                    before.health = object.health;
-                    before != object
-                })
-            }
-            None => self
-                .object_keys
-                .remove(row)
-                .and_then(|key| self.objects.remove(&key))
-                .is_some(),
-        };
-        Ok(Changes {
-            objects: is_changed,
+        let object = json.map(rows::object).transpose()?;
+        let key = self.object_keys.remove(row);
+        let was_leaving = key
+            .as_ref()
+            .and_then(|key| self.leaving.remove(key))
+            .is_some();
+        let mut before = key.and_then(|key| self.objects.remove(&key));
+        if let Some(before) = &before {
+            self.unwell
+                .remove(&(before.health.badness(), before.key.clone()));
+        }
+        let mut changes = Changes {
+            objects: before.is_some(),
+            health: was_leaving,
             ..Changes::default()
-        })
+        };
+        let Some((mut object, is_leaving)) = object else {
+            return Ok(changes);
+        };
+        let key = object.key.clone();
+        self.object_keys.insert(row.to_owned(), key.clone());
+        if is_leaving {
+            self.leaving.insert(key, object);
+            return Ok(changes);
+        }
+        if self
+            .source
+            .as_ref()
+            .is_some_and(|own| !is_ours(&object, own))
+        {
+            // One that is changed by hand is kept whole, for whoever takes it over.
+            if !is_for_reconciler(&key.kind) && object.by_hand.is_none() {
+                (object.spec, object.generation) = (Spec::default(), 0);
+            }
+        } else if is_unwell(&object) {
+            self.unwell.insert((object.health.badness(), key.clone()));
+        }
+        if let Some(before) = &mut before {
+            changes.health = std::mem::replace(&mut before.health, object.health) != object.health;
+        }
+        changes.objects = before.as_ref() != Some(&object);
+        self.objects.insert(key, object);
+        Ok(changes)
     }
 
     fn put_task(
@@ -227,6 +285,42 @@ impl Mirror {
         &self.objects
     }
 
+    /// The objects whose tasks are ending.
+    pub fn leaving(&self) -> impl Iterator<Item = &ObservedObject> {
+        self.leaving.values()
+    }
+
+    /// The object of the source that does worst, where one does not do well.
+    pub(crate) fn worst(&self) -> Option<&ObservedObject> {
+        self.objects.get(&self.unwell.last()?.1)
+    }
+
+    /// What the object says that declares a source; of one that none declares, the defaults.
+    pub fn declaration(&self, source: &str) -> SourceSpec {
+        let object = declared::key_of(source).and_then(|key| self.objects.get(&key));
+        let spec = object.and_then(|object| SourceSpec::from_spec(&object.spec).ok());
+        spec.unwrap_or_default()
+    }
+
+    /// What the manifests of a source are read by; `None`: it is declared no more.
+    pub fn reading(&self, source: &str) -> Option<Reading> {
+        let tenancy = Tenancy::of(source, |key| {
+            let object = self.objects.get(key)?;
+            Some((&object.spec, object.source.as_deref()))
+        })?;
+        let first = ObjectKey::new(POLICY, Namespace::first(), "");
+        let policies = self.objects.range(first..).map(|(_, object)| object);
+        let policies = policies.take_while(|it| it.key.kind == POLICY);
+        let policies = policies.filter(|it| !is_ours(it, source));
+        Some(Reading {
+            tenancy,
+            overlay: self.declaration(source).overlay,
+            policies: policies
+                .map(|it| (it.key.clone(), it.spec.clone()))
+                .collect(),
+        })
+    }
+
     /// Names what of these objects is changed by hand, as far as these rows know.
     pub fn hands<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) -> Digest {
         let known = keys.into_iter().filter_map(|key| self.objects.get(key));
@@ -278,6 +372,15 @@ impl Mirror {
         });
         tasks.collect()
     }
+}
+
+/// Whether an object keeps its revision from counting as healthy. What is suspended is as it was
+/// asked for; how a namespace does, and a source that is declared, is not the revision's doing.
+fn is_unwell(object: &ObservedObject) -> bool {
+    let kind = &object.key.kind;
+    !matches!(object.health, Health::Healthy | Health::Suspended)
+        && kind != NAMESPACE
+        && !is_for_reconciler(kind)
 }
 
 /// Whether somebody ended a task.

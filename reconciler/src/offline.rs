@@ -1,19 +1,16 @@
 //! What the command line asks without changing anything: is a source valid, and what would it
 //! change?
 
-use std::collections::BTreeMap;
-
 use kelson_model::guard;
-use kelson_model::object::ObjectKey;
 use kelson_model::report::{API_VERSION, Validation};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{Kinds, advice, tidy};
-use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::Plan;
 
 use crate::desired::Desired;
-use crate::planning::{Circumstances, plan_revision};
+use crate::observed::Mirror;
+use crate::planning::{Circumstances, Lineage, plan_revision};
 
 /// Sums up what was loaded as `kelson validate` reports it. Objects that wait for a framework of
 /// the same source count as valid.
@@ -39,28 +36,22 @@ pub fn validation(desired: &Desired) -> Validation {
 }
 
 /// Plans what a source would change, by what the kernel has and keeps of it: the plan that the
-/// reconciler makes of the same revision. `is_rewritten`: the revision does not come after the
-/// applied one; `now` is for the window of the prune guard.
+/// reconciler makes of the same revision.
 pub fn plan_source(
     desired: &Desired,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    mirror: &Mirror,
     record: &SourceRecord,
     kinds: Option<&Kinds>,
-    is_rewritten: bool,
+    lineage: Lineage,
     now: WallTime,
 ) -> Plan {
-    plan_revision(
-        &desired.loaded,
-        desired.revision.as_ref(),
-        observed,
-        Circumstances {
-            record,
-            source: &record.name,
-            kinds,
-            is_rewritten,
-            prune_window: record.prune_window.unwrap_or(guard::WINDOW),
-            now,
-            is_unread: false,
-        },
-    )
+    let circumstances = Circumstances {
+        record,
+        kinds,
+        lineage,
+        prune_window: record.prune_window.unwrap_or(guard::WINDOW),
+        now,
+        is_unread: false,
+    };
+    plan_revision(desired, mirror, circumstances)
 }

@@ -1,67 +1,97 @@
-//! The one way from a revision and the kernel's objects to a plan, for the loop and the command
-//! line alike.
+//! The one way from a revision and the kernel's rows to a plan, for the loop and the command line
+//! alike.
 
-use std::collections::BTreeMap;
-
-use kelson_model::id::Revision;
-use kelson_model::object::ObjectKey;
+use kelson_model::declared::{Applying, Approving};
+use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
-use kelson_model::source::SourceRecord;
+use kelson_model::reason::HoldReason;
+use kelson_model::source::{Held, SourceRecord};
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::manifest::{Kinds, Loaded};
+use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, plan};
+use kelson_reconciler_core::plan::{Context, Plan, Terms, closed, consent, plan, release};
+
+use crate::desired::Desired;
+use crate::observed::Mirror;
+
+/// How a revision stands to the one that is applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Lineage {
+    /// It comes after it, or that does not matter.
+    #[default]
+    GoesOn,
+    /// It comes before it, in a repository that may be a replica.
+    Behind,
+    /// History was rewritten.
+    Rewritten,
+}
 
 /// What a plan is made of, beside what is wanted and what is there.
 #[derive(Debug, Clone, Copy)]
 pub struct Circumstances<'a> {
     /// What the kernel keeps of the source.
     pub record: &'a SourceRecord,
-    /// The source's name.
-    pub source: &'a str,
     /// The kinds, to bring what was set by hand into normal form.
     pub kinds: Option<&'a Kinds>,
-    /// Whether history was rewritten: the revision does not come after the applied one.
-    pub is_rewritten: bool,
+    /// How the revision stands to the applied one.
+    pub lineage: Lineage,
     /// Over which time the prune guard counts.
     pub prune_window: Millis,
-    /// For that window.
+    /// For that window, those of the source, and overrides.
     pub now: WallTime,
     /// Whether it is only carried out, and nobody reads it.
     pub is_unread: bool,
 }
 
-/// Plans what a revision (absent: a folder) would change.
-pub fn plan_revision(
-    loaded: &Loaded,
-    revision: Option<&Revision>,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
-    circumstances: Circumstances<'_>,
-) -> Plan {
-    let Circumstances {
-        record,
-        source,
-        kinds,
-        is_rewritten,
-        prune_window,
-        now,
-        is_unread,
-    } = circumstances;
+/// Plans what a revision, or a folder, would change: what differs, whether that may be done now,
+/// and what of it comes first.
+pub fn plan_revision(desired: &Desired, mirror: &Mirror, circumstances: Circumstances<'_>) -> Plan {
+    let Circumstances { record, now, .. } = circumstances;
+    let (loaded, revision) = (&desired.loaded, desired.revision.as_ref());
+    let spec = mirror.declaration(&record.name);
+    // Who pins a revision needs it now.
+    let is_pinned = record
+        .pin(now)
+        .is_some_and(|(pinned, by)| Some(pinned) == revision && matches!(by.order, Order::Pin(_)));
+    let overrides: Vec<Override> = record.in_force(now).cloned().collect();
+    let others = mirror.sources().filter(|other| other.name != record.name);
+    let others: Vec<&SourceRecord> = others.collect();
+    let leaving: Vec<ObservedObject> = mirror.leaving().cloned().collect();
     // What a person has released is of the revision that was seen, and of no other.
     let is_observed = record.observed.as_ref() == revision;
-    plan(
-        loaded,
-        observed,
-        Context {
-            source,
-            revision,
-            applied: record.applied.as_ref(),
-            kinds,
-            is_rewritten,
-            released: if is_observed { &record.released } else { &[] },
-            recently_pruned: record.pruned_within(prune_window, now),
-            is_unread,
-            terms: Default::default(),
+    let context = Context {
+        source: &record.name,
+        revision,
+        applied: record.applied.as_ref(),
+        kinds: circumstances.kinds,
+        is_rewritten: circumstances.lineage != Lineage::GoesOn,
+        released: if is_observed { &record.released } else { &[] },
+        recently_pruned: record.pruned_within(circumstances.prune_window, now),
+        is_unread: circumstances.is_unread,
+        leaving: &leaving,
+        terms: Terms {
+            overrides: &overrides,
+            others: &others,
+            is_atomic: spec.apply == Applying::Atomic,
+            is_manual: spec.approve == Approving::Manual && !is_pinned,
+            is_behind: circumstances.lineage == Lineage::Behind,
         },
-    )
+    };
+    let observed = mirror.objects();
+    let mut plan = consent(plan(loaded, observed, context), loaded, observed, context);
+    let is_new = revision.is_none() || revision != record.applied.as_ref();
+    if is_new
+        && !is_pinned
+        && plan.has_changes()
+        && let Some(closed) = closed(&spec.windows, now)
+    {
+        plan.is_blocked = true;
+        plan.holds.push(Held {
+            reason: HoldReason::Window,
+            message: closed.message,
+            ..Held::default()
+        });
+        plan.held = plan.holds.first().cloned();
+    }
+    release(plan, loaded, observed, context)
 }

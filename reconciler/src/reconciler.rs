@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
-use kelson_model::request::Request;
-use kelson_model::source::{Held, Kept, SourceRecord};
+use kelson_model::quantity::Millis;
+use kelson_model::request::{AskFetch, Request};
+use kelson_model::source::{Kept, SourceRecord};
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::plan::Plan;
+use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind, Why, closed};
 use tokio::sync::watch;
 
+use crate::aim::{Aim, Aiming, Target, Upstream};
 use crate::apply;
 use crate::authors::Authors;
 use crate::bound;
@@ -17,21 +19,35 @@ use crate::client::{Batch, KernelPort};
 use crate::config::Config;
 use crate::desired::Desired;
 use crate::drifting::Drifting;
+use crate::fate::{Fates, Progress};
 use crate::hold;
 use crate::observed::Mirror;
-use crate::planning::{Circumstances, plan_revision};
+use crate::planning::{Circumstances, Lineage, plan_revision};
 use crate::revisions::{Revisions, loaded};
 use crate::source::{Beat, GitSource, SourceError};
 use crate::submit::Submitter;
 use crate::tip::{Look, Lookout};
 use crate::trouble::Trouble;
 use crate::validator::Validator;
-use crate::verdict::{Makers, Verdict, Voice, source_fault, unreadable};
+use crate::verdict::{Makers, Verdict, Voice, source_fault};
+
+/// How long deletions wait for other sources of the same repository.
+const PATIENCE: Millis = Millis(10_000);
 
 /// Everything that the sync loop knows.
 pub(crate) struct Reconciler {
     git: Arc<GitSource>,
+    /// The overlay that it was begun for.
+    overlay: Option<String>,
     lookout: Lookout,
+    aiming: Aiming,
+    fates: Fates,
+    /// Whether the last plan had steps that wait for other objects.
+    awaits_health: bool,
+    /// Whether that of the applied revision had.
+    is_releasing: bool,
+    /// Until when deletions wait that lead away from a revision.
+    patience: Option<(Revision, WallTime)>,
     revisions: Revisions,
     mirror: Mirror,
     submitter: Submitter,
@@ -51,18 +67,24 @@ pub(crate) struct Reconciler {
 impl Reconciler {
     pub(crate) fn new(
         config: &Config,
-        git: Arc<GitSource>,
+        (git, upstream): (Arc<GitSource>, Option<Upstream>),
         port: Arc<dyn KernelPort>,
         validator: Arc<dyn Validator>,
         beats: watch::Receiver<Beat>,
     ) -> Self {
         Self {
             lookout: Lookout::new(Arc::clone(&git), beats),
+            overlay: config.overlay.clone(),
+            aiming: Aiming::new(Arc::clone(&git), upstream),
+            fates: Fates::default(),
+            awaits_health: false,
+            is_releasing: false,
+            patience: None,
             revisions: Revisions::new(Arc::clone(&git), validator),
-            mirror: Mirror::default(),
+            mirror: Mirror::of_source(&config.source),
             submitter: Submitter::new(&config.source, port),
             drifting: Drifting::default(),
-            voice: Voice::new(&config.source, git.branch(), config.prune_window),
+            voice: Voice::new(&config.source, config.prune_window),
             authors: Authors::default(),
             is_unsure: false,
             git,
@@ -75,17 +97,20 @@ impl Reconciler {
     /// Takes in rows; says whether they are a reason for a pass.
     pub(crate) fn take_in(&mut self, batch: Batch, now: WallTime) -> bool {
         let was_ready = self.is_ready();
+        let worst = |mirror: &Mirror| mirror.worst().map(|it| it.health);
+        let was_worst = worst(&self.mirror);
         let changes = self.mirror.take_in(batch, now);
         if changes.frameworks {
             self.revisions.forget_kinds();
         }
-        self.is_stirred |= !changes.is_none();
-        !changes.is_none() || !was_ready && self.is_ready()
+        let stirs = !changes.is_none() || changes.health && self.awaits_health;
+        self.is_stirred |= stirs;
+        stirs || was_worst != worst(&self.mirror) || !was_ready && self.is_ready()
     }
 
     /// Drops all rows: the watch begins again.
     pub(crate) fn forget_rows(&mut self) {
-        self.mirror = Mirror::default();
+        self.mirror = Mirror::of_source(&self.voice.source);
         self.drifting.forget();
         self.submitter.forget_written();
         self.is_stirred = true;
@@ -106,76 +131,86 @@ impl Reconciler {
         self.mirror.index() < self.submitter.written()
     }
 
+    /// Something is known of the repository elsewhere that was not, or time has gone by.
+    pub(crate) fn try_again(&mut self) {
+        self.aiming.forget_failures();
+        self.stir();
+    }
+
+    /// When a pass is due although nothing has changed.
+    pub(crate) fn wake(&self) -> Option<WallTime> {
+        self.aiming.wake
+    }
+
     /// Looks at the whole and carries out what follows.
     #[tracing::instrument(name = "pass", skip_all, fields(source = self.voice.source, revision = tracing::field::Empty))]
     pub(crate) async fn pass(&mut self, now: WallTime) -> Result<(), Trouble> {
         let look = self.lookout.look().await?;
-        if !self.is_stirred && self.settled.as_ref() == Some(&look) {
+        if self.is_stirred || self.settled.as_ref() != Some(&look) {
+            // Whatever stirs from here on is for the next pass.
+            (self.is_stirred, self.aiming.wake) = (false, None);
+            self.decide(&look, now).await?;
+            // What could not be read is read again at the next look at the references.
+            self.settled = Some(look).filter(|_| !self.is_unsure);
+        }
+        if self.is_behind() {
             return Ok(());
         }
-        // Whatever stirs from here on is for the next pass.
-        self.is_stirred = false;
-        let record = self
-            .mirror
-            .source(&self.voice.source)
-            .cloned()
-            .unwrap_or_default();
-        self.revisions.note_branch(&record);
-        match &look {
-            Look::Commit(revision) => {
-                tracing::Span::current().record("revision", revision.short());
-                self.follow(revision, &record, now).await?;
-            }
-            Look::Unborn => {
-                let held = hold::unborn(self.git.branch());
-                self.wait_for(None, held, &record, now).await?;
-            }
-            Look::Missing => {
-                let held = hold::branch_missing(self.git.branch());
-                let observed = record.observed.clone();
-                self.wait_for(observed, held, &record, now).await?;
-            }
-            Look::Gone => self.wait_for_repository(&record, now).await?,
-            Look::Broken(message) => {
-                let hint = "the repository has to be readable; `git fsck` says more";
-                let verdict = Verdict {
-                    observed: record.observed.clone(),
-                    errors: vec![unreadable(message.clone(), hint)],
-                    ..Verdict::default()
-                };
-                self.stand_still(verdict, &record, now).await?;
-            }
-        }
-        // What could not be read is read again at the next look at the references.
-        self.settled = Some(look).filter(|_| !self.is_unsure);
-        Ok(())
-    }
-
-    async fn wait_for_repository(
-        &mut self,
-        record: &SourceRecord,
-        now: WallTime,
-    ) -> Result<(), Trouble> {
-        let held = hold::repository_missing(self.git.path());
-        self.wait_for(record.observed.clone(), held, record, now)
+        let (source, submitter) = (&self.voice.source, &mut self.submitter);
+        self.fates
+            .record(source, &self.mirror, submitter, now)
             .await
     }
 
-    /// There is no revision to follow: what is accepted is kept as it is.
-    async fn wait_for(
-        &mut self,
-        observed: Option<Revision>,
-        held: Held,
-        record: &SourceRecord,
-        now: WallTime,
-    ) -> Result<(), Trouble> {
-        let verdict = Verdict {
-            observed,
-            sync: Sync::Unknown,
-            holds: vec![held],
-            ..Verdict::default()
+    async fn decide(&mut self, look: &Look, now: WallTime) -> Result<(), Trouble> {
+        let name = self.voice.source.clone();
+        let reading = self.mirror.reading(&name);
+        // This loop is about to be ended.
+        let Some(reading) = reading.filter(|it| it.overlay == self.overlay) else {
+            return Ok(());
         };
-        self.stand_still(verdict, record, now).await
+        if self.revisions.read_by(reading) {
+            self.voice.forget_refusal();
+        }
+        let spec = self.mirror.declaration(&name);
+        let known = self.mirror.source(&name).cloned();
+        let is_known = known.is_some();
+        let record = &SourceRecord {
+            name,
+            ..known.unwrap_or_default()
+        };
+        match self.aiming.label() {
+            Some(label) => {
+                self.revisions.note_branch(record, &label);
+                self.voice.branch = label;
+            }
+            None => self.voice.branch.clone_from(&record.branch),
+        }
+        if is_known
+            && let Some(due) = self.aiming.promotion(record, &spec, &self.mirror, now)
+            && self
+                .submitter
+                .change(Request::SetOverride(due))
+                .await?
+                .is_ok()
+        {
+            self.stir();
+            return Ok(());
+        }
+        match self.aiming.aim(look, record, &spec, now).await? {
+            Aim::Follow(target) => {
+                tracing::Span::current().record("revision", target.revision.short());
+                if let Some(opens) = closed(&spec.windows, now).and_then(|it| it.opens) {
+                    self.aiming.wake_at(opens);
+                }
+                self.follow(target, record, now).await
+            }
+            Aim::Stand(verdict) => self.stand_still(verdict, record, now).await,
+            Aim::Wait => {
+                self.look_for_drift(record, now).await?;
+                self.enforce(record, now).await.map(drop)
+            }
+        }
     }
 
     /// Nothing new is applied: what is accepted is enforced, and why is said.
@@ -186,80 +221,170 @@ impl Reconciler {
         now: WallTime,
     ) -> Result<(), Trouble> {
         self.look_for_drift(record, now).await?;
-        self.enforce_or_say(verdict, record).await
+        self.enforce_or_say(verdict, record, now).await
     }
 
     async fn follow(
         &mut self,
-        revision: &Revision,
+        target: Target,
         record: &SourceRecord,
         now: WallTime,
     ) -> Result<(), Trouble> {
+        let revision = &target.revision;
+        self.lookout.is_elsewhere = target.is_chosen;
         let desired = match self.revisions.desired(revision, &self.mirror).await? {
-            Ok(desired) => {
-                self.is_unsure = desired.is_unsure;
-                desired
-            }
-            Err(SourceError::Gone { .. }) => {
-                return self.wait_for_repository(record, now).await;
-            }
-            Err(error @ SourceError::NoManifestFolder { .. }) => {
-                let held = hold::no_folder(error.to_string());
-                return self
-                    .wait_for(Some(revision.clone()), held, record, now)
-                    .await;
-            }
+            Ok(desired) => desired,
             Err(error) => {
-                let verdict = Verdict {
-                    observed: Some(revision.clone()),
-                    sync: Sync::OutOfSync,
-                    errors: vec![source_fault(&error)],
-                    ..Verdict::default()
-                };
-                self.is_unsure = error.may_pass();
+                let verdict = self.unreadable(&error, revision, record);
                 return self.stand_still(verdict, record, now).await;
             }
         };
+        self.is_unsure = desired.is_unsure;
         self.look_for_drift(record, now).await?;
+        let upstream = self.aiming.upstream.as_ref();
+        let lineage = match target.is_chosen || upstream.is_some_and(|it| !it.is_branch) {
+            true => Lineage::GoesOn,
+            false => {
+                self.revisions
+                    .lineage(revision, record, upstream.is_some())
+                    .await?
+            }
+        };
         let kinds = self.revisions.kinds(&self.mirror);
-        let plan = plan_revision(
-            &desired.loaded,
-            Some(revision),
-            self.mirror.objects(),
-            Circumstances {
-                record,
-                source: &self.voice.source,
-                kinds: Some(&*kinds),
-                is_rewritten: self.revisions.is_rewritten(revision, record).await?,
-                prune_window: self.voice.prune_window,
-                now,
-                is_unread: true,
-            },
-        );
-        if self.has_work(revision, &desired, &plan, record) {
+        let circumstances = Circumstances {
+            record,
+            kinds: Some(&*kinds),
+            lineage,
+            prune_window: self.voice.prune_window,
+            now,
+            is_unread: true,
+        };
+        let plan = plan_revision(&desired, &self.mirror, circumstances);
+        self.awaits_health = !plan.later.is_empty();
+        let is_applied = record.applied.as_ref() == Some(revision);
+        if is_applied {
+            self.note_progress(revision, &desired, &plan);
+        }
+        if self.has_work(revision, &desired, &plan, record)
+            && !self.waits_for_others(revision, &plan, record, now).await?
+        {
             return self.apply(revision, &desired, &plan, record).await;
         }
-        let sync = if plan.is_blocked {
+        let sync = if plan.is_blocked || !is_applied {
             Sync::OutOfSync
+        } else if target.held.is_some() {
+            Sync::Unknown
         } else {
             plan.sync(&desired.loaded)
         };
         let (kept, waiting_more) = bound::kept(&plan);
+        let faults = desired.loaded.faults.iter().chain(&desired.warnings);
         let verdict = Verdict {
             observed: Some(revision.clone()),
             sync,
             kept,
             waiting_more,
-            holds: plan.holds,
-            errors: desired.loaded.faults.clone(),
+            holds: plan.holds.into_iter().chain(target.held).collect(),
+            errors: faults.cloned().chain(target.warning).collect(),
         };
-        self.enforce_or_say(verdict, record).await?;
-        if !self.has_restocked && record.applied.as_ref() == Some(revision) {
+        self.enforce_or_say(verdict, record, now).await?;
+        if !self.has_restocked && is_applied {
             let (submitter, lookout) = (&self.submitter, &mut self.lookout);
             apply::restock(&self.git, revision, &desired, submitter, lookout).await?;
             self.has_restocked = true;
         }
         Ok(())
+    }
+
+    /// What is said of a revision that cannot be read as a whole.
+    fn unreadable(
+        &mut self,
+        error: &SourceError,
+        revision: &Revision,
+        record: &SourceRecord,
+    ) -> Verdict {
+        let observed = Some(revision.clone());
+        if let SourceError::Gone { .. } = error {
+            let held = hold::repository_missing(self.git.path());
+            return Verdict::held(record.observed.clone(), Sync::Unknown, held);
+        }
+        if let SourceError::NoManifestFolder { .. } = error {
+            return Verdict::held(observed, Sync::Unknown, hold::no_folder(error.to_string()));
+        }
+        self.is_unsure = error.may_pass();
+        Verdict {
+            observed,
+            sync: Sync::OutOfSync,
+            errors: vec![source_fault(error)],
+            ..Verdict::default()
+        }
+    }
+
+    fn note_progress(&mut self, applied: &Revision, desired: &Desired, plan: &Plan) {
+        // What a person keeps back is not tried, so that nobody knows how it does.
+        let waits = |line: &ReportLine| {
+            line.why.reason().waits() || matches!(line.why, Why::Suspended | Why::OtherSource)
+        };
+        let is_due = |step: &Step| !step.is_drift && step.held.is_none();
+        let progress = if !desired.loaded.faults.is_empty() {
+            Progress::Faulty
+        } else if plan.report.iter().any(waits) || plan.steps.iter().any(is_due) {
+            Progress::UnderWay
+        } else {
+            Progress::Released
+        };
+        if plan.later.is_empty() {
+            self.aiming.note_release();
+        }
+        self.is_releasing = !plan.later.is_empty();
+        self.fates.progress = Some((applied.clone(), progress));
+    }
+
+    /// Whether deletions wait for sources that stand at the commit which this one leaves: the same
+    /// new commit may give the objects to them. They are asked to look, and have a moment for it.
+    async fn waits_for_others(
+        &mut self,
+        revision: &Revision,
+        plan: &Plan,
+        record: &SourceRecord,
+        now: WallTime,
+    ) -> Result<bool, Trouble> {
+        let left = record
+            .applied
+            .as_ref()
+            .filter(|applied| *applied != revision);
+        let mut steps = plan.steps.iter().chain(&plan.later);
+        if left.is_none()
+            || self.lookout.is_elsewhere
+            || !steps.any(|it| it.kind == StepKind::Delete)
+        {
+            return Ok(false);
+        }
+        let others = self.mirror.sources().filter(|other| {
+            let is_free = other.held.is_none() && other.pin(now).is_none();
+            other.name != record.name && other.observed.as_ref() == left && is_free
+        });
+        let others: Vec<String> = others.map(|other| other.name.clone()).collect();
+        if others.is_empty() {
+            return Ok(false);
+        }
+        // From the first revision that waited, so that steady commits do not prolong it.
+        let known = self.patience.take().filter(|(from, _)| Some(from) == left);
+        let until = known
+            .as_ref()
+            .map_or(WallTime(now.0.saturating_add(PATIENCE.0)), |it| it.1);
+        self.patience = left.cloned().map(|left| (left, until));
+        for source in others.into_iter().filter(|_| known.is_none()) {
+            // One that cannot be asked is waited for no longer than the others.
+            let _ = self
+                .submitter
+                .change(Request::AskFetch(AskFetch { source }))
+                .await?;
+        }
+        if now < until {
+            self.aiming.wake_at(until);
+        }
+        Ok(now < until)
     }
 
     /// Whether a plan has to be carried out: nothing blocks it, and it has steps, or the applied
@@ -312,9 +437,16 @@ impl Reconciler {
         let mirror = &self.mirror;
         let done =
             apply::carry_out(plan, revision, previous, desired, mirror, author, ways).await?;
-        if let Err(refusal) = done {
+        match done {
             // The next pass says so.
-            self.voice.note_refusal(revision, refusal);
+            Err(refusal) => self.voice.note_refusal(revision, refusal),
+            Ok(()) if previous != Some(revision) => {
+                if std::mem::take(&mut self.is_releasing) {
+                    self.aiming.note_preemption();
+                }
+                self.aiming.keep(revision).await;
+            }
+            Ok(()) => {}
         }
         self.stir();
         Ok(())
@@ -348,33 +480,48 @@ impl Reconciler {
         Ok(())
     }
 
+    /// Puts back what was changed by hand; says whether anything was.
+    async fn enforce(&mut self, record: &SourceRecord, now: WallTime) -> Result<bool, Trouble> {
+        let ways = (&mut self.submitter, &mut self.lookout);
+        let has_enforced = self
+            .drifting
+            .enforce(&self.mirror, record, ways, now)
+            .await?;
+        self.is_stirred |= has_enforced;
+        Ok(has_enforced)
+    }
+
     /// Puts back what was changed by hand; where nothing was, says what the source shows.
     async fn enforce_or_say(
         &mut self,
         verdict: Verdict,
         record: &SourceRecord,
+        now: WallTime,
     ) -> Result<(), Trouble> {
-        let (source, mirror) = (&self.voice.source, &self.mirror);
-        let (submitter, lookout) = (&mut self.submitter, &mut self.lookout);
-        let has_enforced = self
-            .drifting
-            .enforce(source, mirror, record, submitter, lookout)
-            .await?;
-        if has_enforced {
-            self.stir();
+        if self.enforce(record, now).await? {
             return Ok(());
         }
         self.say(verdict, record).await
     }
 
+    /// Who has made a commit, and who has signed it where that is known.
+    async fn maker(&mut self, revision: Option<&Revision>) -> Result<Option<String>, Trouble> {
+        let author = self.authors.of(&self.git, revision).await?;
+        Ok(author.map(|author| match self.aiming.signer(revision) {
+            Some(signer) => format!("{author}, signed by {signer}"),
+            None => author,
+        }))
+    }
+
     /// Says what the source shows, unless the kernel knows that already.
     async fn say(&mut self, verdict: Verdict, record: &SourceRecord) -> Result<(), Trouble> {
         let makers = Makers {
-            observed: self
-                .authors
-                .of(&self.git, verdict.observed.as_ref())
-                .await?,
-            applied: self.authors.of(&self.git, record.applied.as_ref()).await?,
+            observed: self.maker(verdict.observed.as_ref()).await?,
+            applied: match self.maker(record.applied.as_ref()).await? {
+                // A new leader may not have the commit.
+                None if self.aiming.upstream.is_some() => record.applied_by.clone(),
+                maker => maker,
+            },
         };
         if let Some(report) = self.voice.report(record, verdict, makers) {
             // A refusal has been logged, and the next pass tries again.

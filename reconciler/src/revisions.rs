@@ -6,9 +6,10 @@ use kelson_model::id::Revision;
 use kelson_model::source::SourceRecord;
 use kelson_reconciler_core::manifest::{Kinds, Loaded};
 
-use crate::desired::{Desired, Loader};
+use crate::desired::{Desired, Loader, Reading};
 use crate::kinds;
 use crate::observed::Mirror;
+use crate::planning::Lineage;
 use crate::source::{GitSource, SourceError};
 use crate::trouble::{Trouble, blocking};
 use crate::validator::Validator;
@@ -26,7 +27,8 @@ pub(crate) struct Revisions {
     /// rewriting of history.
     switched_from: Option<Option<Revision>>,
     /// The last answer of git about two revisions.
-    lineage: Option<(Revision, Revision, bool)>,
+    lineage: Option<(Revision, Revision, Lineage)>,
+    reading: Reading,
 }
 
 impl Revisions {
@@ -40,6 +42,7 @@ impl Revisions {
             places: None,
             switched_from: None,
             lineage: None,
+            reading: Reading::default(),
         }
     }
 
@@ -51,6 +54,15 @@ impl Revisions {
         if let Some(loader) = &mut self.loader {
             loader.forget_judgements();
         }
+    }
+
+    /// Reads by these terms from now on; says whether they are others.
+    pub(crate) fn read_by(&mut self, reading: Reading) -> bool {
+        let is_other = self.reading != reading;
+        if is_other {
+            (self.reading, self.desired, self.places) = (reading, None, None);
+        }
+        is_other
     }
 
     /// The kinds that manifests may have.
@@ -117,6 +129,7 @@ impl Revisions {
             .loader
             .take()
             .unwrap_or_else(|| Loader::new(Arc::clone(&self.validator)));
+        loader.read_by(self.reading.clone());
         let files = self.git.at(revision.clone());
         let (loader, loaded) = blocking(move || {
             let loaded = loader.load(&files, &kinds);
@@ -128,42 +141,52 @@ impl Revisions {
     }
 
     /// Notes from which branch what is applied came, the first time that this is known.
-    pub(crate) fn note_branch(&mut self, record: &SourceRecord) {
+    pub(crate) fn note_branch(&mut self, record: &SourceRecord, branch: &str) {
         if self.switched_from.is_none() {
-            let is_other = !record.branch.is_empty() && record.branch != self.git.branch();
+            let is_other = !record.branch.is_empty() && record.branch != branch;
             self.switched_from = Some(record.applied.clone().filter(|_| is_other));
         }
     }
 
-    /// Whether a revision does not come after the applied one; going on from another branch is no
-    /// rewriting of history.
-    pub(crate) async fn is_rewritten(
+    /// How a revision stands to the applied one; going on from another branch is no rewriting of
+    /// history. `may_lag`: the repository may be a replica.
+    pub(crate) async fn lineage(
         &mut self,
         revision: &Revision,
         record: &SourceRecord,
-    ) -> Result<bool, Trouble> {
+        may_lag: bool,
+    ) -> Result<Lineage, Trouble> {
         let Some(applied) = &record.applied else {
-            return Ok(false);
+            return Ok(Lineage::GoesOn);
         };
         let is_other_branch = self.switched_from.as_ref() == Some(&record.applied);
         if applied == revision || is_other_branch {
-            return Ok(false);
+            return Ok(Lineage::GoesOn);
         }
-        if let Some((old, new, goes_on)) = &self.lineage
+        if let Some((old, new, lineage)) = &self.lineage
             && old == applied
             && new == revision
         {
-            return Ok(!goes_on);
+            return Ok(*lineage);
         }
         let (git, old, new) = (Arc::clone(&self.git), applied.clone(), revision.clone());
-        match blocking(move || git.is_ancestor(&old, &new)).await? {
-            Ok(goes_on) => {
-                self.lineage = Some((applied.clone(), revision.clone(), goes_on));
-                Ok(!goes_on)
+        let asked = blocking(move || {
+            Ok::<_, SourceError>(if git.is_ancestor(&old, &new)? {
+                Lineage::GoesOn
+            } else if may_lag && git.commit(&old).is_ok() && git.is_ancestor(&new, &old)? {
+                Lineage::Behind
+            } else {
+                Lineage::Rewritten
+            })
+        });
+        match asked.await? {
+            Ok(lineage) => {
+                self.lineage = Some((applied.clone(), revision.clone(), lineage));
+                Ok(lineage)
             }
             Err(error) => {
                 tracing::warn!(%error, "the history cannot be read");
-                Ok(true)
+                Ok(Lineage::Rewritten)
             }
         }
     }

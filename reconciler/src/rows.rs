@@ -23,13 +23,10 @@ pub enum RowError {
     Slot(String),
 }
 
-/// Reads an object; `None`: it is on its way out, and for plans as good as gone.
-pub(crate) fn object(json: &str) -> Result<Option<ObservedObject>, RowError> {
+/// Reads an object, and whether it is on its way out.
+pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
     let row: ObjectRow = serde_json::from_str(json)?;
-    if row.is_removed {
-        return Ok(None);
-    }
-    Ok(Some(ObservedObject {
+    let object = ObservedObject {
         key: row.key,
         labels: row.labels,
         lifecycle: row.lifecycle,
@@ -44,7 +41,8 @@ pub(crate) fn object(json: &str) -> Result<Option<ObservedObject>, RowError> {
         quarantined: row.quarantine.is_some(),
         is_word_unknown: row.sync == Sync::Unknown,
         health: row.health,
-    }))
+    };
+    Ok((object, row.is_removed))
 }
 
 /// Reads a task. When it ended is for the reader to say.
@@ -103,14 +101,15 @@ mod tests {
             "quarantine":{"generation":4,"reason":"it failed"},"health":"Degraded","rollout":{"state":"rolledBack"},
             "changedBy":{"actor":"alice","via":"cli"},"changedAt":5,"isRemoved":false,"isNew":"whatever",
             "byHand":{"accepted":{"instances":2},"fields":[{"path":"/spec/instances","by":{"actor":"alice","via":"cli"},"at":5}]}}"#;
-        let read = object(json).unwrap().unwrap();
+        let (read, is_leaving) = object(json).unwrap();
+        assert!(!is_leaving);
         assert_eq!(read.key.to_string(), "Service shop/web");
         assert!(read.quarantined);
         assert_eq!(read.accepted_spec().text(), r#"{"instances":2}"#);
         assert_eq!(read.health, Health::Degraded);
         assert_eq!(read.changed_by.unwrap().actor, "alice");
         let going = json.replace(r#""isRemoved":false"#, r#""isRemoved":true"#);
-        assert!(object(&going).unwrap().is_none());
+        assert!(object(&going).unwrap().1);
     }
 
     #[test]

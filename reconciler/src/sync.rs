@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use kelson_model::time::WallTime;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::aim::Upstream;
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
+use crate::fetching::News;
 use crate::notes::Notes;
 use crate::observed::MIRRORED;
 use crate::reconciler::Reconciler;
@@ -43,6 +46,18 @@ pub async fn run_reconciler(
     hooks: Hooks,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), SourceError> {
+    run_loop(config, None, port, hooks, shutdown).await
+}
+
+/// The same for a repository that may be the mirror of one elsewhere.
+pub(crate) async fn run_loop(
+    config: Config,
+    upstream: Option<Upstream>,
+    port: Arc<dyn KernelPort>,
+    hooks: Hooks,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<(), SourceError> {
+    let mut news = upstream.as_ref().map(|upstream| upstream.news.clone());
     let opening = config.clone();
     let git = match tokio::task::spawn_blocking(move || opening.open()).await {
         Ok(git) => Arc::new(git?),
@@ -52,7 +67,7 @@ pub async fn run_reconciler(
     let mut refs = RefWatcher::spawn(git.watch_paths(), config.poll)?;
     let mut reconciler = Reconciler::new(
         &config,
-        Arc::clone(&git),
+        (Arc::clone(&git), upstream),
         Arc::clone(&port),
         Arc::clone(&hooks.validator),
         refs.subscribe(),
@@ -68,6 +83,13 @@ pub async fn run_reconciler(
     tokio::pin!(shutdown);
     loop {
         (hooks.on_beat)("waits for a change", config.interval * 2);
+        // The timer comes before one that is far off.
+        let left = reconciler
+            .wake()
+            .map(|wake| Duration::from_millis(wake.0.saturating_sub(now().0)));
+        let wake = left
+            .filter(|left| *left <= config.interval)
+            .map(|left| Instant::now() + left);
         tokio::select! {
             () = &mut shutdown => return Ok(()),
             batch = rows.next() => match batch {
@@ -85,7 +107,8 @@ pub async fn run_reconciler(
                         }
                     }
                 }
-                notes.look(&git);
+                // Of one repository it is said once.
+                if config.overlay.is_none() { notes.look(&git); }
                 is_due = true;
             }
             note = notes.looked() => if let Some(note) = note {
@@ -93,6 +116,14 @@ pub async fn run_reconciler(
                 (hooks.on_note)(note);
             },
             _ = timer.tick() => {
+                reconciler.try_again();
+                is_due = true;
+            }
+            () = changed(news.as_mut()) => {
+                reconciler.try_again();
+                is_due = true;
+            }
+            () = at(wake.filter(|_| !is_due)) => {
                 reconciler.stir();
                 is_due = true;
             }
@@ -137,6 +168,15 @@ pub async fn run_reconciler(
             is_due = true;
         }
     }
+}
+
+async fn changed(news: Option<&mut watch::Receiver<News>>) {
+    if let Some(news) = news
+        && news.changed().await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
 }
 
 async fn at(time: Option<Instant>) {

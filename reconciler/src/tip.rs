@@ -27,11 +27,17 @@ pub(crate) enum Look {
 pub(crate) struct Lookout {
     git: Arc<GitSource>,
     beats: watch::Receiver<Beat>,
+    /// Whether another revision is followed than the tip.
+    pub(crate) is_elsewhere: bool,
 }
 
 impl Lookout {
     pub(crate) fn new(git: Arc<GitSource>, beats: watch::Receiver<Beat>) -> Self {
-        Self { git, beats }
+        Self {
+            git,
+            beats,
+            is_elsewhere: false,
+        }
     }
 
     /// What the source shows now.
@@ -51,7 +57,7 @@ impl Lookout {
     /// Fails where the branch has moved on from `revision`.
     pub(crate) async fn ensure_newest(&mut self, revision: &Revision) -> Result<(), Trouble> {
         // A watcher that is gone says nothing, so that one looks.
-        if !self.beats.has_changed().unwrap_or(true) {
+        if self.is_elsewhere || !self.beats.has_changed().unwrap_or(true) {
             return Ok(());
         }
         match self.look().await? {

@@ -21,6 +21,18 @@ pub(crate) struct Verdict {
     pub(crate) waiting_more: u32,
 }
 
+impl Verdict {
+    /// That of a source which is held for one reason.
+    pub(crate) fn held(observed: Option<Revision>, sync: Sync, held: Held) -> Self {
+        Self {
+            observed,
+            sync,
+            holds: vec![held],
+            ..Self::default()
+        }
+    }
+}
+
 /// Who made the commits that are told, as git says.
 #[derive(Debug, Default)]
 pub(crate) struct Makers {
@@ -41,10 +53,10 @@ pub(crate) struct Voice {
 }
 
 impl Voice {
-    pub(crate) fn new(source: &str, branch: &str, prune_window: Millis) -> Self {
+    pub(crate) fn new(source: &str, prune_window: Millis) -> Self {
         Self {
             source: source.to_owned(),
-            branch: branch.to_owned(),
+            branch: String::new(),
             prune_window,
             refused: None,
             standing: Vec::new(),
@@ -54,6 +66,11 @@ impl Voice {
     /// Notes that the kernel refused a revision for good.
     pub(crate) fn note_refusal(&mut self, revision: &Revision, refusal: Refusal) {
         self.refused = Some((revision.clone(), refusal_fault(refusal)));
+    }
+
+    /// What was refused is tried again: the source may do more, or other things, now.
+    pub(crate) fn forget_refusal(&mut self) {
+        self.refused = None;
     }
 
     /// Whether the kernel has refused this revision for good.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
+use kelson_kernel::heart::Heart;
 use kelson_kernel::leader::{Duty, DutyEnd, run_leader};
 use kelson_kernel::raft::RaftError;
 use kelson_kernel::{
@@ -17,6 +18,7 @@ use kelson_kernel::{
 };
 use kelson_kernel_core::LEASE;
 use kelson_kernel_core::port::SchedulerHost;
+use kelson_model::declared;
 use kelson_model::framework::Ceiling;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
@@ -41,6 +43,7 @@ use super::founding::{self, Init};
 use super::joining::Invitation;
 use super::log;
 use super::place::{place_of, settle_at};
+use super::sources;
 use super::whereabouts::Typed;
 use crate::exit::{Exit, Failure};
 use crate::files;
@@ -127,6 +130,9 @@ struct Run {
     /// memory=256Mi,totalMemory=2Gi
     #[arg(long, value_name = "LIMITS")]
     framework_limits: Option<Ceiling>,
+    /// Where it takes webhooks of forges, in plain HTTP [default: nowhere]
+    #[arg(long, value_name = "HOST:PORT")]
+    webhooks: Option<String>,
     /// End at the end of stdin
     #[arg(long, hide = true)]
     supervised: bool,
@@ -183,8 +189,11 @@ async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>
         settle_at(&arguments.data_dir, &doors.whereabouts, certified).await?;
     }
     let member = start_member(&arguments.data_dir, ceiling, repository, place).await?;
-    if arguments.repo.is_none() && !member.state().sources.is_empty() {
-        tracing::warn!("without --repo, nothing is taken from git while this member leads");
+    let is_local = |source: &String| declared::key_of(source).is_none();
+    if arguments.repo.is_none() && member.state().sources.keys().any(is_local) {
+        tracing::warn!(
+            "without --repo, only declared sources are followed while this member leads"
+        );
     }
     if let Some(entrance) = doors.entrance {
         api::let_members_in(&member, entrance);
@@ -213,7 +222,19 @@ async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>
     }
     spawn_member(&member, &mut parts);
     let mut duties = Duty::common();
-    duties.extend(reconciler(&arguments, doors.own));
+    duties.extend(reconcilers(&arguments, &doors.own));
+    if let Some(address) = &arguments.webhooks {
+        let listener = tokio::net::TcpListener::bind(address).await;
+        let listener = listener.map_err(|error| {
+            Failure::usage(format!("cannot take webhooks at {address}: {error}"))
+        })?;
+        tracing::info!(address = %listener.local_addr()?, "webhooks are taken");
+        let (own, home) = (member.clone(), sources::home(&arguments.data_dir));
+        parts.spawn(async move {
+            sources::take_webhooks(own, listener, home, doors.own).await;
+            Ok("the taking of webhooks")
+        });
+    }
     let own = member.clone();
     parts.spawn(async move {
         let ended = run_leader(own, duties).await;
@@ -368,33 +389,49 @@ fn announce(data_dir: &Path, address: SocketAddr, is_secure: bool) -> Result<()>
     Ok(())
 }
 
-/// Follows the repository while this member leads, where one is given: a client of this kernel like
-/// any other, but for the sandbox that it asks.
-fn reconciler(arguments: &Run, own: Dialer) -> Option<Duty> {
-    let repository = arguments.repo.clone()?;
-    let mut config = Config::dev(repository);
-    config.branch.clone_from(&arguments.branch);
-    config.subpath.clone_from(&arguments.path);
-    config.prune_window = arguments.prune_window;
-    Some(Duty::new("reconciler", move |tenure| {
-        follow(tenure.kernel().clone(), config.clone(), own.clone())
-    }))
+/// Follows the declared sources while this member leads, and the repository where one is given:
+/// clients of this kernel like any other, but for the sandbox that they ask.
+fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<Duty> {
+    let local = arguments.repo.clone().map(|repository| Config {
+        branch: arguments.branch.clone(),
+        subpath: arguments.path.clone(),
+        prune_window: arguments.prune_window,
+        ..Config::dev(repository)
+    });
+    let of_local = local.clone().map(|config| {
+        let own = own.clone();
+        Duty::new("reconciler", move |tenure| {
+            follow(tenure.kernel().clone(), config.clone(), own.clone())
+        })
+    });
+    let (home, own) = (sources::home(&arguments.data_dir), own.clone());
+    let of_declared = Duty::new("sources", move |tenure| {
+        sources::follow(
+            tenure.kernel().clone(),
+            home.clone(),
+            local.clone(),
+            own.clone(),
+        )
+    });
+    of_local.into_iter().chain([of_declared]).collect()
 }
 
-async fn follow(member: Member, config: Config, own: Dialer) -> DutyEnd {
-    let port = GrpcKernel::new(own, Principal::reconciler());
-    let hooks = Hooks {
+/// What a sync loop asks and tells of this member.
+pub(super) fn hooks(member: &Member, heart: Heart) -> Hooks {
+    Hooks {
         validator: Arc::new(Frameworks {
             member: member.clone(),
             runtime: Handle::current(),
             awaited: Mutex::default(),
         }),
         on_note: Arc::new(tell),
-        on_beat: {
-            let heart = member.hearts().start("reconciler");
-            Arc::new(move |doing, limit| heart.works(doing, limit))
-        },
-    };
+        on_beat: Arc::new(move |doing, limit| heart.works(doing, limit)),
+    }
+}
+
+async fn follow(member: Member, config: Config, own: Dialer) -> DutyEnd {
+    let port = GrpcKernel::new(own, Principal::reconciler());
+    let hooks = hooks(&member, member.hearts().start("reconciler"));
     // Before, nobody knows what a Service is, and every manifest would be wrong.
     built_in_loaded(&member).await;
     run_reconciler(config, Arc::new(port), hooks, std::future::pending())
@@ -435,7 +472,7 @@ fn news_of_loops(told: &mut BTreeSet<String>, late: Vec<LoopReport>) -> Vec<Stri
 }
 
 /// Waits until every framework in the box is in force, or cannot be.
-async fn built_in_loaded(member: &Member) {
+pub(super) async fn built_in_loaded(member: &Member) {
     let names = member.config().built_in.iter();
     let names: Vec<String> = names.map(|framework| framework.name.clone()).collect();
     let mut states = member.watch();

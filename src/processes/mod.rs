@@ -17,5 +17,6 @@ mod ranges;
 pub(crate) mod renewal;
 pub(crate) mod shim;
 pub(crate) mod simulate;
+mod sources;
 mod supplies;
 pub(crate) mod whereabouts;

@@ -26,6 +26,9 @@ pub(crate) struct Confirm {
     /// Which hold, where there are several: its reason, such as PruneGuard
     #[arg(long, value_name = "REASON")]
     hold: Option<String>,
+    /// Which source or environment, where several hold that revision
+    #[arg(long, visible_alias = "env", value_name = "SOURCE")]
+    source: Option<String>,
 }
 
 pub(crate) async fn run(arguments: &Confirm, context: &Context) -> Result<Exit> {
@@ -34,13 +37,23 @@ pub(crate) async fn run(arguments: &Confirm, context: &Context) -> Result<Exit> 
         Some(dev) => GitSource::open(&dev.repository, Some(&dev.branch), None),
         None => open_repository(Path::new("."), None),
     })?;
-    let source = status(&client, None).await?.source;
-    let holds = source
-        .filter(|source| {
-            let observed = source.observed.as_deref();
-            observed.is_some_and(|observed| observed.starts_with(&revision))
-        })
-        .map(|source| source.holds)
+    let mut sources = status(&client, None).await?.sources;
+    let names = sources.iter().map(|source| &*source.name);
+    let source = match arguments.source.as_deref() {
+        Some(typed) => super::source::meant(Some(typed), names)?.to_owned(),
+        None => String::new(),
+    };
+    sources.retain(|it| {
+        let is_there = it
+            .observed
+            .as_ref()
+            .is_some_and(|it| it.starts_with(&revision));
+        is_there && it.held.is_some() && (source.is_empty() || it.name == source)
+    });
+    let holds = sources
+        .pop()
+        .filter(|_| sources.is_empty())
+        .map(|it| it.holds)
         .unwrap_or_default();
     let hold = chosen(&holds, arguments.hold.as_deref());
     // What goes is shown before it goes, and nothing but what was shown is released.
@@ -50,7 +63,7 @@ pub(crate) async fn run(arguments: &Confirm, context: &Context) -> Result<Exit> 
     let digest = hold.and_then(|held| held.digest.as_ref());
     client
         .submit(Request::Confirm(ConfirmRequest {
-            source: String::new(),
+            source,
             revision: revision.clone(),
             hold: digest
                 .map(ToString::to_string)

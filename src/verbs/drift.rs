@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::freshness::Freshness;
 use super::target::{Target, keys, scope, status};
+use super::undrift::Undrift;
 use super::watching::Watching;
 use crate::context::Context;
 use crate::exit::Exit;
@@ -16,7 +17,10 @@ use crate::output::{Cell, Palette, Table, Tint, age, now, plain, say};
 
 /// What may be typed behind `drift`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Drift {
+    #[command(subcommand)]
+    verb: Option<Undrift>,
     /// Only these objects
     #[arg(value_name = "[KIND/]NAME")]
     objects: Vec<Target>,
@@ -30,6 +34,9 @@ pub(crate) struct Drift {
 }
 
 pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
+    if let Some(verb) = &arguments.verb {
+        return verb.run(context).await;
+    }
     let client = arguments.freshness.of(context.client().await?);
     // A script that asks for a verdict means everything, unless a namespace was named.
     let limit = if arguments.exit_code {

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use kelson_model::namespace::NAMESPACE;
+use kelson_model::declared::{self, RESERVED_KINDS};
 use kelson_model::object::{Health, RolloutState, Sync};
 use kelson_model::report::{ObjectStatus, SourceStatus, StatusReport};
 
@@ -76,10 +76,14 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
 
 /// The report for people.
 pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> String {
-    let mut text = report
-        .source
-        .as_ref()
-        .map_or_else(String::new, |own| source(own, palette));
+    let only = report.source.iter().filter(|_| report.sources.is_empty());
+    let mut text = String::new();
+    for own in report.sources.iter().chain(only) {
+        if report.sources.len() > 1 || declared::key_of(&own.name).is_some() {
+            text.push_str(&format!("{}: ", plain(&own.name)));
+        }
+        text.push_str(&source(own, palette));
+    }
     for late in &report.late {
         text.push_str(&palette.paint(Tint::Bad, &format!("{late}; see the kernel's log")));
         text.push('\n');
@@ -139,7 +143,7 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
 }
 
 fn tasks_cell(object: &ObjectStatus) -> Cell {
-    if matches!(object.kind.as_str(), "Framework" | NAMESPACE) {
+    if RESERVED_KINDS.contains(&object.kind.as_str()) {
         return Cell::plain("");
     }
     if object.is_done() {
@@ -159,7 +163,8 @@ fn tasks_cell(object: &ObjectStatus) -> Cell {
 }
 
 fn message_cell(object: &ObjectStatus) -> Cell {
-    let words: Vec<&str> = [object.reason.as_deref(), object.message.as_deref()]
+    let orphan = object.is_orphan.then_some("orphan");
+    let words: Vec<&str> = [orphan, object.reason.as_deref(), object.message.as_deref()]
         .into_iter()
         .flatten()
         .collect();
@@ -196,6 +201,12 @@ pub(crate) fn source(source: &SourceStatus, palette: Palette) -> String {
                 number(errors, "error")
             )),
         }
+    }
+    for said in &source.overrides {
+        text.push_str(&format!(
+            "{}\n",
+            palette.paint(Tint::Warn, &plain(&said.to_string()))
+        ));
     }
     let only = source.held.iter().filter(|_| source.holds.is_empty());
     for held in source.holds.iter().chain(only) {

@@ -2,6 +2,7 @@
 //! that something has changed. What it finds is judged in `wait/verdict.rs`; what it says meanwhile
 //! is in `wait/waiting.rs`.
 
+mod sources;
 mod verdict;
 mod waiting;
 
@@ -20,7 +21,8 @@ use kelson_reconciler::source::{GitSource, Tip};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 use tokio::time::{Instant, timeout};
 
-use self::verdict::{Question, Verdict, Wanted, is_nothing_asked, judge};
+use self::sources::Sources;
+use self::verdict::{Question, Verdict, Wanted, is_nothing_asked};
 use self::waiting::{Waiting, absence, ask_why, other_branch};
 use super::manifests::resolve_revision;
 use super::target::{Target, status};
@@ -42,6 +44,9 @@ pub(crate) struct Wait {
     /// [default: the newest commit of the branch that `dev` follows here]
     #[arg(long, value_name = "REVISION")]
     revision: Option<String>,
+    /// Only the objects of this source or environment, and its revision
+    #[arg(long, visible_alias = "env", value_name = "SOURCE")]
+    source: Option<String>,
     /// How long (100ms, 30s, 10m, 2h)
     #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = parse_duration)]
     timeout: Duration,
@@ -79,8 +84,14 @@ pub(crate) async fn run(arguments: &Wait, context: &Context) -> Result<Exit> {
         },
         is_in: &is_in,
     };
+    let sources = Sources {
+        named: arguments.source.as_deref(),
+        repository: repository.as_ref(),
+        is_implied: arguments.revision.is_none()
+            && (revision.is_some() || arguments.source.is_some()),
+    };
     let mut waiting = Waiting::new("nothing was heard of it");
-    let asking = ask(&client, &question, repository.as_ref(), &mut waiting);
+    let asking = ask(&client, &question, &sources, &mut waiting);
     match timeout(arguments.timeout, asking).await {
         Ok(answer) => {
             let report = answer?;
@@ -152,12 +163,12 @@ const PASSING: Duration = Duration::from_secs(5);
 async fn ask(
     client: &Client,
     question: &Question<'_>,
-    repository: Option<&GitSource>,
+    sources: &Sources<'_>,
     waiting: &mut Waiting,
 ) -> Result<StatusReport> {
     let mut patience = Patience::default();
     loop {
-        match listen(client, question, repository, waiting, &mut patience).await {
+        match listen(client, question, sources, waiting, &mut patience).await {
             Ok(report) => return Ok(report),
             Err(error) => {
                 if !patience.bears(&error) {
@@ -185,7 +196,7 @@ async fn look(client: &Client, limit: Option<&Namespace>) -> Result<StatusReport
 async fn listen(
     client: &Client,
     question: &Question<'_>,
-    repository: Option<&GitSource>,
+    sources: &Sources<'_>,
     waiting: &mut Waiting,
     patience: &mut Patience,
 ) -> Result<StatusReport> {
@@ -210,8 +221,8 @@ async fn listen(
             break;
         }
         patience.hear();
-        let report = look(client, limit).await?;
-        let verdict = judge(&report, question)?;
+        let mut report = look(client, limit).await?;
+        let verdict = sources.judge(&mut report, question)?;
         if !matches!(verdict, Verdict::FrameworkHeld(..)) {
             held_since = None;
         }
@@ -231,7 +242,7 @@ async fn listen(
             Verdict::Yes => return Ok(report),
             Verdict::NotYet(why) => {
                 let why = absence(&report, question)?.unwrap_or(why);
-                let branch = other_branch(&report, question, repository);
+                let branch = other_branch(&report, question, sources.repository);
                 waiting.is_for(format!("{why}{}", branch.unwrap_or_default()));
             }
             Verdict::No(why) => {

@@ -10,7 +10,7 @@ use core::net::IpAddr;
 
 use kelson_model::access::{Role, Subject};
 use kelson_model::code::Code;
-use kelson_model::declared::{RESERVED_KINDS, is_for_reconciler};
+use kelson_model::declared::{RESERVED_KINDS, is_for_reconciler, key_of};
 use kelson_model::id::{AgentId, MemberId, TaskId, TokenId};
 use kelson_model::namespace::{NAMESPACE, declared};
 use kelson_model::object::Namespace;
@@ -453,6 +453,10 @@ impl Command {
             }
             Self::RemoveObject(remove) => {
                 (Role::Operator, Place::In(remove.object.namespace.clone()))
+            }
+            Self::AskFetch(ask) => {
+                let declaring = key_of(&ask.source).map(|key| key.namespace);
+                (Role::Operator, Place::of(declaring.as_ref()))
             }
             Self::SetOverride(set) => match &set.order {
                 Order::Suspend(Some(object)) if !RESERVED_KINDS.contains(&&*object.kind) => {

@@ -150,6 +150,7 @@ impl Command {
             | Self::ReportSource(_)
             | Self::RecordDrift(_)
             | Self::RecordFate(_)
+            | Self::AskFetch(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordMember(_)

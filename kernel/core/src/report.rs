@@ -87,7 +87,7 @@ fn source_status(record: &SourceRecord, differs: bool, now: WallTime) -> SourceS
         held: record.held.clone(),
         holds: record.holds.clone(),
         errors: record.errors.clone(),
-        health: record.fate.map_or(Health::Unknown, |fate| fate.health),
+        health: record.health(),
         overrides: record.in_force(now).cloned().collect(),
     }
 }
@@ -113,7 +113,7 @@ fn declared_health(
         let message = format!("{} {} {}", fault.file, fault.code, fault.message);
         return said(Health::Degraded, "Invalid", message.trim_start().to_owned());
     }
-    let health = record.fate.map_or(Health::Progressing, |fate| fate.health);
+    let health = record.health();
     match &record.held {
         Some(held) if held.reason.is_planned() && record.applied.is_some() => {
             said(health, held.reason.word(), held.message.clone())

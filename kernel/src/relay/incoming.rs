@@ -171,6 +171,7 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::SkipWorkload(_)
         | Command::SetOverride(_)
         | Command::RecordFate(_)
+        | Command::AskFetch(_)
         | Command::DeclareSource(_)
         | Command::RemoveObject(_)
         | Command::DeleteVolume(_)

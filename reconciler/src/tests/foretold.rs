@@ -76,10 +76,10 @@ fn created(foretold: &Foretold) -> Vec<String> {
     let objects = Mirror::default();
     let plan = plan_source(
         &foretold.desired,
-        objects.objects(),
+        &objects,
         &record,
         None,
-        false,
+        crate::Lineage::GoesOn,
         WallTime(0),
     );
     let steps = plan.steps.into_iter();

@@ -77,10 +77,14 @@ fn a_folder_is_validated_and_planned_without_a_commit() {
     let plan_with = |mirror: &Mirror, is_rewritten| {
         plan_source(
             &desired,
-            mirror.objects(),
+            mirror,
             &record,
             None,
-            is_rewritten,
+            if is_rewritten {
+                crate::Lineage::Rewritten
+            } else {
+                crate::Lineage::GoesOn
+            },
             WallTime(0),
         )
     };

@@ -93,6 +93,7 @@ fn name_of(request: &Request) -> &'static str {
         Request::CallFramework(_) | Request::SkipWorkload(_) => "call",
         Request::SetOverride(_) | Request::DeclareSource(_) | Request::RemoveObject(_) => "hand",
         Request::RecordFate(_) => "fate",
+        Request::AskFetch(_) => "fetch",
     }
 }
 
@@ -389,6 +390,7 @@ impl State {
             | Request::DeclareSource(_)
             | Request::RemoveObject(_)
             | Request::RecordFate(_)
+            | Request::AskFetch(_)
             | Request::CallFramework(_) => Some(refused(Code::UnreadableRequest)),
         };
         answer.unwrap_or(Answer::Done {

@@ -1,6 +1,6 @@
 //! The live story of a cluster: what happens, and why.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,8 +37,7 @@ pub(crate) async fn run_narrator(
         since,
         last: 0,
         told: BTreeSet::new(),
-        errors: Vec::new(),
-        held: None,
+        sources: BTreeMap::new(),
         is_headed: false,
     };
     let mut resume = None;
@@ -56,8 +55,8 @@ struct Narrator {
     /// The newest event told, and which of its index were.
     last: u64,
     told: BTreeSet<String>,
-    errors: Vec<Fault>,
-    held: Option<Held>,
+    /// What was told last of each source.
+    sources: BTreeMap<String, (Vec<Fault>, Option<Held>)>,
     /// Whether the last event told said already what is explained next.
     is_headed: bool,
 }
@@ -118,7 +117,8 @@ impl Narrator {
     }
 
     fn tell_source(&mut self, record: SourceRecord) {
-        if record.errors != self.errors {
+        let (errors, held) = self.sources.remove(&record.name).unwrap_or_default();
+        if record.errors != errors {
             if !record.errors.is_empty() {
                 let revision = record.observed.as_ref().map(ToString::to_string);
                 let more = json!({"revision": revision, "errors": record.errors});
@@ -135,9 +135,8 @@ impl Narrator {
                 self.voice
                     .tell(Tint::Good, "NoErrors", "the errors are gone", Value::Null);
             }
-            self.errors.clone_from(&record.errors);
         }
-        if record.held != self.held {
+        if record.held != held {
             if let Some(held) = &record.held {
                 let message = format!("held ({}): {}", held.reason, held.message);
                 self.head(Tint::Warn, "Held", &message, json!({"held": held}));
@@ -146,13 +145,14 @@ impl Narrator {
                         .explain(&format!("release it with: {}", plain(confirm)));
                 }
             }
-            if let Some(over) = self.held.take().filter(|over| is_over(over, &record)) {
+            if let Some(over) = held.filter(|over| is_over(over, &record)) {
                 let message = end_of_hold(&over, &record.branch);
                 self.voice
                     .tell(Tint::Good, "HoldOver", &message, json!({"held": over}));
             }
-            self.held = record.held;
         }
+        self.sources
+            .insert(record.name, (record.errors, record.held));
         self.is_headed = false;
     }
 

@@ -59,6 +59,9 @@ pub(crate) struct Dev {
     /// Over which time deletions count together before they are held
     #[arg(long, default_value = "1h", value_name = "DURATION")]
     pub(crate) prune_window: Millis,
+    /// Where it takes webhooks of forges, on this machine [default: nowhere]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) webhooks: Option<String>,
     /// Where it keeps its data [default: ${XDG_STATE_HOME:-~/.local/state}/kelson/dev/HASH]
     #[arg(
         long,
@@ -254,6 +257,13 @@ impl Raised {
             "--prune-window",
             arguments.prune_window.to_string(),
         );
+        if let Some(address) = &arguments.webhooks {
+            flag(
+                &mut kernel,
+                "--webhooks",
+                crate::processes::loopback::loopback(address)?.to_string(),
+            );
+        }
         if let Some(ceiling) = &arguments.framework_limits {
             flag(&mut kernel, "--framework-limits", ceiling.to_string());
         }

@@ -267,7 +267,7 @@ fn waits_for_framework(
     let may_be = objects.is_empty() || !objects.iter().all(is_in);
     (source.waiting_more > 0 && may_be).then(|| {
         let more = source.waiting_more;
-        Verdict::NotYet(format!("{more} more objects wait for a framework"))
+        Verdict::NotYet(format!("{more} more objects wait"))
     })
 }
 

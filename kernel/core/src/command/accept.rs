@@ -111,6 +111,18 @@ pub(super) fn apply(
             "plan again",
         ));
     }
+    let is_new = source.applied.as_ref() != Some(&command.revision);
+    let is_by_hand = |key| {
+        state
+            .objects
+            .get(key)
+            .is_some_and(|it| it.by_hand.is_some())
+    };
+    let mut touched = staged.objects.iter().map(|it| &it.key).chain(going());
+    let outcome = match !is_new && touched.all(is_by_hand) {
+        true => Outcome::Restored,
+        false => Outcome::Applied,
+    };
     let mut changes = Vec::new();
     for desired in &staged.objects {
         state.check_blobs(&desired.key, &desired.spec)?;
@@ -138,7 +150,6 @@ pub(super) fn apply(
         }
     }
     state.drop_staged(&command.source);
-    let is_new = source.applied.as_ref() != Some(&command.revision);
     let message = format!(
         "revision {} accepted: {} objects set, {} removed",
         command.revision.short(),
@@ -147,7 +158,7 @@ pub(super) fn apply(
     );
     if is_new || !changes.is_empty() {
         let (name, revision) = (&command.source, Some(&command.revision));
-        let row = context.happening(name, revision, Outcome::Applied, &message);
+        let row = context.happening(name, revision, outcome, &message);
         state.push_history(Happening { changes, ..row });
     }
     if is_new {

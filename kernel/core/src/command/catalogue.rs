@@ -160,6 +160,9 @@ pub enum Command {
     /// Removes an object that no source has.
     #[serde(skip)]
     RemoveObject(request::RemoveObject),
+    /// Has the repository of a source looked at now.
+    #[serde(skip)]
+    AskFetch(request::AskFetch),
     /// Keeps a sentence.
     #[cfg(feature = "next")]
     #[serde(skip)]
@@ -186,6 +189,7 @@ impl From<Request> for Command {
             Request::CallFramework(call) => Self::CallFramework(call.into()),
             Request::SkipWorkload(skip) => Self::SkipWorkload(skip),
             Request::SetOverride(set) => Self::SetOverride(set),
+            Request::AskFetch(ask) => Self::AskFetch(ask),
             Request::RecordFate(fate) => Self::RecordFate(fate),
             Request::DeclareSource(declare) => Self::DeclareSource(Box::new(declare)),
             Request::RemoveObject(remove) => Self::RemoveObject(remove),
@@ -256,6 +260,7 @@ impl Command {
             Self::EndProbation(command) => end_probation::apply(state, context, command),
             Self::SkipWorkload(command) => skip_workload::apply(state, context, command),
             Self::SetOverride(command) => set_override::apply(state, context, command),
+            Self::AskFetch(command) => ask_fetch::apply(state, context, command),
             Self::RecordFate(command) => Ok(record_fate::apply(state, context, command)),
             Self::DeclareSource(command) => declare_source::apply(state, context, command),
             Self::RemoveObject(command) => remove_object::apply(state, context, command),

@@ -3,6 +3,7 @@
 mod accept;
 mod admit_member;
 mod agent_state;
+mod ask_fetch;
 mod call_framework;
 mod catalogue;
 mod commit_turn;

@@ -20,8 +20,7 @@ pub(super) fn apply(
 ) -> Result<Reply, Refusal> {
     let SetOverride { source, order, .. } = command;
     let Some(record) = state.sources.get(source) else {
-        let message = format!("there is no source {source}");
-        return Err(refusal(Code::NoSuchSource, message, "see `kelson source`"));
+        return Err(no_source(source));
     };
     let mut record = SourceRecord::clone(record);
     record.overrides.retain(|it| it.holds(context.wall));
@@ -132,4 +131,9 @@ fn check_promotion(
 
 fn refused(message: String, hint: &str) -> Refusal {
     refusal(Code::OverrideRefused, message, hint)
+}
+
+pub(super) fn no_source(name: &str) -> Refusal {
+    let message = format!("there is no source {name:.200}");
+    refusal(Code::NoSuchSource, message, "see `kelson source`")
 }

@@ -118,6 +118,7 @@ commands! {
     101 RecordFate "recordFate" SECOND;
     102 DeclareSource "declareSource" SECOND;
     103 RemoveObject "removeObject" SECOND;
+    104 AskFetch "askFetch" SECOND;
     #[cfg(feature = "next")]
     1000 Note "note" &[3];
 }

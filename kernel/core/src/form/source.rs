@@ -3,8 +3,8 @@
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::overrides::{Order, Override, SetOverride};
 use kelson_model::request::{
-    Accept, Confirm, DeclareSource, DriftReportUpdate, RecordFate, Refusal, RemoveObject, SetField,
-    SetNamespace, SourceReport, Stage, StopTask,
+    Accept, AskFetch, Confirm, DeclareSource, DriftReportUpdate, RecordFate, Refusal, RemoveObject,
+    SetField, SetNamespace, SourceReport, Stage, StopTask,
 };
 use kelson_model::source::{
     Fate, Fault, Held, Kept, Pruned, Related, Release, Replacement, SourceRecord,
@@ -67,7 +67,7 @@ form!(Kept {
 form!(SourceRecord {
     name as Name, branch as Name, observed, applied, sync, held, holds, errors,
     confirmed as Nothing, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
-    applied_by as Name, overrides since 2, fate since 2,
+    applied_by as Name, overrides since 2, fate since 2, asked since 2,
 });
 form!(Fate {
     health,
@@ -83,6 +83,7 @@ form!(Override {
 });
 form!(SetOverride { source as Name, order, lifts, reason, lasts, soak });
 form!(RecordFate { source as Name, revision, health, message });
+form!(AskFetch { source as Name });
 form!(DeclareSource { object });
 form!(RemoveObject { object });
 form!(Happening {
@@ -96,7 +97,7 @@ form!(Change {
 
 numbers!(Outcome, "outcome" {
     0 = Applied, 1 = Refused, 2 = Held, 3 = Confirmed, 4 = Healthy, 5 = Degraded, 6 = Overridden,
-    7 = Lifted, 8 = Removed,
+    7 = Lifted, 8 = Removed, 9 = Restored,
 });
 numbers!(Operation, "operation" { 0 = Created, 1 = Changed, 2 = Removed, 3 = Transferred });
 

@@ -127,10 +127,10 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                     "to": name("The name of a receiver that the members hold."),
                     "on": {
                         "description": "Of what. Without it: of everything.",
-                        "type": "array", "maxItems": 8,
+                        "type": "array", "maxItems": 16,
                         "items": {"type": "string", "enum": [
                             "applied", "refused", "held", "confirmed", "healthy", "degraded",
-                            "overridden", "lifted",
+                            "overridden", "lifted", "restored",
                         ]},
                     },
                     "template": {"description": "The text, with ${revision} and the like.", "type": "string", "maxLength": 2000},

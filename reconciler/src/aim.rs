@@ -1,0 +1,358 @@
+//! The aim of a pass: which revision is followed, or why none is.
+//!
+//! A suspension goes before a pin, a pin before a promotion, and that before the tip. Whichever it
+//! is has to be in the repository, and signed as the source demands.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::declared::{self, ENVIRONMENT, SourceSpec, Verify, VerifyMode};
+use kelson_model::id::Revision;
+use kelson_model::object::{Health, ObjectKey, Sync};
+use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::quantity::Millis;
+use kelson_model::reason::HoldReason;
+use kelson_model::source::{Fault, Held, SourceRecord};
+use kelson_model::time::WallTime;
+use tokio::sync::watch;
+
+use crate::fetching::News;
+use crate::hold::{self, held};
+use crate::observed::Mirror;
+use crate::remote::{RemoteError, Verified};
+use crate::source::GitSource;
+use crate::tip::Look;
+use crate::trouble::{Trouble, blocking};
+use crate::verdict::{Verdict, unreadable};
+
+/// After so many revisions that have each cut a release short, the one under way ends first.
+const MOST_PREEMPTED: u32 = 3;
+/// It has this long for that.
+const FINISHING: Millis = Millis(5 * 60_000);
+
+/// The repository elsewhere that a source reads.
+#[derive(Clone)]
+pub(crate) struct Upstream {
+    pub(crate) news: watch::Receiver<News>,
+    pub(crate) verify: Verify,
+    /// Whether a branch is followed: a tag or a range may lead anywhere.
+    pub(crate) is_branch: bool,
+}
+
+/// What a pass is to do.
+pub(crate) enum Aim {
+    /// To bring the kernel to a revision.
+    Follow(Target),
+    /// To keep what is accepted, and say this.
+    Stand(Verdict),
+    /// To keep what is accepted; nothing is known yet that could be said.
+    Wait,
+}
+
+/// A revision that is followed.
+pub(crate) struct Target {
+    pub(crate) revision: Revision,
+    /// Whether it was chosen in place of the tip, which does not make it void when it moves.
+    pub(crate) is_chosen: bool,
+    /// Why no newer one is followed.
+    pub(crate) held: Option<Held>,
+    /// What is wrong with it, and keeps nothing back.
+    pub(crate) warning: Option<Fault>,
+}
+
+/// Finds the aim, and remembers what was dear to find out.
+pub(crate) struct Aiming {
+    git: Arc<GitSource>,
+    pub(crate) upstream: Option<Upstream>,
+    /// A revision that could not be had, until there is news.
+    lacking: Option<(Revision, RemoteError)>,
+    /// What was found of a revision that comes after another.
+    verified: Option<(Revision, Option<Revision>, Verified)>,
+    /// How many releases in a row were cut short.
+    preempted: u32,
+    /// Until when the release under way goes before newer revisions.
+    finishing: Option<WallTime>,
+    /// When the aim may be another although nothing has changed.
+    pub(crate) wake: Option<WallTime>,
+}
+
+impl Aiming {
+    pub(crate) fn new(git: Arc<GitSource>, upstream: Option<Upstream>) -> Self {
+        Self {
+            git,
+            upstream,
+            lacking: None,
+            verified: None,
+            preempted: 0,
+            finishing: None,
+            wake: None,
+        }
+    }
+
+    /// What could not be had, or verified, is tried again.
+    pub(crate) fn forget_failures(&mut self) {
+        self.lacking = None;
+        self.verified
+            .take_if(|(.., it)| matches!(it, Verified::Not(_)));
+    }
+
+    /// Has another pass come at a time, at the latest.
+    pub(crate) fn wake_at(&mut self, time: WallTime) {
+        self.wake = Some(self.wake.map_or(time, |wake| wake.min(time)));
+    }
+
+    /// A revision has taken the place of one whose release had not ended.
+    pub(crate) fn note_preemption(&mut self) {
+        self.preempted = self.preempted.saturating_add(1);
+    }
+
+    /// All of the applied revision is released.
+    pub(crate) fn note_release(&mut self) {
+        (self.preempted, self.finishing) = (0, None);
+    }
+
+    /// What people call the followed branch or tag; absent while that is not known.
+    pub(crate) fn label(&self) -> Option<String> {
+        match &self.upstream {
+            None => Some(self.git.branch().to_owned()),
+            Some(upstream) => Some(upstream.news.borrow().fetched.clone()?.ok()?.label),
+        }
+    }
+
+    /// Who has signed a revision, where that was looked at.
+    pub(crate) fn signer(&self, revision: Option<&Revision>) -> Option<&str> {
+        match self
+            .verified
+            .as_ref()
+            .filter(|(of, ..)| Some(of) == revision)?
+        {
+            (.., Verified::By(signer)) => Some(signer),
+            (.., Verified::Off | Verified::Not(_)) => None,
+        }
+    }
+
+    /// The promotion that is due, where one is.
+    pub(crate) fn promotion(
+        &mut self,
+        record: &SourceRecord,
+        spec: &SourceSpec,
+        mirror: &Mirror,
+        now: WallTime,
+    ) -> Option<SetOverride> {
+        let before = before(record, spec)?;
+        let (revision, since) = mirror.source(&before)?.healthy()?;
+        let order = Order::Promote(revision.clone());
+        let soak = spec.soak.unwrap_or(Millis(0));
+        let due = WallTime(since.0.saturating_add(soak.0));
+        if record.in_force(now).any(|it| it.order == order) {
+            return None;
+        }
+        if now < due {
+            self.wake_at(due);
+            return None;
+        }
+        Some(SetOverride {
+            source: record.name.clone(),
+            order,
+            lifts: false,
+            reason: format!("healthy in {before}"),
+            lasts: None,
+            soak: Some(soak),
+        })
+    }
+
+    /// Finds what a pass is to do.
+    pub(crate) async fn aim(
+        &mut self,
+        look: &Look,
+        record: &SourceRecord,
+        spec: &SourceSpec,
+        now: WallTime,
+    ) -> Result<Aim, Trouble> {
+        let ends = record.in_force(now).filter_map(|it| it.until());
+        ends.for_each(|until| self.wake_at(until));
+        let fetched = self
+            .upstream
+            .as_ref()
+            .map(|it| it.news.borrow().fetched.clone());
+        let tip = match look {
+            Look::Commit(tip) => Some(tip.clone()),
+            Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_) => None,
+        };
+        if let Some(suspension) = record.suspension(None, now) {
+            let hint = format!(
+                "{suspension}; `kelson resume --source {}` ends that",
+                record.name
+            );
+            let observed = tip.or_else(|| record.observed.clone());
+            return Ok(stand(
+                observed,
+                Sync::OutOfSync,
+                held(HoldReason::Suspended, hint),
+            ));
+        }
+        let away = match &fetched {
+            Some(Some(Err(error))) => Some(hold::unfetched(error)),
+            Some(Some(Ok(_)) | None) | None => None,
+        };
+        let chosen = |revision: &Revision, held| Target {
+            revision: revision.clone(),
+            is_chosen: true,
+            held,
+            warning: None,
+        };
+        // A pin needs no network where the mirror has its commit.
+        if let Some((pinned, _)) = record.pin(now) {
+            return self.vouch(chosen(pinned, away), record).await;
+        }
+        if let Some(before) = before(record, spec) {
+            let message = format!("no revision has been healthy in {before} for long enough");
+            return Ok(stand(
+                None,
+                Sync::Unknown,
+                held(HoldReason::Promotion, message),
+            ));
+        }
+        // What a new leader has in its mirror may be old.
+        if matches!(fetched, Some(None)) {
+            return Ok(Aim::Wait);
+        }
+        let revision = match (tip, away) {
+            (Some(tip), None) => tip,
+            // A release that is under way goes on.
+            (Some(tip), away) if record.applied.as_ref() == Some(&tip) => {
+                return self.vouch(chosen(&tip, away), record).await;
+            }
+            (_, Some(away)) => return Ok(stand(record.observed.clone(), Sync::Unknown, away)),
+            (None, None) => return Ok(self.without_tip(look, record)),
+        };
+        let applied = record
+            .applied
+            .as_ref()
+            .filter(|applied| **applied != revision);
+        if let Some(applied) = applied.filter(|_| self.finishes(record, now)) {
+            let message = format!(
+                "{} waits for the release of {}: {MOST_PREEMPTED} releases in a row were cut short",
+                revision.short(),
+                applied.short()
+            );
+            let held = Some(held(HoldReason::Finishing, message));
+            return self.vouch(chosen(applied, held), record).await;
+        }
+        let target = Target {
+            is_chosen: false,
+            ..chosen(&revision, None)
+        };
+        self.vouch(target, record).await
+    }
+
+    /// Whether the release under way ends first, so that steady commits do not starve its last
+    /// waves. A mend of what has failed never waits.
+    fn finishes(&mut self, record: &SourceRecord, now: WallTime) -> bool {
+        if self.preempted < MOST_PREEMPTED || record.health() == Health::Degraded {
+            return false;
+        }
+        let until = *self
+            .finishing
+            .get_or_insert(WallTime(now.0.saturating_add(FINISHING.0)));
+        if now < until {
+            self.wake_at(until);
+        } else {
+            self.note_release();
+        }
+        now < until
+    }
+
+    fn without_tip(&self, look: &Look, record: &SourceRecord) -> Aim {
+        let (observed, git) = (record.observed.clone(), &self.git);
+        match look {
+            Look::Unborn => stand(None, Sync::Unknown, hold::unborn(git.branch())),
+            Look::Missing => stand(observed, Sync::Unknown, hold::branch_missing(git.branch())),
+            Look::Gone => stand(
+                observed,
+                Sync::Unknown,
+                hold::repository_missing(git.path()),
+            ),
+            Look::Broken(message) => {
+                let hint = "the repository has to be readable; `git fsck` says more";
+                Aim::Stand(Verdict {
+                    observed,
+                    errors: vec![unreadable(message.clone(), hint)],
+                    ..Verdict::default()
+                })
+            }
+            Look::Commit(_) => Aim::Wait,
+        }
+    }
+
+    /// Follows a target once the mirror has its commit, and that is signed as it has to be.
+    async fn vouch(&mut self, mut target: Target, record: &SourceRecord) -> Result<Aim, Trouble> {
+        let Some(Upstream { news, verify, .. }) = &self.upstream else {
+            return Ok(Aim::Follow(target));
+        };
+        let Some(remote) = news.borrow().remote.clone() else {
+            return Ok(Aim::Wait);
+        };
+        let revision = target.revision.clone();
+        let stop = |held| Ok(stand(Some(revision.clone()), Sync::OutOfSync, held));
+        let (git, wanted) = (Arc::clone(&self.git), revision.clone());
+        if blocking(move || git.commit(&wanted)).await?.is_err() {
+            let known = self.lacking.take().filter(|(of, _)| *of == revision);
+            let error = match known {
+                Some((_, error)) => Some(error),
+                None => remote.ensure(&revision).await.err(),
+            };
+            if let Some(error) = error {
+                let held = hold::unfetched(&error);
+                self.lacking = Some((revision.clone(), error));
+                return stop(held);
+            }
+        }
+        let is_applied = record.applied.as_ref() == Some(&revision);
+        let since = record.applied.clone().filter(|_| !is_applied);
+        let known = self.verified.take();
+        let known =
+            known.filter(|(of, after, _)| *of == revision && (is_applied || *after == since));
+        let verified = match known {
+            Some((.., verified)) => verified,
+            None => match remote.verify(verify, &revision, since.as_ref()).await {
+                Ok(verified) => verified,
+                Err(error) => Verified::Not(error.to_string()),
+            },
+        };
+        self.verified = Some((revision.clone(), since, verified.clone()));
+        if let Verified::Not(why) = verified {
+            // What is applied stays in force, whoever may sign now.
+            if verify.mode != VerifyMode::Warn && !is_applied {
+                return stop(held(HoldReason::Unverified, why));
+            }
+            let hint = "sign the next commit with a key of `spec.verify.signers`";
+            target.warning = Some(Fault::of_file(Code::Unsigned, "", why, hint));
+        }
+        Ok(Aim::Follow(target))
+    }
+
+    /// Keeps a revision that is applied in the mirror, whatever becomes of its branch.
+    pub(crate) async fn keep(&self, revision: &Revision) {
+        let remote = self
+            .upstream
+            .as_ref()
+            .and_then(|it| it.news.borrow().remote.clone());
+        if let Some(remote) = remote
+            && let Err(error) = remote.keep(revision).await
+        {
+            tracing::warn!(%error, "the applied revision is not kept in the mirror");
+        }
+    }
+}
+
+/// The name of the environment that comes before a source.
+fn before(record: &SourceRecord, spec: &SourceSpec) -> Option<String> {
+    let namespace = declared::key_of(&record.name)?.namespace;
+    let key = ObjectKey::new(ENVIRONMENT, namespace, spec.after.as_ref()?);
+    Some(declared::name_of(&key))
+}
+
+fn stand(observed: Option<Revision>, sync: Sync, held: Held) -> Aim {
+    Aim::Stand(Verdict::held(observed, sync, held))
+}

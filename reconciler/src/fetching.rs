@@ -1,0 +1,53 @@
+//! Fetching: keeps the mirror of one repository current, for all loops that read it.
+
+use std::sync::Arc;
+
+use kelson_model::declared::Git;
+use tokio::sync::{Notify, watch};
+
+use crate::remote::{Fetched, Home, Remote, RemoteError, pause};
+
+/// What is known of a repository elsewhere.
+#[derive(Clone, Default)]
+pub(crate) struct News {
+    /// Its mirror; absent while that cannot be made.
+    pub(crate) remote: Option<Arc<Remote>>,
+    /// What came of the last fetch; absent before the first has ended.
+    pub(crate) fetched: Option<Result<Fetched, RemoteError>>,
+}
+
+/// Fetches for ever: at the interval, and at once when the bell rings. However often it rings
+/// during a fetch, one more follows.
+pub(crate) async fn run_fetches(
+    home: Home,
+    source: String,
+    git: Git,
+    bell: Arc<Notify>,
+    news: watch::Sender<News>,
+) {
+    let mut failures = 0_u32;
+    loop {
+        // Opened each time: a mirror that was deleted or damaged is made anew.
+        let fetched = match Remote::open(&home, &source, &git).await {
+            Ok(remote) => {
+                let remote = Arc::new(remote);
+                news.send_if_modified(|news| news.remote.replace(Arc::clone(&remote)).is_none());
+                remote.fetch().await
+            }
+            Err(error) => Err(error),
+        };
+        failures = match &fetched {
+            Ok(_) => 0,
+            Err(error) => {
+                tracing::warn!(source, %error, "the repository cannot be fetched");
+                failures.saturating_add(1)
+            }
+        };
+        let fetched = Some(fetched);
+        news.send_if_modified(|news| std::mem::replace(&mut news.fetched, fetched) != news.fetched);
+        tokio::select! {
+            () = bell.notified() => {}
+            () = tokio::time::sleep(pause(git.interval, failures)) => {}
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Declared sources: one sync loop for each, and one fetcher for each repository.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kelson_model::declared::{self, Git, MAX_SOURCES, SOURCE, SourceSpec, Verify};
+use kelson_model::id::Index;
+use kelson_model::object::ObjectKey;
+use kelson_model::reason::HoldReason;
+use kelson_model::request::{Request, SourceReport};
+use kelson_model::source::Held;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+
+use crate::aim::Upstream;
+use crate::client::KernelPort;
+use crate::config::{Config, Hooks};
+use crate::fetching::{News, run_fetches};
+use crate::hold::{self, held};
+use crate::remote::{Home, Remote, sweep};
+use crate::sync::run_loop;
+
+/// How often it is looked whether all loops go on, and how long after its end one begins again.
+const AGAIN: Duration = Duration::from_secs(5);
+
+/// What the kernel has of a declared source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Declaration {
+    /// What its object says.
+    pub spec: SourceSpec,
+    /// The source that has that object.
+    pub owner: String,
+    /// The entry that last asked for a fetch.
+    pub asked: Index,
+}
+
+/// All declared sources, by name.
+pub type Declarations = BTreeMap<String, Declaration>;
+
+/// What a member has for the declared sources.
+#[derive(Clone)]
+pub struct Means {
+    /// Where mirrors and credentials lie.
+    pub home: Home,
+    /// The repository that it was started with.
+    pub local: Option<Config>,
+    /// Makes a way to the kernel; each loop has its own.
+    pub port: Arc<dyn Fn() -> Arc<dyn KernelPort> + Send + Sync>,
+    /// Makes the hooks of the loop of a source.
+    pub hooks: Arc<dyn Fn(&str) -> Hooks + Send + Sync>,
+}
+
+/// The repository that a source reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Repository {
+    /// That of the Source with this name.
+    Of(String, Box<Git>, Verify),
+    /// The one that members are started with.
+    Local,
+    /// None, and why.
+    Unknown(String),
+}
+
+/// A task that ends with its owner.
+struct Owned(JoinHandle<()>);
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+struct Fetcher {
+    git: Git,
+    bell: Arc<Notify>,
+    news: watch::Receiver<News>,
+    task: Owned,
+}
+
+struct Follower {
+    reads: (Repository, Option<String>),
+    asked: Index,
+    task: Owned,
+}
+
+/// Follows the declared sources for as long as they are told.
+///
+/// *Flow*: a loop begins with its declaration, begins anew when that names another repository or
+/// overlay, and ends with it. *Guarantees*: no source waits for another's repository; a loop that
+/// cannot begin says why, and is tried again. *Caveats*: each loop has its own copy of the kernel's
+/// rows.
+pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declarations>) {
+    let mut fetchers: BTreeMap<String, Fetcher> = BTreeMap::new();
+    let mut followers: BTreeMap<String, Follower> = BTreeMap::new();
+    let mut swept = None;
+    loop {
+        let all = declarations.borrow_and_update().clone();
+        let git_of = |name: &str| all.get(name)?.spec.git.as_ref();
+        fetchers.retain(|name, it| git_of(name) == Some(&it.git) && !it.task.0.is_finished());
+        followers.retain(|name, follower| {
+            let is_fed = match &follower.reads.0 {
+                Repository::Of(source, ..) => fetchers.contains_key(source),
+                Repository::Local | Repository::Unknown(_) => true,
+            };
+            is_fed
+                && !follower.task.0.is_finished()
+                && reads(name, &all).as_ref() == Some(&follower.reads)
+        });
+        let kept = all
+            .keys()
+            .filter_map(|name| Some((name.clone(), git_of(name)?.clone())));
+        let kept: Vec<(String, Git)> = kept.collect();
+        if swept.as_ref() != Some(&kept) {
+            let (home, keep) = (means.home.clone(), kept.clone());
+            let _ = tokio::task::spawn_blocking(move || sweep(&home, &keep)).await;
+            swept = Some(kept.clone());
+        }
+        for (name, git) in kept {
+            let begin = |name: &String| fetcher(&means.home, name, git);
+            fetchers.entry(name).or_insert_with_key(begin);
+        }
+        for (name, declaration) in &all {
+            let Some(reads) = reads(name, &all) else {
+                continue;
+            };
+            let fetcher = match &reads.0 {
+                Repository::Of(source, ..) => fetchers.get(source),
+                Repository::Local | Repository::Unknown(_) => None,
+            };
+            let follower = followers.entry(name.clone()).or_insert_with(|| {
+                let news = fetcher.map(|fetcher| fetcher.news.clone());
+                let following = follow(means.clone(), name.clone(), reads.clone(), news);
+                let task = Owned(tokio::spawn(following));
+                Follower {
+                    reads,
+                    asked: declaration.asked,
+                    task,
+                }
+            });
+            let is_asked =
+                std::mem::replace(&mut follower.asked, declaration.asked) != follower.asked;
+            if let Some(fetcher) = fetcher.filter(|_| is_asked) {
+                fetcher.bell.notify_one();
+            }
+        }
+        if let Ok(Err(_)) = tokio::time::timeout(AGAIN, declarations.changed()).await {
+            return;
+        }
+    }
+}
+
+fn fetcher(home: &Home, name: &str, git: Git) -> Fetcher {
+    let bell = Arc::new(Notify::new());
+    let (sender, news) = watch::channel(News::default());
+    let fetches = run_fetches(
+        home.clone(),
+        name.to_owned(),
+        git.clone(),
+        Arc::clone(&bell),
+        sender,
+    );
+    let task = Owned(tokio::spawn(fetches));
+    Fetcher {
+        git,
+        bell,
+        news,
+        task,
+    }
+}
+
+/// The repository and the overlay that a source reads.
+fn reads(name: &str, all: &Declarations) -> Option<(Repository, Option<String>)> {
+    let overlay = all.get(name)?.spec.overlay.clone();
+    let mut at = name.to_owned();
+    for _ in 0..=MAX_SOURCES {
+        let Some((key, Declaration { spec, owner, .. })) = declared::key_of(&at).zip(all.get(&at))
+        else {
+            break;
+        };
+        if let Some(git) = &spec.git {
+            let repository = Repository::Of(at, Box::new(git.clone()), spec.verify.clone());
+            return Some((repository, overlay));
+        }
+        at = match &spec.source {
+            Some(source) => declared::name_of(&ObjectKey::new(SOURCE, key.namespace, source)),
+            None => owner.clone(),
+        };
+    }
+    let repository = match declared::key_of(&at).is_none() && at != declared::BY_HAND {
+        true => Repository::Local,
+        false => Repository::Unknown(format!(
+            "it reads the repository of {at}, which is not there"
+        )),
+    };
+    Some((repository, overlay))
+}
+
+/// Runs the loop of one source; where that cannot begin, says why.
+async fn follow(
+    means: Means,
+    source: String,
+    (repository, overlay): (Repository, Option<String>),
+    news: Option<watch::Receiver<News>>,
+) {
+    let (port, hooks) = ((means.port)(), (means.hooks)(&source));
+    let missing = |message: String| held(HoldReason::RepositoryMissing, message);
+    let mut told = None;
+    loop {
+        (hooks.on_beat)("waits for its repository", AGAIN * 60);
+        let held = match open(&means, &repository, news.clone()).await {
+            Ok((config, upstream)) => {
+                let (source, overlay) = (source.clone(), overlay.clone());
+                let config = Config {
+                    source,
+                    overlay,
+                    ..config
+                };
+                let never = std::future::pending();
+                match run_loop(config, upstream, Arc::clone(&port), hooks.clone(), never).await {
+                    Ok(()) => return,
+                    Err(error) => missing(error.to_string()),
+                }
+            }
+            Err(held) => held,
+        };
+        let report = Request::ReportSource(SourceReport {
+            source: source.clone(),
+            holds: vec![held.clone()],
+            ..SourceReport::default()
+        });
+        if told.as_ref() != Some(&held) && port.submit(report).await.is_ok() {
+            told = Some(held);
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// Where the loop of a source reads, once it can.
+async fn open(
+    means: &Means,
+    repository: &Repository,
+    news: Option<watch::Receiver<News>>,
+) -> Result<(Config, Option<Upstream>), Held> {
+    let missing = |message: &str| held(HoldReason::RepositoryMissing, message.to_owned());
+    let (git, verify, mut news) = match (repository, news) {
+        (Repository::Of(_, git, verify), Some(news)) => (git, verify.clone(), news),
+        (Repository::Unknown(why), _) => return Err(missing(why)),
+        (Repository::Local | Repository::Of(..), _) => {
+            let why = "the member that leads was started without --repo";
+            return Ok((means.local.clone().ok_or_else(|| missing(why))?, None));
+        }
+    };
+    let first = news
+        .wait_for(|it| it.remote.is_some() || it.fetched.is_some())
+        .await;
+    let first = first.map(|it| it.clone()).unwrap_or_default();
+    let mirror: PathBuf = match (first.remote, first.fetched) {
+        (Some(remote), _) => remote.path().to_owned(),
+        (None, Some(Err(error))) => return Err(hold::unfetched(&error)),
+        (None, Some(Ok(_)) | None) => return Err(missing("its mirror is being made")),
+    };
+    let mut config = Config::dev(mirror);
+    config.branch = Some(Remote::FOLLOWED.to_owned());
+    config.subpath.clone_from(&git.path);
+    if let Some(local) = &means.local {
+        config.prune_window = local.prune_window;
+    }
+    let is_branch = git.tag.is_none() && git.commit.is_none() && git.semver.is_none();
+    Ok((
+        config,
+        Some(Upstream {
+            news,
+            verify,
+            is_branch,
+        }),
+    ))
+}

@@ -1,0 +1,155 @@
+//! What a member does for declared sources: the leader follows them and tells of them, and any
+//! member may take their webhooks.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use kelson_kernel::Kernel as Member;
+use kelson_kernel::leader::DutyEnd;
+use kelson_kernel_core::State;
+use kelson_model::declared::{self, ENVIRONMENT, SOURCE, SourceSpec};
+use kelson_model::principal::Principal;
+use kelson_model::request::{AskFetch, Request};
+use kelson_reconciler::client::{GrpcKernel, KernelPort};
+use kelson_reconciler::notify::Notifier;
+use kelson_reconciler::remote::{Home, Hooked, serve_webhooks};
+use kelson_reconciler::{Config, Declaration, Declarations, Hooks, Means, run_sources};
+use kelson_trust::Dialer;
+use tokio::net::TcpListener;
+use tokio::sync::{Notify, watch};
+
+use super::kernel::{built_in_loaded, hooks};
+
+/// The least time between two looks at the state, and between two entries for webhooks of a source.
+const REST: Duration = Duration::from_millis(20);
+
+/// Where a member with this data directory has mirrors and credentials.
+pub(super) fn home(data_dir: &Path) -> Home {
+    Home {
+        mirrors: data_dir.join("sources"),
+        credentials: data_dir.join("credentials"),
+    }
+}
+
+/// Follows the declared sources, and tells their recipients of each row that the history gains.
+pub(super) async fn follow(
+    member: Member,
+    home: Home,
+    local: Option<Config>,
+    own: Dialer,
+) -> DutyEnd {
+    let mut states = member.watch();
+    let mut told = member.state().history.last().map_or(0, |row| row.number);
+    built_in_loaded(&member).await;
+    let notifier = Notifier::new(home.credentials.clone());
+    let (sender, receiver) = watch::channel(declarations(&member.state()));
+    let means = Means {
+        home,
+        local,
+        port: Arc::new(move || Arc::new(GrpcKernel::new(own.clone(), Principal::reconciler()))),
+        hooks: Arc::new(move |source| hooks_of(&member, source)),
+    };
+    let looking = async {
+        while states.changed().await.is_ok() {
+            let state = states.borrow_and_update().clone();
+            let all = declarations(&state);
+            let rows = state
+                .history
+                .iter()
+                .rev()
+                .take_while(|row| row.number > told);
+            for row in rows.collect::<Vec<_>>().into_iter().rev() {
+                told = row.number;
+                if let Some(declaration) = all.get(&row.source) {
+                    notifier.tell(&declaration.spec.notify, row);
+                }
+            }
+            drop(state);
+            sender.send_if_modified(|known| std::mem::replace(known, all) != *known);
+            tokio::time::sleep(REST).await;
+        }
+    };
+    tokio::select! {
+        () = looking => {}
+        () = run_sources(means, receiver) => {}
+    }
+    Ok(())
+}
+
+/// Those of the loop of a declared source, which is listened to no more once it is ended.
+fn hooks_of(member: &Member, source: &str) -> Hooks {
+    let heart = member
+        .hearts()
+        .start_for_a_while(&format!("source {source}"));
+    hooks(member, heart)
+}
+
+fn declarations(state: &State) -> Declarations {
+    let objects = [SOURCE, ENVIRONMENT]
+        .into_iter()
+        .flat_map(|kind| state.objects_of_kind(kind));
+    let declarations = objects.filter_map(|(key, object)| {
+        let name = declared::name_of(key);
+        let declaration = Declaration {
+            spec: SourceSpec::from_spec(&object.spec).ok()?,
+            owner: object.source.clone().unwrap_or_default(),
+            asked: state
+                .sources
+                .get(&name)
+                .map(|it| it.asked)
+                .unwrap_or_default(),
+        };
+        Some((name, declaration))
+    });
+    declarations.collect()
+}
+
+/// The sources whose webhook has come, until the kernel is told.
+struct Rung {
+    member: Member,
+    sources: Mutex<BTreeSet<String>>,
+    bell: Notify,
+}
+
+impl Hooked for Rung {
+    fn secret_of(&self, source: &str) -> Option<String> {
+        self.member.state().declaration(source)?.git?.webhook
+    }
+
+    fn ring(&self, source: &str) {
+        let sources = self.sources.lock();
+        sources
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(source.to_owned());
+        self.bell.notify_one();
+    }
+}
+
+/// Takes webhooks for ever. However many come while the kernel is told, one entry follows.
+pub(super) async fn take_webhooks(member: Member, listener: TcpListener, home: Home, own: Dialer) {
+    let port = GrpcKernel::new(own, Principal::new("webhook", "git"));
+    let rung = Arc::new(Rung {
+        member,
+        sources: Mutex::default(),
+        bell: Notify::new(),
+    });
+    let telling = async {
+        loop {
+            rung.bell.notified().await;
+            let sources =
+                std::mem::take(&mut *rung.sources.lock().unwrap_or_else(PoisonError::into_inner));
+            for source in sources {
+                if let Err(error) = port.submit(Request::AskFetch(AskFetch { source })).await {
+                    tracing::warn!(%error, "a webhook is lost; its source is fetched at its interval");
+                }
+            }
+            tokio::time::sleep(REST).await;
+        }
+    };
+    tokio::select! {
+        () = telling => {}
+        _ = serve_webhooks(listener, home, rung.clone()) => {}
+    }
+}

@@ -1,0 +1,278 @@
+//! `kelson history`: what has become of each revision; and `kelson trace`: from what runs to the
+//! commit that has asked for it.
+
+use std::path::Path;
+
+use anyhow::Result;
+use clap::Args;
+use kelson_model::code::Code;
+use kelson_model::history::{Change, Happening, Outcome};
+use kelson_model::object::{ObjectKey, Origin};
+use kelson_model::view::{List, ObjectView};
+use serde::Serialize;
+
+use super::manifests::open_repository;
+use super::source::Which;
+use super::status::short;
+use super::target::{Target, query_of, task};
+use crate::client::Client;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{
+    Cell, Format, Palette, Table, Tint, age, emit, json_line, now, plain, print, say,
+};
+
+/// What may be typed behind `history`.
+#[derive(Debug, Args)]
+pub(crate) struct History {
+    /// Only what has touched this object
+    #[arg(value_name = "[KIND/]NAME")]
+    object: Option<Target>,
+    /// Only of this source or environment
+    #[arg(long, visible_alias = "env", value_name = "SOURCE")]
+    source: Option<String>,
+    /// Only of the revision that begins so
+    #[arg(long, value_name = "DIGITS")]
+    revision: Option<String>,
+    /// How many of the newest rows; 0 for all that are kept
+    #[arg(long, default_value_t = 50, value_name = "ROWS")]
+    last: usize,
+}
+
+/// What may be typed behind `trace`.
+#[derive(Debug, Args)]
+pub(crate) struct Trace {
+    /// A task (tsk_7, web.0) or an object ([KIND/]NAME)
+    what: String,
+}
+
+/// The newest rows that are wanted, the newest first.
+///
+/// # Errors
+/// When the kernel does not answer, or refuses.
+pub(crate) async fn read(
+    client: &Client,
+    source: Option<&str>,
+    most: usize,
+    is_wanted: impl Fn(&Happening) -> bool,
+) -> Result<Vec<Happening>, Failure> {
+    let (mut rows, mut before) = (Vec::new(), u64::MAX);
+    while rows.len() < most {
+        let number = before.to_string();
+        let query = [("before", number.as_str())].into_iter();
+        let query: Vec<(&str, &str)> = query.chain(source.map(|it| ("source", it))).collect();
+        let page: List<Happening> = client.get_as("/v1/history", &query).await?;
+        let Some(oldest) = page.items.last().filter(|oldest| oldest.number < before) else {
+            break;
+        };
+        before = oldest.number;
+        rows.extend(page.items.into_iter().filter(&is_wanted));
+    }
+    rows.truncate(most);
+    Ok(rows)
+}
+
+pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let source = match &arguments.source {
+        // One that is declared no more has a history too.
+        Some(whole) if kelson_model::declared::key_of(whole).is_some() => Some(whole.clone()),
+        Some(_) => Some(
+            Which {
+                source: arguments.source.clone(),
+            }
+            .find(&client)
+            .await?
+            .name,
+        ),
+        None => None,
+    };
+    let limit = context.limit()?;
+    let is_meant = |change: &Change| {
+        let key = &change.object;
+        let is_here = limit.as_ref().is_none_or(|limit| key.namespace == *limit);
+        arguments
+            .object
+            .as_ref()
+            .is_none_or(|it| is_here && it.is(&key.kind, &key.name))
+    };
+    let is_wanted = |row: &Happening| {
+        let begins = |digits: &String| {
+            row.revision
+                .as_ref()
+                .is_some_and(|it| it.as_str().starts_with(digits))
+        };
+        arguments.revision.as_ref().is_none_or(begins)
+            && (arguments.object.is_none() || row.changes.iter().any(is_meant))
+    };
+    let most = Some(arguments.last)
+        .filter(|last| *last > 0)
+        .unwrap_or(usize::MAX);
+    let mut rows = read(&client, source.as_deref(), most, is_wanted).await?;
+    rows.reverse();
+    rows.iter_mut().for_each(|row| row.changes.retain(is_meant));
+    if context.format() == Format::Json {
+        rows.iter().try_for_each(|row| emit(&json_line(row)?))?;
+    } else {
+        print(context.format(), &rows, |_| table(&rows, context.palette()))?;
+    }
+    if rows.is_empty() {
+        say(
+            "the history has nothing of it; an object is looked for in one namespace, or with -A in all",
+        );
+    }
+    Ok(Exit::Done)
+}
+
+fn table(rows: &[Happening], palette: Palette) -> String {
+    const NAMED: usize = 3;
+    let mut table = Table::new(["AGE", "SOURCE", "REVISION", "WHAT", "BY", "MESSAGE"]);
+    for row in rows {
+        let tint = match row.outcome {
+            Outcome::Healthy => Tint::Good,
+            Outcome::Refused | Outcome::Degraded => Tint::Bad,
+            Outcome::Held | Outcome::Overridden | Outcome::Restored => Tint::Warn,
+            Outcome::Applied | Outcome::Confirmed | Outcome::Lifted | Outcome::Removed => {
+                Tint::Plain
+            }
+        };
+        let told = |it: &Change| {
+            format!(
+                "{} {}",
+                it.object,
+                format!("{:?}", it.operation).to_lowercase()
+            )
+        };
+        let mut changes: Vec<String> = row.changes.iter().take(NAMED).map(told).collect();
+        let more = u64::try_from(row.changes.len() - changes.len()).unwrap_or(0) + row.more;
+        changes.extend((more > 0).then(|| format!("{more} more")));
+        table.push([
+            Cell::plain(age(&row.at.to_string(), now())),
+            Cell::plain(&row.source),
+            Cell::maybe(row.revision.as_ref().map(|it| it.short())),
+            Cell::new(row.outcome.word(), tint),
+            Cell::plain(&row.by.actor),
+            Cell::plain(if changes.is_empty() {
+                row.message.clone()
+            } else {
+                changes.join(", ")
+            }),
+        ]);
+    }
+    table.render(palette)
+}
+
+/// Where something that runs has come from.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Traced {
+    task: Option<String>,
+    object: ObjectKey,
+    generation: u64,
+    source: Option<String>,
+    /// Where the object stands now.
+    origin: Option<Origin>,
+    /// Absent where the generation was made by hand, or nobody knows any more.
+    revision: Option<String>,
+    by: Option<String>,
+    at: Option<String>,
+    /// The first line of the commit's message, where the repository here has it.
+    summary: Option<String>,
+}
+
+pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let (key, task) = match arguments.what.parse::<Target>() {
+        Ok(target) => (target.find(&client, context).await?, None),
+        Err(_) => {
+            let task = task(&client, context, &arguments.what).await?;
+            (task.workload.clone(), Some(task))
+        }
+    };
+    let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+    let generation = task
+        .as_ref()
+        .map_or(view.status.generation, |it| it.generation);
+    let has_made = |row: &Happening| {
+        let is_it =
+            |it: &Change| it.object == key && it.generation == generation && it.operation.sets();
+        row.changes.iter().any(is_it)
+    };
+    let row = match read(&client, None, 1, has_made).await {
+        // The history is of the whole cluster.
+        Err(failure) if failure.code == Some(Code::Denied.into()) => None,
+        rows => rows?.pop(),
+    };
+    let (revision, by, at) = match row {
+        Some(row) => (
+            row.revision.map(|it| it.to_string()),
+            Some(row.by),
+            Some(row.at.to_string()),
+        ),
+        None if generation == view.status.generation => {
+            let revision = view
+                .status
+                .revision
+                .filter(|_| view.changed_by.via == "git");
+            (revision, Some(view.changed_by), Some(view.changed_at))
+        }
+        None => (None, None, None),
+    };
+    let commit = revision.as_ref().and_then(|revision| {
+        open_repository(Path::new("."), None)
+            .ok()?
+            .commit(&revision.parse().ok()?)
+            .ok()
+    });
+    let traced = Traced {
+        task: task.map(|task| format!("{} ({})", task.name, task.id)),
+        object: key,
+        generation,
+        source: view.status.source,
+        origin: view.status.origin,
+        revision,
+        by: commit
+            .as_ref()
+            .map(|it| it.author.clone())
+            .or(by.map(|by| by.to_string())),
+        at,
+        summary: commit.map(|commit| commit.summary),
+    };
+    print(context.format(), &traced, |_| page(&traced))?;
+    Ok(Exit::Done)
+}
+
+fn page(traced: &Traced) -> String {
+    let commit = match (&traced.revision, &traced.summary, &traced.by) {
+        (Some(revision), Some(summary), _) => format!("{} {summary}", short(revision)),
+        (Some(revision), None, _) => short(revision).to_owned(),
+        (None, _, Some(_)) => "none: it was set by hand".to_owned(),
+        (None, _, None) => {
+            "not known: it was set by hand, or the history has it no more".to_owned()
+        }
+    };
+    let lines = [
+        ("task", traced.task.clone()),
+        (
+            "object",
+            Some(format!(
+                "{}, generation {}",
+                traced.object, traced.generation
+            )),
+        ),
+        ("source", traced.source.clone()),
+        (
+            "file",
+            traced
+                .origin
+                .as_ref()
+                .map(|it| format!("{}:{}", it.file, it.line)),
+        ),
+        ("commit", Some(commit)),
+        ("by", traced.by.clone()),
+        ("accepted", traced.at.clone()),
+    ];
+    let line =
+        |(name, value): (&str, Option<String>)| Some(format!("{name:<9} {}\n", plain(&value?)));
+    lines.into_iter().filter_map(line).collect()
+}

@@ -1,0 +1,362 @@
+//! `kelson suspend`, `resume`, `pin`, `unpin`, `rollback` and `promote`: where a person says
+//! something else than the branch does.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
+use kelson_model::history::{Happening, Outcome};
+use kelson_model::id::Revision;
+use kelson_model::object::{Health, ObjectKey};
+use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::quantity::Millis;
+use kelson_model::request::Request;
+use kelson_model::view::ObjectView;
+
+use super::history;
+use super::manifests::{open_repository, resolve_revision};
+use super::source::{Which, done};
+use super::target::{Target, query_of};
+use crate::client::Client;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+
+/// What is said of every override.
+#[derive(Debug, Args)]
+struct Terms {
+    /// Why, for whoever finds it
+    #[arg(long, value_name = "TEXT")]
+    reason: String,
+    /// For how long (30m, 2h) [default: until it is ended]
+    #[arg(long = "for", value_name = "DURATION")]
+    lasts: Option<Millis>,
+}
+
+/// What may be typed behind `resume`.
+#[derive(Debug, Args)]
+pub(crate) struct Resume {
+    /// One object; without it, the whole source
+    #[arg(value_name = "[KIND/]NAME", conflicts_with = "source")]
+    object: Option<Target>,
+    #[command(flatten)]
+    which: Which,
+}
+
+/// What may be typed behind `suspend`.
+#[derive(Debug, Args)]
+pub(crate) struct Suspend {
+    #[command(flatten)]
+    what: Resume,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+/// What may be typed behind `pin`.
+#[derive(Debug, Args)]
+pub(crate) struct Pin {
+    /// The first digits of a revision in `kelson history`, all 40 of any other, or anything that
+    /// the repository here knows
+    revision: String,
+    #[command(flatten)]
+    which: Which,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+/// What may be typed behind `rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct Rollback {
+    #[command(flatten)]
+    which: Which,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+/// What may be typed behind `promote`.
+#[derive(Debug, Args)]
+pub(crate) struct Promote {
+    /// The environment that gets the revision of the one before it; with --git, the one whose
+    /// revision is tagged
+    environment: String,
+    /// Also where the revision is not healthy there
+    #[arg(long)]
+    force: bool,
+    /// Moves this tag to the revision, in the repository here and at its origin, for other clusters
+    /// to follow
+    #[arg(long, value_name = "TAG")]
+    git: Option<String>,
+}
+
+fn begun(source: &str, order: Order, terms: Option<&Terms>) -> SetOverride {
+    SetOverride {
+        source: source.to_owned(),
+        order,
+        lifts: false,
+        reason: terms.map(|it| it.reason.clone()).unwrap_or_default(),
+        lasts: terms.and_then(|it| it.lasts),
+        soak: None,
+    }
+}
+
+/// Asks for an override, and says what follows from it.
+pub(crate) async fn submit(
+    client: &Client,
+    context: &Context,
+    set: SetOverride,
+    follows: &str,
+) -> Result<Exit> {
+    let not = if set.lifts { "no longer " } else { "" };
+    let (source, order) = (set.source.clone(), set.order.to_string());
+    client.submit(Request::SetOverride(set)).await?;
+    done(
+        context,
+        &source,
+        &format!("{source}: {not}{order}; {follows}"),
+    )
+}
+
+impl Resume {
+    /// The source, and the order that suspends what is meant.
+    async fn find(&self, client: &Client, context: &Context) -> Result<(String, Order)> {
+        let Some(target) = &self.object else {
+            return Ok((self.which.find(client).await?.name, Order::Suspend(None)));
+        };
+        let key = target.find(client, context).await?;
+        // Who names a Source means what it follows.
+        if declared::declares(&key.kind) {
+            return Ok((declared::name_of(&key), Order::Suspend(None)));
+        }
+        let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+        Ok((
+            view.status.source.unwrap_or_default(),
+            Order::Suspend(Some(key)),
+        ))
+    }
+}
+
+pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let (source, order) = arguments.what.find(&client, context).await?;
+    let set = begun(&source, order, Some(&arguments.terms));
+    let follows = "tasks run on, nothing is applied or put back, and `kelson resume` ends that";
+    submit(&client, context, set, follows).await
+}
+
+pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let (source, order) = arguments.find(&client, context).await?;
+    let set = SetOverride {
+        lifts: true,
+        ..begun(&source, order, None)
+    };
+    submit(&client, context, set, "git's word holds again").await
+}
+
+const PINNED: &str = "new commits wait until `kelson unpin`";
+
+pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let source = arguments.which.find(&client).await?.name;
+    let typed = &arguments.revision;
+    let rows = history::read(&client, Some(&source), usize::MAX, |_| true).await?;
+    let mut known = rows.into_iter().filter_map(|row| row.revision);
+    let known = known.find(|it| typed.len() >= 7 && it.as_str().starts_with(typed));
+    let revision = match known {
+        Some(revision) => revision,
+        None => resolve_revision(typed)?.0.parse()?,
+    };
+    let set = begun(&source, Order::Pin(revision), Some(&arguments.terms));
+    submit(&client, context, set, PINNED).await
+}
+
+pub(crate) async fn unpin(which: &Which, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let source = which.find(&client).await?;
+    let mut orders = source.overrides.into_iter().map(|it| it.order);
+    let Some(order) = orders.find(|order| matches!(order, Order::Pin(_))) else {
+        return Err(Failure::new(Exit::Refused, format!("{} is not pinned", source.name)).into());
+    };
+    let set = SetOverride {
+        lifts: true,
+        ..begun(&source.name, order, None)
+    };
+    submit(&client, context, set, "it follows git again").await
+}
+
+pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let source = arguments.which.find(&client).await?.name;
+    let rows = history::read(&client, Some(&source), usize::MAX, |_| true).await?;
+    let Some(revision) = last_good(&rows) else {
+        let message =
+            format!("the history of {source} has no healthy revision before its last change");
+        let hint = "`kelson history` shows what there is, and `kelson pin REVISION` goes there";
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+    };
+    let set = begun(
+        &source,
+        Order::Pin(revision.clone()),
+        Some(&arguments.terms),
+    );
+    submit(&client, context, set, PINNED).await
+}
+
+/// The newest revision that was healthy before the last change. `rows`: the newest first. Going
+/// back is no change, so that a second rollback goes further.
+fn last_good(rows: &[Happening]) -> Option<&Revision> {
+    let is_applied = |row: &Happening| row.outcome == Outcome::Applied;
+    let came = |revision: &Option<Revision>| {
+        rows.iter()
+            .rposition(|row| is_applied(row) && row.revision == *revision)
+    };
+    let current = came(&rows.iter().find(|row| is_applied(row))?.revision)?;
+    let has_changed = |(place, row): &(usize, &Happening)| {
+        is_applied(row)
+            && !row.changes.is_empty()
+            && came(&row.revision) >= Some(current.max(*place))
+    };
+    let changed = came(&rows.iter().enumerate().find(has_changed)?.1.revision)?;
+    let is_good =
+        |row: &&Happening| row.outcome == Outcome::Healthy && came(&row.revision) > Some(changed);
+    rows.iter().skip(changed).find(is_good)?.revision.as_ref()
+}
+
+pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let named = |source: String| Which {
+        source: Some(source),
+    };
+    let source = named(arguments.environment.clone()).find(&client).await?;
+    let from = match (&arguments.git, declared::key_of(&source.name)) {
+        (Some(_), _) => source.clone(),
+        (None, key) => {
+            named(before(&client, key, &source.name).await?)
+                .find(&client)
+                .await?
+        }
+    };
+    let applied = from.applied.as_deref();
+    let Some(applied) = applied.filter(|_| arguments.force || from.health == Health::Healthy)
+    else {
+        let message = format!("{} has no revision that is healthy", from.name);
+        return Err(Failure::new(Exit::Refused, message)
+            .with_hint("wait for one, or say --force")
+            .into());
+    };
+    let revision: Revision = applied.parse()?;
+    if let Some(tag) = &arguments.git {
+        move_tag(tag, &revision)?;
+        return done(
+            context,
+            &from.name,
+            &format!("the tag {tag} is at {}", revision.short()),
+        );
+    }
+    let set = SetOverride {
+        reason: format!("from {}", from.name),
+        soak: (!arguments.force).then_some(Millis(0)),
+        ..begun(&source.name, Order::Promote(revision), None)
+    };
+    let is_pinned = source
+        .overrides
+        .iter()
+        .any(|it| matches!(it.order, Order::Pin(_)));
+    let follows = match is_pinned {
+        true => "its pin goes before that, until `kelson unpin`",
+        false => "`kelson source` shows how far that is",
+    };
+    submit(&client, context, set, follows).await
+}
+
+/// The name of the environment before a source.
+async fn before(client: &Client, key: Option<ObjectKey>, name: &str) -> Result<String> {
+    if let Some(key) = key {
+        let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+        if let Some(after) = SourceSpec::from_spec(&view.spec)
+            .ok()
+            .and_then(|it| it.after)
+        {
+            return Ok(declared::name_of(&ObjectKey::new(
+                ENVIRONMENT,
+                key.namespace,
+                &after,
+            )));
+        }
+    }
+    let hint = "name the Environment that is to get the revision: one with `after:`";
+    Err(Failure::usage(format!("{name} comes after no environment"))
+        .with_hint(hint)
+        .into())
+}
+
+/// Moves a tag at the origin, then here, by the person's own git and with their rights.
+fn move_tag(tag: &str, revision: &Revision) -> Result<()> {
+    let known = open_repository(Path::new("."), None).and_then(|git| git.commit(revision));
+    known.map_err(|it| {
+        Failure::usage(it.to_string()).with_hint("run this in a clone, after `git fetch`")
+    })?;
+    let (reference, commit) = (format!("refs/tags/{tag}"), revision.as_str());
+    let pushed = format!("+{commit}:{reference}");
+    for words in [
+        ["push", "origin", &pushed],
+        ["update-ref", &reference, commit],
+    ] {
+        let ended = Command::new("git")
+            .args(words)
+            .status()
+            .context("cannot run git")?;
+        if !ended.success() {
+            return Err(
+                Failure::new(Exit::Refused, format!("git {} has failed", words.join(" "))).into(),
+            );
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use serde_json::json;
+
+    use super::*;
+
+    /// The revision to go back to after a story, oldest first: `1+` is applied with changes, `1=`
+    /// without, `1h` is healthy.
+    fn back_from(story: &str) -> Option<String> {
+        let row = |word: &str| {
+            let (digit, what) = word.split_at(1);
+            let object = json!({"kind": "Service", "namespace": "a", "name": "b"});
+            let change = json!({"object": object, "operation": "changed", "generation": 1});
+            serde_json::from_value(json!({
+                "number": 1, "index": 1, "at": "2020-01-01T00:00:00Z", "source": "dev", "more": 0,
+                "by": {"actor": "a", "via": "git"}, "revision": digit.repeat(40), "message": "",
+                "outcome": if what == "h" { "healthy" } else { "applied" },
+                "changes": if what == "+" { vec![change] } else { vec![] },
+            }))
+            .unwrap()
+        };
+        let rows: Vec<Happening> = story.split(' ').rev().map(row).collect();
+        last_good(&rows).map(|it| it.short().chars().take(1).collect())
+    }
+
+    #[test]
+    fn a_rollback_goes_to_what_was_healthy_before_the_last_change() {
+        for (story, back) in [
+            ("1+ 1h 2+", Some("1")),
+            ("1+ 1h 2+ 2h", Some("1")),
+            ("1+ 1h 2+ 3+", Some("1")),
+            // A commit that changed nothing is no way back.
+            ("1+ 1h 2+ 2h 3= 3h", Some("1")),
+            // One that was released in waves.
+            ("1+ 1h 2+ 2h 3= 3+", Some("2")),
+            // A second rollback goes further.
+            ("1+ 1h 2+ 2h 3+ 2+ 2h", Some("1")),
+            ("1+ 1h", None),
+        ] {
+            assert_eq!(back_from(story).as_deref(), back, "{story}");
+        }
+    }
+}
