@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
-use kelson_kernel::heart::Heart;
+use kelson_kernel::Heart;
 use kelson_kernel::leader::{Duty, DutyEnd, run_leader};
 use kelson_kernel::raft::RaftError;
 use kelson_kernel::{

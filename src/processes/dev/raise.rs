@@ -261,7 +261,7 @@ impl Raised {
             flag(
                 &mut kernel,
                 "--webhooks",
-                crate::processes::loopback::loopback(address)?.to_string(),
+                crate::processes::loopback::ensure_loopback(address)?.to_string(),
             );
         }
         if let Some(ceiling) = &arguments.framework_limits {
