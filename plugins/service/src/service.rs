@@ -205,11 +205,11 @@ impl Memo {
         self.carry_out(work, look, reach.as_ref(), &mut plan)?;
         gates.sweep(work, look.gates);
         if plan.is_reached && !is_paused {
-            gates.start(work, look.instances);
+            gates.start(work, &spec, look.instances);
         }
         let mut status = plan.status.map(Status::from);
         if let Some((mut progress, reach)) = progress.zip(reach) {
-            let standing = (plan.is_reached, &gates.verdict);
+            let standing = (plan.is_reached, &gates);
             let new = roster.slots().filter(|slot| reach.has(*slot)).count();
             if let Some(status) = &mut status {
                 progress.tell(&spec.steps, standing, new, status);

@@ -7,7 +7,7 @@ use kelson_sdk::serde_json::{Value, from_value, json};
 use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
 use serde::{Deserialize, Serialize};
 
-use crate::gates::Verdict;
+use crate::gates::{Gates, Trial, Verdict};
 use crate::roster::Roster;
 use crate::spec::Spec;
 
@@ -59,10 +59,12 @@ pub(crate) struct Progress {
     paused_by: Option<String>,
     /// The youngest task when this step began: gates up to it were about something else.
     after: u64,
+    /// The youngest task of a gate under which an instance has failed.
+    witness: u64,
 }
 
 /// Whether all is as the step or the pause asks, and what its gates say.
-pub(crate) type Standing<'a> = (bool, &'a Verdict);
+pub(crate) type Standing<'a> = (bool, &'a Gates<'a>);
 
 /// How far the new version may go for now.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -130,10 +132,15 @@ impl Progress {
         self.paused_by.is_some()
     }
 
-    /// The gates of the step at which it is, and behind which task theirs begin.
-    pub(crate) fn gates<'a>(&self, steps: &'a [Step]) -> (&'a [String], u64) {
+    /// The gates of the step at which it is.
+    pub(crate) fn gates<'a>(&self, steps: &'a [Step]) -> Trial<'a> {
         let step = steps.get(self.passed.len());
-        (step.map_or(&[], |step| &step.gates), self.after)
+        Trial {
+            names: step.map_or(&[], |step| &step.gates),
+            after: self.after,
+            witness: self.witness,
+            since: self.reached,
+        }
     }
 
     /// Absent: there is nothing to wait for any more.
@@ -179,7 +186,8 @@ impl Progress {
 
     /// Follows what a look has found.
     pub(crate) fn follow(&mut self, steps: &[Step], found: Standing<'_>, work: &mut Work<'_, '_>) {
-        let (before, now, (is_reached, verdict)) = (self.clone(), work.turn.now, found);
+        let (before, now, (is_reached, gates)) = (self.clone(), work.turn.now, found);
+        self.witness = gates.witness;
         if is_reached {
             let since = *self.reached.get_or_insert(now);
             self.awaited = steps.get(self.passed.len()).cloned();
@@ -187,7 +195,7 @@ impl Progress {
                 Some(soak) => work.has_passed(soak, since),
                 None => !step.gates.is_empty(),
             };
-            let may_pass = !self.is_paused() && *verdict == Verdict::Passed;
+            let may_pass = !self.is_paused() && gates.verdict == Verdict::Passed;
             if may_pass && self.awaited.as_ref().is_some_and(is_over) {
                 self.pass(steps, work.tasks.iter().map(|it| it.id).max().unwrap_or(0));
                 self.set_out(now);
@@ -221,7 +229,7 @@ impl Progress {
     ) {
         const WAITS: (Health, Rollout) = (Health::Suspended, Rollout::Paused);
         const GOES_ON: (Health, Rollout) = (Health::Progressing, Rollout::Progressing);
-        let (is_reached, verdict) = found;
+        let (is_reached, verdict) = (found.0, &found.1.verdict);
         let at = format!("step {} of {}", self.passed.len() + 1, steps.len());
         let step = steps.get(self.passed.len());
         let (state, reason, what) = match (&self.paused_by, verdict, step.and_then(|it| it.soak)) {
@@ -280,7 +288,7 @@ pub(crate) fn call(
             progress.paused_by = None;
             "goes on".to_owned()
         }
-        ("resume", None) if !progress.gates(steps).0.is_empty() => {
+        ("resume", None) if !progress.gates(steps).names.is_empty() => {
             progress.after = youngest;
             "runs the gates of its step again".to_owned()
         }
