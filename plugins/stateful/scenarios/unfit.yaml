@@ -5,7 +5,7 @@ steps:
       kind: Stateful
       name: db
       spec:
-        groups: [{name: db, count: 2, primary: {}}]
+        groups: [{name: db, count: 2, primary: {staleAfter: 1h}}]
         tasks:
           - {name: server, group: db, run: {command: v1}, ports: [{name: sql}], readiness: {tcp: {port: sql}}, volumes: [{name: data, size: 1Gi, path: data}]}
   - wait: 20s

@@ -67,6 +67,7 @@ impl Look<'_, '_, '_> {
             ledger.run(UPDATE).turn_to(RunState::UnderWay);
         }
         for member in ledger.members.values_mut() {
+            member.left_out = None;
             member.tasks.values_mut().for_each(Record::stay);
             member.step = member.step.take().and_then(|mut step| {
                 if plan(&step.plan)?.renews(step.phase(plans)?) {

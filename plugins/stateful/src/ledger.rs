@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kelson_sdk::{Endpoint, KillReason, Reads, Span, Workload};
 use serde::{Deserialize, Serialize};
 
+use crate::once::Once;
 use crate::plans::{DEPLOY, Phase, Plan, RECOVER, Role, UPDATE};
 use crate::spec::{Goal, SLOTS_OF_A_GROUP, Stateful, TaskType};
 
@@ -13,6 +14,8 @@ use crate::spec::{Goal, SLOTS_OF_A_GROUP, Stateful, TaskType};
 pub(crate) const LEDGER: &str = "ledger";
 /// What a turn leaves free for it: enough for as many members and tasks as a manifest may have.
 pub(crate) const MOST_BYTES: u64 = 160 << 10;
+/// From which failure in a row on a task counts as failing.
+pub(crate) const FAILING: u32 = 3;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -25,6 +28,9 @@ pub(crate) struct Ledger {
     pub(crate) leads: BTreeMap<String, Lead>,
     /// The last one of each plan.
     pub(crate) runs: BTreeMap<String, Run>,
+    /// What is known of tasks that run once, where no member's record can say it.
+    #[serde(skip_serializing_if = "Once::is_empty")]
+    pub(crate) once: Once,
     /// The last call that was carried out.
     pub(crate) call: u64,
 }
@@ -37,8 +43,15 @@ pub(crate) struct Member {
     pub(crate) host: String,
     /// Whether a program has had its volumes.
     pub(crate) has_data: bool,
-    /// Whether its server, since it was last started, has been ready as a follower of this primary.
+    /// Whether its server, since it was last started, has been ready as a follower of this primary,
+    /// and that has not worked without it for `staleAfter`.
     pub(crate) is_in_sync: bool,
+    /// Cluster time since which it is not ready though the primary was, while it is in sync.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) behind_since: Option<u64>,
+    /// Why the plan of its stage has ended without it. It waits for the next run of that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) left_out: Option<LeftOut>,
     /// Whether its machine is gone, or what it ran there was given up.
     pub(crate) is_lost: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,6 +70,15 @@ pub(crate) enum Stage {
     New,
     Deployed,
     Recovering,
+}
+
+/// Why `deploy` or `recover` has not taken a member to its goals.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum LeftOut {
+    Skipped,
+    /// No phase is for it.
+    Unnamed,
 }
 
 /// Why a member runs nothing.
@@ -170,7 +192,10 @@ pub(crate) struct Lead {
     pub(crate) epoch: u32,
     /// Cluster time at which its server ended, where none has worked since.
     pub(crate) down_since: Option<u64>,
-    /// The slot that a person wants promoted.
+    /// Cluster time since which its server is there, can be reached, and does not work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unready_since: Option<u64>,
+    /// The slot to which the primary hands over: a person wants that, or it does not get ready.
     pub(crate) asked: Option<u32>,
 }
 
@@ -204,6 +229,19 @@ pub(crate) struct Progress {
     pub(crate) has_begun: bool,
     pub(crate) is_at_gate: bool,
     pub(crate) is_gate_open: bool,
+    /// Of a plan by hand: it is over for this run, whoever has a role or is a member from now on.
+    pub(crate) has_ended: bool,
+}
+
+impl Stage {
+    /// The plan that takes a member out of it.
+    pub(crate) fn plan(self) -> Option<&'static str> {
+        match self {
+            Self::New => Some(DEPLOY),
+            Self::Recovering => Some(RECOVER),
+            Self::Deployed => None,
+        }
+    }
 }
 
 impl From<Ending> for KillReason {
@@ -244,6 +282,15 @@ impl Record {
         }
     }
 
+    /// Whether what it is to keep running has never worked, or fails again and again.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.wanted.is_some_and(|wanted| {
+            let fails = |it: &Failed| it.content == wanted.content && it.times >= FAILING;
+            let is_failing = self.failed.as_ref().is_some_and(fails) && !self.is_proved();
+            self.reached != Some(wanted.content) || is_failing
+        })
+    }
+
     /// Whether it has reached its goal as a task is now.
     pub(crate) fn has_reached(&self, task: &TaskType) -> bool {
         match task.goal {
@@ -270,7 +317,7 @@ impl Member {
     pub(crate) fn is_up(&self) -> bool {
         let mut kept = self.tasks.values().filter(|it| it.wanted.is_some());
         let has_begun = self.stage == Stage::Deployed || kept.clone().next().is_some();
-        has_begun && self.hold.is_none() && kept.all(Record::is_proved)
+        has_begun && self.hold.is_none() && self.left_out.is_none() && kept.all(Record::is_proved)
     }
 
     pub(crate) fn is_in(&self, plan: &Plan, phase: &Phase) -> bool {
@@ -379,9 +426,21 @@ impl Ledger {
         record.launched.as_ref().filter(|it| it.epoch == lead.epoch)
     }
 
+    /// Whether a phase is for a member, by its group, its number and its role.
+    pub(crate) fn is_meant(&self, spec: &Stateful, phase: &Phase, slot: u32) -> bool {
+        let ordinal = slot % SLOTS_OF_A_GROUP;
+        spec.group_of(slot).is_some_and(|it| it.name == phase.group)
+            && phase.only.as_ref().is_none_or(|it| it.contains(&ordinal))
+            && (phase.role.is_none() || phase.role == self.role(spec, slot))
+    }
+
     /// The members for which a phase has a step, done or not.
     pub(crate) fn steps(&self, spec: &Stateful, plan: &Plan, phase: &Phase) -> Vec<u32> {
         let run = self.runs.get(&plan.name);
+        let progress = run.and_then(|run| run.phases.get(&phase.name));
+        if let Some(progress) = progress.filter(|it| it.has_ended) {
+            return progress.done.iter().copied().collect();
+        }
         let has_step = |(slot, member): &(&u32, &Member)| {
             let is_its = match plan.name.as_str() {
                 RECOVER if phase.promote => member.is_in(plan, phase),
@@ -390,11 +449,9 @@ impl Ledger {
                 UPDATE => member.stage == Stage::Deployed,
                 _ => true,
             };
-            let ordinal = **slot % SLOTS_OF_A_GROUP;
             is_its
                 && run.is_none_or(|run| !run.skipped.contains(slot))
-                && phase.only.as_ref().is_none_or(|it| it.contains(&ordinal))
-                && (phase.role.is_none() || phase.role == self.role(spec, **slot))
+                && self.is_meant(spec, phase, **slot)
         };
         let members = self.members.range(spec.slots(&phase.group));
         members.filter(has_step).map(|(slot, _)| *slot).collect()

@@ -14,6 +14,7 @@ mod launches;
 mod ledger;
 mod look;
 mod members;
+mod once;
 mod plans;
 mod primary;
 mod rows;

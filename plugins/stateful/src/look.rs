@@ -35,6 +35,10 @@ pub(crate) struct Look<'l, 'a, 'b> {
     pub(crate) obstacles: BTreeMap<String, String>,
     /// The groups whose primary would be replaced, were it not for a gate or a pause.
     pub(crate) undecided: BTreeSet<&'l str>,
+    /// The same, were a follower in sync.
+    pub(crate) heirless: BTreeSet<&'l str>,
+    /// The members for which `update` waits, and which only their own step of it can mend.
+    pub(crate) urgent: BTreeSet<u32>,
 }
 
 pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), String> {
@@ -62,6 +66,8 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
         waits: BTreeMap::new(),
         obstacles: BTreeMap::new(),
         undecided: BTreeSet::new(),
+        heirless: BTreeSet::new(),
+        urgent: BTreeSet::new(),
     };
     let is_new = is_changed && refusal.is_none();
     if is_new {
@@ -70,6 +76,9 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
     look.read_rows();
     if is_new {
         look.renew_promoted();
+        if let Some(before) = &before {
+            look.carry_once_over(before);
+        }
     }
     look.tend_members();
     look.tend_primaries();

@@ -1,9 +1,11 @@
 //! Members come, begin anew without their data, and go.
 
-use crate::ledger::{Hold, Lead, Member, Record, Stage};
+use std::collections::BTreeSet;
+
+use crate::ledger::{Hold, Lead, Member, Stage};
 use crate::look::Look;
-use crate::plans::{DEPLOY, RECOVER, Role};
-use crate::spec::{Goal, Group, SLOTS_OF_A_GROUP};
+use crate::plans::Role;
+use crate::spec::{Group, SLOTS_OF_A_GROUP};
 
 impl Look<'_, '_, '_> {
     pub(crate) fn tend_members(&mut self) {
@@ -21,14 +23,18 @@ impl Look<'_, '_, '_> {
             if member.is_some_and(|it| it.launched().next().is_some()) {
                 break;
             }
-            self.ledger.members.remove(&slot);
+            if let Some(member) = self.ledger.members.remove(&slot)
+                && self.homes.contains_key(&slot)
+            {
+                self.ledger.once.leave(spec, slot, &member);
+            }
             self.forget_steps(slot);
         }
-        for (stage, plan) in [(Stage::New, DEPLOY), (Stage::Recovering, RECOVER)] {
-            let mut members = self.ledger.members.iter();
-            if members.any(|(slot, member)| member.stage == stage && spec.wants(*slot)) {
-                self.ledger.run(plan).ensure_under_way();
-            }
+        let members = self.ledger.members.iter();
+        let waiting = members.filter(|(slot, it)| it.left_out.is_none() && spec.wants(**slot));
+        let plans: BTreeSet<&str> = waiting.filter_map(|(_, it)| it.stage.plan()).collect();
+        for plan in plans {
+            self.ledger.run(plan).ensure_under_way();
         }
     }
 
@@ -49,14 +55,7 @@ impl Look<'_, '_, '_> {
             has_data: self.homes.contains_key(&slot),
             ..Member::default()
         };
-        let tasks = self.spec.tasks_of(&group.name);
-        for task in tasks.filter(|task| member.has_data && task.goal == Goal::Once) {
-            let record = Record {
-                reached: Some(task.listed.content),
-                ..Record::default()
-            };
-            member.tasks.insert(task.name.clone(), record);
-        }
+        self.ledger.once.enter(self.spec, slot, &mut member);
         if group.primary.is_some() {
             let mut homes = self.homes.range(self.spec.all_slots(&group.name));
             let have_others = homes.any(|(other, _)| *other != slot);
@@ -97,6 +96,7 @@ impl Look<'_, '_, '_> {
             },
             ..Member::default()
         };
+        self.ledger.once.enter(self.spec, slot, member);
         self.forget_steps(slot);
         let mut homes = self.homes.range(self.spec.all_slots(&group.name));
         let lead = self.ledger.leads.get_mut(&group.name);

@@ -2,12 +2,15 @@
 //!
 //! *Guarantees*: a follower is promoted only when no task of the old primary can have its volumes
 //! any more: they have ended, are fenced, or a person has said that their machine is gone. Unless a
-//! person insists, it is one that was ready under that primary. *Assumes*: a follower is ready only
-//! when it has all that was acknowledged, and nothing is acknowledged from then on without it.
+//! person insists, it is one that was ready under that primary, and that the primary has not worked
+//! without for `staleAfter`. *Assumes*: a follower is ready only when it has all that was
+//! acknowledged, and for so long nothing is acknowledged without it.
 
-use crate::ledger::{Member, Step};
+use std::cmp::Reverse;
+
+use crate::ledger::{Member, Stage, Step};
 use crate::look::Look;
-use crate::plans::{Plan, RECOVER, promotion};
+use crate::plans::{Plan, RECOVER, Role, UPDATE, promotion};
 use crate::spec::{Goal, Group, Stateful, TaskType};
 
 /// When a machine is looked for again that a follower could be promoted on, in ms.
@@ -21,31 +24,118 @@ impl<'l> Look<'l, '_, '_> {
         };
         for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
             self.note_followers(group);
-            let successor = self.is_vacant(group).then(|| self.successor(group));
-            let mut members = self.ledger.members.range(spec.slots(&group.name));
-            let is_away = |member: &Member| member.is_in_sync && member.launched().next().is_none();
-            if successor == Some(None) && members.any(|(_, it)| is_away(it)) {
-                // Nothing tells of a machine that is back and has no task.
-                self.work.wake_at(self.work.turn.now + AGAIN);
+            self.pass_on(group);
+            let (is_vacant, is_stuck) = (self.is_vacant(group), self.is_stuck(group));
+            if !is_vacant && !is_stuck {
+                continue;
             }
-            // One in a look, so that the notes fit any turn; the next look comes at once.
-            if (successor.flatten()).is_some_and(|slot| self.promote(recover, group, slot)) {
+            let Some(slot) = self.successor(group) else {
+                self.miss_successor(group);
+                continue;
+            };
+            if self.may_promote(recover, group, slot) {
+                match is_vacant {
+                    true => self.promote(recover, group, slot),
+                    false => self.depose(group, slot),
+                }
+                // One in a look, so that the notes fit any turn; the next look comes at once.
                 return;
             }
         }
     }
 
-    /// Notes which followers have caught up. They stay so when the primary goes, and they are not
-    /// ready any more for that.
+    /// Notes which followers have caught up, and which the primary has left behind. They stay in
+    /// sync when the primary goes, and they are not ready any more for that; but it takes a while
+    /// until it is known to have gone.
     fn note_followers(&mut self, group: &Group) {
-        let lead = self.ledger.leads.get(&group.name);
-        let Some((lead, server)) = lead.zip(self.spec.server(&group.name)) else {
+        let (spec, now) = (self.spec, self.work.turn.now);
+        let primary = self.ledger.primary_server(spec, &group.name);
+        let takes_writes = primary.is_some_and(|it| it.works());
+        let (Some(lead), Some(server), Some(rules)) = (
+            self.ledger.leads.get(&group.name),
+            spec.server(&group.name),
+            &group.primary,
+        ) else {
             return;
         };
-        for (slot, member) in self.ledger.members.range_mut(self.spec.slots(&group.name)) {
+        for (slot, member) in self.ledger.members.range_mut(spec.all_slots(&group.name)) {
             let launched = (member.tasks.get(&server.name)).and_then(|it| it.launched.as_ref());
             let is_ready = launched.is_some_and(|it| it.works() && it.epoch == lead.epoch);
-            member.is_in_sync |= is_ready && member.hold.is_none() && lead.primary != Some(*slot);
+            if is_ready && member.hold.is_none() && lead.primary != Some(*slot) {
+                (member.is_in_sync, member.behind_since) = (true, None);
+            } else if member.is_in_sync && takes_writes {
+                let since = *member.behind_since.get_or_insert(now);
+                member.is_in_sync = !self.work.has_passed(rules.stale_after, since);
+            }
+            member.behind_since.take_if(|_| !member.is_in_sync);
+        }
+    }
+
+    /// Has followers that are in sync count as done what plans have run to its end on the primary
+    /// alone: they have its data, and one of them may have its role.
+    fn pass_on(&mut self, group: &Group) {
+        let lead = self.ledger.leads.get(&group.name);
+        let Some(primary) = lead.and_then(|lead| lead.primary) else {
+            return;
+        };
+        let members = &mut self.ledger.members;
+        let plans = self.plans.iter().filter(|plan| !plan.is_by_hand());
+        let phases = plans.flat_map(|plan| &plan.phases);
+        let phases = phases.filter(|phase| phase.group == group.name);
+        let tasks = self.spec.tasks_of(&group.name);
+        for task in tasks.filter(|task| task.goal != Goal::Running) {
+            let mut own = phases.clone().filter(|it| it.tasks.contains(&task.name));
+            let record = (members.get(&primary)).and_then(|it| it.tasks.get(&task.name));
+            if let Some(reached) = record.and_then(|it| it.reached)
+                && own.clone().next().is_some()
+                && own.all(|phase| phase.role == Some(Role::Primary))
+            {
+                let all = members.range_mut(self.spec.slots(&group.name));
+                for (_, member) in all.filter(|(_, it)| it.is_in_sync) {
+                    member.tasks.entry(task.name.clone()).or_default().reached = Some(reached);
+                }
+            }
+        }
+    }
+
+    /// Whether the server of a group's primary is there, and has not worked for `readyWithin`.
+    fn is_stuck(&mut self, group: &Group) -> bool {
+        let server = self.ledger.primary_server(self.spec, &group.name);
+        let server = server.filter(|it| it.ending.is_none() && !it.seen.is_unreachable);
+        let is_unready = server.is_some_and(|it| !it.works());
+        let lead = self.ledger.leads.get_mut(&group.name);
+        let Some((lead, rules)) = lead.zip(group.primary.as_ref()) else {
+            return false;
+        };
+        let since = lead.unready_since.unwrap_or(self.work.turn.now);
+        lead.unready_since = is_unready.then_some(since);
+        is_unready && lead.asked.is_none() && self.work.has_passed(rules.ready_within, since)
+    }
+
+    /// Has a primary that is stuck hand over, as it does where a person asks for that.
+    fn depose(&mut self, group: &Group, slot: u32) {
+        let lead = self.ledger.leads.get_mut(&group.name);
+        let Some((lead, rules)) = lead.zip(group.primary.as_ref()) else {
+            return;
+        };
+        lead.asked = Some(slot);
+        let (group, span, new) = (&group.name, rules.ready_within, self.spec.member(slot));
+        let note = format!("the primary of {group} is not ready after {span}, and ends for {new}");
+        self.work.turn.note(self.work.row.id, note);
+    }
+
+    /// Waits for a follower that can be promoted, or says that none can.
+    fn miss_successor(&mut self, group: &'l Group) {
+        let slots = self.spec.slots(&group.name);
+        let members = self.ledger.members.range(slots.clone());
+        let mut in_sync = members.filter(|(_, it)| it.is_in_sync).peekable();
+        if in_sync.peek().is_none() {
+            if slots.len() > 1 && !self.ledger.lacks_primary(self.spec, &group.name) {
+                self.heirless.insert(&group.name);
+            }
+        } else if in_sync.any(|(_, it)| it.launched().next().is_none()) {
+            // Nothing tells of a machine that is back and has no task.
+            self.work.wake_at(self.work.turn.now + AGAIN);
         }
     }
 
@@ -100,7 +190,7 @@ impl<'l> Look<'l, '_, '_> {
             || down.is_some_and(|(patience, since)| self.work.has_passed(patience, since))
     }
 
-    /// Whom a person has named, or else the best of those that are in sync.
+    /// Whom a person has named, or else of those that are in sync the one that was ready last.
     fn successor(&self, group: &Group) -> Option<u32> {
         let asked = self.ledger.leads.get(&group.name)?.asked;
         let is_fit = |member: &Member| {
@@ -121,14 +211,17 @@ impl<'l> Look<'l, '_, '_> {
         let fit = members.filter(|(slot, member)| {
             is_fit(member) && (member.launched().next().is_some() || can_start(slot))
         });
-        let best = fit.min_by_key(|(_, member)| member.launched().next().is_none());
+        let best = fit.min_by_key(|(_, member)| {
+            let ready_until = member.behind_since.unwrap_or(u64::MAX);
+            (Reverse(ready_until), member.launched().next().is_none())
+        });
         let asked = asked.filter(|slot| self.spec.wants(*slot));
         asked.or(best.map(|(slot, _)| *slot))
     }
 
-    /// Begins the step of `recover` that makes a member the primary; returns whether it could.
-    fn promote(&mut self, recover: &Plan, group: &'l Group, slot: u32) -> bool {
-        let lead = self.ledger.leads.get_mut(&group.name);
+    /// Begins `recover`, and returns whether neither a gate nor a pause holds a promotion up.
+    fn may_promote(&mut self, recover: &Plan, group: &'l Group, slot: u32) -> bool {
+        let lead = self.ledger.leads.get(&group.name);
         let Some((lead, phase)) = lead.zip(promotion(recover, &group.name)) else {
             return false;
         };
@@ -139,6 +232,16 @@ impl<'l> Look<'l, '_, '_> {
             self.undecided.insert(&group.name);
             return false;
         }
+        true
+    }
+
+    /// Begins the step of `recover` that makes a member the primary.
+    fn promote(&mut self, recover: &Plan, group: &Group, slot: u32) {
+        let lead = self.ledger.leads.get_mut(&group.name);
+        let Some((lead, phase)) = lead.zip(promotion(recover, &group.name)) else {
+            return;
+        };
+        let run = self.ledger.runs.entry(RECOVER.to_owned()).or_default();
         run.phases.remove(&phase.name);
         run.skipped.remove(&slot);
         let old = lead.primary.replace(slot);
@@ -150,26 +253,38 @@ impl<'l> Look<'l, '_, '_> {
                 member.step = None;
             }
             if *other == slot {
-                take_over(member, self.spec, Step::of(recover, phase), group);
+                member.left_out = None;
+                take_over(
+                    member,
+                    self.spec,
+                    self.plans,
+                    Step::of(recover, phase),
+                    group,
+                );
             }
         }
         let old = old.map(|old| format!(", in place of {}", self.spec.member(old)));
         let (new, old) = (self.spec.member(slot), old.unwrap_or_default());
         let note = format!("{new} is promoted to be the primary{old}");
         self.work.turn.note(self.work.row.id, note);
-        true
     }
 }
 
 /// Gives a new primary its step, in place of any other. One that has never served has its own plan
 /// still before it.
-fn take_over(member: &mut Member, spec: &Stateful, step: Step, group: &Group) {
+fn take_over(member: &mut Member, spec: &Stateful, plans: &[Plan], step: Step, group: &Group) {
     if member.tasks.values().all(|it| it.wanted.is_none()) {
         return;
     }
     member.step = Some(step);
-    // A deploy that is under way must not prepare its volumes as those of a first primary.
-    let tasks = spec.tasks_of(&group.name);
+    // No plan must prepare its volumes as those of a first primary. But what an update has for
+    // followers too is still to be done.
+    let is_deployed = member.stage == Stage::Deployed;
+    let update = plans.iter().filter(|it| is_deployed && it.name == UPDATE);
+    let phases = update.flat_map(|plan| &plan.phases);
+    let phases = phases.filter(|it| it.group == group.name && it.role != Some(Role::Primary));
+    let is_due = |task: &TaskType| phases.clone().any(|it| it.tasks.contains(&task.name));
+    let tasks = spec.tasks_of(&group.name).filter(|task| !is_due(task));
     for task in tasks.filter(|task| task.goal == Goal::Once && task.has_volumes()) {
         let record = member.tasks.entry(task.name.clone()).or_default();
         record.reached.get_or_insert(task.listed.content);

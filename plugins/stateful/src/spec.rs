@@ -67,6 +67,13 @@ pub(crate) struct Primary {
     /// fenced or gone is not waited for.
     #[serde(default = "ten_seconds")]
     pub(crate) fail_over_after: Span,
+    /// How long a server that is started may not be ready before it is ended for a follower.
+    #[serde(default = "two_minutes")]
+    pub(crate) ready_within: Span,
+    /// How long the primary may work while a follower is not ready before that is not in sync any
+    /// more. Keep it above the time in which a dead machine is found unreachable.
+    #[serde(default = "one_minute")]
+    pub(crate) stale_after: Span,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -110,6 +117,14 @@ fn five_seconds() -> Span {
 
 fn ten_seconds() -> Span {
     Span(10_000)
+}
+
+fn one_minute() -> Span {
+    Span(60_000)
+}
+
+fn two_minutes() -> Span {
+    Span(120_000)
 }
 
 /// Gives the template another default: a task that is taken for lost may still run.

@@ -2,12 +2,9 @@
 
 use kelson_sdk::{Health, Rollout, Status};
 
-use crate::ledger::{Hold, Member};
+use crate::ledger::{FAILING, Hold, LeftOut, Member};
 use crate::look::Look;
 use crate::plans::Plan;
-
-/// From which failure in a row on a task counts as failing.
-const FAILING: u32 = 3;
 
 /// A health, its reason, and a sentence.
 type Finding = (Health, &'static str, String);
@@ -34,6 +31,9 @@ impl Look<'_, '_, '_> {
         let (health, reason, what) = finding.unwrap_or_else(|| self.at_rest());
         if !what.is_empty() {
             message = format!("{message}; {what}");
+        }
+        if let Some(group) = self.heirless.first() {
+            message = format!("{message}; no follower of {group} is in sync to take over");
         }
         Status {
             generation: self.work.row.generation,
@@ -146,6 +146,16 @@ impl Look<'_, '_, '_> {
         if member.hold == Some(Hold::Suspended) {
             let what = "is suspended until somebody says resume".to_owned();
             return Some((Health::Suspended, "Suspended", what));
+        }
+        if let Some((left_out, plan)) = member.left_out.zip(member.stage.plan()) {
+            let (health, what) = match left_out {
+                LeftOut::Skipped => (
+                    Health::Suspended,
+                    format!("was skipped, and waits for a commit or until somebody starts {plan}"),
+                ),
+                LeftOut::Unnamed => (Health::Degraded, format!("is in no phase of {plan}")),
+            };
+            return Some((health, "LeftOut", what));
         }
         let what = || format!("starts again{}", self.wait(slot));
         (!member.is_up()).then(|| (Health::Progressing, "Starting", what()))

@@ -99,7 +99,9 @@ impl<'a> Asked<'a> {
     fn start(&mut self) -> Result<String, String> {
         let plan = self.plan()?;
         let name = &plan.name;
-        if !plan.is_by_hand() && name != UPDATE {
+        let mut members = self.ledger.members.values();
+        let has_left_out = members.any(|it| it.left_out.is_some() && it.stage.plan() == Some(name));
+        if !plan.is_by_hand() && name != UPDATE && !has_left_out {
             return Err(format!("{name} begins by itself"));
         }
         if self.ledger.run(name).is_under_way() {
