@@ -32,6 +32,7 @@ mod renewal;
 mod restarts;
 mod servers;
 mod simulate;
+mod sources;
 mod spark;
 mod stateful;
 mod storm;

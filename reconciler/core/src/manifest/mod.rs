@@ -25,6 +25,7 @@ mod namespace;
 mod nearest;
 mod normal;
 mod other_words;
+mod patch;
 mod pointer;
 mod priority;
 mod program;
@@ -58,6 +59,7 @@ pub use load::{
 };
 pub use namespace::check_namespaces;
 pub use nearest::{Meant, nearest};
+pub use patch::patch_of;
 pub(crate) use pointer::join as pointer_join;
 pub use priority::check_priorities;
 pub use reference::reference;

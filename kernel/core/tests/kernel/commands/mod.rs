@@ -22,6 +22,7 @@ mod report_source;
 mod set_field;
 mod set_namespace;
 mod settle_agents;
+mod sources;
 mod stage;
 mod stop_task;
 mod strangers;

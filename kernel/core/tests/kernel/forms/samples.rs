@@ -88,10 +88,7 @@ fn desired() -> DesiredObject {
     DesiredObject {
         key: service_in("shop/checkout", "web"),
         labels: [("team".to_owned(), "shop".to_owned())].into(),
-        lifecycle: Lifecycle {
-            prune: PrunePolicy::Confirm,
-            drift: DriftPolicy::Report,
-        },
+        lifecycle: super::sources::lifecycle(),
         spec: json!({"instances": 3, "ratio": 0.5, "run": {"command": "true"}}).into(),
         origin: origin(),
         written: Some(digest()),
@@ -474,6 +471,9 @@ pub(crate) fn commands() -> Vec<Command> {
         }),
         skip(),
     ]
+    .into_iter()
+    .chain(super::sources::commands())
+    .collect()
 }
 
 fn skip() -> Command {
@@ -652,6 +652,9 @@ pub(crate) fn state() -> State {
         objects: vec![desired()],
         prune: vec![ObjectKey::new("Service", ns("shop"), "old")],
     }));
+    for command in super::sources::commands() {
+        world.apply(command);
+    }
     world.done(clock());
     world.done(skip());
     crate::commands::upgrade_framework::begin_probation(&mut world, 0);

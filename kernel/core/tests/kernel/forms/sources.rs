@@ -1,11 +1,17 @@
 //! What a source is told to be wrong and held, with everything that can be said of it.
 
+use kelson_kernel_core::command::Command;
 use kelson_model::code::Code;
+use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, Lifecycle};
+use kelson_model::object::{DriftPolicy, Health, PrunePolicy};
+use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
+use kelson_model::request::{AskFetch, DeclareSource, RecordFate, RemoveObject};
 use kelson_model::source::{Fault, Held, Related, Replacement};
 
 use super::samples::digest;
-use crate::world::service;
+use crate::world::{desired, ns, revision, service};
 
 pub(super) fn held() -> Held {
     Held {
@@ -47,4 +53,48 @@ pub(super) fn fault() -> Fault {
             "write instances",
         )
     }
+}
+
+pub(super) fn lifecycle() -> Lifecycle {
+    let db = Dependency {
+        kind: "Service".to_owned(),
+        name: "db".to_owned(),
+        namespace: Some(ns("shop")),
+        until: Condition::Accepted,
+    };
+    let (path, owner) = ("/spec/instances".to_owned(), "scaler".to_owned());
+    Lifecycle {
+        prune: PrunePolicy::Confirm,
+        drift: DriftPolicy::Report,
+        wave: -1,
+        depends_on: vec![db],
+        hook: Some(Hook::OnFailure),
+        ignore: vec![Ignored { path, owner }],
+    }
+}
+
+/// The commands about declared sources, overrides and fates.
+pub(super) fn commands() -> Vec<Command> {
+    let (source, object) = ("dev".to_owned(), service("web"));
+    vec![
+        Command::SetOverride(SetOverride {
+            source: source.clone(),
+            order: Order::Suspend(Some(object.clone())),
+            lifts: false,
+            reason: "it leaks".to_owned(),
+            lasts: Some(Millis(60_000)),
+            soak: Some(Millis(1)),
+        }),
+        Command::RecordFate(RecordFate {
+            source: source.clone(),
+            revision: revision(4),
+            health: Health::Healthy,
+            message: "all do well".to_owned(),
+        }),
+        Command::DeclareSource(Box::new(DeclareSource {
+            object: desired(&object, serde_json::json!({})),
+        })),
+        Command::RemoveObject(RemoveObject { object }),
+        Command::AskFetch(AskFetch { source }),
+    ]
 }

@@ -1,0 +1,311 @@
+//! Several sources: what each may touch, overrides, and the history.
+
+use kelson_kernel_core::access::Place;
+use kelson_kernel_core::command::{Command, SetClusterVersion};
+use kelson_model::access::Role;
+use kelson_model::code::Code;
+use kelson_model::declared::{MAX_SOURCES, SOURCE as KIND};
+use kelson_model::history::{Happening, Outcome};
+use kelson_model::id::Digest;
+use kelson_model::lifecycle::Ignored;
+use kelson_model::object::{DesiredObject, Health, ObjectKey, PrunePolicy, Sync};
+use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::quantity::Millis;
+use kelson_model::reason::KeptReason;
+use kelson_model::request::{Accept, RecordFate, RemoveObject, SetField, SourceReport};
+use kelson_model::source::Kept;
+use serde_json::{Value, json};
+
+use crate::world::{
+    SOURCE, World, desired, ns, revision, service, service_in, spec, through_snapshot,
+};
+
+const SHOP: &str = "Source/shop";
+
+fn declaring(kind: &str, name: &str, spec: Value) -> DesiredObject {
+    desired(&ObjectKey::new(kind, ns("default"), name), spec)
+}
+
+/// A cluster in which `shop` is declared so.
+fn with_shop(spec: Value) -> World {
+    let mut world = World::new();
+    for version in [1, 2] {
+        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    }
+    world.commit(vec![declaring(KIND, "shop", spec)], Vec::new());
+    world
+}
+
+fn web(version: &str) -> DesiredObject {
+    desired(&service_in("shop", "web"), spec(version, 1))
+}
+
+fn accept(world: &mut World, source: &str, objects: Vec<DesiredObject>) {
+    let command = world.stage(source, objects, Vec::new());
+    world.done(command);
+}
+
+fn refusal(world: &mut World, source: &str, objects: Vec<DesiredObject>) -> Code {
+    let command = world.stage(source, objects, Vec::new());
+    world.refused(command).code.known().unwrap()
+}
+
+fn order(source: &str, order: Order) -> SetOverride {
+    SetOverride {
+        source: source.to_owned(),
+        order,
+        lifts: false,
+        reason: "it leaks".to_owned(),
+        lasts: None,
+        soak: None,
+    }
+}
+
+fn claim(world: &mut World, source: &str, object: &ObjectKey) {
+    let kept = Kept {
+        object: object.clone(),
+        reason: KeptReason::OtherSource,
+        message: String::new(),
+    };
+    world.done(Command::ReportSource(SourceReport {
+        source: source.to_owned(),
+        kept: vec![kept],
+        ..SourceReport::default()
+    }));
+}
+
+#[test]
+fn a_source_sets_what_it_was_given_and_nothing_else() {
+    let mut world = with_shop(json!({"may": {"namespaces": ["shop"]}}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    let elsewhere = desired(&service("web"), spec("a", 1));
+    let reserved = desired(&ObjectKey::new("Namespace", ns("shop"), "big"), json!({}));
+    for object in [elsewhere, reserved] {
+        assert_eq!(
+            refusal(&mut world, SHOP, vec![web("b"), object]),
+            Code::BeyondRights
+        );
+    }
+}
+
+#[test]
+fn no_source_takes_what_another_has_and_it_goes_over_with_its_tasks_once_that_lets_go() {
+    let mut world = with_shop(json!({}));
+    let (key, agent) = (web("a").key, world.agent(4, 1024));
+    world.commit(vec![web("a")], Vec::new());
+    let task = world.launch(&key, 0, agent);
+    assert_eq!(refusal(&mut world, SHOP, vec![web("b")]), Code::StalePlan);
+    claim(&mut world, SHOP, &key);
+    world.commit(vec![web("a")], Vec::new());
+    assert_eq!(world.object(&key).source.as_deref(), Some(SOURCE));
+    world.commit(Vec::new(), vec![key.clone()]);
+    assert_eq!(world.object(&key).source.as_deref(), Some(SHOP));
+    assert!(world.task(task).stop.is_none());
+}
+
+#[test]
+fn what_a_source_wants_and_may_not_have_does_not_go_over() {
+    let mut world = with_shop(json!({"may": {"namespaces": ["bank"]}}));
+    let key = web("a").key;
+    world.commit(vec![web("a")], Vec::new());
+    claim(&mut world, SHOP, &key);
+    world.commit(Vec::new(), vec![key.clone()]);
+    assert!(!world.state.objects.contains_key(&key));
+}
+
+#[test]
+fn a_source_that_goes_leaves_orphans_which_a_person_removes_or_another_source_takes() {
+    let mut world = with_shop(json!({}));
+    let api = desired(&service("api"), spec("a", 1));
+    accept(&mut world, SHOP, vec![web("a"), api.clone()]);
+    let remove = || {
+        Command::RemoveObject(RemoveObject {
+            object: api.key.clone(),
+        })
+    };
+    assert_eq!(world.refused(remove()).code, Code::OwnedBySource);
+    let late = world.stage(SHOP, vec![web("b")], Vec::new());
+    world.commit(
+        Vec::new(),
+        vec![ObjectKey::new(KIND, ns("default"), "shop")],
+    );
+    world.refused(late);
+    assert!(!world.state.sources.contains_key(SHOP));
+    assert!(world.state.is_orphan(&world.object(&api.key)));
+    world.done(remove());
+    world.commit(vec![web("a")], Vec::new());
+    assert!(!world.state.is_orphan(&world.object(&web("a").key)));
+    assert!(through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn with_a_source_that_says_so_goes_what_may_go_by_itself() {
+    let mut world = with_shop(json!({"onRemove": "delete"}));
+    let mut db = desired(&service("db"), spec("a", 1));
+    db.lifecycle.prune = PrunePolicy::Confirm;
+    accept(&mut world, SHOP, vec![web("a"), db.clone()]);
+    world.commit(
+        Vec::new(),
+        vec![ObjectKey::new(KIND, ns("default"), "shop")],
+    );
+    let left: Vec<&ObjectKey> = world.state.objects.keys().collect();
+    assert_eq!(left, [&db.key]);
+}
+
+#[test]
+fn no_more_sources_are_declared_than_are_followed() {
+    let mut world = with_shop(json!({}));
+    let many = (0..2 * MAX_SOURCES).map(|n| declaring(KIND, &format!("s{n}"), json!({})));
+    assert_eq!(
+        refusal(&mut world, SOURCE, many.collect()),
+        Code::TooMuchAtOnce
+    );
+}
+
+#[test]
+fn a_suspension_and_a_pin_stop_what_was_planned_before_them_until_they_end() {
+    let key = web("a").key;
+    for said in [
+        Order::Suspend(None),
+        Order::Suspend(Some(key)),
+        Order::Pin(revision(2)),
+    ] {
+        let mut world = with_shop(json!({}));
+        accept(&mut world, SHOP, vec![web("a")]);
+        let planned = world.stage(SHOP, vec![web("b")], Vec::new());
+        let lasts = Some(Millis(60_000));
+        world.done(Command::SetOverride(SetOverride {
+            lasts,
+            ..order(SHOP, said)
+        }));
+        world.state = through_snapshot(&world.state);
+        let told = world.refused(planned.clone()).message;
+        assert!(told.contains("it leaks"), "{told}");
+        world.wait(60_000);
+        world.done(planned);
+    }
+}
+
+#[test]
+fn an_operator_pins_what_was_applied_and_only_an_administrator_anything_else() {
+    let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    let wants =
+        |revision| Command::SetOverride(order(SHOP, Order::Pin(revision))).wants(&world.state);
+    let applied = world.applied(SHOP).unwrap();
+    assert_eq!(wants(applied), Some((Role::Operator, Place::Everywhere)));
+    assert_eq!(wants(revision(99)), Some((Role::Admin, Place::Everywhere)));
+}
+
+#[test]
+fn an_approval_lets_one_plan_through_once() {
+    let mut world = with_shop(json!({"approve": "manual"}));
+    accept(&mut world, SHOP, Vec::new());
+    assert_eq!(refusal(&mut world, SHOP, vec![web("a")]), Code::StalePlan);
+    let plan = Digest::of(b"plan");
+    world.done(Command::SetOverride(order(
+        SHOP,
+        Order::Approve(plan.clone()),
+    )));
+    let approved = |world: &mut World| match world.stage(SHOP, vec![web("a")], Vec::new()) {
+        Command::Accept(accept) => Command::Accept(Accept {
+            released: vec![plan.clone()],
+            ..accept
+        }),
+        _ => unreachable!(),
+    };
+    let first = approved(&mut world);
+    world.done(first);
+    let second = approved(&mut world);
+    world.refused(second);
+}
+
+#[test]
+fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
+    let mut world = with_shop(json!({}));
+    let environments = [
+        ("staging", json!({})),
+        ("prod", json!({"after": "staging"})),
+    ];
+    world.commit(
+        environments
+            .map(|(name, it)| declaring("Environment", name, it))
+            .into(),
+        Vec::new(),
+    );
+    let (staging, prod) = ("Environment/staging", "Environment/prod");
+    claim(&mut world, prod, &service("none"));
+    accept(&mut world, staging, vec![web("a")]);
+    let revision = world.applied(staging).unwrap();
+    let fate = |health| {
+        Command::RecordFate(RecordFate {
+            source: staging.to_owned(),
+            revision: revision.clone(),
+            health,
+            message: String::new(),
+        })
+    };
+    let soak = Some(Millis(1000));
+    let promote = Command::SetOverride(SetOverride {
+        soak,
+        ..order(prod, Order::Promote(revision.clone()))
+    });
+    for health in [Health::Healthy, Health::Progressing, Health::Healthy] {
+        world.done(fate(health));
+        world.wait(600);
+        assert_eq!(world.refused(promote.clone()).code, Code::OverrideRefused);
+    }
+    world.wait(600);
+    world.done(promote);
+    let healthy = world
+        .state
+        .history
+        .iter()
+        .filter(|it| it.outcome == Outcome::Healthy);
+    assert_eq!(healthy.count(), 1, "a task that is replaced makes no row");
+}
+
+#[test]
+fn what_its_owner_sets_in_an_ignored_field_is_no_drift_and_outlasts_commits() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    let scaled = |version| {
+        let mut web = web(version);
+        let (path, owner) = ("/spec/instances".to_owned(), "scaler-*".to_owned());
+        web.lifecycle.ignore = vec![Ignored { path, owner }];
+        web
+    };
+    let set = |world: &mut World, who, instances: u32| {
+        let path = "/spec/instances".to_owned();
+        let set = SetField {
+            object: key.clone(),
+            path,
+            value: json!(instances),
+        };
+        world.as_person(who, Command::SetField(set));
+        world.object(&key).sync()
+    };
+    world.commit(vec![scaled("a")], Vec::new());
+    assert_eq!(set(&mut world, "scaler-1", 5), Sync::Synced);
+    assert_eq!(set(&mut world, "bob", 9), Sync::OutOfSync);
+    world.commit(vec![scaled("b")], Vec::new());
+    assert_eq!(world.object(&key).spec.value(), spec("b", 5));
+    assert!(through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn the_history_is_bounded_in_rows_and_in_changes() {
+    let mut world = with_shop(json!({}));
+    for _ in 0..Happening::KEPT + 10 {
+        world.done(Command::SetOverride(order(SOURCE, Order::Pin(revision(1)))));
+    }
+    assert_eq!(world.state.history.len(), Happening::KEPT);
+    let many =
+        (0..2 * Happening::MAX_CHANGES).map(|n| declaring("Note", &format!("n{n}"), json!({})));
+    accept(&mut world, SHOP, many.collect());
+    let last = world.state.history.last().unwrap();
+    assert_eq!(
+        (last.changes.len(), last.more),
+        (Happening::MAX_CHANGES, 1000)
+    );
+}

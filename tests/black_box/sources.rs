@@ -1,0 +1,367 @@
+//! Declared sources: repositories elsewhere, what they may touch, and what people say over them.
+
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+
+use kelson_testkit::manifest::service;
+use kelson_testkit::processes::Signal;
+use kelson_testkit::{Dev, Look, TestRepo};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, DEADLINE, file, text};
+
+const SHOP: &str = "Source/shop";
+
+/// A cluster whose own repository declares another one as `shop`, with these fields. That is asked
+/// once an hour, so that nothing here comes by the clock.
+struct Two {
+    cluster: Cluster,
+    remote: TestRepo,
+}
+
+impl Two {
+    fn new(fields: &str) -> Two {
+        Two::on(Cluster::empty(), "", fields)
+    }
+
+    fn on(cluster: Cluster, git: &str, fields: &str) -> Two {
+        let remote = TestRepo::init().unwrap();
+        let url = format!("file://{}", remote.path().display());
+        let source = format!(
+            "apiVersion: kelson/v1\nkind: Source\nmetadata: {{name: shop}}\nspec: {{git: {{url: '{url}', interval: 1h{git}}}, {fields}}}\n"
+        );
+        cluster
+            .repo
+            .write(&file("keep"), service("keep").instances(0).yaml())
+            .unwrap();
+        cluster
+            .repo
+            .commit_file(&file("shop"), source, "follow shop")
+            .unwrap();
+        let two = Two { cluster, remote };
+        two.held("Unborn");
+        two
+    }
+
+    fn ok(&self, line: &str) -> String {
+        self.cluster
+            .dev
+            .cli()
+            .ok(&line.split(' ').collect::<Vec<_>>())
+            .unwrap()
+    }
+
+    /// Commits a version of `web` there, and has it fetched.
+    fn push(&self, version: &str) -> String {
+        let web = service("web").text(version).yaml();
+        let commit = self.remote.commit_file(&file("web"), web, version).unwrap();
+        self.ok("source fetch shop");
+        commit
+    }
+
+    fn until(&self, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
+        let look = |cli: &kelson_testkit::Cli| {
+            let status = cli.status()?;
+            let sources = status["sources"].as_array().into_iter().flatten();
+            let shop = sources
+                .into_iter()
+                .find(|it| it["name"] == SHOP)
+                .filter(|it| is_so(it));
+            Ok(shop
+                .cloned()
+                .map_or_else(|| Look::NotYet(status.to_string()), Look::Found))
+        };
+        self.cluster.dev.wait_for(what, DEADLINE, look).unwrap()
+    }
+
+    fn healthy(&self, revision: &str) {
+        self.until("it is healthy", |it| {
+            it["applied"] == revision && it["health"] == "Healthy"
+        });
+    }
+
+    fn held(&self, reason: &str) -> Value {
+        self.until(reason, |it| it["held"]["reason"] == reason)
+    }
+
+    fn owner_becomes(&self, owner: &str) {
+        let is_so = |status: &Value| {
+            let web = kelson_testkit::status::object(status, "web");
+            web.is_some_and(|it| it["source"] == owner && it["sync"] == "Synced")
+        };
+        self.cluster.dev.wait_until(owner, DEADLINE, is_so).unwrap();
+    }
+}
+
+#[test]
+fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls_it_takes_away() {
+    let mut two = Two::new("may: {namespaces: [default]}");
+    let first = two.push("one");
+    two.healthy(&first);
+    two.remote
+        .write(&file("thief"), service("thief").namespace("bank").yaml())
+        .unwrap();
+    let second = two.push("two");
+    let shop = two.until("it is refused", |it| {
+        it["applied"] == second && it["errors"][0].is_object()
+    });
+    assert!(
+        text(&shop, "/errors/0/message").contains("may not touch the namespace bank"),
+        "{shop}"
+    );
+    two.remote.remove(&file("thief")).unwrap();
+    let third = two.push("two");
+    two.healthy(&third);
+    let pids = two.cluster.pids("web");
+
+    two.remote.rewind(&first).unwrap();
+    two.ok("source fetch shop");
+    two.held("Behind");
+    two.push("rewritten");
+    two.held("ForcePush");
+    // A kernel that begins anew without the repository, and without its mirror, enforces.
+    std::fs::remove_dir_all(two.remote.path().join(".git")).unwrap();
+    two.cluster.dev.stop(Signal::KILL, DEADLINE).unwrap();
+    std::fs::remove_dir_all(two.cluster.dev.data_dir().join("kernel/sources")).unwrap();
+    two.cluster.dev.start().unwrap();
+    two.held("Unreachable");
+    assert_eq!(two.cluster.pids("web"), pids);
+    two.ok("set web update.minHealthyTime=1s");
+    two.until("it is put back", |_| {
+        two.ok("history web -o json").contains("\"restored\"")
+    });
+
+    two.cluster.repo.remove(&file("shop")).unwrap();
+    two.cluster.repo.commit("follow it no more").unwrap();
+    let is_left = |status: &Value| {
+        kelson_testkit::status::object(status, "web").is_some_and(|it| it["isOrphan"] == true)
+    };
+    two.cluster
+        .dev
+        .wait_until("web is left", DEADLINE, is_left)
+        .unwrap();
+    assert!(two.ok("drift orphans").contains(SHOP));
+    two.cluster.commit("web", &service("web").text("two"));
+    two.owner_becomes("dev");
+    assert_eq!(two.cluster.pids("web"), pids);
+}
+
+#[test]
+fn an_object_goes_from_one_source_to_another_without_a_restart_and_a_duplicate_freezes_nothing() {
+    let two = Two::new("");
+    two.cluster.commit("web", &service("web").text("one"));
+    two.owner_becomes("dev");
+    two.push("two");
+    two.until("it is wanted", |it| {
+        it["kept"][0]["reason"] == "OtherSource"
+    });
+    two.cluster.commit("web", &service("web").text("two"));
+    two.ok("wait web");
+    let pids = two.cluster.pids("web");
+    two.cluster.repo.remove(&file("web")).unwrap();
+    two.cluster.repo.commit("it is theirs").unwrap();
+    two.owner_becomes(SHOP);
+    assert_eq!(two.cluster.pids("web"), pids);
+    assert!(two.ok("history web").contains("transferred"));
+}
+
+#[test]
+fn one_commit_moves_hundreds_of_objects_between_two_sources_of_a_repository() {
+    let cluster = Cluster::empty();
+    let all = (0..250).map(|n| service(&format!("s{n}")).instances(0).yaml());
+    let repo = &cluster.repo;
+    repo.write("kelson/all.yaml", all.collect::<Vec<_>>().join("---\n"))
+        .unwrap();
+    repo.write(&file("keep"), service("keep").instances(0).yaml())
+        .unwrap();
+    repo.write("shop/own.yaml", service("own").instances(0).yaml())
+        .unwrap();
+    let first = repo.commit("first").unwrap();
+    let (cli, url) = (
+        cluster.dev.cli(),
+        format!("file://{}", repo.path().display()),
+    );
+    cli.ok(&[
+        "source",
+        "add",
+        "shop",
+        &url,
+        "--path",
+        "shop",
+        "--interval",
+        "1h",
+    ])
+    .unwrap();
+    let wait = |source, revision| {
+        cli.ok(&["wait", "--source", source, "--revision", revision])
+            .unwrap()
+    };
+    wait("shop", &first);
+    wait("dev", &first);
+    repo.rename("kelson/all.yaml", "shop/all.yaml").unwrap();
+    repo.commit("they are the shop's").unwrap();
+    let are_theirs = |status: &Value| {
+        let objects = kelson_testkit::status::objects(status).iter();
+        objects.filter(|it| it["source"] == SHOP).count() == 251
+    };
+    cluster
+        .dev
+        .wait_until("all have gone over", DEADLINE, are_theirs)
+        .unwrap();
+    let history = cli.ok(&["history", "--last", "0", "-o", "json"]).unwrap();
+    assert!(!history.contains("\"removed\""), "{history}");
+}
+
+#[test]
+fn a_rollback_is_a_pin_that_outlasts_commits_and_a_restart_and_a_suspension_leaves_a_hand_alone() {
+    let mut two = Two::new("");
+    let good = two.push("good");
+    two.healthy(&good);
+    two.healthy(&two.push("bad"));
+    assert!(two.ok("trace web").contains("kelson/web.yaml:1"));
+    two.ok("rollback --source shop --reason leaks");
+    two.healthy(&good);
+    let newest = two.push("mended");
+    two.cluster.dev.stop(Signal::KILL, DEADLINE).unwrap();
+    two.cluster.dev.start().unwrap();
+    let shop = two.until("it is told", |it| it["overrides"][0]["reason"] == "leaks");
+    assert_eq!(
+        (text(&shop, "/applied"), text(&shop, "/sync")),
+        (&*good, "OutOfSync")
+    );
+    assert_eq!(two.cluster.answers("web"), ["good"]);
+    two.ok("unpin --source shop");
+    two.healthy(&newest);
+
+    two.ok("suspend web --reason load");
+    two.ok("set web instances=2");
+    two.until("it is left", |it| it["kept"][0]["reason"] == "Suspended");
+    two.until("it is drift", |_| two.ok("drift").contains("open"));
+    let clone = kelson_testkit::Cli::new(
+        kelson_testkit::programs::kelson().unwrap(),
+        Some(two.cluster.dev.address().to_owned()),
+        two.remote.path(),
+    );
+    let patch = clone.ok(&["drift", "accept", "web"]).unwrap();
+    assert!(
+        patch.contains("-  instances: 1\n+  instances: 2\n"),
+        "{patch}"
+    );
+    two.ok("drift revert web");
+    two.ok("resume web");
+    two.until("it is as git says", |it| it["sync"] == "Synced");
+}
+
+#[test]
+fn a_plan_that_was_approved_on_its_branch_is_carried_out_after_a_squash_merge_and_no_other() {
+    let two = Two::new("approve: manual");
+    let first = two.push("one");
+    let held = two.held("Approval");
+    two.ok(text(&held, "/held/confirm").trim_start_matches("kelson "));
+    two.healthy(&first);
+    let (remote, folder) = (&two.remote, tempfile::tempdir().unwrap());
+    remote.switch_to_new("change").unwrap();
+    remote
+        .commit_file(&file("web"), service("web").text("two").yaml(), "two")
+        .unwrap();
+    let saved = folder.path().join("plan.json").display().to_string();
+    let comment = two.ok(&format!(
+        "plan {} --source shop --ref change --out {saved} -o markdown",
+        remote.path().display()
+    ));
+    assert!(
+        comment.contains("web.0"),
+        "placements are foretold: {comment}"
+    );
+    remote.git(&["switch", "main"]).unwrap();
+    two.ok(&format!("apply {saved}"));
+    let other = two.push("another");
+    two.until("it waits", |it| {
+        it["observed"] == other && it["held"]["reason"] == "Approval"
+    });
+    two.healthy(&two.push("two"));
+    let again = two.cluster.dev.cli().run(&["apply", &saved]).unwrap();
+    assert!(
+        again.code == Some(5) && again.stderr.contains("stale"),
+        "{again}"
+    );
+}
+
+#[test]
+fn what_waits_for_another_object_is_released_once_that_does_well_and_why_names_it() {
+    let two = Two::new("");
+    let web = service("web").lifecycle("dependsOn: [{kind: Service, name: db}]");
+    let db = |cpus| service("db").yaml().replace("cpus: 0.02", cpus);
+    two.remote.write(&file("web"), web.yaml()).unwrap();
+    two.remote
+        .commit_file(&file("db"), db("cpus: 9999"), "no room")
+        .unwrap();
+    two.ok("source fetch shop");
+    two.until("web waits", |it| {
+        it["kept"][0]["reason"] == "WaitsForOthers"
+    });
+    let why = two.cluster.dev.cli().run(&["why", "Service/web"]).unwrap();
+    assert!(why.stdout.contains("Service default/db"), "{why}");
+    let mended = two
+        .remote
+        .commit_file(&file("db"), db("cpus: 0.02"), "room")
+        .unwrap();
+    two.ok("source fetch shop");
+    two.healthy(&mended);
+    assert_eq!(two.cluster.pids("web").len(), 1);
+}
+
+#[test]
+fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
+    let keys = tempfile::tempdir().unwrap();
+    let key = keys.path().join("key").display().to_string();
+    let made = std::process::Command::new("ssh-keygen")
+        .args(["-q", "-t", "ed25519", "-N", "", "-f", &key])
+        .status();
+    if !made.is_ok_and(|it| it.success()) {
+        return eprintln!("skipped: there is no ssh-keygen");
+    }
+    let hooks = TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap()
+        .to_string();
+    let repo = TestRepo::init().unwrap();
+    let dev = Dev::builder()
+        .repo(repo.path())
+        .args(["--webhooks", &hooks])
+        .start()
+        .unwrap();
+    let credentials = dev.data_dir().join("kernel/credentials");
+    std::fs::create_dir_all(&credentials).unwrap();
+    std::fs::write(credentials.join("hook"), "a secret that is long enough").unwrap();
+    let signer = std::fs::read_to_string(format!("{key}.pub")).unwrap();
+    let verify = format!("verify: {{mode: strict, signers: ['{}']}}", signer.trim());
+    let two = Two::on(Cluster { repo, dev }, ", webhook: hook", &verify);
+    let ring = || {
+        let mut stream = TcpStream::connect(&hooks).unwrap();
+        let head = "X-Gitlab-Event: Push Hook\r\nX-Gitlab-Token: a secret that is long enough";
+        write!(stream, "POST /hooks/{SHOP} HTTP/1.1\r\nHost: h\r\n{head}\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{{}}").unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 20"), "{answer}");
+    };
+    two.remote
+        .commit_file(&file("web"), service("web").yaml(), "signed")
+        .unwrap();
+    let signing = [
+        "-c",
+        "gpg.format=ssh",
+        "-c",
+        &format!("user.signingKey={key}"),
+    ];
+    two.remote
+        .git(&[&signing[..], &["commit", "--amend", "--no-edit", "-S"]].concat())
+        .unwrap();
+    let signed = two.remote.head().unwrap();
+    ring();
+    two.healthy(&signed);
+    two.push("not signed");
+    let shop = two.held("Unverified");
+    assert_eq!(shop["applied"], signed);
+}
