@@ -10,7 +10,8 @@ use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
     Checker, FRAMEWORK, Kinds, Loaded, LoadedObject, ManifestFile, Outcome, ParseCache, Unreadable,
-    check_frameworks, check_namespaces, check_priorities, fault_at, load, rejected, resolve, tidy,
+    check_frameworks, check_namespaces, check_priorities, check_release, fault_at, load, rejected,
+    resolve, tidy,
 };
 
 use crate::side_by_side::side_by_side;
@@ -131,7 +132,7 @@ impl Loader {
         let pinned = self.pin(source, &mut loaded)?;
         let loaded = resolve(loaded, &mut self.cache, |path| pinned.get(path).cloned());
         let loaded = check_namespaces(check_frameworks(loaded, kinds));
-        let mut loaded = check_priorities(loaded, kinds);
+        let mut loaded = check_release(check_priorities(loaded, kinds));
         self.judge(&mut loaded, kinds);
         let files = pinned
             .into_iter()

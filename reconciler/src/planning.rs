@@ -61,6 +61,7 @@ pub fn plan_revision(
             released: if is_observed { &record.released } else { &[] },
             recently_pruned: record.pruned_within(prune_window, now),
             is_unread,
+            leaving: &[],
         },
     )
 }

@@ -1,5 +1,6 @@
 //! Diff: where what is differs from what git asks, field by field.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use kelson_model::drift::FieldDrift;
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::manifest::{Kinds, LoadedObject, Spans, pointer_join as join};
 use crate::observed::ObservedObject;
+use crate::stamp;
 
 /// One field that differs; at least one of the two values is there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,19 +51,41 @@ impl Difference {
     }
 }
 
+/// What git asks of an object that is there: its manifest, with the fields that it ignores as they
+/// were accepted, and with its stamp where it is a hook.
+pub fn as_kept<'a>(
+    desired: &'a DesiredObject,
+    observed: &ObservedObject,
+) -> Cow<'a, DesiredObject> {
+    let lifecycle = &desired.lifecycle;
+    let mut kept = Cow::Borrowed(desired);
+    if !lifecycle.ignore.is_empty() {
+        kept.to_mut().spec = lifecycle.keeping_ignored(&desired.spec, observed.accepted_spec());
+    }
+    if lifecycle.hook.is_some() {
+        stamp::keep(kept.to_mut(), observed);
+    }
+    kept
+}
+
 /// Compares what git asks of an object with what is: labels, lifecycle and specification. What was
 /// set by hand is brought into normal form first, as git's word is, so that another spelling is no
-/// difference. Equal objects give nothing.
+/// difference; nor is what [`as_kept`] keeps. Equal objects give nothing.
 pub fn diff(
     desired: &DesiredObject,
     observed: &ObservedObject,
     kinds: Option<&Kinds>,
 ) -> Vec<Difference> {
-    let live = match &observed.by_hand {
-        Some(_) if desired.spec != observed.spec => normal(observed, &observed.spec, kinds),
-        _ => observed.spec.clone(),
-    };
-    let is_same = desired.spec == live
+    let desired = as_kept(desired, observed);
+    let (mut wanted, mut live) = (desired.spec.clone(), observed.spec.clone());
+    if observed.by_hand.is_some() && wanted != live {
+        live = normal(observed, &live, kinds);
+        // An owner spells its field as it likes.
+        if !desired.lifecycle.ignore.is_empty() {
+            wanted = normal(observed, &wanted, kinds);
+        }
+    }
+    let is_same = wanted == live
         && desired.labels == observed.labels
         && desired.lifecycle == observed.lifecycle;
     if is_same {
@@ -70,7 +94,7 @@ pub fn diff(
     let mut found = Vec::new();
     compare(
         &Place::default(),
-        &content(&desired.labels, &desired.lifecycle, &desired.spec),
+        &content(&desired.labels, &desired.lifecycle, &wanted),
         &content(&observed.labels, &observed.lifecycle, &live),
         &mut found,
     );

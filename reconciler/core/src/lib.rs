@@ -13,5 +13,8 @@ pub mod diff;
 pub mod drift;
 pub mod manifest;
 pub mod observed;
+mod order;
 pub mod plan;
 pub mod render;
+mod stamp;
+pub mod window;

@@ -7,7 +7,7 @@ use kelson_model::source::Fault;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
-use crate::plan::{FieldChange, Plan, Step, StepKind};
+use crate::plan::{FieldChange, Plan, Step, StepKind, Why};
 
 /// Longest value that is written out, in characters.
 const MAX_VALUE: usize = 48;
@@ -63,11 +63,18 @@ pub struct Line {
     pub text: String,
 }
 
-/// The lines of a plan: the steps in their order, then what is left as it is, then what is held.
+/// The lines of a plan: the steps in their order, those of later wave by wave, then what is left as
+/// it is, then what is held.
 pub fn plan_lines(plan: &Plan, texts: &Texts) -> Vec<Line> {
     let mut lines = Vec::new();
     for step in &plan.steps {
         step_lines(step, texts, &mut lines);
+    }
+    for wave in plan.later.chunk_by(|one, next| one.wave == next.wave) {
+        lines.push(line(Mark::Kept, "then, in their turn:"));
+        for step in wave {
+            step_lines(step, texts, &mut lines);
+        }
     }
     for kept in &plan.report {
         lines.push(line(
@@ -86,15 +93,19 @@ pub fn plan_lines(plan: &Plan, texts: &Texts) -> Vec<Line> {
 
 /// One sentence about a plan: `1 to create, 2 to update, 3 unchanged`.
 pub fn summary(plan: &Plan) -> String {
-    let count = |kind| plan.steps.iter().filter(|step| step.kind == kind).count();
+    let count = |kind| plan.all_steps().filter(|step| step.kind == kind).count();
+    let runs = plan.all_steps().filter(|step| step.is_run()).count();
+    let left = (plan.report.iter()).filter(|line| line.why != Why::WaitsForOthers);
     let moved = count(StepKind::Move);
     let held = plan.steps.iter().filter(|step| step.held.is_some()).count();
     let parts: Vec<String> = [
         (count(StepKind::Create), "to create"),
-        (count(StepKind::Update), "to update"),
+        (count(StepKind::Update) - runs, "to update"),
+        (runs, "to run"),
         (count(StepKind::Delete) - held, "to delete"),
         (held, "to delete once confirmed"),
-        (plan.report.len(), "left as they are"),
+        (plan.later.len(), "of these later"),
+        (left.count(), "left as they are"),
         (plan.unchanged.saturating_sub(moved), "unchanged"),
         (moved, "moved in git"),
     ]
@@ -208,6 +219,10 @@ fn step_lines(step: &Step, texts: &Texts, lines: &mut Vec<Line>) {
             lines.push(line(Mark::Removed, &format!("{object}{place}{waits}")));
         }
         StepKind::Move => {}
+        StepKind::Update if step.is_run() => {
+            let text = format!("{object}{place}  runs: it is a hook");
+            lines.push(line(Mark::Changed, &text));
+        }
         StepKind::Update => {
             let undone = if step.is_drift {
                 "  undoes a change by hand"

@@ -10,12 +10,15 @@ use kelson_model::drift::{ByHand, DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::id::TaskId;
 use kelson_model::object::{DriftPolicy, ObjectKey};
 use kelson_model::principal::Principal;
+use kelson_model::quantity::Bytes;
+use kelson_model::spec::Spec;
 use kelson_model::task::{CheckState, Exit, StopReason, TaskState};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::drift::{Scan, Sight, scan};
 use kelson_reconciler_core::manifest::Loaded;
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::{Context, StepKind, plan};
+use proptest::prelude::*;
 use serde_json::{Value, json};
 use support::*;
 
@@ -501,4 +504,111 @@ fn what_git_asks_is_accepted_anew_where_the_kernel_does_not_know_it() {
     assert_eq!(steps(&world.observed), [StepKind::Move]);
     with_instances(world.live(), 4);
     assert_eq!(steps(&world.observed), [StepKind::Update]);
+}
+
+/// A Service whose memory is the scaler's.
+fn scaled(memory: u32, version: u32, drift: &str) -> Loaded {
+    let text = format!(
+        "apiVersion: kelson/v1\nkind: Service\nmetadata:\n  name: web\n  namespace: shop\n  lifecycle: {{drift: {drift}, ignore: [{{path: /spec/resources/memory, owner: scaler}}]}}\nspec:\n  resources: {{memory: {memory}Gi}}\n  run: {{command: v{version}}}\n"
+    );
+    load_commit(&[("web.yaml", text.as_bytes())])
+}
+
+impl World {
+    /// What the kernel makes of a field that its owner sets: git's word.
+    fn set_as_owner(&mut self, memory: &str) {
+        let with = |spec: &Spec| -> Spec {
+            let mut spec = spec.value();
+            spec["resources"]["memory"] = json!(memory);
+            spec.into()
+        };
+        let live = self.live();
+        live.spec = with(&live.spec);
+        if let Some(by_hand) = &mut live.by_hand {
+            let by_hand = Arc::make_mut(by_hand);
+            by_hand.accepted = with(&by_hand.accepted);
+        }
+        live.by_hand.take_if(|it| it.accepted == live.spec);
+    }
+
+    /// Plans, and accepts as the kernel does; whether each step only undid drift.
+    fn sync(&mut self) -> Vec<bool> {
+        let (loaded, kinds) = (self.loaded.clone().unwrap(), kinds());
+        let context = Context {
+            source: "dev",
+            kinds: Some(&kinds),
+            ..Context::default()
+        };
+        let plan = plan(&loaded, &self.observed, context);
+        for object in plan.to_stage(&loaded) {
+            let live = self.live();
+            let spec = (object.lifecycle).keeping_ignored(&object.spec, live.accepted_spec());
+            *live = ObservedObject {
+                spec,
+                ..accepted(object)
+            };
+        }
+        plan.steps.iter().map(|step| step.is_drift).collect()
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn over_any_history_just_what_others_than_owners_have_set_is_drift(
+        history in prop::collection::vec((0..6_u8, 1..4_u32), 1..16),
+    ) {
+        let mut world = World::new();
+        world.loaded = Some(scaled(1, 1, "enforce"));
+        world.observed = accepted_all(world.loaded.as_ref().unwrap());
+        // Memory in Gi and instances: what should be, and what is.
+        let (mut wanted, mut there) = ((1, 1), (1, 1));
+        for (id, (event, n)) in (1..).zip(history) {
+            match event {
+                0 => world.loaded = Some(scaled(n, n / 2, "enforce")),
+                1 => {
+                    world.set_as_owner(&format!("{}Mi", n * 1024));
+                    (wanted.0, there.0) = (n, n);
+                }
+                2 => {
+                    world.set("/resources/memory", json!(format!("{n}Gi")), "alice");
+                    there.0 = n;
+                }
+                3 => {
+                    world.scale_by_hand(n);
+                    there.1 = n;
+                }
+                4 => world.tasks.push(died_of(id, 11)),
+                _ => {
+                    world.sync();
+                    prop_assert!(world.sync().is_empty(), "a step without end");
+                    there = wanted;
+                }
+            }
+            let memory = world.live().spec.pointer("/resources/memory").unwrap();
+            let memory: Bytes = serde_json::from_value(memory).unwrap();
+            prop_assert_eq!(memory.0 >> 30, u64::from(there.0));
+            let open = world.scan().items.into_iter().filter(|it| it.state == DriftState::Open);
+            let found: Vec<String> = open.flat_map(|it| it.fields).map(|it| it.path).collect();
+            let expected = [
+                ("/spec/instances", wanted.1 != there.1),
+                ("/spec/resources/memory", wanted.0 != there.0),
+            ];
+            let expected = expected.iter().filter(|(_, differs)| *differs);
+            prop_assert_eq!(found, expected.map(|(path, _)| *path).collect::<Vec<_>>());
+        }
+    }
+}
+
+#[test]
+fn a_hand_beside_an_owner_is_drift_to_the_plan_too() {
+    for (policy, steps) in [("enforce", vec![true]), ("report", Vec::new())] {
+        let mut world = World::new();
+        world.loaded = Some(scaled(1, 1, policy));
+        world.observed = accepted_all(world.loaded.as_ref().unwrap());
+        world.set_as_owner("2048Mi");
+        world.scale_by_hand(5);
+        assert_eq!(world.sync(), steps, "{policy}");
+    }
 }

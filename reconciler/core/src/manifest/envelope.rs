@@ -43,25 +43,71 @@ pub(crate) fn envelope_schema() -> Value {
                         "additionalProperties": {"type": "string", "maxLength": 256},
                         "default": {},
                     },
-                    "lifecycle": {
-                        "description": "What happens to the object without a manifest, and after a change by hand.",
-                        "type": "object",
-                        "additionalProperties": false,
-                        "default": {},
-                        "properties": {
-                            "prune": {
-                                "description": "What happens when no manifest wants the object any more: it goes, it goes once a person has confirmed, or it stays.",
-                                "type": "string", "enum": ["auto", "confirm", "never"], "default": "auto",
-                            },
-                            "drift": {
-                                "description": "What happens when the object is changed by hand: it is undone, or reported.",
-                                "type": "string", "enum": ["enforce", "report"], "default": "enforce",
-                            },
-                        },
-                    },
+                    "lifecycle": lifecycle_schema(),
                 },
             },
             "spec": {"description": "What is asked for.", "type": "object"},
+        },
+    })
+}
+
+fn lifecycle_schema() -> Value {
+    let dependency = json!({
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["kind", "name"],
+        "properties": {
+            "kind": {"description": "Its kind.", "type": "string", "maxLength": 63, "pattern": "^[A-Z][A-Za-z0-9]*$"},
+            "name": {"description": "Its name.", "type": "string", "format": "name"},
+            "namespace": {"description": "Its namespace, where that is another one.", "type": "string", "format": "namespace"},
+            "until": {
+                "description": "What is waited for: that it is healthy with what git asks of it, or only that the kernel has that.",
+                "type": "string", "enum": ["healthy", "accepted"], "default": "healthy",
+            },
+        },
+    });
+    let ignored = json!({
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["path", "owner"],
+        "properties": {
+            "path": {"description": "The field, as a JSON pointer: /spec/instances.", "type": "string", "maxLength": 256},
+            "owner": {
+                "description": "Who sets it; a * at the end stands for anything. What others set there is drift.",
+                "type": "string", "minLength": 1, "maxLength": 128,
+            },
+        },
+    });
+    json!({
+        "description": "When the object is changed, and what happens to it without a manifest and after a change by hand.",
+        "type": "object",
+        "additionalProperties": false,
+        "default": {},
+        "properties": {
+            "prune": {
+                "description": "What happens when no manifest wants the object any more: it goes, it goes once a person has confirmed, or it stays.",
+                "type": "string", "enum": ["auto", "confirm", "never"], "default": "auto",
+            },
+            "drift": {
+                "description": "What happens when the object is changed by hand: it is undone, or reported.",
+                "type": "string", "enum": ["enforce", "report"], "default": "enforce",
+            },
+            "wave": {
+                "description": "Its changes wait until the objects of lower waves of its source are healthy; it is removed before them. Without one it is in wave 0.",
+                "type": "integer", "minimum": -1000, "maximum": 1000,
+            },
+            "dependsOn": {
+                "description": "Objects, of any source, that its changes wait for; it is removed before them.",
+                "type": "array", "maxItems": 32, "items": dependency,
+            },
+            "hook": {
+                "description": "Of a Job: it runs whenever its source changes: before its wave, after all waves, or when something has failed.",
+                "type": "string", "enum": ["before", "after", "onFailure"],
+            },
+            "ignore": {
+                "description": "Fields that git sets once, and somebody else from then on.",
+                "type": "array", "maxItems": 16, "items": ignored,
+            },
         },
     })
 }

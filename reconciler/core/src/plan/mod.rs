@@ -9,7 +9,9 @@
 mod holds;
 mod make;
 mod prune;
+mod release;
 mod shape;
 
 pub use make::plan;
+pub use release::{Stamps, release};
 pub use shape::{Context, FieldChange, Plan, ReportLine, Step, StepKind, Why, is_ours};

@@ -7,6 +7,7 @@ use kelson_model::source::{Held, Release};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::release::Stamps;
 use crate::manifest::{Kinds, Loaded};
 use crate::observed::ObservedObject;
 
@@ -30,6 +31,8 @@ pub struct Context<'a> {
     pub recently_pruned: usize,
     /// Whether it is only carried out: nobody reads the fields of what is new, which are left out.
     pub is_unread: bool,
+    /// The objects that are removed, and whose tasks are still ending.
+    pub leaving: &'a [ObservedObject],
 }
 
 /// The kinds of steps.
@@ -94,6 +97,13 @@ pub struct Step {
     pub held: Option<HoldReason>,
 }
 
+impl Step {
+    /// Whether it only runs a hook, whose manifest has not changed.
+    pub fn is_run(&self) -> bool {
+        self.kind == StepKind::Update && self.fields.is_empty()
+    }
+}
+
 /// Why an object is left as it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Why {
@@ -115,6 +125,8 @@ pub enum Why {
     RolledBack,
     /// A framework that no manifest wants is in force as long as it has objects.
     InUse,
+    /// Its step is among [`Plan::later`]: others have to do well, or to go, first.
+    WaitsForOthers,
 }
 
 impl Why {
@@ -130,6 +142,7 @@ impl Why {
             Self::OtherSource => KeptReason::OtherSource,
             Self::RolledBack => KeptReason::RolledBack,
             Self::InUse => KeptReason::InUse,
+            Self::WaitsForOthers => KeptReason::WaitsForOthers,
         }
     }
 }
@@ -152,6 +165,13 @@ pub struct ReportLine {
 pub struct Plan {
     /// In order. Deletions that are held are among them, and say so.
     pub steps: Vec<Step>,
+    /// The steps whose turn has not come, in the order in which it is likely to. Each has a line in
+    /// `report`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub later: Vec<Step>,
+    /// What is staged for hooks. It names the revision, and is no part of a plan that is saved.
+    #[serde(skip)]
+    pub stamps: Stamps,
     /// What is left as it is, ordered by object.
     pub report: Vec<ReportLine>,
     /// The first of `holds`.
@@ -171,22 +191,29 @@ pub struct Plan {
 impl Plan {
     /// Whether there is nothing to carry out; deletions that are held wait.
     pub fn is_empty(&self) -> bool {
-        self.steps.iter().all(|step| step.held.is_some())
+        self.steps.iter().all(|step| step.held.is_some()) && self.stamps.voided.is_empty()
     }
 
-    /// Whether the revision asks for a change of what is wished, held or not, rather than only of
-    /// where it is written.
+    /// Whether the revision asks for a change of what is wished, now or later, held or not, rather
+    /// than only of where it is written.
     pub fn has_changes(&self) -> bool {
-        self.steps.iter().any(|step| step.kind != StepKind::Move)
+        self.all_steps().any(|step| step.kind != StepKind::Move)
     }
 
-    /// The objects to stage, in order: what is new, changed or moved.
+    /// The steps of now, then those of later.
+    pub fn all_steps(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter().chain(&self.later)
+    }
+
+    /// The objects to stage, in order: what is new, changed or moved, and hooks with their stamps.
     pub fn to_stage<'a>(&'a self, loaded: &'a Loaded) -> impl Iterator<Item = &'a DesiredObject> {
         self.steps
             .iter()
             .filter(|step| step.kind != StepKind::Delete)
             .filter_map(|step| loaded.object(&step.object))
             .map(|object| &object.desired)
+            .map(|object| self.stamps.of_steps.get(&object.key).unwrap_or(object))
+            .chain(&self.stamps.voided)
     }
 
     /// The objects to prune, in order, without those that are held.

@@ -1,0 +1,133 @@
+//! Why a step waits, in one sentence: link by link, down to the object that is the cause.
+
+use kelson_model::object::Health;
+
+use super::members::{Member, Members, State};
+use super::waits::{Link, Wait, Waits};
+use crate::order::{Part, Rank, depths};
+
+/// Of a longer chain this many links are named, and the cause.
+const MAX_LINKS: usize = 8;
+
+/// The chains of all members.
+pub(super) struct Chains<'a> {
+    members: &'a Members<'a>,
+    waits: &'a Waits,
+    /// For each member, where its chain ends and how many links it has; absent: it does not end.
+    ends: Vec<Option<(usize, usize)>>,
+}
+
+impl<'a> Chains<'a> {
+    pub(super) fn new(members: &'a Members<'a>, waits: &'a Waits) -> Self {
+        let edges = members
+            .iter()
+            .map(|(at, _)| Vec::from_iter(next(waits, at)));
+        let lengths = depths(&edges.collect::<Vec<_>>());
+        let known = lengths.iter().enumerate();
+        let known = known.filter_map(|(at, length)| Some(((*length)?, at)));
+        let mut shortest_first: Vec<(usize, usize)> = known.collect();
+        shortest_first.sort_unstable();
+        let mut ends: Vec<Option<(usize, usize)>> = vec![None; lengths.len()];
+        for (length, at) in shortest_first {
+            let further = next(waits, at).and_then(|next| *ends.get(next)?);
+            if let Some(end) = ends.get_mut(at) {
+                *end = Some((further.map_or(at, |(cause, _)| cause), length));
+            }
+        }
+        Self {
+            members,
+            waits,
+            ends,
+        }
+    }
+
+    /// The sentence of a member that waits.
+    pub(super) fn tell(&self, at: usize) -> String {
+        let chain = std::iter::successors(Some(at), |at| next(self.waits, *at));
+        let Some((cause, length)) = self.ends.get(at).copied().flatten() else {
+            let links = chain.take(MAX_LINKS).filter_map(|at| self.clause(at));
+            let links: Vec<String> = links.collect();
+            return format!("{}, and so on in a circle", links.join(", which "));
+        };
+        let links = chain.take(length.min(MAX_LINKS));
+        let mut clauses: Vec<String> = links.filter_map(|at| self.clause(at)).collect();
+        if let Some(member) = self.members.get(cause).filter(|_| length > MAX_LINKS) {
+            clauses.push(match length - MAX_LINKS - 1 {
+                0 => format!("waits for {}", member.key),
+                more => format!("waits through {more} more for {}", member.key),
+            });
+        }
+        clauses.extend(self.clause(cause));
+        clauses.join(", which ") + &self.way_out(at, cause).unwrap_or_default()
+    }
+
+    /// What is said of a member behind its name.
+    fn clause(&self, at: usize) -> Option<String> {
+        let member = self.members.get(at)?;
+        Some(match self.waits.of(at) {
+            Some(Wait::For(on, link)) => {
+                let other = self.members.get(on)?;
+                let why = match (link, other.rank) {
+                    (Link::Needs, _) => "dependsOn".to_owned(),
+                    (Link::UsedBy, _) => "depends on it".to_owned(),
+                    (Link::Order, Some(rank)) => rank.to_string(),
+                    (Link::Order, None) => format!("wave {}", other.accepted_wave()),
+                };
+                match member.state.is_going() {
+                    true => format!("is to go, and waits for {} ({why})", other.key),
+                    false => format!("waits for {} ({why})", other.key),
+                }
+            }
+            Some(Wait::NeededBy(by)) => {
+                let by = &self.members.get(by)?.key;
+                format!("is to go, and stays as long as {by} depends on it")
+            }
+            Some(Wait::OwnRun) => "is still running for an earlier revision".to_owned(),
+            Some(Wait::Failure) => "runs only after a failure".to_owned(),
+            None => standing(member),
+        })
+    }
+
+    /// What a person can do where the cause does not end by itself, and that is not plain.
+    fn way_out(&self, at: usize, cause: usize) -> Option<String> {
+        let (member, end) = (self.members.get(at)?, self.members.get(cause)?);
+        let job = || format!("{} -n {}", end.key.name, end.key.namespace);
+        if self.waits.of(cause) == Some(Wait::OwnRun) {
+            return Some(format!("; `kelson jobs cancel {}` ends that", job()));
+        }
+        let is_by_wave = matches!(self.waits.of(at), Some(Wait::For(_, Link::Order)))
+            && matches!(member.rank, Some(Rank::Wave(_, Part::Objects)));
+        match end.rank.filter(|_| end.state.has_failed())? {
+            Rank::Wave(wave, Part::Objects) => {
+                is_by_wave.then(|| format!("; with `wave: {wave}` a fix does not wait for that"))
+            }
+            Rank::Wave(_, Part::Hooks) | Rank::After(_) | Rank::OnFailure => {
+                Some(format!("; `kelson jobs run {}` tries it again", job()))
+            }
+        }
+    }
+}
+
+fn next(waits: &Waits, at: usize) -> Option<usize> {
+    match waits.of(at)? {
+        Wait::For(on, _) => Some(on),
+        Wait::NeededBy(_) | Wait::OwnRun | Wait::Failure => None,
+    }
+}
+
+/// How a member does that waits for nobody.
+fn standing(member: &Member<'_>) -> String {
+    match member.state {
+        State::Is(Health::Unknown) => "has not said how it does".to_owned(),
+        State::Is(health) => format!("is {health}"),
+        State::Changes => "is applied first".to_owned(),
+        State::Runs => "runs first".to_owned(),
+        State::Goes => "is removed first".to_owned(),
+        State::Held => "is removed once a person confirms".to_owned(),
+        State::Ends => "is removed, and has tasks that are still ending".to_owned(),
+        State::RolledBack => "has failed and was rolled back".to_owned(),
+        State::BadFile => "is in a file with a fault".to_owned(),
+        State::Left(why) => format!("is left as it is: {why}"),
+        State::Missing => "is not there".to_owned(),
+    }
+}

@@ -1,0 +1,163 @@
+//! Hooks: a hook is due while its stamp names something else than what its source asks for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kelson_model::id::{Digest, Digester};
+use kelson_model::lifecycle::Lifecycle;
+use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
+use kelson_model::spec::Spec;
+
+use super::members::{is_change, is_in_bad_file, is_left};
+use crate::diff::as_kept;
+use crate::manifest::Loaded;
+use crate::observed::ObservedObject;
+use crate::plan::shape::{Context, Plan, Step, StepKind, Why, is_ours};
+use crate::stamp;
+
+/// The hooks of a plan as they are staged.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Stamps {
+    /// What is staged for a step in place of its manifest.
+    pub(in crate::plan) of_steps: BTreeMap<ObjectKey, DesiredObject>,
+    /// Hooks that are due and do not run yet. Their stamps are taken off, so that they are still
+    /// due should the source go back to what they last ran for.
+    pub(in crate::plan) voided: Vec<DesiredObject>,
+}
+
+/// The hooks that are due, and for what.
+pub(super) struct Due<'a> {
+    content: Digest,
+    hooks: BTreeSet<&'a ObjectKey>,
+}
+
+/// Gives every hook that is due a step that changes it; `None`: the source has no hooks.
+pub(super) fn add_steps<'a>(
+    plan: &mut Plan,
+    loaded: &'a Loaded,
+    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    context: Context<'_>,
+) -> Option<Due<'a>> {
+    hooks(loaded).next()?;
+    let content = content(loaded, observed, context.source);
+    let steps = std::mem::take(&mut plan.steps).into_iter();
+    let mut steps: BTreeMap<ObjectKey, Step> = steps.map(|it| (it.object.clone(), it)).collect();
+    let is_not_ours = |why| is_left(why) || why == Why::OtherSource;
+    let left = plan.report.iter().filter(|line| is_not_ours(line.why));
+    let left: BTreeSet<&ObjectKey> = left.map(|line| &line.object).collect();
+    let mut due = BTreeSet::new();
+    for hook in hooks(loaded).filter(|hook| !left.contains(&hook.key)) {
+        let key = &hook.key;
+        let has_run = (observed.get(key)).is_some_and(|live| stamp::is_for(live, &content));
+        let is_changed = steps.get(key).is_some_and(is_change);
+        if has_run && !is_changed {
+            continue;
+        }
+        due.insert(key);
+        if !is_changed {
+            let before = steps.insert(key.clone(), run(hook));
+            let was_counted = before.is_none_or(|step| step.kind == StepKind::Move);
+            plan.unchanged = plan.unchanged.saturating_sub(usize::from(was_counted));
+        }
+    }
+    plan.steps = steps.into_values().collect();
+    plan.steps.sort_by_key(|step| (step.wave, step.kind));
+    Some(Due {
+        content,
+        hooks: due,
+    })
+}
+
+/// Says how the hooks of a plan are staged, once it is known whose turn it is.
+pub(super) fn stamp(
+    plan: &mut Plan,
+    due: Option<&Due<'_>>,
+    loaded: &Loaded,
+    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    context: Context<'_>,
+) {
+    let Some(due) = due else {
+        return;
+    };
+    let now: BTreeSet<&ObjectKey> = plan.steps.iter().map(|step| &step.object).collect();
+    for hook in hooks(loaded) {
+        let live = observed.get(&hook.key);
+        let staged = match (now.contains(&hook.key), due.hooks.contains(&hook.key), live) {
+            (true, false, Some(live)) => as_kept(hook, live).into_owned(),
+            (true, ..) => {
+                let mut hook = hook.clone();
+                stamp::renew(&mut hook, live, &due.content, context.revision);
+                hook
+            }
+            (false, is_due, live) => {
+                let waiting = live.filter(|live| is_due && is_ours(live, context.source));
+                plan.stamps.voided.extend(waiting.and_then(stamp::voided));
+                continue;
+            }
+        };
+        plan.stamps.of_steps.insert(hook.key.clone(), staged);
+    }
+}
+
+fn hooks(loaded: &Loaded) -> impl Iterator<Item = &DesiredObject> {
+    let all = loaded.objects.iter().map(|object| &object.desired);
+    all.filter(|object| object.lifecycle.hook.is_some())
+}
+
+/// The step of a hook whose manifest has not changed.
+fn run(hook: &DesiredObject) -> Step {
+    Step {
+        wave: 1,
+        kind: StepKind::Update,
+        object: hook.key.clone(),
+        fields: Vec::new(),
+        origin: Some(hook.origin.clone()),
+        is_drift: false,
+        held: None,
+    }
+}
+
+/// Names what is in force once the revision is released, hooks aside. What a fault keeps as it is
+/// counts as it is, so that neither a typo nor its repair runs a hook.
+fn content(
+    loaded: &Loaded,
+    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    source: &str,
+) -> Digest {
+    let waiting: BTreeSet<&ObjectKey> = loaded.waiting.iter().map(|it| &it.key).collect();
+    let is_kept = |live: &&ObservedObject| {
+        let would_go = live.lifecycle.prune != PrunePolicy::Never;
+        let is_by_fault = !loaded.faults.is_empty() && (would_go || is_in_bad_file(live, loaded));
+        is_ours(live, source) && (is_by_fault || waiting.contains(&live.key))
+    };
+    let kept = observed.values().filter(is_kept);
+    let kept = kept.map(|it| (&it.key, (&it.labels, &it.lifecycle, it.accepted_spec())));
+    let wanted = loaded.objects.iter().map(|object| &object.desired);
+    let wanted = wanted.map(|it| (&it.key, (&it.labels, &it.lifecycle, &it.spec)));
+    let mut all: BTreeMap<_, _> = wanted.collect();
+    for (key, object) in kept {
+        all.entry(key).or_insert(object);
+    }
+    let mut digester = Digester::default();
+    for (key, (labels, lifecycle, spec)) in all {
+        if lifecycle.hook.is_some() {
+            continue;
+        }
+        digester.update(&serde_json::to_vec(&(key, labels)).unwrap_or_default());
+        digester.update(without_ignored(spec, lifecycle).text().as_bytes());
+    }
+    digester.finish()
+}
+
+fn without_ignored(spec: &Spec, lifecycle: &Lifecycle) -> Spec {
+    if lifecycle.ignore.is_empty() {
+        return spec.clone();
+    }
+    let mut spec = spec.value();
+    for ignored in &lifecycle.ignore {
+        let pointer = ignored.path.strip_prefix("/spec");
+        if let Some(value) = pointer.and_then(|pointer| spec.pointer_mut(pointer)) {
+            value.take();
+        }
+    }
+    spec.into()
+}

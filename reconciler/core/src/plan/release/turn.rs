@@ -1,0 +1,76 @@
+//! Taking a plan apart: the steps whose turn it is, and those that come later.
+
+use std::collections::BTreeMap;
+
+use kelson_model::object::ObjectKey;
+
+use super::chain::Chains;
+use super::members::Members;
+use super::waits::{Wait, Waits};
+use super::{confirmation, hooks};
+use crate::manifest::Loaded;
+use crate::observed::ObservedObject;
+use crate::order::is_ordered;
+use crate::plan::shape::{Context, Plan, Why, is_ours, line};
+
+/// Leaves in a plan the steps whose turn it is. The others move to [`Plan::later`], each with a
+/// line in the report, and hooks that are due get steps. It is called once, with what the plan was
+/// made of.
+pub fn release(
+    mut plan: Plan,
+    loaded: &Loaded,
+    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    context: Context<'_>,
+) -> Plan {
+    // The last objects of an ordered removal may say nothing about order.
+    confirmation::go_on(&mut plan, context);
+    let mut there = observed.values().chain(context.leaving);
+    let mut wanted = loaded.objects.iter();
+    if !wanted.any(|object| is_ordered(&object.desired.lifecycle))
+        && !there.any(|live| is_ordered(&live.lifecycle) && is_ours(live, context.source))
+    {
+        return plan;
+    }
+    let due = hooks::add_steps(&mut plan, loaded, observed, context);
+    if plan.has_changes() {
+        put_off(&mut plan, loaded, observed, context);
+    }
+    hooks::stamp(&mut plan, due.as_ref(), loaded, observed, context);
+    confirmation::keep_for_later(&mut plan, context);
+    plan
+}
+
+fn put_off(
+    plan: &mut Plan,
+    loaded: &Loaded,
+    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    context: Context<'_>,
+) {
+    let steps = std::mem::take(&mut plan.steps);
+    let mut wave = steps.iter().map(|step| step.wave).max().unwrap_or(0);
+    let members = Members::new(&steps, &plan.report, loaded, observed, context);
+    let waits = Waits::new(&members);
+    let chains = Chains::new(&members, &waits);
+    let mut later = Vec::new();
+    let mut lines = Vec::new();
+    for step in steps {
+        let at = members.find(&step.object);
+        match at.and_then(|at| Some((at, waits.of(at)?))) {
+            None => plan.steps.push(step),
+            Some((_, Wait::Failure)) => plan.unchanged += 1,
+            Some((at, Wait::For(..) | Wait::NeededBy(_) | Wait::OwnRun)) => {
+                lines.push(line(&step.object, Why::WaitsForOthers, chains.tell(at)));
+                later.push((waits.turn(at), step));
+            }
+        }
+    }
+    later.sort_by_key(|(turn, _)| *turn);
+    let mut last = None;
+    for (turn, mut step) in later {
+        wave = wave.saturating_add(u32::from(last.replace(turn) != Some(turn)));
+        step.wave = wave;
+        plan.later.push(step);
+    }
+    plan.report.extend(lines);
+    plan.report.sort();
+}

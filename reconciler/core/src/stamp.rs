@@ -1,0 +1,67 @@
+//! The stamp of a hook: what the reconciler adds to its Job, and no manifest has.
+//!
+//! A label says for what the hook has run. Two variables make the run: a Job runs again when its
+//! task changes, and not when a label does.
+
+use kelson_model::id::{Digest, Revision};
+use kelson_model::object::DesiredObject;
+use serde_json::{Map, Value};
+
+use crate::observed::ObservedObject;
+
+/// The label that names what the source asked for when the hook last ran; absent: it is due.
+const RAN_FOR: &str = "kelson/ran-for";
+/// The variable with the revision that began the run.
+const REVISION: &str = "KELSON_REVISION";
+/// The variable with a number that grows with each run, so that one revision can begin two.
+const RELEASE: &str = "KELSON_RELEASE";
+
+/// Whether a hook has run, or runs, for this content of its source.
+pub(crate) fn is_for(live: &ObservedObject, content: &Digest) -> bool {
+    live.labels.get(RAN_FOR).map(String::as_str) == Some(content.hex())
+}
+
+/// Gives a hook the stamp that it has in the kernel: accepted so, it does not run again.
+pub(crate) fn keep(hook: &mut DesiredObject, live: &ObservedObject) {
+    match live.labels.get(RAN_FOR) {
+        Some(content) => hook.labels.insert(RAN_FOR.to_owned(), content.clone()),
+        None => hook.labels.remove(RAN_FOR),
+    };
+    let accepted = live.accepted_spec();
+    let kept = |name| Some((name, accepted.pointer(&format!("/run/env/{name}"))?));
+    set_variables(hook, [REVISION, RELEASE].into_iter().filter_map(kept));
+}
+
+/// Gives a hook a new stamp: accepted so, it runs.
+pub(crate) fn renew(
+    hook: &mut DesiredObject,
+    live: Option<&ObservedObject>,
+    content: &Digest,
+    revision: Option<&Revision>,
+) {
+    let content = content.hex().to_owned();
+    hook.labels.insert(RAN_FOR.to_owned(), content);
+    let revision = revision.map(ToString::to_string).unwrap_or_default();
+    let release = live.map_or(0, |live| live.generation).saturating_add(1);
+    let variables = [(REVISION, revision), (RELEASE, release.to_string())];
+    set_variables(hook, variables.map(|(name, text)| (name, text.into())));
+}
+
+/// The hook as it was accepted, marked as due without running; `None`: it is marked so.
+pub(crate) fn voided(live: &ObservedObject) -> Option<DesiredObject> {
+    let mut hook = live.as_accepted();
+    hook.labels.remove(RAN_FOR).map(|_| hook)
+}
+
+fn set_variables<'a>(hook: &mut DesiredObject, all: impl IntoIterator<Item = (&'a str, Value)>) {
+    let mut spec = hook.spec.value();
+    let Some(run) = spec.get_mut("run").and_then(Value::as_object_mut) else {
+        return;
+    };
+    for (name, value) in all {
+        if let Value::Object(env) = run.entry("env").or_insert_with(|| Map::new().into()) {
+            env.insert(name.to_owned(), value);
+        }
+    }
+    hook.spec = spec.into();
+}

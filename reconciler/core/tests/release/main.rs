@@ -1,0 +1,11 @@
+//! Release: waves, `dependsOn`, hooks and windows, against a kernel of a few lines.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+mod checks;
+mod hooks;
+mod order;
+mod removal;
+#[path = "../support/mod.rs"]
+mod support;
+mod windows;
+mod world;

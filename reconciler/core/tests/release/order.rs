@@ -1,0 +1,279 @@
+//! Waves and `dependsOn`.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::object::{Health, Sync};
+use kelson_reconciler_core::manifest::{Loaded, check_release};
+use kelson_reconciler_core::plan::Plan;
+use kelson_reconciler_core::render::{Texts, summary};
+use proptest::prelude::*;
+use serde_json::json;
+
+use crate::support::plans::told;
+use crate::support::set_by_hand;
+use crate::world::*;
+
+#[test]
+fn a_wave_begins_when_all_below_it_are_healthy() {
+    let mut world = World::default();
+    world.commit(&[("db", "wave: -1", 1), ("api", "", 1), ("web", "wave: 5", 1)]);
+    assert_eq!(world.pass(), ["db"]);
+    assert!(world.plan().is_empty());
+    assert_eq!(world.plan().sync(&world.loaded), Sync::OutOfSync);
+    assert_eq!(world.finish(), ["api", "web"]);
+    assert_eq!(world.plan().sync(&world.loaded), Sync::Synced);
+}
+
+#[test]
+fn a_plan_shows_what_comes_later_in_its_order() {
+    let needs = on("db");
+    let all = |v| [("db", "", v), ("api", &*needs, v), ("web", "wave: 1", v)];
+    let mut world = World::of(&all(1));
+    world.commit(&all(2));
+    let plan = world.plan();
+    let change =
+        |name| format!("~ Service default/{name}  spec.run.command v1 → v2  ({name}.yaml:7)");
+    let then = "= then, in their turn:".to_owned();
+    let lines = [
+        change("db"),
+        then.clone(),
+        change("api"),
+        then,
+        change("web"),
+    ];
+    assert_eq!(told(&plan, &Texts::new())[..5], lines);
+    assert_eq!(summary(&plan), "3 to update, 2 of these later");
+    let saved = serde_json::to_string(&plan).unwrap();
+    assert_eq!(serde_json::from_str::<Plan>(&saved).unwrap(), plan);
+}
+
+#[test]
+fn the_whole_chain_is_told_down_to_its_cause() {
+    let needs = on("db");
+    let mut world = World::default();
+    world.commit(&[
+        ("db", "wave: -1", 1),
+        ("api", &needs, 1),
+        ("web", "wave: 1", 1),
+    ]);
+    world.pass();
+    world.live("db").health = Health::Degraded;
+    assert_eq!(
+        world.why("web"),
+        "waits for Service default/api (wave 0), which waits for Service default/db (dependsOn), \
+         which is Degraded; with `wave: -1` a fix does not wait for that"
+    );
+}
+
+#[test]
+fn a_commit_that_changes_nothing_releases_nothing_and_a_fix_may_take_the_sick_wave() {
+    let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
+    world.live("db").health = Health::Degraded;
+    for _ in 0..2 {
+        world.commit(&[("db", "", 1), ("web", "wave: 1", 2)]);
+        assert_eq!(world.finish(), NOTHING);
+    }
+    world.commit(&[("db", "", 1), ("web", "wave: 0", 2)]);
+    assert_eq!(world.finish(), ["web"]);
+}
+
+#[test]
+fn the_newest_revision_takes_the_place_of_one_that_never_becomes_healthy() {
+    let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
+    world.commit(&[("db", "", 2), ("web", "wave: 1", 2)]);
+    assert_eq!(world.pass(), ["db"]);
+    world.commit(&[("db", "", 3), ("web", "wave: 1", 3)]);
+    assert_eq!(world.pass(), ["db"]);
+    assert_eq!(world.finish(), ["web"]);
+}
+
+#[test]
+fn what_was_rolled_back_or_has_a_fault_is_not_healthy_whatever_its_tasks_do() {
+    let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
+    world.commit(&[("db", "nonsense", 1), ("web", "wave: 1", 2)]);
+    assert!(world.why("web").contains("db.yaml has a fault"));
+    world.commit(&[("db", "", 1), ("web", "wave: 1", 2)]);
+    world.live("db").quarantined = true;
+    assert!(world.why("web").contains("was rolled back"));
+    assert_eq!(world.finish(), NOTHING);
+}
+
+#[test]
+fn an_object_of_another_source_is_waited_for_by_name_and_never_by_wave() {
+    let mut world = World::default();
+    world.commit(&[("web", &on("db"), 1), ("late", "wave: 1", 1)]);
+    assert!(
+        world
+            .why("web")
+            .ends_with("(dependsOn), which is not there")
+    );
+    let mut other = World::of(&[("db", "wave: 9", 1), ("sick", "wave: -9", 1)]);
+    other.live("sick").health = Health::Degraded;
+    for (key, mut live) in other.observed {
+        live.source = Some("Source/data".to_owned());
+        world.observed.insert(key, live);
+    }
+    assert_eq!(world.finish(), ["web", "late"]);
+}
+
+#[test]
+fn until_accepted_does_not_wait_for_health() {
+    let mut world = World::default();
+    let needs = "dependsOn: [{kind: Service, name: db, until: accepted}]";
+    world.commit(&[("db", "", 1), ("web", needs, 1)]);
+    assert_eq!([world.pass(), world.pass()], [["db"], ["web"]]);
+}
+
+#[test]
+fn drift_is_undone_and_a_move_recorded_while_a_lower_wave_is_sick() {
+    let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1), ("ui", "wave: 1", 1)]);
+    world.live("db").health = Health::Degraded;
+    set_by_hand(world.live("web"), "/instances", json!(7), "alice");
+    world.live("ui").origin = None;
+    let plan = world.plan();
+    assert_eq!((plan.steps.len(), plan.later.len()), (2, 0));
+}
+
+/// Each depends on the next, and the last on this one.
+fn chain(length: usize, last: usize) -> Loaded {
+    let mut loaded = load(&[("a", &on("b"), 1)]);
+    let first = loaded.objects.remove(0);
+    for n in 0..length {
+        let mut object = (*first).clone();
+        let next = if n + 1 == length { last } else { n + 1 };
+        object.desired.key.name = format!("s{n:05}");
+        object.desired.lifecycle.depends_on[0].name = format!("s{next:05}");
+        loaded.objects.push(Arc::new(object));
+    }
+    check_release(loaded)
+}
+
+#[test]
+fn a_chain_of_ten_thousand_is_planned_and_told_in_few_words() {
+    let mut world = World::default();
+    world.commit_loaded(chain(10_000, 10_000));
+    let plan = world.plan();
+    assert_eq!(plan.later.last().unwrap().object.name, "s00000");
+    let why = &plan.report[0].message;
+    let end = "waits through 9991 more for Service default/s10000, which is not there";
+    assert!(why.ends_with(end) && why.len() < 600, "{why}");
+    let circle = chain(10_000, 0);
+    assert!(circle.objects.is_empty() && circle.faults.len() < 100);
+    assert!(circle.faults.iter().all(|it| it.code == Code::Cycle));
+}
+
+/// For each object its wave, which of those before it it depends on, and its version.
+type Shape = Vec<(i32, u8, u32)>;
+
+fn shape() -> impl Strategy<Value = Shape> {
+    prop::collection::vec((-1..2, any::<u8>(), 1..3_u32), 1..7)
+}
+
+/// Its objects under names that begin at `turn`, so that two shapes may be of opposite orders.
+fn of_shape(mut shape: Shape, turn: usize, has_hooks: bool) -> Loaded {
+    shape.sort_by_key(|(wave, ..)| *wave);
+    let name = |n: usize| format!("s{}", (n + turn) % 7);
+    let mut files = Vec::new();
+    let mut add = |object: Object<'_>| files.push((format!("{}.yaml", object.0), manifest(object)));
+    for (n, (wave, needs, version)) in shape.iter().enumerate() {
+        let needs = (0..n).filter(|other| needs & (1 << other) != 0);
+        let needs = needs.map(|other| format!("{{kind: Service, name: {}}}", name(other)));
+        let needs = needs.collect::<Vec<_>>().join(", ");
+        add((
+            &name(n),
+            &format!("wave: {wave}, dependsOn: [{needs}]"),
+            *version,
+        ));
+    }
+    if has_hooks {
+        add(("first", "hook: before", 1));
+        add(("last", "hook: after", 1));
+        add(("alarm", "hook: onFailure", 1));
+    }
+    load_texts(&files)
+}
+
+/// One pass, in which nothing begins before its turn.
+fn checked_pass(world: &mut World) {
+    let plan = world.plan();
+    if let Some(held) = plan.holds.first() {
+        assert_eq!(world.released, [], "a person is asked once");
+        world.released.push(crate::support::plans::release(held));
+        return;
+    }
+    let is_done = |key: &_| {
+        let live = world.observed.get(key);
+        plan.all_steps().all(|step| step.object != *key)
+            && live.is_some_and(|live| live.health == Health::Healthy)
+    };
+    for step in &plan.steps {
+        let key = &step.object;
+        if let Some(object) = world.loaded.object(key) {
+            let own = &object.desired.lifecycle;
+            let others = world.loaded.objects.iter().map(|it| &it.desired);
+            let lower =
+                others.filter(|it| it.lifecycle.hook.is_none() && it.lifecycle.wave < own.wave);
+            assert!(lower.map(|it| &it.key).all(is_done), "{key}");
+            assert!(
+                own.depends_on.iter().all(|it| is_done(&it.key(key))),
+                "{key}"
+            );
+        } else {
+            let wave = world.observed[key].lifecycle.wave;
+            let there = world.observed.values().chain(&world.leaving);
+            let mut going = there.filter(|it| world.loaded.object(&it.key).is_none());
+            assert!(going.all(|it| it.lifecycle.wave <= wave), "{key}");
+        }
+    }
+    assert!(!world.pass().contains(&"alarm".to_owned()));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_order_is_kept_and_comes_to_an_end_whenever_commits_cut_in(
+        commits in prop::collection::vec((shape(), 0..7_usize, any::<bool>(), 0..8_usize), 1..5),
+        luck in any::<u64>(),
+    ) {
+        let mut world = World::default();
+        let mut luck = luck;
+        for (shape, turn, has_hooks, passes) in commits {
+            world.commit_loaded(of_shape(shape, turn, has_hooks));
+            prop_assert!(world.loaded.faults.is_empty());
+            for _ in 0..passes {
+                checked_pass(&mut world);
+                luck = luck.rotate_left(1);
+                if luck & 1 == 1 {
+                    world.settle();
+                }
+            }
+        }
+        for _ in 0..24 {
+            checked_pass(&mut world);
+            world.settle();
+        }
+        let plan = world.plan();
+        prop_assert!(plan.is_empty() && plan.sync(&world.loaded) == Sync::Synced, "{plan:?}");
+    }
+
+    #[test]
+    fn a_plan_after_its_own_steps_is_empty_until_health_changes(
+        before in shape(), after in shape(), has_hooks in any::<bool>(),
+    ) {
+        let mut world = World::default();
+        for shape in [before, after] {
+            // Another version of all, so that each step ends in a wait for health.
+            let version = u32::try_from(world.observed.len()).unwrap() * 2;
+            let shape = shape.into_iter().map(|(wave, needs, own)| (wave, needs, own + version));
+            world.commit_loaded(of_shape(shape.collect(), 0, has_hooks));
+            while !world.pass().is_empty() {
+                let plan = world.plan();
+                // What goes waits until its users have let go of it, and not for their health.
+                prop_assert_eq!(plan.to_stage(&world.loaded).count(), 0);
+                world.settle();
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Removal, in reverse.
+
+use kelson_model::object::Health;
+
+use crate::support::plans::release;
+use crate::world::*;
+
+#[test]
+fn objects_go_in_reverse_each_once_the_former_has_really_gone() {
+    let needs = on("db");
+    let stay = [("a", "", 1), ("b", "", 1), ("c", "", 1)];
+    let go = [("db", "", 1), ("api", &needs, 1), ("web", "wave: 1", 1)];
+    let mut world = World::of(&[stay, go].concat());
+    world.commit(&stay);
+    assert_eq!(world.pass(), ["-web"]);
+    assert_eq!(world.pass(), NOTHING);
+    assert_eq!(
+        world.why("db"),
+        "is to go, and waits for Service default/api (depends on it), which is to go, and waits \
+         for Service default/web (wave 1), which is removed, and has tasks that are still ending"
+    );
+    assert_eq!(world.finish(), ["-api", "-db"]);
+}
+
+#[test]
+fn what_is_replaced_goes_once_the_later_waves_do_well_without_it() {
+    let mut world = World::of(&[("old", "", 1), ("web", "wave: 1", 1)]);
+    world.commit(&[("new", "", 1), ("web", "wave: 1", 2)]);
+    assert_eq!(world.finish(), ["new", "web", "-old"]);
+}
+
+#[test]
+fn an_object_stays_while_a_manifest_of_its_source_depends_on_it() {
+    let needs = on("db");
+    let mut world = World::of(&[("db", "", 1), ("web", &needs, 1)]);
+    world.commit(&[("web", &needs, 2)]);
+    assert_eq!(world.finish(), ["web"]);
+    let why = "is to go, and stays as long as Service default/web depends on it";
+    assert_eq!(world.why("db"), why);
+    world.commit(&[("web", "", 3)]);
+    assert_eq!(world.finish(), ["web", "-db"]);
+}
+
+#[test]
+fn another_source_cannot_keep_an_object_from_going() {
+    let mut world = World::of(&[("db", "wave: -1", 1), ("web", &on("db"), 1), ("a", "", 1)]);
+    world.live("web").source = Some("Source/other".to_owned());
+    world.live("web").health = Health::Degraded;
+    world.commit(&[("a", "", 1)]);
+    assert_eq!(world.finish(), ["-db"]);
+}
+
+#[test]
+fn objects_that_were_accepted_in_a_circle_still_go() {
+    let mut world = World::of(&[("a", "", 1), ("b", &on("a"), 1), ("c", "", 1)]);
+    let mut circle = world.live("b").lifecycle.clone();
+    circle.depends_on[0].name = "b".to_owned();
+    world.live("a").lifecycle = circle;
+    world.commit(&[("c", "", 1)]);
+    assert_eq!(world.finish(), ["-a -b"]);
+}
+
+#[test]
+fn one_confirmation_counts_for_all_waves_of_a_removal_and_is_used_up_by_the_last() {
+    for prune in ["auto", "confirm"] {
+        let [a, b, c] = [0, 1, 2].map(|wave| format!("prune: {prune}, wave: {wave}"));
+        let mut world = World::of(&[("a", &a, 1), ("b", &b, 1), ("c", &c, 1)]);
+        world.commit(&[]);
+        assert_eq!(world.pass(), NOTHING);
+        world.released = world.plan().holds.iter().map(release).collect();
+        assert_eq!(world.finish(), ["-c", "-b", "-a"], "{prune}");
+        assert_eq!(world.released, []);
+    }
+}
+
+#[test]
+fn a_confirmation_of_other_objects_begins_no_removal() {
+    let mut world = World::of(&[("a", "", 1), ("b", "wave: 1", 1), ("c", "wave: 2", 1)]);
+    world.commit(&[]);
+    world.released = world.plan().holds.iter().map(release).collect();
+    world.observed.pop_first();
+    assert!(world.plan().is_blocked);
+}
