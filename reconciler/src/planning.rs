@@ -62,6 +62,7 @@ pub fn plan_revision(
             recently_pruned: record.pruned_within(prune_window, now),
             is_unread,
             leaving: &[],
+            terms: Default::default(),
         },
     )
 }

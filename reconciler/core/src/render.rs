@@ -103,6 +103,7 @@ pub fn summary(plan: &Plan) -> String {
         (count(StepKind::Update) - runs, "to update"),
         (runs, "to run"),
         (count(StepKind::Delete) - held, "to delete"),
+        (count(StepKind::Transfer), "to go over to another source"),
         (held, "to delete once confirmed"),
         (plan.later.len(), "of these later"),
         (left.count(), "left as they are"),
@@ -217,6 +218,10 @@ fn step_lines(step: &Step, texts: &Texts, lines: &mut Vec<Line>) {
                 .as_ref()
                 .map_or_else(String::new, |reason| format!("  waits: {reason}"));
             lines.push(line(Mark::Removed, &format!("{object}{place}{waits}")));
+        }
+        StepKind::Transfer => {
+            let text = format!("{}  goes over to another source, and runs on", step.object);
+            lines.push(line(Mark::Changed, &text));
         }
         StepKind::Move => {}
         StepKind::Update if step.is_run() => {

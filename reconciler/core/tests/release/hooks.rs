@@ -1,6 +1,9 @@
 //! Hooks.
 
 use kelson_model::object::{Health, Sync};
+use kelson_model::overrides::{Order, Override};
+use kelson_model::principal::Principal;
+use kelson_model::time::WallTime;
 use kelson_reconciler_core::render::summary;
 use serde_json::json;
 
@@ -131,4 +134,22 @@ fn a_change_by_hand_is_undone_and_runs_no_hook() {
     let mut world = World::of(&shop(1));
     set_by_hand(world.live("web"), "/instances", json!(7), "alice");
     assert_eq!(world.finish(), ["web"]);
+}
+
+#[test]
+fn a_hook_that_a_person_has_suspended_does_not_run_and_the_rest_waits() {
+    let mut world = World::of(&shop(1));
+    let order = Order::Suspend(Some(world.live("migrate").key.clone()));
+    world.overrides.push(Override {
+        order,
+        by: Principal::new("alice", "cli"),
+        reason: "the backup runs".to_owned(),
+        at: WallTime(1),
+        lasts: None,
+    });
+    world.commit(&shop(2));
+    assert_eq!(world.finish(), NOTHING);
+    assert!(world.why("web").ends_with("the backup runs"));
+    world.overrides.clear();
+    assert_eq!(world.finish(), ALL);
 }

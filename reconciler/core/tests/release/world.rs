@@ -5,10 +5,11 @@ use std::sync::LazyLock;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, ObjectKey};
+use kelson_model::overrides::Override;
 use kelson_model::source::Release;
 use kelson_reconciler_core::manifest::{Kinds, Loaded, ParseCache, check_release};
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, Why, plan, release};
+use kelson_reconciler_core::plan::{Context, Plan, Terms, Why, consent, plan, release};
 
 use crate::support::plans::Observed;
 use crate::support::{accepted, load_with};
@@ -63,6 +64,7 @@ pub(crate) struct World {
     pub(crate) observed: Observed,
     pub(crate) leaving: Vec<ObservedObject>,
     pub(crate) released: Vec<Release>,
+    pub(crate) overrides: Vec<Override>,
     pub(crate) revision: Option<Revision>,
     applied: Option<Revision>,
     commits: usize,
@@ -99,9 +101,14 @@ impl World {
             kinds: Some(&KINDS),
             recently_pruned: self.pruned,
             leaving: &self.leaving,
+            terms: Terms {
+                overrides: &self.overrides,
+                ..Terms::default()
+            },
             ..Context::default()
         };
         let plan = plan(&self.loaded, &self.observed, context);
+        let plan = consent(plan, &self.loaded, &self.observed, context);
         release(plan, &self.loaded, &self.observed, context)
     }
 

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::id::{Digest, Digester};
-use kelson_model::lifecycle::Lifecycle;
+use kelson_model::lifecycle::{Hook, Lifecycle};
 use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
+use kelson_model::overrides::Order;
 use kelson_model::spec::Spec;
 
 use super::members::{is_change, is_in_bad_file, is_left};
 use crate::diff::as_kept;
 use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
-use crate::plan::shape::{Context, Plan, Step, StepKind, Why, is_ours};
+use crate::plan::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
 use crate::stamp;
 
 /// The hooks of a plan as they are staged.
@@ -44,12 +45,18 @@ pub(super) fn add_steps<'a>(
     let is_not_ours = |why| is_left(why) || why == Why::OtherSource;
     let left = plan.report.iter().filter(|line| is_not_ours(line.why));
     let left: BTreeSet<&ObjectKey> = left.map(|line| &line.object).collect();
-    let mut due = BTreeSet::new();
+    let (mut due, mut suspended) = (BTreeSet::new(), Vec::new());
     for hook in hooks(loaded).filter(|hook| !left.contains(&hook.key)) {
         let key = &hook.key;
         let has_run = (observed.get(key)).is_some_and(|live| stamp::is_for(live, &content));
         let is_changed = steps.get(key).is_some_and(is_change);
         if has_run && !is_changed {
+            continue;
+        }
+        let order = Order::Suspend(Some(key.clone()));
+        if let Some(by) = context.terms.overrides.iter().find(|it| it.order == order) {
+            let is_awaited = hook.lifecycle.hook != Some(Hook::OnFailure);
+            suspended.extend(is_awaited.then(|| line(key, Why::Suspended, by.to_string())));
             continue;
         }
         due.insert(key);
@@ -59,6 +66,8 @@ pub(super) fn add_steps<'a>(
             plan.unchanged = plan.unchanged.saturating_sub(usize::from(was_counted));
         }
     }
+    plan.report.extend(suspended);
+    plan.report.sort();
     plan.steps = steps.into_values().collect();
     plan.steps.sort_by_key(|step| (step.wave, step.kind));
     Some(Due {

@@ -219,6 +219,8 @@ impl<'a> Members<'a> {
                 member.state = match step.kind {
                     StepKind::Delete if step.held.is_some() => State::Held,
                     StepKind::Delete => State::Goes,
+                    // It runs on: that waits for nothing, and nothing for that.
+                    StepKind::Transfer => continue,
                     StepKind::Update if step.is_run() => State::Runs,
                     StepKind::Create | StepKind::Update | StepKind::Move => State::Changes,
                 };

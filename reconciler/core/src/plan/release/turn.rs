@@ -14,8 +14,8 @@ use crate::order::is_ordered;
 use crate::plan::shape::{Context, Plan, Why, is_ours, line};
 
 /// Leaves in a plan the steps whose turn it is. The others move to [`Plan::later`], each with a
-/// line in the report, and hooks that are due get steps. It is called once, with what the plan was
-/// made of.
+/// line in the report, and hooks that are due get steps. It is called once and last, after
+/// [`consent`](crate::plan::consent()), with what the plan was made of.
 pub fn release(
     mut plan: Plan,
     loaded: &Loaded,
