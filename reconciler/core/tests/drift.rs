@@ -600,3 +600,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_hand_beside_an_owner_is_drift_to_the_plan_too() {
+    for (policy, steps) in [("enforce", vec![true]), ("report", Vec::new())] {
+        let mut world = World::new();
+        world.loaded = Some(scaled(1, 1, policy));
+        world.observed = accepted_all(world.loaded.as_ref().unwrap());
+        world.set_as_owner("2048Mi");
+        world.scale_by_hand(5);
+        assert_eq!(world.sync(), steps, "{policy}");
+    }
+}

@@ -10,7 +10,7 @@ use super::holds::Holds;
 use super::prune::{leaving, prune};
 use super::shape::{Context, FieldChange, Plan, Step, StepKind, Why, is_ours, line};
 use super::transfer::is_orphan;
-use crate::diff::{Difference, diff, normal, written};
+use crate::diff::{Difference, as_kept, diff, normal, written};
 use crate::manifest::{FRAMEWORK, Kinds, Loaded, LoadedObject};
 use crate::observed::ObservedObject;
 
@@ -149,6 +149,7 @@ fn changes(object: &LoadedObject, differences: Vec<Difference>) -> Vec<FieldChan
 
 /// Whether git asks for something else than when the object was last accepted.
 fn has_git_changed(desired: &DesiredObject, live: &ObservedObject, kinds: Option<&Kinds>) -> bool {
+    let desired = as_kept(desired, live);
     let accepted = live.accepted_spec();
     desired.labels != live.labels
         || desired.lifecycle != live.lifecycle
