@@ -28,6 +28,8 @@ mod observed;
 mod offline;
 mod planning;
 mod reconciler;
+/// Repositories elsewhere: fetching them, their signatures, their webhooks.
+pub mod remote;
 mod revisions;
 mod rows;
 mod side_by_side;

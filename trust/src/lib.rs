@@ -4,10 +4,10 @@
 //! This room decides whom a machine believes and how it shows who it is: what a certificate says
 //! (`identity.rs`, `authority.rs`), what a token is (`token.rs`), what lies in files (`keyed.rs`,
 //! `credentials.rs`), which connections come about (`tls.rs`, `entrance.rs`, `listener.rs`,
-//! `dialer.rs`). What the tokens of an identity provider say is read in `provider/`. It never
-//! decides what somebody may do, keeps no list of tokens and makes no cryptography of its own:
-//! keys, signatures and handshakes are those of rcgen, rustls and ring. Read `identity.rs` first,
-//! then `authority.rs`, then `tls.rs`.
+//! `dialer.rs`). What the tokens of an identity provider say is read in `provider/`, and the
+//! signatures of webhooks are made in `shared.rs`. It never decides what somebody may do, keeps no
+//! list of tokens and makes no cryptography of its own: keys, signatures and handshakes are those
+//! of rcgen, rustls and ring. Read `identity.rs` first, then `authority.rs`, then `tls.rs`.
 
 mod addresses;
 mod authority;
@@ -26,6 +26,7 @@ mod keyed;
 mod listener;
 mod provider;
 mod secret;
+mod shared;
 mod signer;
 mod strangers;
 mod tls;
@@ -46,5 +47,6 @@ pub use listener::{Limits, Listener, Peer, PlainOutsideError};
 pub use provider::{BadToken, Expected, FetchError, Fetcher, Provided, ProviderKeys};
 pub use secret::Secret;
 pub use signer::{Signer, check_certified};
+pub use strangers::{Place, Strangers};
 pub use tls::{ClientTls, Protocol, ServerTls, explain};
 pub use token::{ParseTokenError, Token, hash_of, is_same_hash};

@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// *Guarantees*: one machine takes half of them at the most, whatever it does there: the others are
 /// left to everybody else.
 #[derive(Debug)]
-pub(crate) struct Strangers {
+pub struct Strangers {
     all: Arc<Semaphore>,
     most_of_one: usize,
     /// What is left to each machine that has a place.
@@ -20,13 +20,14 @@ pub(crate) struct Strangers {
 
 /// A place; given back when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub struct Place {
     _of_all: OwnedSemaphorePermit,
     _of_one: OwnedSemaphorePermit,
 }
 
 impl Strangers {
-    pub(crate) fn new(most: usize) -> Self {
+    /// So many of them.
+    pub fn new(most: usize) -> Self {
         Self {
             all: Arc::new(Semaphore::new(most)),
             most_of_one: most.div_ceil(2),
@@ -35,7 +36,7 @@ impl Strangers {
     }
 
     /// Takes a place for somebody who comes from this address, where there is one.
-    pub(crate) fn take(&self, address: IpAddr) -> Option<Place> {
+    pub fn take(&self, address: IpAddr) -> Option<Place> {
         let of_one = self.left_to(machine(address)).try_acquire_owned().ok()?;
         let of_all = Arc::clone(&self.all).try_acquire_owned().ok()?;
         Some(Place {

@@ -52,6 +52,12 @@ const SERVERS: &[Server] = &[
         program: "usr/lib/postgresql/15/bin/postgres",
         check: "--version",
     },
+    Server {
+        name: "openssh-server",
+        packages: &["openssh-server"],
+        program: "usr/sbin/sshd",
+        check: "-V",
+    },
 ];
 
 /// Unpacks what is not there yet. What cannot be had is said; in CI it is an error.

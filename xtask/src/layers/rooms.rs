@@ -149,6 +149,7 @@ pub(crate) const PURE: &[&str] = &[
     "jiff",
     "jsonschema",
     "saphyr-parser",
+    "semver",
     "serde",
     "serde_json",
     "sha2",

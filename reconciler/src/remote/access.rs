@@ -1,0 +1,251 @@
+//! How git reaches a repository: with credentials that the member holds by name, or as the member's
+//! own configuration says.
+//!
+//! *Guarantees.* Named credentials go only to URLs that their folder names. No secret is an
+//! argument. Nobody is prompted, and an unknown host is refused. Files are read at each use, so a
+//! new token needs no restart.
+
+use std::path::{Path, PathBuf};
+
+use kelson_model::declared::Git;
+use kelson_model::quantity::Millis;
+use kelson_reconciler_core::manifest::Location;
+use kelson_trust::Secret;
+
+use super::error::RemoteError;
+use super::home::{Home, read_held};
+use super::mirror::Mirror;
+use super::program::{Program, Ran};
+
+/// ssh takes the first value of an option, so these go before any file of configuration.
+const SSH_ALWAYS: &str = "-o BatchMode=yes -o StrictHostKeyChecking=yes";
+/// Relative to the folder of the credentials, in which git is started: no path has to be quoted.
+const SSH_NAMED: &str = "-o IdentitiesOnly=yes -o IdentityAgent=none -o IdentityFile=identity \
+    -o UserKnownHostsFile=known_hosts -o GlobalKnownHostsFile=/dev/null -o UpdateHostKeys=no";
+
+/// The last of git's credential helpers. It gives the named password. Where it is asked and has
+/// none, or is told to forget a password, it says [`DENIED`]: git's own words are for people.
+const LAST_HELPER: &str = r#"!f() { case "$1:${KELSON_GIT_PASSWORD:+held}" in
+    get:held) printf 'username=%s\npassword=%s\n' "$KELSON_GIT_USER" "$KELSON_GIT_PASSWORD";;
+    get:|erase:*) echo kelson-denied >&2;; esac; }; f"#;
+const DENIED: &str = "kelson-denied";
+/// Forges want some user beside a token, and most take any.
+const USUAL_USER: &str = "git";
+
+/// What is needed to talk to one repository, for one fetch.
+pub(super) struct Access<'a> {
+    mirror: &'a Mirror,
+    location: &'a Location,
+    named: Option<Named>,
+    /// `None`: the member has a program of its own in `GIT_SSH`, or none is needed.
+    ssh: Option<String>,
+}
+
+/// A folder of credentials.
+struct Named {
+    folder: PathBuf,
+    user: Option<Secret>,
+    password: Option<Secret>,
+}
+
+impl<'a> Access<'a> {
+    pub(super) async fn new(
+        home: &Home,
+        source: &str,
+        git: &Git,
+        location: &'a Location,
+        mirror: &'a Mirror,
+    ) -> Result<Self, RemoteError> {
+        let read = |name: &String| {
+            let named = Named::read(&home.credentials.join(name), source, &git.url, location);
+            let name = name.clone();
+            named.map_err(|problem| RemoteError::Credentials { name, problem })
+        };
+        let named = git.credentials.as_ref().map(read).transpose()?;
+        let ssh = match (location, &named) {
+            (Location::File(path), _) => return Self::of_file(home, path, location, mirror),
+            (Location::Https(_) | Location::Http(_) | Location::Ssh, Some(named)) => {
+                let has_own = named.folder.join("ssh_config").exists();
+                let config = if has_own { "ssh_config" } else { "/dev/null" };
+                Some(format!("ssh -F {config} {SSH_NAMED}"))
+            }
+            // Also for https, which the member's `insteadOf` may turn into ssh.
+            (Location::Https(_) | Location::Http(_) | Location::Ssh, None) => {
+                own_ssh(mirror).await?
+            }
+        };
+        Ok(Self {
+            mirror,
+            location,
+            named,
+            ssh: ssh.map(|ssh| format!("{ssh} {SSH_ALWAYS}")),
+        })
+    }
+
+    /// The mirror of another source would give away what its credentials guard.
+    fn of_file(
+        home: &Home,
+        path: &str,
+        location: &'a Location,
+        mirror: &'a Mirror,
+    ) -> Result<Self, RemoteError> {
+        let real = Path::new(path)
+            .ancestors()
+            .find_map(|it| it.canonicalize().ok());
+        let both = real.zip(home.mirrors.canonicalize().ok());
+        if both.is_some_and(|(real, mirrors)| real.starts_with(mirrors)) {
+            return Err(RemoteError::Declared {
+                field: "url",
+                message: "it leads to the mirrors of this member".to_owned(),
+                hint: "name the repository itself".to_owned(),
+            });
+        }
+        Ok(Self {
+            mirror,
+            location,
+            named: None,
+            ssh: None,
+        })
+    }
+
+    /// git, up to its verb.
+    pub(super) fn git(&self) -> Program {
+        let folder = self
+            .named
+            .as_ref()
+            .map_or(self.mirror.path(), |it| &it.folder);
+        let (protocols, origin) = match self.location {
+            Location::Http(origin) => ("http:https:ssh:file", Some(origin)),
+            Location::Https(origin) => ("https:ssh:file", Some(origin)),
+            Location::Ssh | Location::File(_) => ("https:ssh:file", None),
+        };
+        let stays = |name: &str| is_setting(name) && (self.named.is_none() || !is_trust(name));
+        let mut git = (self.mirror.git_in(folder, stays))
+            .env("GIT_ALLOW_PROTOCOL", protocols)
+            .env("GIT_TERMINAL_PROMPT", "0")
+            .env("GIT_NO_LAZY_FETCH", "1")
+            .env("GCM_INTERACTIVE", "never")
+            .env("SSH_ASKPASS", "")
+            .env("KELSON_GIT_PASSWORD", "");
+        if let Some(ssh) = &self.ssh {
+            git = git.env("GIT_SSH_COMMAND", ssh);
+        }
+        if let Some(named) = &self.named {
+            git = named.given_to(git);
+        }
+        if let Some(origin) = origin {
+            git = git.args(["-c", &format!("credential.{origin}.helper={LAST_HELPER}")]);
+        }
+        git
+    }
+
+    /// Says why a run of [`git`](Self::git) has failed.
+    pub(super) fn failure(&self, mut ran: Ran) -> RemoteError {
+        if ran.complaints.lines().any(|line| line == DENIED) {
+            return RemoteError::Denied;
+        }
+        if let Some(password) = self.named.as_ref().and_then(|it| it.password.as_ref()) {
+            ran.complaints = ran.complaints.replace(password.expose(), "…");
+        }
+        RemoteError::Unreachable { said: ran.said() }
+    }
+}
+
+/// Whether a variable of git says how to reach others, and not which repository is meant or what
+/// is traced.
+fn is_setting(name: &str) -> bool {
+    let beginnings = ["GIT_CONFIG_", "GIT_SSH", "GIT_HTTP_", "GIT_PROXY_SSL_"];
+    is_trust(name) || beginnings.iter().any(|it| name.starts_with(it))
+}
+
+/// Whether it says whom the member believes, or who it is.
+fn is_trust(name: &str) -> bool {
+    name == "GIT_ASKPASS" || name.starts_with("GIT_SSL_") && !name.starts_with("GIT_SSL_CA")
+}
+
+/// The command that the member's git would take for ssh, in git's order.
+async fn own_ssh(mirror: &Mirror) -> Result<Option<String>, RemoteError> {
+    if let Ok(command) = std::env::var("GIT_SSH_COMMAND") {
+        return Ok(Some(command));
+    }
+    let ask = mirror.git_in(mirror.path(), is_setting);
+    let ask = ask.args(["config", "core.sshCommand"]);
+    let ran = ask.run("reading git's settings", Millis(30_000)).await?;
+    let usual = || {
+        std::env::var_os("GIT_SSH")
+            .is_none()
+            .then(|| "ssh".to_owned())
+    };
+    Ok(ran.is_ok.then(|| ran.text()).or_else(usual))
+}
+
+impl Named {
+    /// The error is the rest of a sentence about them.
+    fn read(folder: &Path, source: &str, url: &str, location: &Location) -> Result<Self, String> {
+        let folder = folder.canonicalize();
+        let folder = folder.map_err(|_| "are not on this member".to_owned())?;
+        let read = |name: &str| {
+            let held = read_held(&folder.join(name));
+            held.map_err(|error| format!("have a file `{name}` that cannot be read: {error}"))
+        };
+        let lists = |file: &Secret, name: &str| {
+            let mut lines = file.expose().lines();
+            lines.any(|prefix| is_below(name, prefix.trim()))
+        };
+        let urls = read("url")?.ok_or("have no file `url` that says where they may go")?;
+        if !lists(&urls, url) {
+            return Err("are not for this URL, by their file `url`".to_owned());
+        }
+        if read("sources")?.is_some_and(|sources| !lists(&sources, source)) {
+            return Err("are not for this source, by their file `sources`".to_owned());
+        }
+        let needed = ["identity", "known_hosts"];
+        let lacking = needed.iter().find(|name| !folder.join(name).exists());
+        if let (Location::Ssh, Some(name)) = (location, lacking) {
+            return Err(format!("have no file `{name}`, which ssh needs"));
+        }
+        let (user, password) = (read("username")?, read("token")?.or(read("password")?));
+        let is_line = |it: &Secret| !it.expose().is_empty() && !it.expose().contains(['\n', '\0']);
+        if !user.iter().chain(&password).all(is_line) {
+            return Err("have a user, token or password that is not one line".to_owned());
+        }
+        Ok(Self {
+            folder,
+            user,
+            password,
+        })
+    }
+
+    fn given_to(&self, git: Program) -> Program {
+        let user = self.user.as_ref().map_or(USUAL_USER, Secret::expose);
+        let password = self.password.as_ref().map_or("", Secret::expose);
+        // The member's own helpers are neither asked nor told the password. After a redirect it
+        // would go where the file `url` does not say.
+        let settings = [
+            "credential.helper=",
+            "http.followRedirects=false",
+            "http.sslVerify=true",
+        ];
+        let git = git
+            .args(settings.iter().flat_map(|setting| ["-c", setting]))
+            .env("KELSON_GIT_USER", user)
+            .env("KELSON_GIT_PASSWORD", password);
+        let authority = self.folder.join("ca.pem");
+        match authority.exists() {
+            true => git.env("GIT_SSL_CAINFO", authority),
+            false => git,
+        }
+    }
+}
+
+/// Whether a name is a prefix or lies below it: `host/shop` covers `host/shop.git` and
+/// `host/shop/web`, and neither `host/shopping` nor `host.evil`.
+fn is_below(name: &str, prefix: &str) -> bool {
+    let Some(rest) = name.strip_prefix(prefix) else {
+        return false;
+    };
+    let has_host = !prefix.is_empty() && !prefix.trim_end_matches('/').ends_with(':');
+    let is_scp_host = prefix.ends_with(':') && !name.contains("://");
+    let ends_here = prefix.ends_with('/') || rest.starts_with('/') || ["", ".git"].contains(&rest);
+    is_scp_host || has_host && ends_here
+}

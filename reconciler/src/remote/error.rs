@@ -1,0 +1,133 @@
+//! Why a repository elsewhere gives no commit.
+
+use std::path::Path;
+
+use kelson_model::id::Revision;
+use kelson_model::quantity::{Bytes, Millis};
+use kelson_model::reason::HoldReason;
+
+/// Why a repository elsewhere gives no commit.
+///
+/// *Guarantees*: none holds a secret, and the same failure is the same value each time.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RemoteError {
+    /// The declaration is not one that may be followed.
+    #[error("git.{field}: {message}")]
+    Declared {
+        /// Of `git`.
+        field: &'static str,
+        /// What is wrong.
+        message: String,
+        /// What to do.
+        hint: String,
+    },
+    /// What the member holds under the name cannot be used.
+    #[error("the credentials `{name}` {problem}")]
+    Credentials {
+        /// As the Source names them.
+        name: String,
+        /// The rest of the sentence.
+        problem: String,
+    },
+    /// The server has asked for a password, and has had none or did not take it.
+    #[error("the repository asks for credentials, and accepts none that this member has")]
+    Denied,
+    /// git has failed on the network, or has refused what came.
+    #[error("the repository cannot be fetched: {said}")]
+    Unreachable {
+        /// By git or ssh.
+        said: String,
+    },
+    /// A step has taken all of its time.
+    #[error("{doing} takes longer than {limit}")]
+    Slow {
+        /// The step.
+        doing: &'static str,
+        /// Its time.
+        limit: Millis,
+    },
+    /// More bytes than are allowed.
+    #[error("{what} is larger than {limit}")]
+    TooLarge {
+        /// With its article.
+        what: &'static str,
+        /// What is allowed.
+        limit: Bytes,
+    },
+    /// What the repository gives is not a commit with all of its history.
+    #[error("the repository cannot be followed: {0}")]
+    Unusable(&'static str),
+    /// It has no branch, and the mirror has never seen one.
+    #[error("the repository has no commit yet")]
+    Unborn,
+    /// It lacks what is to be followed: `branch main`.
+    #[error("the repository has no {0}")]
+    NoSuchRef(String),
+    /// It lacks a commit that is asked for by its id.
+    #[error("the repository has no commit {0}")]
+    NoSuchCommit(Revision),
+    /// A program is not installed.
+    #[error("this member has no program `{0}`")]
+    NoProgram(&'static str),
+    /// The member's own disk or processes.
+    #[error("this member cannot keep its mirror of the repository: {0}")]
+    Local(String),
+}
+
+impl RemoteError {
+    /// Why the source is held.
+    pub fn reason(&self) -> HoldReason {
+        match self {
+            Self::Unborn => HoldReason::Unborn,
+            Self::NoSuchRef(_) | Self::NoSuchCommit(_) => HoldReason::BranchMissing,
+            Self::Declared { .. }
+            | Self::Credentials { .. }
+            | Self::Denied
+            | Self::Unreachable { .. }
+            | Self::Slow { .. }
+            | Self::TooLarge { .. }
+            | Self::Unusable(_)
+            | Self::NoProgram(_)
+            | Self::Local(_) => HoldReason::Unreachable,
+        }
+    }
+
+    /// What a person can do about it.
+    pub fn hint(&self) -> String {
+        match self {
+            Self::Declared { hint, .. } => hint.clone(),
+            Self::Credentials { name, .. } => format!(
+                "mend credentials/{name}/ in the data folder of each member: see \
+                 docs/gitops/remotes.md"
+            ),
+            Self::Denied => {
+                "name credentials in git.credentials, or renew them on each member".to_owned()
+            }
+            Self::Unreachable { .. } | Self::Slow { .. } => {
+                "it is tried again; `git ls-remote URL` on the leader tells more".to_owned()
+            }
+            Self::TooLarge { .. } => {
+                "take what is large out of the history, or give the manifests a repository of \
+                 their own"
+                    .to_owned()
+            }
+            Self::Unusable(_) => {
+                "follow a commit of a whole SHA-1 repository that git itself serves".to_owned()
+            }
+            Self::Unborn => "push a first commit".to_owned(),
+            Self::NoSuchRef(_) | Self::NoSuchCommit(_) => {
+                "push it, or name another; what runs stays meanwhile".to_owned()
+            }
+            Self::NoProgram(name) => format!("install {name} on each member"),
+            Self::Local(_) => {
+                "look at the disk of the leader; sources/ in its data folder may be deleted"
+                    .to_owned()
+            }
+        }
+    }
+
+    /// For `map_err`, where a file of the member fails.
+    pub(super) fn at(path: &Path) -> impl FnOnce(std::io::Error) -> Self {
+        move |error| Self::Local(format!("{}: {error}", path.display()))
+    }
+}

@@ -1,0 +1,10 @@
+//! Repositories elsewhere, with real git, ssh and gpg, and servers on loopback.
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+mod declaring;
+mod fetching;
+mod forge;
+mod origin;
+mod reaching;
+mod signing;
+mod webhooks;

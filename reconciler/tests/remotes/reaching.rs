@@ -1,0 +1,238 @@
+//! Repositories behind https and ssh: credentials, known hosts, and servers that do not answer.
+
+use kelson_model::declared::{Git, Verify};
+use kelson_model::quantity::Millis;
+use kelson_model::reason::HoldReason;
+use kelson_reconciler::remote::{Bounds, Remote, RemoteError};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+use crate::forge::{Forge, TOKEN, ssh_key, sshd};
+use crate::origin::{Origin, SOURCE, of_url, told};
+
+fn with_credentials(url: String) -> Git {
+    Git {
+        credentials: Some("forge".to_owned()),
+        ..of_url(url)
+    }
+}
+
+async fn failure(origin: &Origin, git: &Git) -> String {
+    let error = origin.open(git).await.fetch().await.unwrap_err();
+    assert!(!format!("{error:?}").contains(TOKEN));
+    error.to_string()
+}
+
+#[tokio::test]
+async fn https_needs_the_ca_and_the_token_and_brings_only_what_has_moved() {
+    let origin = Origin::new();
+    let first = origin.commit("1");
+    let forge = Forge::start(&origin, "https").await;
+    let git = with_credentials(format!("{}/closed/shop", forge.origin));
+    origin.hold("forge/url", &forge.origin);
+    origin.hold("forge/token", TOKEN);
+    assert!(failure(&origin, &git).await.contains("certificate"));
+    assert_eq!(forge.requests(), "");
+
+    origin.hold("forge/ca.pem", &forge.authority);
+    let remote = origin.open(&git).await;
+    assert_eq!(remote.fetch().await.unwrap().revision, first);
+    assert!(forge.requests().contains("want "));
+    assert_eq!(remote.fetch().await.unwrap().revision, first);
+    assert!(!forge.requests().contains("want "));
+
+    origin.hold("forge/token", "revoked");
+    assert_eq!(remote.fetch().await, Err(RemoteError::Denied));
+    origin.hold("forge/token", TOKEN);
+    let second = origin.commit("2");
+    assert_eq!(remote.fetch().await.unwrap().revision, second);
+    assert!(forge.requests().contains(&format!("have {first}")));
+    let mut grep = std::process::Command::new("grep");
+    let found = grep.args(["-r", TOKEN]).arg(origin.home().mirrors).status();
+    assert_eq!(found.unwrap().code(), Some(1));
+}
+
+#[tokio::test]
+async fn a_manifest_cannot_send_credentials_where_their_folder_does_not_say() {
+    let origin = Origin::new();
+    origin.commit("1");
+    let forge = Forge::start(&origin, "http").await;
+    let at = &forge.origin;
+    let git = with_credentials(format!("{at}/closed/shop"));
+    assert!(failure(&origin, &git).await.contains("not on this member"));
+    origin.hold("forge/token", TOKEN);
+    assert!(failure(&origin, &git).await.contains("no file `url`"));
+    for prefix in [
+        "",
+        "http://",
+        "http://localhost",
+        "http://localhost:",
+        &format!("{at}/close"),
+        &format!("{at}/closed/bank"),
+    ] {
+        origin.hold("forge/url", prefix);
+        assert!(failure(&origin, &git).await.contains("not for this URL"));
+    }
+    origin.hold("forge/url", &format!("{at}/moved/\n{at}/closed"));
+    origin.hold("forge/sources", "Source/sho");
+    assert!(failure(&origin, &git).await.contains("not for this source"));
+    origin.hold("forge/sources", "Source/shop");
+    assert_eq!(forge.requests(), "");
+
+    let moved = with_credentials(format!("{at}/moved/shop"));
+    assert!(failure(&origin, &moved).await.contains("302"));
+    assert!(!forge.requests().contains("closed"));
+    origin.open(&git).await.fetch().await.unwrap();
+}
+
+#[tokio::test]
+async fn without_a_name_the_members_own_helper_is_asked_and_with_one_it_is_not_even_told() {
+    let origin = Origin::new();
+    origin.commit("1");
+    let forge = Forge::start(&origin, "http").await;
+    let (git, off) = (
+        of_url(format!("{}/closed/shop", forge.origin)),
+        Verify::default(),
+    );
+    let denied = RemoteError::Denied.to_string();
+    assert_eq!(told(&mut origin.member(&git, &off)).await, denied);
+
+    let store = origin.path("store");
+    let config = format!("[credential]\nhelper = store --file {}\n", store.display());
+    std::fs::write(origin.path("gitconfig"), config).unwrap();
+    origin.hold("forge/url", &forge.origin);
+    origin.hold("forge/password", TOKEN);
+    let named = with_credentials(git.url.clone());
+    assert_eq!(told(&mut origin.member(&named, &off)).await, "Ok(Off)");
+    assert!(!store.exists());
+
+    let line = forge.origin.replace("://", &format!("://git:{TOKEN}@"));
+    std::fs::write(store, line).unwrap();
+    origin.commit("2");
+    // As in a member that a hook of git has started.
+    let mut member = origin.member(&git, &off);
+    member.env("GIT_OBJECT_DIRECTORY", "/nowhere");
+    assert_eq!(told(&mut member).await, "Ok(Off)");
+}
+
+#[tokio::test]
+async fn plain_files_are_refused_because_git_does_not_check_them() {
+    let origin = Origin::new();
+    origin.commit("1");
+    origin.git("gc");
+    let forge = Forge::start(&origin, "http").await;
+    let git = of_url(format!("{}/plain/shop", forge.origin));
+    let said = failure(&origin, &git).await;
+    assert!(said.contains("dumb protocol"), "{said}");
+}
+
+#[tokio::test]
+async fn ssh_needs_a_known_host_and_the_right_key() {
+    let origin = Origin::new();
+    let (first, second) = (origin.commit("1"), origin.commit("2"));
+    let Some((port, known_host)) = sshd(&origin).await else {
+        return;
+    };
+    let server = format!("ssh://git@127.0.0.1:{port}");
+    let git = with_credentials(format!("{server}{}", origin.path("shop").display()));
+    let held = origin.home().credentials.join("forge");
+    let stranger = ssh_key(&origin, "stranger");
+    origin.hold("forge/url", &server);
+    std::fs::copy(origin.path("stranger"), held.join("identity")).unwrap();
+    assert!(failure(&origin, &git).await.contains("`known_hosts`"));
+    for known in [String::new(), format!("[127.0.0.1]:{port} {stranger}")] {
+        origin.hold("forge/known_hosts", &known);
+        let said = failure(&origin, &git).await;
+        assert!(said.ends_with("Host key verification failed"), "{said}");
+    }
+    origin.hold("forge/known_hosts", &known_host);
+    let said = failure(&origin, &git).await;
+    assert!(said.contains("Permission denied"), "{said}");
+    std::fs::copy(origin.path("deploy"), held.join("identity")).unwrap();
+    let remote = origin.open(&git).await;
+    // This server does not give it by its id.
+    remote.ensure(&first).await.unwrap();
+    assert_eq!(remote.fetch().await.unwrap().revision, second);
+
+    // The member's own configuration counts, but for its trust in any host.
+    let (config, hosts) = (origin.path("ssh_config"), origin.path("hosts"));
+    let alias = format!(
+        "Host forge\nHostName 127.0.0.1\nPort {port}\nStrictHostKeyChecking no\n\
+         IdentityFile {}\nUserKnownHostsFile {}\n",
+        origin.path("deploy").display(),
+        hosts.display()
+    );
+    std::fs::write(&config, alias).unwrap();
+    let own = format!("[core]\nsshCommand = ssh -F {}\n", config.display());
+    std::fs::write(origin.path("gitconfig"), own).unwrap();
+    let git = of_url(format!("git@forge:{}", origin.path("shop").display()));
+    let mut member = origin.member(&git, &Verify::default());
+    member.env_remove("GIT_SSH_COMMAND");
+    let said = told(&mut member).await;
+    assert!(said.ends_with("Host key verification failed"), "{said}");
+    std::fs::write(hosts, known_host).unwrap();
+    assert_eq!(told(&mut member).await, "Ok(Off)");
+}
+
+#[tokio::test]
+async fn an_unreachable_repository_is_the_same_news_each_time() {
+    let origin = Origin::new();
+    // Bound and not listening: nobody else gets the port.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = socket.local_addr().unwrap();
+    for scheme in ["http", "ssh"] {
+        let git = of_url(format!("{scheme}://{address}/shop"));
+        let remote = origin.open(&git).await;
+        let error = remote.fetch().await.unwrap_err();
+        assert_eq!(error.reason(), HoldReason::Unreachable);
+        let said = error.to_string();
+        assert!(
+            said.contains("127.0.0.1") && !said.contains(" ms"),
+            "{said}"
+        );
+        assert_eq!(remote.fetch().await, Err(error));
+    }
+}
+
+/// Returns when the process at the other end has gone.
+async fn hung_up(mut stream: TcpStream) {
+    let (mut all, deadline) = (Vec::new(), std::time::Duration::from_secs(20));
+    let end = tokio::time::timeout(deadline, stream.read_to_end(&mut all));
+    drop(end.await.unwrap());
+}
+
+#[tokio::test]
+async fn a_silent_repository_is_given_up_and_no_git_outlasts_its_future_or_its_member() {
+    let origin = Origin::new();
+    let first = origin.commit("1");
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let git = of_url(format!("http://{}/shop", silent.local_addr().unwrap()));
+    let remote = origin.open(&git).await;
+    let asked = async {
+        let (stream, _) = silent.accept().await.unwrap();
+        // Meanwhile the mirror answers.
+        let error = RemoteError::NoSuchCommit(first.clone());
+        assert_eq!(remote.keep(&first).await, Err(error));
+        stream
+    };
+    let stream = tokio::select! {
+        fetched = remote.fetch() => panic!("{fetched:?}"),
+        stream = asked => stream,
+    };
+    hung_up(stream).await;
+
+    let mut member = origin.member(&git, &Verify::default());
+    let mut member = member.stdout(std::process::Stdio::null()).spawn().unwrap();
+    let (stream, _) = silent.accept().await.unwrap();
+    member.kill().await.unwrap();
+    hung_up(stream).await;
+
+    let bounds = Bounds {
+        asking: Millis(100),
+        ..Bounds::default()
+    };
+    let remote = Remote::open_with(&origin.home(), SOURCE, &git, bounds).await;
+    let error = remote.unwrap().fetch().await.unwrap_err().to_string();
+    assert_eq!(error, "asking the repository takes longer than 100ms");
+}

@@ -1,0 +1,23 @@
+//! Proofs that somebody knows a secret which they share with us, as senders of webhooks give them.
+
+use ring::hmac;
+
+use crate::secret::{Secret, hex};
+use crate::token::{hash_of, is_same_hash};
+
+impl Secret {
+    /// The HMAC-SHA256 of these parts, one after the other, in lower-case hex digits.
+    pub fn mac_of(&self, parts: &[&[u8]]) -> Secret {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.expose().as_bytes());
+        let mut context = hmac::Context::with_key(&key);
+        for part in parts {
+            context.update(part);
+        }
+        Secret::new(hex(context.sign().as_ref()))
+    }
+
+    /// Whether a text is this secret; the time tells neither where they differ nor its length.
+    pub fn is(&self, shown: &str) -> bool {
+        is_same_hash(&hash_of(self), &hash_of(&Secret::new(shown)))
+    }
+}
