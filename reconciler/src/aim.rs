@@ -175,9 +175,11 @@ impl Aiming {
             .upstream
             .as_ref()
             .map(|it| it.news.borrow().fetched.clone());
-        let tip = match look {
-            Look::Commit(tip) => Some(tip.clone()),
-            Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_) => None,
+        let tip = match (&fetched, look) {
+            // The mirror may have been looked at before that fetch ended.
+            (Some(Some(Ok(fetched))), _) => Some(fetched.revision.clone()),
+            (_, Look::Commit(tip)) => Some(tip.clone()),
+            (_, Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_)) => None,
         };
         if let Some(suspension) = record.suspension(None, now) {
             let hint = format!(

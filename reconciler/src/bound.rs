@@ -21,7 +21,7 @@ const KEPT: usize = SourceRecord::MAX_KEPT;
 /// What is said of them together, as JSON.
 const KEPT_BYTES: usize = 16 << 10;
 /// Characters of what is said of one of them.
-const KEPT_CHARS: usize = 600;
+const KEPT_CHARS: usize = 1000;
 
 /// Cuts what is said of a source.
 pub(crate) fn report(holds: &mut [Held], errors: &mut Vec<Fault>) {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kelson_model::declared::{self, POLICY, SourceSpec, Tenancy, is_for_reconciler};
 use kelson_model::drift::{self, DriftItem, DriftState, Plane};
 use kelson_model::id::{Digest, Index, TaskId};
+use kelson_model::lifecycle::Hook;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::source::SourceRecord;
@@ -375,10 +376,12 @@ impl Mirror {
 }
 
 /// Whether an object keeps its revision from counting as healthy. What is suspended is as it was
-/// asked for; how a namespace does, and a source that is declared, is not the revision's doing.
+/// asked for; a hook may have failed for an earlier one; and how a namespace does, or a source that
+/// is declared, is not its doing.
 fn is_unwell(object: &ObservedObject) -> bool {
     let kind = &object.key.kind;
     !matches!(object.health, Health::Healthy | Health::Suspended)
+        && object.lifecycle.hook != Some(Hook::OnFailure)
         && kind != NAMESPACE
         && !is_for_reconciler(kind)
 }

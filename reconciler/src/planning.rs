@@ -9,7 +9,8 @@ use kelson_model::source::{Held, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, Terms, closed, consent, plan, release};
+use kelson_reconciler_core::plan::{Context, Plan, Terms, consent, is_asked_for, plan, release};
+use kelson_reconciler_core::window::closed;
 
 use crate::desired::Desired;
 use crate::observed::Mirror;
@@ -92,6 +93,13 @@ pub fn plan_revision(desired: &Desired, mirror: &Mirror, circumstances: Circumst
             ..Held::default()
         });
         plan.held = plan.holds.first().cloned();
+    }
+    // The kernel takes no object with a new revision that nobody has approved. What needs no
+    // approval follows once that revision is applied.
+    let moves_on = context.terms.is_manual && is_new && !plan.steps.iter().any(is_asked_for);
+    if moves_on && circumstances.is_unread {
+        plan.steps.clear();
+        return plan;
     }
     release(plan, loaded, observed, context)
 }

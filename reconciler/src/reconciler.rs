@@ -8,7 +8,8 @@ use kelson_model::quantity::Millis;
 use kelson_model::request::{AskFetch, Request};
 use kelson_model::source::{Kept, SourceRecord};
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind, Why, closed};
+use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind, Why};
+use kelson_reconciler_core::window::closed;
 use tokio::sync::watch;
 
 use crate::aim::{Aim, Aiming, Target, Upstream};

@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{ENVIRONMENT, SourceSpec, Tenancy, VerifyMode, declares};
+use kelson_model::declared::{ENVIRONMENT, SourceSpec, Tenancy, declares};
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
+use super::{check_git, check_verify};
+use crate::template::check_template;
+use crate::window::check_windows;
 use super::load::{Loaded, LoadedObject, fault_at};
 
 /// The JSON Schema of a Source.
@@ -159,9 +162,21 @@ pub fn flaws_of_declaration(spec: &SourceSpec) -> Vec<(String, String, String)> 
     let mut flaw = |at: &str, message: &str, hint: &str| {
         flaws.push((at.to_owned(), message.to_owned(), hint.to_owned()));
     };
-    if spec.verify.mode != VerifyMode::Off && spec.verify.signers.is_empty() {
-        let hint = "name public keys in `signers`";
-        flaw("/verify", "nobody's signature would count", hint);
+    for (field, message, hint) in spec.git.iter().flat_map(check_git) {
+        flaw(&format!("/git/{field}"), &message, &hint);
+    }
+    for (field, message, hint) in check_verify(&spec.verify) {
+        flaw(&format!("/verify/{field}"), &message, &hint);
+    }
+    for (at, message) in check_windows(&spec.windows) {
+        let field = at.rsplit('/').next().unwrap_or_default();
+        flaw(&format!("/windows{at}"), &format!("{field} {message}"), "see docs/gitops/release.md");
+    }
+    for (place, recipient) in spec.notify.iter().enumerate() {
+        if let Some(Err(message)) = recipient.template.as_deref().map(check_template) {
+            let hint = "see docs/gitops/notifications.md";
+            flaw(&format!("/notify/{place}/template"), &message, hint);
+        }
     }
     if spec.soak.is_some() && spec.after.is_none() {
         let hint = "name the Environment before it in `after`";

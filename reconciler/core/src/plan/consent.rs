@@ -10,7 +10,7 @@ use kelson_model::reason::HoldReason;
 use kelson_model::source::Held;
 
 use super::holds::name_releases;
-use super::shape::{Context, Plan, StepKind, Why, line};
+use super::shape::{Context, Plan, Step, StepKind, Why, line};
 use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
 use crate::render::summary;
@@ -28,7 +28,7 @@ pub fn consent(
     if terms.is_atomic && is_new && !loaded.faults.is_empty() {
         let message = "it has errors, and the source takes all of a revision or nothing";
         hold(&mut plan, HoldReason::Atomic, message.to_owned(), None);
-    } else if terms.is_manual && is_new && plan.steps.iter().any(|step| !step.is_drift) {
+    } else if terms.is_manual && is_new && plan.steps.iter().any(is_asked_for) {
         let digest = digest_of(&plan, loaded, observed);
         let is_it = |it: &Override| matches!(&it.order, Order::Approve(of) if *of == digest);
         let is_released = context.released.iter().any(|it| it.digest == digest);
@@ -54,8 +54,13 @@ pub fn consent(
     plan
 }
 
+/// Whether a step is a change that a commit asks for, and so one that a person approves.
+pub fn is_asked_for(step: &Step) -> bool {
+    step.kind != StepKind::Move && !step.is_drift
+}
+
 fn hold(plan: &mut Plan, reason: HoldReason, message: String, digest: Option<Digest>) {
-    let changes = plan.steps.iter().filter(|step| step.kind != StepKind::Move);
+    let changes = plan.steps.iter().filter(|step| is_asked_for(step));
     plan.is_blocked = true;
     plan.holds.push(Held {
         reason,
@@ -68,14 +73,14 @@ fn hold(plan: &mut Plan, reason: HoldReason, message: String, digest: Option<Dig
 
 /// Names what a plan changes, from what to what. Which commit asks for it, where it stands there
 /// and what else has changed meanwhile is not in it: a squash merge comes to the same.
-pub fn digest_of(
+fn digest_of(
     plan: &Plan,
     loaded: &Loaded,
     observed: &BTreeMap<ObjectKey, ObservedObject>,
 ) -> Digest {
     let steps = plan.steps.iter();
     let mut keys: Vec<&ObjectKey> = steps
-        .filter(|step| step.kind != StepKind::Move && !step.is_drift)
+        .filter(|step| is_asked_for(step))
         .map(|step| &step.object)
         .collect();
     keys.sort();
