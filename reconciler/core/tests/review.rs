@@ -13,7 +13,7 @@ use kelson_model::history::Happening;
 use kelson_model::object::ObjectKey;
 use kelson_model::preview::{Preview, Waiting};
 use kelson_model::source::Fault;
-use kelson_reconciler_core::plan::{FieldChange, Plan, Step, StepKind};
+use kelson_reconciler_core::plan::{FieldChange, Plan, ReportLine, Step, StepKind, Why};
 use kelson_reconciler_core::render::Texts;
 use kelson_reconciler_core::review::{MAX_COMMENT, Review, markdown, marker_of, remarks};
 use kelson_reconciler_core::template::{DEFAULT, check_template, fill};
@@ -95,6 +95,13 @@ fn a_usual_change() -> Case {
     }
     plan.steps
         .push(step(StepKind::Transfer, key("db"), Vec::new()));
+    plan.later
+        .push(step(StepKind::Create, key("mail"), Vec::new()));
+    plan.report.push(ReportLine {
+        object: key("mail"),
+        why: Why::WaitsForOthers,
+        message: "waits for Service shop/web".to_owned(),
+    });
     let start =
         |task| json!({"workload": key("web"), "task": task, "agent": "agt_1", "generation": 2});
     let stop =

@@ -2,12 +2,11 @@
 
 use kelson_model::code::Code;
 use kelson_model::preview::{self, Preview, StopOf};
-use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, Held};
 
 use super::subject::Review;
 use crate::manifest::FRAMEWORK;
-use crate::plan::{ReportLine, Step, StepKind};
+use crate::plan::{ReportLine, Step, StepKind, Why};
 use crate::render::{Line, Mark, Texts, fault_place, shown_source, step_lines};
 
 /// One thing that is told, as lines of a diff: the first character of each gives its colour.
@@ -54,7 +53,7 @@ pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
     };
     let (denied, errors) = apart(review.errors, Code::PolicyDenies);
     let (doubted, warnings) = apart(review.warnings, Code::PolicyWarns);
-    let is_later = |line: &&ReportLine| line.why.reason() == KeptReason::WaitsForOthers;
+    let is_later = |line: &&ReportLine| line.why == Why::WaitsForOthers;
     let (later, left): (Vec<_>, Vec<_>) = plan.report.iter().partition(is_later);
     let mut sections = vec![
         section("Errors", errors, |it| fault('-', it)),

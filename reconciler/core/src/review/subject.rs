@@ -61,7 +61,7 @@ impl<'a> Review<'a> {
 
     /// All steps, whenever they are released.
     pub(super) fn steps(self) -> impl Iterator<Item = &'a Step> {
-        self.plan.steps.iter()
+        self.plan.all_steps()
     }
 
     pub(super) fn waiting(self) -> &'a [Waiting] {
