@@ -214,8 +214,7 @@ fn texts(
 ) -> Texts {
     let digest = |value: &Option<Value>| value.as_ref()?.as_str()?.parse::<Digest>().ok();
     let changes = plan
-        .steps
-        .iter()
+        .all_steps()
         .flat_map(|step| &step.fields)
         .filter_map(|field| Some((digest(&field.before)?, digest(&field.after)?)));
     let mut texts = Texts::new();
