@@ -94,6 +94,8 @@ pub(crate) enum Verb {
     Simulate(processes::simulate::Simulate),
     /// Checks manifests, without a kernel
     Validate(verbs::validate::Validate),
+    /// Prints the manifests that an environment or an overlay comes to
+    Render(verbs::render::Render),
     /// Shows what manifests would change, with real placements
     Plan(verbs::plan::Plan),
     /// Shows the source and all objects: sync, health, tasks
@@ -206,6 +208,7 @@ mod tests {
                 "agent",
                 "simulate",
                 "validate",
+                "render",
                 "plan",
                 "status",
                 "get",

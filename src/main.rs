@@ -69,6 +69,7 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         }
         Verb::Init(init) => verbs::init::run(&init, context),
         Verb::Validate(validate) => verbs::validate::run(&validate, context),
+        Verb::Render(render) => verbs::render::run(&render, context),
         Verb::Doctor(doctor) => verbs::doctor::run(&doctor, context),
         Verb::Schema(schema) => verbs::schema::run(&schema, context),
         Verb::Completions(completions) => verbs::completions::run(&completions),

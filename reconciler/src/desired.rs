@@ -9,10 +9,12 @@ use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
-    Checker, FRAMEWORK, Kinds, Loaded, LoadedObject, ManifestFile, Outcome, ParseCache, Unreadable,
-    check_frameworks, check_namespaces, check_priorities, fault_at, load, rejected, resolve, tidy,
+    Checker, FRAMEWORK, Files, Kinds, Loaded, LoadedObject, ManifestFile, Outcome, Overlays,
+    ParseCache, Policies, Unreadable, check_frameworks, check_namespaces, check_priorities,
+    fault_at, load_with, rejected, resolve, tidy,
 };
 
+use crate::bases::Bases;
 use crate::side_by_side::side_by_side;
 use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault};
 use crate::validator::{Problem, Validator};
@@ -34,6 +36,8 @@ pub struct Desired {
     /// What is wrong with components that its frameworks name, where they were asked here. Their
     /// objects are accepted all the same, and the kernel says so of them.
     pub components: Vec<Fault>,
+    /// What policies warn of; it keeps nothing back.
+    pub warnings: Vec<Fault>,
 }
 
 #[derive(Debug)]
@@ -58,6 +62,8 @@ impl Judged {
 pub struct Loader {
     validator: Arc<dyn Validator>,
     cache: ParseCache,
+    overlays: Overlays,
+    policies: Policies,
     names: BTreeMap<BlobId, Arc<str>>,
     digests: BTreeMap<BlobId, Digest>,
     /// What was judged the last time, in the order of its keys.
@@ -73,12 +79,35 @@ impl Loader {
         Self {
             validator,
             cache: ParseCache::default(),
+            overlays: Overlays::default(),
+            policies: Policies::default(),
             names: BTreeMap::new(),
             digests: BTreeMap::new(),
             judged: Vec::new(),
             kinds: None,
             is_unsure: false,
         }
+    }
+
+    /// Loads the objects of this overlay from now on, and no others; `None`: the plain ones.
+    pub fn select(&mut self, overlay: Option<String>) {
+        self.overlays.select(overlay);
+    }
+
+    /// Takes the policies in force that other sources have set: later loads are held to them.
+    pub fn obey(&mut self, policies: Vec<(ObjectKey, Spec)>) {
+        self.policies.obey(policies);
+    }
+
+    /// Takes the policies in force that this source has set: a revision with faults, which leaves
+    /// them in force, is held to those of which it has no good version.
+    pub fn recall(&mut self, policies: Vec<(ObjectKey, Spec)>) {
+        self.policies.recall(policies);
+    }
+
+    /// How often an object was held against policies so far.
+    pub fn evaluated(&self) -> u64 {
+        self.policies.evaluated()
     }
 
     /// How many files were parsed so far.
@@ -115,24 +144,29 @@ impl Loader {
         let listing = source.files()?;
         let files = self.manifests(&listing);
         let mut errors = Vec::new();
-        let mut loaded = load(&files, kinds, &mut self.cache, |unknown, checker| {
+        let check_all = |unknown: &[&ManifestFile], checker: Checker<'_>| {
             let check = |file: &&ManifestFile| check(source, &listing, file, checker);
             let checked = side_by_side(unknown, check).into_iter();
             let (outcomes, failed): (Vec<Outcome>, Vec<Option<SourceError>>) = checked.unzip();
             errors.extend(failed.into_iter().flatten());
             outcomes
-        });
+        };
+        let mut bases = Bases::new(source, &listing);
+        let unlisted = listing.faults.iter().map(tree_fault).collect();
+        let gather = |files: Files<'_>| self.overlays.gather(files, unlisted, &mut bases);
+        let mut loaded = load_with(&files, kinds, &mut self.cache, check_all, gather);
+        errors.append(&mut bases.errors);
         self.is_unsure = errors.iter().any(SourceError::may_pass);
         let is_gone = |error: &SourceError| matches!(error, SourceError::Gone { .. });
         if let Some(error) = errors.into_iter().find(is_gone) {
             return Err(error);
         }
-        loaded.refuse(listing.faults.iter().map(tree_fault).collect());
         let pinned = self.pin(source, &mut loaded)?;
         let loaded = resolve(loaded, &mut self.cache, |path| pinned.get(path).cloned());
         let loaded = check_namespaces(check_frameworks(loaded, kinds));
         let mut loaded = check_priorities(loaded, kinds);
         self.judge(&mut loaded, kinds);
+        let warnings = self.policies.judge(&mut loaded);
         let files = pinned
             .into_iter()
             .map(|(path, digest)| (digest, path))
@@ -143,6 +177,7 @@ impl Loader {
             files,
             is_unsure: self.is_unsure,
             components: Vec::new(),
+            warnings,
         })
     }
 
@@ -403,7 +438,7 @@ fn cure(error: &SourceError) -> &'static str {
 }
 
 /// Something that stands where a manifest could stand and cannot be read as one.
-fn tree_fault(fault: &TreeFault) -> Fault {
+pub(crate) fn tree_fault(fault: &TreeFault) -> Fault {
     let (line, column) = fault.cause.position();
     Fault {
         line,

@@ -56,7 +56,8 @@ pub struct Foretold {
 /// Reads and checks all manifests of a source. `frameworks` are those that there are; what they
 /// come to with the components of the source follows the kernel's rules: a component that cannot be
 /// used is told, and its framework's object is accepted all the same, with the component before it
-/// in force. Blocks.
+/// in force. With `overlay`, the objects are those of that one, and the frameworks of the plain
+/// manifests count for them. `policies` are those in force that other sources have set. Blocks.
 ///
 /// # Errors
 /// When the source as a whole cannot be read.
@@ -64,47 +65,89 @@ pub fn check_source(
     source: &dyn ManifestSource,
     frameworks: Vec<FrameworkRow>,
     components: &Arc<dyn Components>,
+    overlay: Option<&str>,
+    policies: Vec<(ObjectKey, Spec)>,
 ) -> Result<Foretold, SourceError> {
-    let asked = Arc::new(Asked {
-        rows: RwLock::new(frameworks.clone()),
-        components: Arc::clone(components),
-    });
-    let mut loader = Loader::new(asked.clone());
-    let (mut kinds, mut errors) = kinds::of_rows(&frameworks);
-    let mut desired = loader.load(source, &kinds)?;
-    let mut hearing = Hearing {
-        rows: frameworks.clone(),
-        heard: BTreeSet::new(),
-        faults: Vec::new(),
-        wanted: desired.loaded.wanted().into_iter().cloned().collect(),
-        leaving: BTreeSet::new(),
-    };
-    hearing.mark_leaving(&desired.loaded);
-    let brought = desired.loaded.frameworks.clone();
-    let mut names = BTreeSet::new();
-    for object in &brought {
-        // A second one of the same name is told by its name.
-        if names.insert(object.desired.key.name.as_str()) {
-            let is_good = desired.loaded.object(&object.desired.key).is_some();
-            hearing.hear(object, is_good, source, components.as_ref());
+    let mut checking = Checking::new(source, components);
+    checking.loader.obey(policies);
+    let (plain, frameworks) = checking.check(frameworks, None, overlay.is_none())?;
+    match overlay {
+        Some(_) => Ok(checking.check(frameworks, overlay, false)?.0),
+        None => Ok(plain),
+    }
+}
+
+/// Checks one source several times, and reads each file once.
+pub(crate) struct Checking<'a> {
+    source: &'a dyn ManifestSource,
+    asked: Arc<Asked>,
+    loader: Loader,
+}
+
+impl<'a> Checking<'a> {
+    pub(crate) fn new(source: &'a dyn ManifestSource, components: &Arc<dyn Components>) -> Self {
+        let asked = Arc::new(Asked {
+            rows: RwLock::default(),
+            components: Arc::clone(components),
+        });
+        let loader = Loader::new(asked.clone());
+        Self {
+            source,
+            asked,
+            loader,
         }
     }
-    hearing.let_go();
-    if hearing.rows != frameworks || !hearing.heard.is_empty() {
-        *asked.rows.write().unwrap_or_else(PoisonError::into_inner) = hearing.rows.clone();
-        loader.forget_judgements_of(&hearing.heard);
-        (kinds, errors) = kinds::of_rows(&hearing.rows);
-        desired = loader.load(source, &kinds)?;
+
+    /// Checks the plain manifests or an overlay; returns what the frameworks come to with them.
+    /// `is_all`: frameworks that are not among them go.
+    pub(crate) fn check(
+        &mut self,
+        frameworks: Vec<FrameworkRow>,
+        overlay: Option<&str>,
+        is_all: bool,
+    ) -> Result<(Foretold, Vec<FrameworkRow>), SourceError> {
+        let (source, asked, loader) = (self.source, &self.asked, &mut self.loader);
+        let components = &asked.components;
+        *asked.rows.write().unwrap_or_else(PoisonError::into_inner) = frameworks.clone();
+        loader.select(overlay.map(str::to_owned));
+        let (mut kinds, mut errors) = kinds::of_rows(&frameworks);
+        let mut desired = loader.load(source, &kinds)?;
+        let mut hearing = Hearing {
+            rows: frameworks.clone(),
+            heard: BTreeSet::new(),
+            faults: Vec::new(),
+            wanted: desired.loaded.wanted().into_iter().cloned().collect(),
+            leaving: BTreeSet::new(),
+        };
+        if is_all {
+            hearing.mark_leaving(&desired.loaded);
+        }
+        let brought = desired.loaded.frameworks.clone();
+        let mut names = BTreeSet::new();
+        for object in &brought {
+            // A second one of the same name is told by its name.
+            if names.insert(object.desired.key.name.as_str()) {
+                let is_good = desired.loaded.object(&object.desired.key).is_some();
+                hearing.hear(object, is_good, source, components.as_ref());
+            }
+        }
+        hearing.let_go();
+        if hearing.rows != frameworks || !hearing.heard.is_empty() {
+            *asked.rows.write().unwrap_or_else(PoisonError::into_inner) = hearing.rows.clone();
+            loader.forget_judgements_of(&hearing.heard);
+            (kinds, errors) = kinds::of_rows(&hearing.rows);
+            desired = loader.load(source, &kinds)?;
+        }
+        let unusable = errors.iter().filter_map(|error| {
+            let object = brought
+                .iter()
+                .find(|it| it.desired.key.name == error.framework())?;
+            Some(unusable(object, error.to_string(), ANOTHER_NAME))
+        });
+        desired.components = hearing.faults;
+        desired.components.extend(unusable);
+        Ok((Foretold { desired, kinds }, hearing.rows))
     }
-    let unusable = errors.iter().filter_map(|error| {
-        let object = brought
-            .iter()
-            .find(|it| it.desired.key.name == error.framework())?;
-        Some(unusable(object, error.to_string(), ANOTHER_NAME))
-    });
-    desired.components = hearing.faults;
-    desired.components.extend(unusable);
-    Ok(Foretold { desired, kinds })
 }
 
 const ANOTHER_NAME: &str = "a kind has one framework; the component's author gives it another name";

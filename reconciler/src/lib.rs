@@ -14,6 +14,7 @@
 
 mod apply;
 mod authors;
+mod bases;
 mod bound;
 /// The way to the kernel.
 pub mod client;
@@ -26,6 +27,7 @@ mod kinds;
 mod notes;
 mod observed;
 mod offline;
+mod overlays;
 mod planning;
 mod reconciler;
 mod revisions;
@@ -50,6 +52,7 @@ pub use foretold::{Components, Foretold, check_source};
 pub use kinds::of_rows;
 pub use observed::{Changes, MIRRORED, Mirror};
 pub use offline::{plan_source, validation};
+pub use overlays::{NoOverlay, check_tree, overlay_of};
 pub use planning::{Circumstances, plan_revision};
 pub use rows::RowError;
 pub use sync::run_reconciler;

@@ -33,6 +33,7 @@ pub fn validation(desired: &Desired) -> Validation {
                 .objects
                 .iter()
                 .flat_map(|object| advice(object))
+                .chain(desired.warnings.iter().cloned())
                 .collect(),
         ),
     }

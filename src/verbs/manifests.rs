@@ -11,11 +11,12 @@ use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::report::Validation;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_reconciler::source::{GitSource, ManifestSource, SourceError, WorkTree};
-use kelson_reconciler::{Components, Foretold, Problem, check_source, of_rows};
+use kelson_reconciler::{Components, Foretold, Problem, check_source, check_tree, of_rows};
 use kelson_reconciler_core::manifest::{FRAMEWORK, Kinds};
 
 use crate::exit::Failure;
@@ -34,6 +35,9 @@ pub(crate) struct Where {
     /// there, else the top]
     #[arg(long, value_name = "FOLDER")]
     pub(crate) path: Option<String>,
+    /// The objects of this Overlay, instead of the plain manifests
+    #[arg(long, value_name = "NAME")]
+    pub(crate) overlay: Option<String>,
 }
 
 impl Where {
@@ -119,7 +123,8 @@ impl Schedulers {
     }
 
     /// Reads and checks all manifests of a source, those of frameworks that are in it among them.
-    /// `there`: the frameworks of the kernel that it is for, as far as that is known.
+    /// `there`: the frameworks of the kernel that it is for, as far as that is known; `policies`:
+    /// those in force there that other sources have set.
     ///
     /// # Errors
     /// When the source as a whole cannot be read.
@@ -127,10 +132,26 @@ impl Schedulers {
         &self,
         source: &dyn ManifestSource,
         there: impl IntoIterator<Item = &'a FrameworkRow>,
+        overlay: Option<&str>,
+        policies: Vec<(ObjectKey, Spec)>,
     ) -> Result<Foretold> {
         let there = there.into_iter().filter(|row| !row.built_in).cloned();
         let frameworks = self.built_in.iter().cloned().chain(there).collect();
-        Ok(check_source(source, frameworks, &self.components)?)
+        Ok(check_source(
+            source,
+            frameworks,
+            &self.components,
+            overlay,
+            policies,
+        )?)
+    }
+
+    /// Checks the plain manifests of a source and each of its overlays.
+    ///
+    /// # Errors
+    /// When the source as a whole cannot be read.
+    pub(crate) fn check_all(&self, source: &dyn ManifestSource) -> Result<(Validation, Kinds)> {
+        Ok(check_tree(source, self.built_in.clone(), &self.components)?)
     }
 }
 

@@ -25,6 +25,7 @@ pub(crate) mod namespaces;
 pub(crate) mod plan;
 pub(crate) mod probe;
 pub(crate) mod rebalance;
+pub(crate) mod render;
 mod replay;
 pub(crate) mod rollout;
 pub(crate) mod run;

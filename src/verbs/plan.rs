@@ -58,7 +58,9 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let schedulers = Schedulers::open()?;
     let client = context.client().await?;
     let mirror = observe(&client).await?;
-    let Foretold { desired, kinds } = schedulers.check(source.as_ref(), mirror.frameworks())?;
+    let overlay = place.overlay.as_deref();
+    let Foretold { desired, kinds } =
+        schedulers.check(source.as_ref(), mirror.frameworks(), overlay, Vec::new())?;
     let record = mirror.sources().next().cloned().unwrap_or(SourceRecord {
         name: "dev".to_owned(),
         ..SourceRecord::default()

@@ -32,15 +32,21 @@ pub(crate) struct Validate {
 
 pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
     let schedulers = Schedulers::open()?;
-    let check = || schedulers.check(arguments.place.open()?.as_ref(), []);
-    let mut checked = check()?;
-    if arguments.fix && !checked.desired.loaded.faults.is_empty() {
+    let check = || -> Result<(Validation, Kinds)> {
+        let source = arguments.place.open()?;
+        let Some(overlay) = &arguments.place.overlay else {
+            return schedulers.check_all(source.as_ref());
+        };
+        let checked = schedulers.check(source.as_ref(), [], Some(overlay), Vec::new())?;
+        Ok((validation(&checked.desired), checked.kinds))
+    };
+    let (mut validation, kinds) = check()?;
+    if arguments.fix && !validation.valid {
         let tree = WorkTree::open(&arguments.place.repo, arguments.place.path.as_deref())?;
-        if mend(&tree, &checked.kinds)? {
-            checked = check()?;
+        if mend(&tree, &kinds)? {
+            (validation, _) = check()?;
         }
     }
-    let mut validation = validation(&checked.desired);
     if arguments.fix {
         let told = validation.errors.iter_mut();
         told.chain(&mut validation.warnings).for_each(left_out);

@@ -325,6 +325,28 @@ impl ManifestSource for CommitFiles {
         self.source.tree(&self.revision)
     }
 
+    fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError> {
+        let folder = normalised(folder)?;
+        let listed = self.source.read(|repository| {
+            let (tree, limits) = (tree_of(repository, &self.revision)?, &self.source.limits);
+            // The source's own cache is swept by what was listed last.
+            list(
+                repository,
+                &mut TreeCache::default(),
+                limits,
+                &tree,
+                &folder,
+            )
+        });
+        listed.map_err(|error| match error {
+            SourceError::NoManifestFolder { path, .. } => {
+                let place = commit_place(&self.revision);
+                SourceError::NoManifestFolder { path, place }
+            }
+            other => other,
+        })
+    }
+
     fn read(&self, file: &TreeFile) -> Result<Bytes, SourceError> {
         self.source.blob(file)
     }

@@ -280,6 +280,13 @@ pub trait ManifestSource: Send + Sync {
     /// When the source as a whole cannot be read; what is wrong with one file is in the listing.
     fn files(&self) -> Result<Arc<Listing>, SourceError>;
 
+    /// Lists the manifests below any folder, as if it were the one that holds them.
+    /// [`read`](Self::read) reads these, too.
+    ///
+    /// # Errors
+    /// `NoManifestFolder`, and when the source as a whole cannot be read.
+    fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError>;
+
     /// Reads a manifest of the listing.
     ///
     /// # Errors

@@ -149,6 +149,36 @@ impl WorkTree {
         }
     }
 
+    /// Lists the manifests below a folder, and returns their contents with them.
+    fn list(&self, folder: String) -> Result<(Arc<Listing>, HashMap<BlobId, Bytes>), SourceError> {
+        // Links are not followed, at no level.
+        if !folders_down_to(&folder).all(|it| is_folder(&self.top.join(it))) {
+            let place = format!("`{}`", self.top.display());
+            return Err(SourceError::NoManifestFolder {
+                path: folder,
+                place,
+            });
+        }
+        let mut walk = Walk {
+            tree: self,
+            files: Vec::new(),
+            faults: Vec::new(),
+            contents: HashMap::new(),
+            entries: 0,
+            total: 0,
+        };
+        let above = match folder.rsplit_once('/') {
+            Some((above, _)) => self.stack_down_to(above, &mut walk.faults),
+            None if folder.is_empty() => Some(IgnoreStack::default()),
+            None => self.stack_down_to("", &mut walk.faults),
+        };
+        if let Some(above) = above {
+            walk.folder(&folder, &above, 0);
+        }
+        let listing = Listing::bounded(&folder, walk.files, walk.faults, &self.limits);
+        Ok((Arc::new(listing), walk.contents))
+    }
+
     /// Tells whether git would leave this out of a commit of everything.
     fn is_left_out(&self, path: &str, is_folder: bool) -> bool {
         let Some(repository) = &self.repository else {
@@ -189,33 +219,16 @@ impl ManifestSource for WorkTree {
     }
 
     fn files(&self) -> Result<Arc<Listing>, SourceError> {
-        let folder = self.folder().to_owned();
-        if !is_folder(&self.top.join(&folder)) {
-            let place = format!("`{}`", self.top.display());
-            return Err(SourceError::NoManifestFolder {
-                path: folder,
-                place,
-            });
-        }
-        let mut walk = Walk {
-            tree: self,
-            files: Vec::new(),
-            faults: Vec::new(),
-            contents: HashMap::new(),
-            entries: 0,
-            total: 0,
-        };
-        let above = match folder.rsplit_once('/') {
-            Some((above, _)) => self.stack_down_to(above, &mut walk.faults),
-            None if folder.is_empty() => Some(IgnoreStack::default()),
-            None => self.stack_down_to("", &mut walk.faults),
-        };
-        if let Some(above) = above {
-            walk.folder(&folder, &above, 0);
-        }
-        let listing = Listing::bounded(&folder, walk.files, walk.faults, &self.limits);
-        *self.contents.lock().unwrap_or_else(PoisonError::into_inner) = walk.contents;
-        Ok(Arc::new(listing))
+        let (listing, contents) = self.list(self.folder().to_owned())?;
+        *self.contents.lock().unwrap_or_else(PoisonError::into_inner) = contents;
+        Ok(listing)
+    }
+
+    fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError> {
+        let (listing, more) = self.list(normalised(folder)?)?;
+        let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        contents.extend(more);
+        Ok(listing)
     }
 
     fn read(&self, file: &TreeFile) -> Result<Bytes, SourceError> {

@@ -61,7 +61,7 @@ fn checked(stand: &Stand, there: &[Value]) -> Foretold {
     let rows = rows.map(|row| serde_json::from_value(row.clone()).unwrap());
     let components: Arc<dyn Components> = Arc::new(Sandbox);
     let tree = WorkTree::open(&stand.repository.path, None).unwrap();
-    check_source(&tree, rows.collect(), &components).unwrap()
+    check_source(&tree, rows.collect(), &components, None, Vec::new()).unwrap()
 }
 
 fn places(foretold: &Foretold) -> Vec<String> {
@@ -153,6 +153,10 @@ impl ManifestSource for Counted<WorkTree> {
         self.of.files()
     }
 
+    fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError> {
+        self.of.files_in(folder)
+    }
+
     fn read(&self, file: &TreeFile) -> Result<bytes::Bytes, SourceError> {
         self.count();
         self.of.read(file)
@@ -198,7 +202,8 @@ fn a_file_is_parsed_and_an_object_is_judged_once_though_the_kinds_change() {
     let ask = || {
         let tree = WorkTree::open(&stand.repository.path, None).unwrap();
         let tree = Counted::new(tree);
-        let foretold = check_source(&tree, vec![row.clone()], &components).unwrap();
+        let foretold =
+            check_source(&tree, vec![row.clone()], &components, None, Vec::new()).unwrap();
         (places(&foretold), tree.taken(), counted.taken())
     };
     // The faults come in the order of the files, whoever found them first.

@@ -148,6 +148,7 @@ pub(crate) const PURE: &[&str] = &[
     "imbl",
     "jiff",
     "jsonschema",
+    "regex",
     "saphyr-parser",
     "serde",
     "serde_json",

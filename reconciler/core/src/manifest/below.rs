@@ -109,6 +109,10 @@ fn last_line(entry: &Entry) -> u32 {
 fn moved(entry: &Entry, last: u32, more: u32, lines: &Lines<'_>) -> Option<Rewrite> {
     let number = |number: u32| usize::try_from(number).ok();
     let first = number(entry.key_range.start.line)?;
+    // What an overlay has written stands in none of these lines.
+    if first.max(number(last)?) > lines.count() {
+        return None;
+    }
     let (range, text) = indented(lines, first, number(last)?, number(more)?);
     Some(Rewrite::certain(range, text))
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::declared::POLICY;
 use kelson_model::object::{DesiredObject, ObjectKey, Origin};
 use kelson_model::source::Fault;
 
@@ -13,9 +14,11 @@ use super::flaw::{Flaw, MAX_FAULTS, Rewrite};
 use super::foreign;
 use super::kinds::Kinds;
 use super::lines::Lines;
-use super::load::LoadedObject;
+use super::load::{Checker, LoadedObject};
 use super::namespace::lifecycle_of;
 use super::normal::Respelt;
+use super::overlay::{Layers, OVERLAY, Overlay};
+use super::policy::wrong_rule;
 use super::resolve;
 use super::schema::{Place, Schema};
 use super::tree::{Node, Position, Spans};
@@ -29,6 +32,8 @@ pub struct Outcome {
     pub(crate) faults: Vec<Fault>,
     /// Documents that no framework takes as things stand.
     pub(crate) unjudged: Vec<Arc<Unjudged>>,
+    /// Where the file is meant to be an Overlay. It has no objects then.
+    pub(crate) overlay: Option<Arc<Overlay>>,
 }
 
 impl Outcome {
@@ -36,6 +41,14 @@ impl Outcome {
     pub(crate) fn all_faults(&self) -> Vec<Fault> {
         let unjudged = self.unjudged.iter().flat_map(|it| &it.faults);
         self.faults.iter().chain(unjudged).cloned().collect()
+    }
+
+    fn of_overlay(overlay: Overlay) -> Self {
+        Self {
+            faults: overlay.faults().to_vec(),
+            overlay: Some(Arc::new(overlay)),
+            ..Self::default()
+        }
     }
 }
 
@@ -49,8 +62,12 @@ pub(crate) fn check(path: &str, bytes: &[u8], envelope: &Schema, kinds: &Kinds) 
                     .get(..yaml::MAX_FILE_BYTES.min(bytes.len()))
                     .unwrap_or_default(),
             );
+            let faults = vec![flaw.in_file(path, &Lines::new(&shown))];
+            if Overlay::is_named(&shown) {
+                return Outcome::of_overlay(Overlay::new(path, "", &[], faults));
+            }
             return Outcome {
-                faults: vec![flaw.in_file(path, &Lines::new(&shown))],
+                faults,
                 ..Outcome::default()
             };
         }
@@ -63,6 +80,7 @@ pub(crate) fn check(path: &str, bytes: &[u8], envelope: &Schema, kinds: &Kinds) 
         };
     }
     let read = yaml::read(text);
+    let is_overlay = Overlay::is_meant(text, &read, kinds);
     let file = File {
         path,
         lines: &lines,
@@ -70,6 +88,7 @@ pub(crate) fn check(path: &str, bytes: &[u8], envelope: &Schema, kinds: &Kinds) 
         quiet: read.flaws.iter().map(|flaw| flaw.position).collect(),
         envelope,
         kinds,
+        layers: None,
     };
     let mut gathered = Gathered {
         flaws: read.flaws,
@@ -97,7 +116,50 @@ pub(crate) fn check(path: &str, bytes: &[u8], envelope: &Schema, kinds: &Kinds) 
         .take(MAX_FAULTS)
         .map(|flaw| flaw.in_file(path, &lines))
         .collect();
+    if is_overlay {
+        let faults = outcome.all_faults();
+        return Outcome::of_overlay(Overlay::new(path, text, &read.documents, faults));
+    }
     outcome
+}
+
+/// Checks the documents of a base as overlays have changed them.
+pub(crate) fn check_laid(
+    path: &str,
+    text: &Arc<str>,
+    documents: &[Node],
+    layers: &Arc<Layers>,
+    checker: Checker<'_>,
+) -> Outcome {
+    let lines = Lines::new(text);
+    let file = File {
+        path,
+        lines: &lines,
+        text: Arc::clone(text),
+        quiet: BTreeSet::new(),
+        envelope: checker.envelope,
+        kinds: checker.kinds,
+        layers: Some(layers),
+    };
+    let mut gathered = Gathered::default();
+    for document in documents {
+        let mut stranger = foreign::Strangers::default();
+        if let Some(kind) = document
+            .at("/kind")
+            .filter(|it| it.as_text() == Some(OVERLAY))
+        {
+            let (message, hint) = ("an overlay makes no Overlay", "write the kind of an object");
+            let flaw = Flaw::at_value(Code::BadOverlay, kind, message, hint);
+            gathered.flaws.push(flaw);
+        } else if !stranger.take(path, document) {
+            file.document(document, &mut gathered);
+        }
+        let faults = &mut gathered.outcome.faults;
+        let room = MAX_FAULTS.saturating_sub(faults.len());
+        let flaws = gathered.flaws.drain(..).chain(stranger.flaw()).take(room);
+        faults.extend(flaws.map(|flaw| file.tell(flaw, document)));
+    }
+    gathered.outcome
 }
 
 /// What is known of a file while its documents are checked.
@@ -109,6 +171,7 @@ struct File<'a> {
     quiet: BTreeSet<Position>,
     envelope: &'a Schema,
     kinds: &'a Kinds,
+    layers: Option<&'a Arc<Layers>>,
 }
 
 /// What the documents of a file came to so far.
@@ -122,6 +185,20 @@ struct Gathered {
 }
 
 impl File<'_> {
+    /// The file in which a line of a document is written.
+    fn file_of(&self, line: u32) -> &str {
+        self.layers
+            .map_or(self.path, |it| it.place(self.path, line).0)
+    }
+
+    fn tell(&self, flaw: Flaw, document: &Node) -> Fault {
+        let fault = flaw.in_file(self.path, self.lines);
+        match self.layers {
+            Some(layers) => layers.locate(fault, Some(document.position)),
+            None => fault,
+        }
+    }
+
     fn document(&self, document: &Node, gathered: &mut Gathered) {
         let kind = document.get("kind").and_then(|it| it.value.as_text());
         let known = kind.and_then(|kind| self.kinds.get(kind));
@@ -144,7 +221,7 @@ impl File<'_> {
         let Some(known) = known else {
             let object = opened.envelope.map(|envelope| (envelope.key, origin));
             let flaw = unknown_kind(&kind, document, self.kinds);
-            self.leave_unjudged(object, None, vec![flaw], gathered);
+            self.leave_unjudged(document, object, None, vec![flaw], gathered);
             return;
         };
         let Some(spec) = document
@@ -174,14 +251,18 @@ impl File<'_> {
             }
             let object = opened.envelope.map(|envelope| (envelope.key, origin));
             let framework = known.framework.clone();
-            self.leave_unjudged(object, framework, checked.flaws, gathered);
+            self.leave_unjudged(document, object, framework, checked.flaws, gathered);
             return;
         }
         let Some(envelope) = opened.envelope else {
             return;
         };
+        if kind == POLICY {
+            gathered.flaws.extend(wrong_rule(document));
+        }
+        let file_of = |line| self.file_of(line);
         let (needs, mut bad_paths) =
-            resolve::needs(self.path, &kind, &known.templates, &checked.value, document);
+            resolve::needs(file_of, &kind, &known.templates, &checked.value, document);
         gathered.flaws.append(&mut bad_paths);
         gathered.outcome.objects.push(Arc::new(LoadedObject {
             desired: DesiredObject {
@@ -195,12 +276,14 @@ impl File<'_> {
             spans: Spans::of(document),
             needs,
             text: Arc::clone(&self.text),
+            layers: self.layers.cloned(),
         }));
     }
 
     /// Keeps what a framework says against a document apart from what is wrong whoever judges it.
     fn leave_unjudged(
         &self,
+        document: &Node,
         object: Option<(ObjectKey, Origin)>,
         framework: Option<String>,
         flaws: Vec<Flaw>,
@@ -210,7 +293,7 @@ impl File<'_> {
         let faults: Vec<Fault> = flaws
             .into_iter()
             .take(room)
-            .map(|flaw| flaw.in_file(self.path, self.lines))
+            .map(|flaw| self.tell(flaw, document))
             .collect();
         gathered.told += faults.len();
         gathered.outcome.unjudged.push(Arc::new(Unjudged {

@@ -13,6 +13,8 @@ use super::framework::{FRAMEWORK, framework_schema};
 use super::namespace::namespace_schema;
 use super::nearest::{Meant, nearest};
 use super::other_words::of_kind;
+use super::overlay::{OVERLAY, overlay_schema};
+use super::policy::policy_schema;
 use super::schema::{Changed, Schema, Unfit};
 
 /// One kind that is known.
@@ -119,6 +121,8 @@ impl Kinds {
         let mut configs = BTreeMap::new();
         let mut errors = Vec::new();
         let own = [
+            (OVERLAY, overlay_schema()),
+            (kelson_model::declared::POLICY, policy_schema()),
             (FRAMEWORK, framework_schema()),
             (NAMESPACE, namespace_schema()),
         ];

@@ -13,6 +13,7 @@ use super::flaw::{Flaw, tidy};
 use super::framework::FRAMEWORK;
 use super::kinds::Kinds;
 use super::lines::Lines;
+use super::overlay::Layers;
 use super::resolve::{BlobNeed, Pinned};
 use super::schema::Schema;
 use super::tree::{Position, Spans};
@@ -48,17 +49,32 @@ pub struct LoadedObject {
     /// The files of the same commit that it names.
     pub needs: Vec<BlobNeed>,
     pub(crate) text: Arc<str>,
+    /// The overlays that have changed it. With any, only [`Self::origin_of`] and [`fault_at`] know
+    /// the file and the line of a position in `spans`.
+    pub(crate) layers: Option<Arc<Layers>>,
 }
 
 impl LoadedObject {
     /// Where the value of a field stands.
     pub fn origin_of(&self, pointer: &str) -> Origin {
         let position = self.spans.value(pointer);
+        let base = self.desired.origin.file.as_str();
+        let (file, line) = match &self.layers {
+            Some(layers) => layers.place(base, position.line),
+            None => (base, position.line),
+        };
         Origin {
-            file: self.desired.origin.file.clone(),
-            line: position.line,
+            file: file.to_owned(),
+            line,
             column: Some(position.column),
         }
+    }
+
+    /// The first of the files that it is made of which is among these.
+    fn file_among(&self, files: &BTreeSet<String>) -> Option<&str> {
+        let overlays = self.layers.iter().flat_map(|layers| layers.files());
+        let mut own = std::iter::once(self.desired.origin.file.as_str()).chain(overlays);
+        own.find(|file| files.contains(*file))
     }
 }
 
@@ -85,6 +101,10 @@ pub struct Loaded {
     pub files: usize,
     /// All frameworks of the commit as they were read, those of bad files among them.
     pub frameworks: Vec<Arc<LoadedObject>>,
+    /// The names of the commit's overlays.
+    pub overlays: BTreeSet<String>,
+    /// The plain policies of the commit, where the objects are those of an overlay.
+    pub(crate) policies: Vec<Arc<LoadedObject>>,
     /// What one of them may take, before it is known which of them are still to be heard.
     pub(crate) unjudged: Vec<Arc<Unjudged>>,
 }
@@ -115,19 +135,15 @@ impl Loaded {
         }
         let bad = faults.iter().filter(|fault| !fault.file.is_empty());
         self.bad_files.extend(bad.map(|fault| fault.file.clone()));
-        let objects = self
-            .objects
-            .iter()
-            .map(|it| (&it.desired.key, &it.desired.origin.file));
-        let waiting = self.waiting.iter().map(|it| (&it.key, &it.origin.file));
         let bad_files = &self.bad_files;
-        let leaving = objects
-            .chain(waiting)
-            .filter(|(_, file)| bad_files.contains(*file));
+        let objects = self.objects.iter();
+        let objects = objects.filter_map(|it| Some((&it.desired.key, it.file_among(bad_files)?)));
+        let waiting = self.waiting.iter().map(|it| (&it.key, &*it.origin.file));
+        let leaving = objects.chain(waiting.filter(|(_, file)| bad_files.contains(*file)));
         self.in_bad_files
-            .extend(leaving.map(|(key, file)| (key.clone(), file.clone())));
+            .extend(leaving.map(|(key, file)| (key.clone(), file.to_owned())));
         self.objects
-            .retain(|object| !bad_files.contains(&object.desired.origin.file));
+            .retain(|object| object.file_among(bad_files).is_none());
         self.waiting
             .retain(|waiting| !bad_files.contains(&waiting.origin.file));
         self.faults.extend(faults);
@@ -169,8 +185,8 @@ impl ParseCache {
 /// Checks single files; those of a commit may be checked side by side.
 #[derive(Debug, Clone, Copy)]
 pub struct Checker<'a> {
-    envelope: &'a Schema,
-    kinds: &'a Kinds,
+    pub(crate) envelope: &'a Schema,
+    pub(crate) kinds: &'a Kinds,
 }
 
 impl Checker<'_> {
@@ -184,7 +200,21 @@ impl Checker<'_> {
     }
 }
 
-/// Loads the files of a commit; [`super::check_frameworks`] ends what begins here.
+/// What each file of a commit came to.
+#[derive(Debug, Clone, Copy)]
+pub struct Files<'a> {
+    pub(crate) outcomes: &'a BTreeMap<ManifestFile, Arc<Outcome>>,
+    pub(crate) checker: Option<Checker<'a>>,
+}
+
+impl Files<'_> {
+    /// The objects of them all.
+    pub(crate) fn gather(self) -> Loaded {
+        gather(self.outcomes.values().map(Arc::as_ref))
+    }
+}
+
+/// Loads the files of a commit without overlays; [`super::check_frameworks`] ends what begins here.
 ///
 /// `check` is given the files that `cache` does not know, and returns what each comes to, in their
 /// order.
@@ -196,6 +226,17 @@ pub fn load(
     kinds: &Kinds,
     cache: &mut ParseCache,
     check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
+) -> Loaded {
+    load_with(files, kinds, cache, check, |files| files.gather())
+}
+
+/// As [`load`], with `gather` to say what the files ask for together: [`super::Overlays::gather`].
+pub fn load_with(
+    files: &[ManifestFile],
+    kinds: &Kinds,
+    cache: &mut ParseCache,
+    check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
+    gather: impl FnOnce(Files<'_>) -> Loaded,
 ) -> Loaded {
     let before = cache.kinds.replace(kinds.clone());
     if let Some(before) = before.filter(|before| before.fingerprint() != kinds.fingerprint()) {
@@ -219,7 +260,10 @@ pub fn load(
         Some((file.clone(), outcome))
     });
     let mut outcomes = outcomes.collect::<BTreeMap<_, _>>();
-    let loaded = gather(&outcomes);
+    let loaded = gather(Files {
+        outcomes: &outcomes,
+        checker,
+    });
     // What could not be read is not remembered: it may be readable the next time.
     outcomes.retain(|_, outcome| !outcome.is_unreadable());
     cache.outcomes = outcomes;
@@ -253,8 +297,8 @@ fn unreadable(path: &str, error: &Unreadable) -> Outcome {
     }
 }
 
-fn gather(outcomes: &BTreeMap<ManifestFile, Arc<Outcome>>) -> Loaded {
-    let objects = || outcomes.values().flat_map(|outcome| &outcome.objects);
+pub(crate) fn gather<'a>(outcomes: impl Iterator<Item = &'a Outcome> + Clone) -> Loaded {
+    let objects = || outcomes.clone().flat_map(|outcome| &outcome.objects);
     let frameworks: Vec<Arc<LoadedObject>> = objects()
         .filter(|object| object.desired.key.kind == FRAMEWORK)
         .cloned()
@@ -263,7 +307,7 @@ fn gather(outcomes: &BTreeMap<ManifestFile, Arc<Outcome>>) -> Loaded {
     let brought: BTreeSet<String> = brought.map(|it| it.desired.key.name.clone()).collect();
     let mut faults: Vec<Fault> = Vec::new();
     let mut unjudged: Vec<Arc<Unjudged>> = Vec::new();
-    for outcome in outcomes.values() {
+    for outcome in outcomes.clone() {
         faults.extend(outcome.faults.iter().cloned());
         for document in &outcome.unjudged {
             if document.may_wait_for(&brought) {
@@ -285,20 +329,19 @@ fn gather(outcomes: &BTreeMap<ManifestFile, Arc<Outcome>>) -> Loaded {
     let bad_files: BTreeSet<String> = faults.iter().map(|fault| fault.file.clone()).collect();
     let in_bad_files = first
         .values()
-        .map(|object| (&object.desired.key, &object.desired.origin.file))
-        .filter(|(_, file)| bad_files.contains(*file))
-        .map(|(key, file)| (key.clone(), file.clone()))
+        .filter_map(|object| Some((&object.desired.key, object.file_among(&bad_files)?)))
+        .map(|(key, file)| (key.clone(), file.to_owned()))
         .collect();
     Loaded {
         in_bad_files,
         objects: first
             .into_values()
-            .filter(|object| !bad_files.contains(&object.desired.origin.file))
+            .filter(|object| object.file_among(&bad_files).is_none())
             .cloned()
             .collect(),
         faults: tidy(faults),
         bad_files,
-        files: outcomes.len(),
+        files: outcomes.clone().count(),
         frameworks,
         unjudged,
         ..Loaded::default()
@@ -307,7 +350,7 @@ fn gather(outcomes: &BTreeMap<ManifestFile, Arc<Outcome>>) -> Loaded {
 
 fn twice(object: &LoadedObject, other: &LoadedObject) -> Fault {
     let place = &other.desired.origin;
-    let name = other.spans.value("/metadata/name");
+    let name = other.origin_of("/metadata/name");
     let mut fault = fault_at(
         object,
         "/metadata/name",
@@ -319,9 +362,9 @@ fn twice(object: &LoadedObject, other: &LoadedObject) -> Fault {
         "keep one of the two, or give one another name or namespace".to_owned(),
     );
     fault.related.push(Related {
-        file: place.file.clone(),
+        file: name.file,
         line: name.line,
-        column: name.column,
+        column: name.column.unwrap_or(1),
         message: "the other one stands here".to_owned(),
     });
     fault
@@ -329,7 +372,7 @@ fn twice(object: &LoadedObject, other: &LoadedObject) -> Fault {
 
 /// A fault at a field of an object, such as a problem that the framework of its kind found.
 /// `pointer` begins at the document (`/spec/run/command`). Where the field comes through an alias,
-/// the fault is at the alias and names both places.
+/// the fault is at the alias and names both places; where an overlay has set it, in that file.
 pub fn fault_at(
     object: &LoadedObject,
     pointer: &str,
@@ -342,5 +385,9 @@ pub fn fault_at(
     if alias.is_some() {
         flaw = flaw.with_related(range.start, "the value is written here");
     }
-    flaw.in_file(&object.desired.origin.file, &Lines::new(&object.text))
+    let fault = flaw.in_file(&object.desired.origin.file, &Lines::new(&object.text));
+    match &object.layers {
+        Some(layers) => layers.locate(fault, Some(object.spans.start())),
+        None => fault,
+    }
 }

@@ -3,12 +3,14 @@
 //! The way of a file: `yaml` (bytes to a spanned tree) → `envelope` (what every document has) →
 //! `schema` and `normal` (the kind's schema, in our words; defaults and quantities) → [`load`] (all
 //! files of a commit) → [`resolve`] (pins files of the commit by digest). [`fix`] writes what is
-//! known beyond doubt.
+//! known beyond doubt. `overlay` changes documents before they are checked, and `policy` judges
+//! objects after that.
 
 mod advice;
 mod below;
 mod builder;
 mod constraint;
+mod document;
 mod editor;
 mod envelope;
 mod file;
@@ -24,7 +26,9 @@ mod namespace;
 mod nearest;
 mod normal;
 mod other_words;
+mod overlay;
 mod pointer;
+mod policy;
 mod priority;
 mod program;
 mod reader_words;
@@ -52,11 +56,14 @@ pub use flaw::{MAX_FAULTS, tidy};
 pub use framework::{FRAMEWORK, check_frameworks, framework_schema};
 pub use kinds::{Kinds, KindsError, Standing};
 pub use load::{
-    Checker, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load,
+    Checker, Files, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load,
+    load_with,
 };
 pub use namespace::check_namespaces;
 pub use nearest::{Meant, nearest};
+pub use overlay::{Folder, OVERLAY, Overlays, Tree};
 pub(crate) use pointer::join as pointer_join;
+pub use policy::Policies;
 pub use priority::check_priorities;
 pub use reference::reference;
 pub use rejected::rejected;

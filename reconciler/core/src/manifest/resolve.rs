@@ -29,9 +29,10 @@ pub struct BlobNeed {
     pub paths: Vec<String>,
 }
 
-/// Finds what an object names, and what it must not name.
-pub(crate) fn needs(
-    file: &str,
+/// Finds what an object names, and what it must not name. `file_of` says in which file a line of
+/// the document is written.
+pub(crate) fn needs<'a>(
+    file_of: impl Fn(u32) -> &'a str,
     kind: &str,
     templates: &[String],
     spec: &Value,
@@ -62,6 +63,7 @@ pub(crate) fn needs(
             continue;
         };
         let pointer = format!("/spec{source_at}");
+        let file = file_of(document.at(&pointer).unwrap_or(document).position.line);
         let folder = file
             .rfind('/')
             .and_then(|end| file.get(..end))

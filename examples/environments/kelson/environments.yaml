@@ -1,0 +1,10 @@
+apiVersion: kelson/v1
+kind: Environment
+metadata: {name: staging}
+spec: {overlay: staging}
+---
+# A revision comes here once it has been healthy in staging for ten minutes.
+apiVersion: kelson/v1
+kind: Environment
+metadata: {name: prod}
+spec: {overlay: prod, after: staging, soak: 10m}

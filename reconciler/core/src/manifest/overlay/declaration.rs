@@ -1,0 +1,219 @@
+//! What an Overlay says, as far as its file can be read.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::source::Fault;
+use serde_json::{Value, json};
+
+use crate::manifest::flaw::Flaw;
+use crate::manifest::kinds::Kinds;
+use crate::manifest::lines::Lines;
+use crate::manifest::nearest::nearest;
+use crate::manifest::tree::{Content, Node};
+use crate::manifest::yaml::Read;
+
+/// The kind that changes other manifests for one environment.
+pub const OVERLAY: &str = "Overlay";
+
+/// Most bases of one overlay.
+const MAX_BASES: usize = 64;
+
+/// The JSON Schema of an Overlay's specification.
+pub(crate) fn overlay_schema() -> Value {
+    let text = |about: &str| json!({"description": about, "type": "string", "maxLength": 1024});
+    let labels = |about: &str| {
+        json!({
+            "description": about, "type": "object", "maxProperties": 64,
+            "additionalProperties": {"type": "string"},
+        })
+    };
+    let pointer = |about: &str| json!({"description": about, "type": "string", "pattern": "^/", "maxLength": 1024});
+    let operation = json!({
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["op", "path"],
+        "properties": {
+            "op": {
+                "description": "What is done.",
+                "type": "string", "enum": ["add", "remove", "replace", "move", "copy", "test"],
+            },
+            "path": pointer("Where, in the document as it is written: /spec/run/args/0."),
+            "from": pointer("Of move and copy: from where."),
+            "value": {"description": "Of add, replace and test."},
+        },
+    });
+    let patch = json!({
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["target"],
+        "oneOf": [{"required": ["merge"]}, {"required": ["json"]}],
+        "properties": {
+            "target": {
+                "description": "Which objects, as the bases name them. All that is said here must hold, of one at least.",
+                "type": "object",
+                "additionalProperties": false,
+                "properties": {
+                    "kind": text("Of this kind."),
+                    "name": text("With this name."),
+                    "namespace": text("In this namespace."),
+                    "labels": labels("With all of these labels."),
+                },
+            },
+            "merge": {
+                "description": "A part of a document, laid over it. null removes a field; lists whose items have a name or a path are merged by that.",
+                "type": "object",
+            },
+            "json": {
+                "description": "A JSON patch (RFC 6902).",
+                "type": "array", "minItems": 1, "maxItems": 64, "items": operation,
+            },
+        },
+    });
+    json!({
+        "title": OVERLAY,
+        "description": "Other manifests, changed for one environment. It is no object, nor are its bases; it counts where an Environment or a Source names it.",
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["bases"],
+        "properties": {
+            "bases": {
+                "description": "Manifests, folders of them, or other overlays; from the folder of this file.",
+                "type": "array", "minItems": 1, "maxItems": MAX_BASES,
+                "items": {"type": "string", "minLength": 1, "maxLength": 1024},
+            },
+            "vars": {
+                "description": "What $(vars.NAME) stands for in bases and in this file.",
+                "type": "object", "maxProperties": 256,
+                "propertyNames": {"pattern": "^[A-Za-z_][A-Za-z0-9_]*$", "maxLength": 63},
+                "additionalProperties": {"type": ["string", "number", "boolean"], "maxLength": 4096},
+            },
+            "namespace": text("The namespace of all its objects, whatever the bases say."),
+            "labels": labels("Labels for all its objects."),
+            "patches": {
+                "description": "Changes of single objects, made in this order.",
+                "type": "array", "maxItems": 256, "items": patch,
+            },
+        },
+    })
+}
+
+/// A file that is meant to be an Overlay.
+#[derive(Debug)]
+pub(crate) struct Overlay {
+    pub(super) path: Arc<str>,
+    pub(super) text: Arc<str>,
+    /// Absent where it cannot be read.
+    pub(super) document: Option<Node>,
+    pub(super) faults: Vec<Fault>,
+}
+
+impl Overlay {
+    /// Whether a file is meant to be an Overlay, also with a slip in it: were that missed, its
+    /// bases would be taken for objects.
+    pub(crate) fn is_meant(text: &str, read: &Read, kinds: &Kinds) -> bool {
+        let is_document = |document: &Node| {
+            let has_bases = document.at("/spec/bases").is_some();
+            match document.at("/kind").and_then(Node::as_text) {
+                Some(kind) if kind == OVERLAY => true,
+                Some(kind) => {
+                    has_bases
+                        && kinds.get(kind).is_none()
+                        && nearest(kind, [OVERLAY].into_iter()).is_some()
+                }
+                None => has_bases,
+            }
+        };
+        read.documents.iter().any(is_document) || !read.flaws.is_empty() && Self::is_named(text)
+    }
+
+    /// Whether a text that is no YAML has a line that says `kind: Overlay`, more or less.
+    pub(crate) fn is_named(text: &str) -> bool {
+        text.lines().any(|line| {
+            let line = line.split('#').next().unwrap_or_default();
+            let letters: String = line.chars().filter(char::is_ascii_alphabetic).collect();
+            letters.contains("kindOverlay")
+        })
+    }
+
+    /// Takes a file with what is wrong with it as a manifest, and adds what only an Overlay can get
+    /// wrong.
+    pub(crate) fn new(path: &str, text: &str, documents: &[Node], faults: Vec<Fault>) -> Self {
+        let mut overlay = Self {
+            path: path.into(),
+            text: text.into(),
+            document: None,
+            faults,
+        };
+        let mut flaws = Vec::new();
+        match documents {
+            [] => {}
+            [document] => {
+                let metadata = document.at("/metadata").unwrap_or(document);
+                let fields = ["namespace", "labels", "lifecycle"];
+                let entries = fields.iter().filter_map(|field| metadata.get(field));
+                flaws.extend(entries.map(|entry| {
+                    let message = format!("an Overlay is no object, and has no {}", entry.key);
+                    let hint = "spec.namespace and spec.labels are for its objects";
+                    Flaw::at_key(Code::BadOverlay, metadata, entry, message, hint)
+                }));
+                overlay.document = Some(document.clone());
+            }
+            [_, second, ..] => flaws.push(Flaw::new(
+                Code::BadOverlay,
+                second.position,
+                "a file with an Overlay has no other document",
+                "give the Overlay a file of its own",
+            )),
+        }
+        for flaw in flaws {
+            overlay.faults.push(overlay.tell(flaw));
+        }
+        overlay
+    }
+
+    pub(crate) fn faults(&self) -> &[Fault] {
+        &self.faults
+    }
+
+    pub(super) fn tell(&self, flaw: Flaw) -> Fault {
+        flaw.in_file(&self.path, &Lines::new(&self.text))
+    }
+
+    pub(super) fn name(&self) -> Option<&str> {
+        self.document.as_ref()?.at("/metadata/name")?.as_text()
+    }
+
+    /// What it names as its bases; `None` where that cannot be told beyond doubt.
+    pub(super) fn bases(&self) -> Option<&[Node]> {
+        // A field with a slip in its name, or one that stands twice, may be a part of them.
+        let harmless = [
+            Code::WrongType,
+            Code::BadValue,
+            Code::Surprise,
+            Code::BadOverlay,
+        ];
+        let is_of_a_patch = |fault: &Fault| {
+            let patches = self.document.as_ref().and_then(|it| it.at("/spec/patches"));
+            let lines = items(patches)
+                .iter()
+                .map(|it| it.position.line..it.end.line + 1);
+            lines.into_iter().any(|lines| lines.contains(&fault.line))
+        };
+        let is_harmless = |it: &Fault| harmless.iter().any(|code| it.code == *code);
+        let is_sure = self
+            .faults
+            .iter()
+            .all(|it| is_harmless(it) || is_of_a_patch(it));
+        let bases = items(self.document.as_ref()?.at("/spec/bases"));
+        (is_sure && (1..=MAX_BASES).contains(&bases.len())).then_some(bases)
+    }
+}
+
+/// The items of a list; of anything else there are none.
+pub(super) fn items(node: Option<&Node>) -> &[Node] {
+    match node.map(|node| &node.content) {
+        Some(Content::Sequence(items)) => items,
+        Some(Content::Scalar(_) | Content::Mapping(_)) | None => &[],
+    }
+}

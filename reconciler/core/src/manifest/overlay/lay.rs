@@ -1,0 +1,284 @@
+//! Lays an overlay over its bases: variables, then patches in their order, then namespace and
+//! labels.
+//!
+//! *Guarantees*: work and memory are bounded, whatever the files say. Where an overlay itself is at
+//! fault nothing comes of it; a base that is at fault is left out, and told.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::source::Fault;
+
+use super::bases::{Base, Bases};
+use super::declaration::{Overlay, items};
+use super::layers::Layers;
+use super::patch;
+use super::variables::Variables;
+use crate::manifest::flaw::Flaw;
+use crate::manifest::lines::Lines;
+use crate::manifest::load::ManifestFile;
+use crate::manifest::tree::{Content, Entry, Node};
+
+/// Most overlays that lie over each other.
+const MAX_LAYERS: usize = 4;
+/// Most values that are copied or looked through for one overlay.
+const MAX_WORK: usize = 3_000_000;
+/// What it counts for that one overlay is looked at, beside its values.
+const WORK_PER_OVERLAY: usize = 1000;
+/// How many bytes of text count as one value.
+const BYTES_PER_VALUE: usize = 64;
+
+/// What an overlay gets wrong at a value.
+pub(super) fn wrong(node: &Node, message: String, hint: &str) -> Flaw {
+    Flaw::at_value(Code::BadOverlay, node, message, hint)
+}
+
+/// How much was done for one overlay.
+#[derive(Debug, Default)]
+pub(super) struct Budget(usize);
+
+impl Budget {
+    pub(super) fn pay(&mut self, work: usize, at: &Node) -> Result<(), Flaw> {
+        self.0 = self.0.saturating_add(work);
+        if self.is_spent() {
+            let message = format!("with this the overlay comes to more than {MAX_WORK} values");
+            return Err(Flaw::at_value(Code::TooBig, at, message, "split it"));
+        }
+        Ok(())
+    }
+
+    /// Pays for a copy of a tree.
+    pub(super) fn pay_for(&mut self, copied: &Node, at: &Node) -> Result<(), Flaw> {
+        self.pay(weight(copied), at)
+    }
+
+    fn is_spent(&self) -> bool {
+        self.0 > MAX_WORK
+    }
+}
+
+fn weight(node: &Node) -> usize {
+    let of_entry = |entry: &Entry| entry.key.len() / BYTES_PER_VALUE + weight(&entry.value);
+    1 + match &node.content {
+        Content::Scalar(scalar) => scalar.text.len() / BYTES_PER_VALUE,
+        Content::Sequence(items) => items.iter().map(weight).sum(),
+        Content::Mapping(entries) => entries.iter().map(of_entry).sum(),
+    }
+}
+
+/// The documents of one base, as overlays have changed them. They depend on nothing but that file
+/// and those of the overlays.
+pub(super) struct Laid {
+    pub(super) file: ManifestFile,
+    pub(super) text: Arc<str>,
+    pub(super) layers: Arc<Layers>,
+    pub(super) documents: Vec<Node>,
+}
+
+/// What comes of an overlay, and what is wrong with it or with bases.
+pub(super) fn lay(overlay: &Arc<Overlay>, bases: &mut Bases<'_>) -> (Vec<Laid>, Vec<Fault>) {
+    let mut laying = Laying {
+        bases,
+        budget: Budget::default(),
+        used: BTreeSet::new(),
+        left_out: Vec::new(),
+    };
+    let laid = laying.overlay(overlay, &Layers::default(), &Variables::default());
+    let mut faults = laying.left_out;
+    let laid = laid.map_err(|wrong| faults.extend(wrong));
+    (laid.unwrap_or_default(), faults)
+}
+
+struct Laying<'a, 'b> {
+    bases: &'a mut Bases<'b>,
+    budget: Budget,
+    /// The variables that something has named.
+    used: BTreeSet<String>,
+    /// The faults of bases. While there are any, a patch or a variable may be for what is missing.
+    left_out: Vec<Fault>,
+}
+
+impl Laying<'_, '_> {
+    fn overlay(
+        &mut self,
+        overlay: &Arc<Overlay>,
+        above: &Layers,
+        variables: &Variables,
+    ) -> Result<Vec<Laid>, Vec<Fault>> {
+        let (Some(written), []) = (&overlay.document, overlay.faults.as_slice()) else {
+            return Err(overlay.faults.clone());
+        };
+        let (layers, mut document) = above.with(overlay, written);
+        let layers = Arc::new(layers);
+        let tell = |flaw: Flaw| vec![layers.locate(overlay.tell(flaw), None)];
+        let work = WORK_PER_OVERLAY + weight(&document);
+        self.budget.pay(work, &document).map_err(tell)?;
+        let variables = variables.over(&document).map_err(tell)?;
+        let (used, budget) = (&mut self.used, &mut self.budget);
+        variables.fill(&mut document, used, budget).map_err(tell)?;
+        let mut laid = self.bases_of(overlay, written, &layers, &variables)?;
+        let mut faults = Vec::new();
+        for patch in items(document.at("/spec/patches")) {
+            let target = patch.at("/target").unwrap_or(patch);
+            let count = self.patch(&mut laid, Some(target), patch)?;
+            if count == 0 && self.left_out.is_empty() {
+                let message = "this patch matches no object of the bases".to_owned();
+                let hint = "name it as its base does, before the overlay's namespace and labels";
+                faults.extend(tell(wrong(target, message, hint)));
+            }
+        }
+        if let Some(patch) = common(&document) {
+            self.patch(&mut laid, None, &patch)?;
+        }
+        let own = document.at("/spec/vars").and_then(Node::as_mapping);
+        for entry in own.unwrap_or_default() {
+            if !self.used.contains(&entry.key) && self.left_out.is_empty() {
+                let message = format!("nothing uses the variable {}", entry.key);
+                let hint = "correct its name, or take it out";
+                let flaw = Flaw::over(Code::BadOverlay, entry.key_range, message, hint);
+                faults.extend(tell(flaw));
+            }
+        }
+        if faults.is_empty() {
+            Ok(laid)
+        } else {
+            Err(faults)
+        }
+    }
+
+    fn bases_of(
+        &mut self,
+        overlay: &Overlay,
+        document: &Node,
+        layers: &Arc<Layers>,
+        variables: &Variables,
+    ) -> Result<Vec<Laid>, Vec<Fault>> {
+        let tell = |flaw: Flaw| vec![overlay.tell(flaw)];
+        let mut laid = Vec::new();
+        let mut seen = BTreeSet::new();
+        for item in items(document.at("/spec/bases")) {
+            let named = self.bases.find(overlay, item).map_err(|it| vec![*it])?;
+            let folder = &named.folder;
+            let count = folder.files.len() + folder.faults.len();
+            self.budget.pay(8 * count, item).map_err(tell)?;
+            self.left_out.extend(folder.faults.iter().cloned());
+            for file in &folder.files {
+                let base = self.bases.read(file);
+                // An overlay is a base only where it is named itself.
+                let is_overlay = matches!(&base, Base::Overlay(it) if it.document.is_some());
+                let is_passed = is_overlay && named.file.is_none();
+                if is_passed || !seen.insert(Arc::clone(&file.path)) {
+                    continue;
+                }
+                match base {
+                    Base::Bad(faults) => {
+                        self.budget.pay(8 * faults.len(), item).map_err(tell)?;
+                        self.left_out.extend(faults);
+                    }
+                    Base::Overlay(below) => {
+                        if let Some(why) = unfit(layers, &below) {
+                            return Err(tell(wrong(item, why, "name its bases instead")));
+                        }
+                        laid.extend(self.overlay(&below, layers, variables)?);
+                    }
+                    Base::Documents(text, documents) => {
+                        let work = documents.iter().map(weight).sum::<usize>();
+                        let work = work + text.len() / BYTES_PER_VALUE;
+                        self.budget.pay(work, item).map_err(tell)?;
+                        let base = Laid {
+                            file: file.clone(),
+                            text,
+                            layers: Arc::clone(layers),
+                            documents: documents.to_vec(),
+                        };
+                        laid.extend(self.filled(base, variables)?);
+                    }
+                }
+            }
+        }
+        Ok(laid)
+    }
+
+    /// A base with the values of variables; `None` where it is left out.
+    fn filled(&mut self, mut base: Laid, all: &Variables) -> Result<Option<Laid>, Vec<Fault>> {
+        let mut documents = base.documents.iter_mut();
+        let filled = documents.try_for_each(|it| all.fill(it, &mut self.used, &mut self.budget));
+        let Err(flaw) = filled else {
+            return Ok(Some(base));
+        };
+        let fault = flaw.in_file(&base.file.path, &Lines::new(&base.text));
+        let fault = base.layers.locate(fault, None);
+        if self.budget.is_spent() {
+            return Err(vec![fault]);
+        }
+        self.left_out.push(fault);
+        Ok(None)
+    }
+
+    /// Carries out a patch on the documents of its target, or on all; says on how many.
+    fn patch(
+        &mut self,
+        laid: &mut [Laid],
+        target: Option<&Node>,
+        patch: &Node,
+    ) -> Result<usize, Vec<Fault>> {
+        let (mut count, work) = (0, weight(patch));
+        for base in laid {
+            for document in &mut base.documents {
+                let mut done = self.budget.pay(1 + patch::breadth(document) / 16, patch);
+                if done.is_ok() && target.is_none_or(|it| patch::is_target(it, document)) {
+                    count += 1;
+                    done = self.change(document, patch, work);
+                }
+                if let Err(flaw) = done {
+                    let fault = flaw.in_file(&base.file.path, &Lines::new(&base.text));
+                    return Err(vec![base.layers.locate(fault, Some(document.position))]);
+                }
+            }
+        }
+        Ok(count)
+    }
+
+    fn change(&mut self, document: &mut Node, patch: &Node, work: usize) -> Result<(), Flaw> {
+        self.budget.pay(work + weight(document) / 16, patch)?;
+        match (patch.at("/merge"), patch.at("/json")) {
+            // What is no mapping is told as that, in its own file.
+            _ if document.as_mapping().is_none() => Ok(()),
+            (Some(part), _) => patch::merge(document, part, &mut self.budget),
+            (None, Some(operations)) => patch::json(document, operations, &mut self.budget),
+            (None, None) => Ok(()),
+        }
+    }
+}
+
+/// Why an overlay cannot be a base of these.
+fn unfit(layers: &Layers, below: &Overlay) -> Option<String> {
+    if layers.files().any(|file| *file == *below.path) {
+        return Some(format!("{} would be a base of itself", below.path));
+    }
+    let is_too_deep = layers.files().count() >= MAX_LAYERS;
+    is_too_deep.then(|| format!("at most {MAX_LAYERS} overlays lie over each other"))
+}
+
+/// The namespace and the labels of an overlay, as a patch.
+fn common(overlay: &Node) -> Option<Node> {
+    let spec = overlay.get("spec")?;
+    let fields = ["namespace", "labels"].into_iter();
+    let fields: Vec<Entry> = fields
+        .filter_map(|it| spec.value.get(it).cloned())
+        .collect();
+    let mapping = |entries| Node {
+        content: Content::Mapping(entries),
+        ..spec.value
+    };
+    let below = |key: &str, value| {
+        let (key, key_range) = (key.to_owned(), spec.key_range);
+        mapping(vec![Entry {
+            key,
+            key_range,
+            value,
+        }])
+    };
+    (!fields.is_empty()).then(|| below("merge", below("metadata", mapping(fields))))
+}

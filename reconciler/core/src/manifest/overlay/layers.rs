@@ -1,0 +1,114 @@
+//! Leads from a value of a changed document back to the file in which it is written.
+//!
+//! The lines of each overlay are counted on from a number that no file reaches. So a position says
+//! its file, and what checks a document need not know that it comes from several.
+
+use std::sync::Arc;
+
+use kelson_model::source::{Fault, Related};
+
+use super::declaration::Overlay;
+use crate::manifest::lines::Lines;
+use crate::manifest::tree::{Content, Node, Position, Range};
+use crate::manifest::yaml::MAX_FILE_BYTES;
+
+/// More lines than a file has.
+const STRIDE: u32 = 1 << 21;
+const _: () = assert!(MAX_FILE_BYTES < STRIDE as usize - 2);
+
+/// The overlays that lie over a base, the outermost first.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Layers(Vec<Arc<Overlay>>);
+
+impl PartialEq for Layers {
+    fn eq(&self, other: &Self) -> bool {
+        let content = |it: &Arc<Overlay>| (Arc::clone(&it.path), Arc::clone(&it.text));
+        self.0.iter().map(content).eq(other.0.iter().map(content))
+    }
+}
+
+impl Layers {
+    /// These with one more below them, and its document with its lines counted on.
+    pub(super) fn with(&self, overlay: &Arc<Overlay>, document: &Node) -> (Self, Node) {
+        let mut layers = self.clone();
+        layers.0.push(Arc::clone(overlay));
+        let mut document = document.clone();
+        let count = u32::try_from(layers.0.len()).unwrap_or_default();
+        shift(&mut document, count * STRIDE);
+        (layers, document)
+    }
+
+    pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|overlay| &*overlay.path)
+    }
+
+    fn overlay_of(&self, line: u32) -> Option<&Overlay> {
+        let layer = usize::try_from(line / STRIDE).ok()?;
+        self.0.get(layer.checked_sub(1)?).map(Arc::as_ref)
+    }
+
+    /// The file of a line, and its number there.
+    pub(crate) fn place<'a>(&'a self, base: &'a str, line: u32) -> (&'a str, u32) {
+        let file = self.overlay_of(line).map_or(base, |it| &it.path);
+        (file, line % STRIDE)
+    }
+
+    /// Moves a fault that was told as one of a base to where its value is written, and names the
+    /// other file. `object`: where the document begins in the base.
+    pub(crate) fn locate(&self, mut fault: Fault, object: Option<Position>) -> Fault {
+        let base = fault.file.clone();
+        for related in &mut fault.related {
+            let (file, line) = self.place(&base, related.line);
+            (related.file, related.line) = (file.to_owned(), line);
+        }
+        let other = match self.overlay_of(fault.line) {
+            Some(overlay) => {
+                let (line, column) = (fault.line % STRIDE, fault.column);
+                let excerpt = Lines::new(&overlay.text).excerpt(Position { line, column });
+                fault.file = overlay.path.to_string();
+                (fault.source_line, fault.source_column) = (excerpt.text, excerpt.column);
+                object.map(|at| (base, at, "the object stands here"))
+            }
+            None => self.0.first().and_then(|overlay| {
+                let at = overlay.document.as_ref()?.at("/metadata/name")?.position;
+                Some((overlay.path.to_string(), at, "as this overlay has it"))
+            }),
+        };
+        if fault.end_line / STRIDE != fault.line / STRIDE {
+            (fault.end_line, fault.end_column) = (0, 0);
+        }
+        fault.line %= STRIDE;
+        fault.end_line %= STRIDE;
+        // What is right under one overlay may be wrong under another.
+        fault.replacement = None;
+        // Room for this one, and for one of whoever has found the fault.
+        fault.related.truncate(Fault::MAX_RELATED - 2);
+        fault.related.extend(other.map(|(file, at, what)| Related {
+            file,
+            line: at.line,
+            column: at.column,
+            message: what.to_owned(),
+        }));
+        fault
+    }
+}
+
+fn shift(node: &mut Node, lines: u32) {
+    let shift_range = |range: &mut Range| {
+        range.start.line += lines;
+        range.end.line += lines;
+    };
+    node.position.line += lines;
+    node.end.line += lines;
+    node.through.iter_mut().for_each(shift_range);
+    match &mut node.content {
+        Content::Scalar(_) => {}
+        Content::Sequence(items) => items.iter_mut().for_each(|item| shift(item, lines)),
+        Content::Mapping(entries) => {
+            for entry in entries {
+                shift_range(&mut entry.key_range);
+                shift(&mut entry.value, lines);
+            }
+        }
+    }
+}

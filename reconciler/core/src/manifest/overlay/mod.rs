@@ -1,0 +1,22 @@
+//! Overlays: one set of manifests, changed for one environment.
+//!
+//! An Overlay is no object. Its bases are read as trees, changed as trees, and only then checked as
+//! any manifest is, so that every value keeps the place where it is written.
+//!
+//! `declaration` (what an Overlay says) → `bases` (the files that it names) → `lay` with
+//! `variables` and `patch` (the documents that come of them) → `select` (what a commit asks for,
+//! with an overlay or without). `layers` leads from a value back to its file.
+
+mod bases;
+mod declaration;
+mod lay;
+mod layers;
+mod patch;
+mod select;
+mod variables;
+
+pub use bases::{Folder, Tree};
+pub use declaration::OVERLAY;
+pub(crate) use declaration::{Overlay, overlay_schema};
+pub(crate) use layers::Layers;
+pub use select::Overlays;

@@ -1,0 +1,252 @@
+//! Patches: which documents they are for, and what they do to one.
+
+use super::declaration::items;
+use super::lay::{Budget, wrong};
+use crate::manifest::flaw::Flaw;
+use crate::manifest::pointer;
+use crate::manifest::tree::{Content, Entry, Meaning, Node, cut};
+use crate::manifest::written;
+use crate::manifest::yaml::MAX_DEPTH;
+
+/// The fields by which items of a list are merged; the first that all have counts.
+const KEYS: [&str; 2] = ["name", "path"];
+/// The field that takes an item out of such a list.
+const REMOVE: &str = "$remove";
+
+fn text_at<'a>(node: &'a Node, path: &str) -> Option<&'a str> {
+    node.at(path)?.as_text()
+}
+
+fn means(node: &Node, meaning: Meaning) -> bool {
+    matches!(&node.content, Content::Scalar(scalar) if scalar.meaning == meaning)
+}
+
+/// How many fields of a document are looked through to see whether it is a target.
+pub(super) fn breadth(document: &Node) -> usize {
+    let mappings = ["", "/metadata", "/metadata/labels"].into_iter();
+    let mappings = mappings.filter_map(|path| document.at(path)?.as_mapping());
+    mappings.map(<[Entry]>::len).sum()
+}
+
+/// Whether a document is all that a target says.
+pub(super) fn is_target(target: &Node, document: &Node) -> bool {
+    let namespace = text_at(document, "/metadata/namespace").or(Some("default"));
+    let fields = [
+        ("/kind", text_at(document, "/kind")),
+        ("/name", text_at(document, "/metadata/name")),
+        ("/namespace", namespace),
+    ];
+    let is_so = |(field, is): (&str, Option<&str>)| {
+        target.at(field).is_none_or(|wanted| wanted.as_text() == is)
+    };
+    let has = |label: &Entry| {
+        let own = document
+            .at("/metadata/labels")
+            .and_then(|it| it.get(&label.key));
+        own.is_some_and(|own| own.value.as_text() == label.value.as_text())
+    };
+    let labels = target.at("/labels").and_then(Node::as_mapping);
+    fields.into_iter().all(is_so) && labels.unwrap_or_default().iter().all(has)
+}
+
+/// Lays a part of a document over it. What is added stands where the patch does.
+pub(super) fn merge(node: &mut Node, patch: &Node, budget: &mut Budget) -> Result<(), Flaw> {
+    match (&mut node.content, &patch.content) {
+        (Content::Mapping(entries), Content::Mapping(changes)) => {
+            budget.pay(entries.len() * changes.len() / 16, patch)?;
+            for change in changes.iter().filter(|it| it.key != REMOVE) {
+                if means(&change.value, Meaning::Null) {
+                    entries.retain(|entry| entry.key != change.key);
+                } else if let Some(entry) = entries.iter_mut().find(|it| it.key == change.key) {
+                    merge(&mut entry.value, &change.value, budget)?;
+                } else {
+                    budget.pay(entries.len() / 16, patch)?;
+                    entries.push(Entry {
+                        key: change.key.clone(),
+                        key_range: change.key_range,
+                        value: added(&change.value, budget)?,
+                    });
+                }
+            }
+        }
+        (Content::Sequence(own), Content::Sequence(changes))
+            if let Some(key) = key_of(own, changes) =>
+        {
+            for change in changes {
+                budget.pay(own.len(), change)?;
+                merge_item(own, change, key, budget)?;
+            }
+        }
+        (_, Content::Scalar(_) | Content::Sequence(_) | Content::Mapping(_)) => {
+            *node = added(patch, budget)?;
+        }
+    }
+    Ok(())
+}
+
+/// What a patch comes to where there was nothing.
+fn added(patch: &Node, budget: &mut Budget) -> Result<Node, Flaw> {
+    let content = match &patch.content {
+        Content::Mapping(_) => Content::Mapping(Vec::new()),
+        Content::Sequence(changes) if key_of(&[], changes).is_some() => {
+            Content::Sequence(Vec::new())
+        }
+        Content::Scalar(_) | Content::Sequence(_) => return Ok(patch.clone()),
+    };
+    let mut node = Node { content, ..*patch };
+    merge(&mut node, patch, budget)?;
+    Ok(node)
+}
+
+fn key_of(own: &[Node], changes: &[Node]) -> Option<&'static str> {
+    let is_key = |key: &&str| own.iter().chain(changes).all(|it| name(it, key).is_some());
+    KEYS.into_iter()
+        .find(is_key)
+        .filter(|_| !changes.is_empty())
+}
+
+fn name<'a>(item: &'a Node, key: &str) -> Option<&'a str> {
+    item.get(key)?.value.as_text()
+}
+
+fn merge_item(
+    own: &mut Vec<Node>,
+    change: &Node,
+    key: &str,
+    budget: &mut Budget,
+) -> Result<(), Flaw> {
+    let is_it = |item: &Node| name(item, key) == name(change, key);
+    let removal = change.get(REMOVE).map(|entry| &entry.value);
+    match (own.iter_mut().find(|item| is_it(item)), removal) {
+        (_, Some(removal)) if !means(removal, Meaning::Bool(true)) => {
+            let message = format!("{REMOVE} is {}", removal.describe());
+            return Err(wrong(removal, message, "write true, or leave it out"));
+        }
+        (Some(_), Some(_)) => own.retain(|item| !is_it(item)),
+        (Some(item), None) => merge(item, change, budget)?,
+        (None, None) => own.push(added(change, budget)?),
+        (None, Some(_)) => {
+            let name = cut(name(change, key).unwrap_or_default());
+            let message = format!("there is no item with the {key} {name} to remove");
+            return Err(wrong(change, message, "correct it, or take it out"));
+        }
+    }
+    Ok(())
+}
+
+/// Carries out the operations of a JSON patch.
+pub(super) fn json(document: &mut Node, patch: &Node, budget: &mut Budget) -> Result<(), Flaw> {
+    for operation in items(Some(patch)) {
+        let op = text_at(operation, "/op").unwrap_or_default();
+        let field = |name: &str| {
+            let missing = || wrong(operation, format!("{op} needs `{name}`"), "add it");
+            operation.get(name).map(|it| &it.value).ok_or_else(missing)
+        };
+        let at = |document: &Node, path: &Node| {
+            let found = path.as_text().and_then(|path| document.at(path));
+            found.cloned().ok_or_else(|| nothing_at(path))
+        };
+        let path = field("path")?;
+        let value = match op {
+            "add" => field("value")?.clone(),
+            "copy" => at(document, field("from")?)?,
+            "move" => take(document, field("from")?)?,
+            "replace" => take(document, path).and(field("value").cloned())?,
+            "remove" => {
+                take(document, path)?;
+                continue;
+            }
+            "test" => {
+                let (found, wanted) = (at(document, path)?, field("value")?);
+                budget.pay_for(&found, operation)?;
+                if written::digest(&found) == written::digest(wanted) {
+                    continue;
+                }
+                let message = "the test fails: the object has something else there".to_owned();
+                let flaw = wrong(
+                    wanted,
+                    message,
+                    "the base has changed; look at the patch anew",
+                );
+                return Err(flaw.with_related(found.position, "this stands there"));
+            }
+            _ => return Err(wrong(operation, "this is no operation".to_owned(), "")),
+        };
+        budget.pay_for(&value, operation)?;
+        put(document, path, value)?;
+    }
+    Ok(())
+}
+
+fn nothing_at(path: &Node) -> Flaw {
+    let message = format!("there is no {}", cut(path.as_text().unwrap_or_default()));
+    let hint = "a patch sees what is written, and no defaults; `merge` adds what is missing";
+    wrong(path, message, hint)
+}
+
+/// What holds the place that a pointer names, and the last part of the pointer.
+fn holder<'a>(document: &'a mut Node, path: &Node) -> Option<(&'a mut Content, String)> {
+    let mut parts: Vec<_> = pointer::parts(path.as_text()?).collect();
+    let last = parts.pop()?.into_owned();
+    let mut node = document;
+    for part in parts {
+        node = match &mut node.content {
+            Content::Mapping(entries) => &mut entries.iter_mut().find(|it| it.key == part)?.value,
+            Content::Sequence(items) => items.get_mut(part.parse::<usize>().ok()?)?,
+            Content::Scalar(_) => return None,
+        };
+    }
+    Some((&mut node.content, last))
+}
+
+fn take(document: &mut Node, path: &Node) -> Result<Node, Flaw> {
+    let taken = holder(document, path).and_then(|(holder, last)| match holder {
+        Content::Mapping(entries) => {
+            let at = entries.iter().position(|entry| entry.key == last)?;
+            Some(entries.remove(at).value)
+        }
+        Content::Sequence(items) => {
+            let at = last.parse().ok().filter(|at| *at < items.len())?;
+            Some(items.remove(at))
+        }
+        Content::Scalar(_) => None,
+    });
+    taken.ok_or_else(|| nothing_at(path))
+}
+
+fn put(document: &mut Node, path: &Node, value: Node) -> Result<(), Flaw> {
+    if pointer::parts(path.as_text().unwrap_or_default()).count() + depth(&value) > MAX_DEPTH {
+        let message = format!("the document would be nested more than {MAX_DEPTH} deep");
+        return Err(wrong(path, message, "nest it less deep"));
+    }
+    let done = holder(document, path).and_then(|(holder, key)| {
+        match holder {
+            Content::Mapping(entries) => {
+                entries.retain(|entry| entry.key != key);
+                let key_range = path.range();
+                entries.push(Entry {
+                    key,
+                    key_range,
+                    value,
+                });
+            }
+            Content::Sequence(items) if key == "-" => items.push(value),
+            Content::Sequence(items) => {
+                let at = key.parse().ok().filter(|at| *at <= items.len())?;
+                items.insert(at, value);
+            }
+            Content::Scalar(_) => return None,
+        }
+        Some(())
+    });
+    done.ok_or_else(|| nothing_at(path))
+}
+
+fn depth(node: &Node) -> usize {
+    let below = match &node.content {
+        Content::Scalar(_) => return 0,
+        Content::Sequence(items) => items.iter().map(depth).max(),
+        Content::Mapping(entries) => entries.iter().map(|it| depth(&it.value)).max(),
+    };
+    1 + below.unwrap_or(0)
+}

@@ -1,0 +1,276 @@
+//! What a commit with overlays asks for: its plain objects, or those of one overlay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::declared::POLICY;
+use kelson_model::id::Digest;
+use kelson_model::source::{Fault, Related};
+
+use super::bases::{Base, Bases, Tree};
+use super::declaration::Overlay;
+use super::lay::{Laid, lay, wrong};
+use super::layers::Layers;
+use crate::manifest::file::{self, Outcome};
+use crate::manifest::flaw::MAX_FAULTS;
+use crate::manifest::load::{Checker, Files, Loaded, ManifestFile, gather};
+use crate::manifest::nearest::nearest;
+use crate::manifest::tree::cut;
+
+/// Most overlays of one commit.
+const MAX_OVERLAYS: usize = 256;
+
+/// What bases came to, each by the files of the overlays that lay over it.
+type Checked = BTreeMap<(ManifestFile, Vec<String>), (Arc<Layers>, Arc<Outcome>)>;
+
+/// Says what the files of commits ask for, one commit after another, and remembers what their bases
+/// came to.
+#[derive(Debug, Default)]
+pub struct Overlays {
+    selected: Option<String>,
+    read: BTreeMap<ManifestFile, Base>,
+    checked: Checked,
+    kinds: Option<Digest>,
+    /// The files that were overlays when they could last be read.
+    known: BTreeSet<Arc<str>>,
+}
+
+/// Which files are bases.
+#[derive(Default)]
+struct Claims {
+    files: BTreeSet<Arc<str>>,
+    /// Why there may be more.
+    doubts: Vec<Fault>,
+}
+
+impl Overlays {
+    /// Asks for the objects of one overlay from now on; `None`: for the plain ones.
+    pub fn select(&mut self, overlay: Option<String>) {
+        self.selected = overlay;
+    }
+
+    /// What the files of a commit ask for. `unlisted`: what stands where a manifest could stand,
+    /// and cannot be read as one. Without overlays, `tree` is not asked.
+    ///
+    /// Where it is not known which files an overlay names, any file may be a base: then there is a
+    /// fault, and no plain object at all.
+    pub fn gather(
+        &mut self,
+        files: Files<'_>,
+        unlisted: Vec<Fault>,
+        tree: &mut dyn Tree,
+    ) -> Loaded {
+        let Files { outcomes, checker } = files;
+        let overlays = outcomes.values().filter_map(|it| it.overlay.as_ref());
+        let overlays: Vec<&Arc<Overlay>> = overlays.collect();
+        let hidden = self.hidden(files, &overlays, &unlisted);
+        let is_plain = overlays.is_empty() && hidden.is_empty() && self.selected.is_none();
+        let Some(checker) = checker.filter(|_| !is_plain) else {
+            (self.read, self.checked) = Default::default();
+            let mut loaded = files.gather();
+            loaded.refuse(unlisted);
+            return loaded;
+        };
+        if self.kinds.as_ref() != Some(checker.kinds.fingerprint()) {
+            self.kinds = Some(checker.kinds.fingerprint().clone());
+            (self.read, self.checked) = Default::default();
+        }
+        let mut bases = Bases {
+            tree,
+            checker,
+            before: std::mem::take(&mut self.read),
+            read: BTreeMap::new(),
+            found: BTreeMap::new(),
+        };
+        // First, so that other overlays cannot use up what it may read.
+        let selected = self.selected.clone();
+        let selected = selected.map(|name| self.of_overlay(&name, &overlays, &mut bases));
+        let mut claims = claims(&overlays, &mut bases);
+        claims.doubts.extend(hidden);
+        self.read = bases.read;
+        let plain = outcomes.iter().filter(|(file, outcome)| {
+            outcome.overlay.is_none() && !claims.files.contains(&file.path)
+        });
+        let mut loaded = match selected {
+            Some(mut loaded) => {
+                let good = plain.filter(|(_, outcome)| outcome.faults.is_empty());
+                let objects = good.flat_map(|(_, outcome)| &outcome.objects);
+                let policies = objects.filter(|it| it.desired.key.kind == POLICY);
+                loaded.policies = policies.cloned().collect();
+                loaded
+            }
+            None if claims.doubts.is_empty() => {
+                let mut loaded = gather(plain.map(|(_, outcome)| &**outcome));
+                loaded.refuse(unlisted);
+                loaded
+            }
+            None => {
+                let mut loaded = refused(claims.doubts.into_iter().map(holding_all).collect());
+                loaded.refuse(unlisted);
+                loaded
+            }
+        };
+        loaded.files = outcomes.len();
+        let names = overlays
+            .iter()
+            .take(MAX_OVERLAYS)
+            .filter_map(|it| it.name());
+        loaded.overlays = names.map(str::to_owned).collect();
+        loaded
+    }
+
+    /// What cannot be read and may be an overlay: by its path, or because it was one.
+    fn hidden(
+        &mut self,
+        files: Files<'_>,
+        overlays: &[&Arc<Overlay>],
+        unlisted: &[Fault],
+    ) -> Vec<Fault> {
+        let faults = files.outcomes.values().flat_map(|outcome| &outcome.faults);
+        let unread = faults.filter(|fault| fault.code == Code::UnreadableFile);
+        let before = std::mem::take(&mut self.known);
+        self.known = overlays.iter().map(|it| Arc::clone(&it.path)).collect();
+        let missing: Vec<Arc<str>> = before.difference(&self.known).cloned().collect();
+        let mut hidden = Vec::new();
+        for fault in unread.chain(unlisted) {
+            let place = fault.file.trim_end_matches(".kelsonignore");
+            let below: Vec<_> = missing.iter().filter(|it| it.starts_with(place)).collect();
+            if !below.is_empty() || place.to_lowercase().contains("overlay") {
+                hidden.push(fault.clone());
+            }
+            self.known.extend(below.into_iter().cloned());
+        }
+        hidden
+    }
+
+    fn of_overlay(&mut self, name: &str, all: &[&Arc<Overlay>], bases: &mut Bases<'_>) -> Loaded {
+        let mut named = all.iter().filter(|it| it.name() == Some(name));
+        let overlay = match (named.next(), named.next()) {
+            (Some(overlay), None) => overlay,
+            (Some(one), Some(other)) => return refused(twice(name, one, other)),
+            (None, _) => return refused(unknown(name, all)),
+        };
+        let (laid, faults) = lay(overlay, bases);
+        let before = std::mem::take(&mut self.checked);
+        let check = |base: Laid| self.check(base, &before, bases.checker);
+        let outcomes: Vec<Arc<Outcome>> = laid.into_iter().map(check).collect();
+        let mut loaded = gather(outcomes.iter().map(Arc::as_ref));
+        loaded.refuse(faults);
+        loaded
+    }
+
+    fn check(&mut self, base: Laid, before: &Checked, checker: Checker<'_>) -> Arc<Outcome> {
+        let over = base.layers.files().map(str::to_owned).collect();
+        let key = (base.file.clone(), over);
+        let outcome = match before
+            .get(&key)
+            .filter(|(layers, _)| *layers == base.layers)
+        {
+            Some((_, outcome)) => Arc::clone(outcome),
+            None => {
+                let (path, documents) = (&base.file.path, &base.documents);
+                Arc::new(file::check_laid(
+                    path,
+                    &base.text,
+                    documents,
+                    &base.layers,
+                    checker,
+                ))
+            }
+        };
+        self.checked
+            .insert(key, (base.layers, Arc::clone(&outcome)));
+        outcome
+    }
+}
+
+/// Finds the bases of all overlays, and of those that they name outside the listing.
+fn claims(overlays: &[&Arc<Overlay>], bases: &mut Bases<'_>) -> Claims {
+    let mut claims = Claims::default();
+    let mut seen: BTreeSet<Arc<str>> = overlays.iter().map(|it| Arc::clone(&it.path)).collect();
+    let mut waiting: Vec<Arc<Overlay>> = overlays.iter().copied().cloned().collect();
+    let mut folders = Vec::new();
+    while let Some(overlay) = waiting.pop() {
+        if seen.len() > MAX_OVERLAYS {
+            let message = format!("a commit has at most {MAX_OVERLAYS} overlays");
+            let fault = Fault::of_file(Code::TooBig, &*overlay.path, message, "have fewer");
+            claims.doubts.push(fault);
+            break;
+        }
+        // The faults of one without a name would be told nowhere else.
+        let Some(items) = overlay.name().and(overlay.bases()) else {
+            claims.doubts.extend(overlay.faults.iter().cloned());
+            continue;
+        };
+        for item in items {
+            let named = match bases.find(&overlay, item) {
+                Ok(named) => named,
+                Err(fault) => {
+                    claims.doubts.push(*fault);
+                    continue;
+                }
+            };
+            if folders.iter().any(|it| Arc::ptr_eq(it, &named.folder)) {
+                continue;
+            }
+            let paths = named.folder.files.iter().map(|it| Arc::clone(&it.path));
+            claims.files.extend(paths);
+            folders.push(named.folder);
+            if let Some(file) = named.file
+                && !seen.contains(&file.path)
+                && let Base::Overlay(below) = bases.read(&file)
+            {
+                seen.insert(file.path);
+                waiting.push(below);
+            }
+        }
+    }
+    claims.doubts.truncate(MAX_FAULTS);
+    claims
+}
+
+fn refused(faults: Vec<Fault>) -> Loaded {
+    let mut loaded = Loaded::default();
+    loaded.refuse(faults);
+    loaded
+}
+
+fn holding_all(mut fault: Fault) -> Fault {
+    fault.hint.push_str(
+        "; until the bases of this overlay are known any manifest may be one, and none is accepted",
+    );
+    fault
+}
+
+/// That there is no such overlay, and what is wrong with the files that may be it.
+fn unknown(name: &str, all: &[&Arc<Overlay>]) -> Vec<Fault> {
+    let name = cut(name);
+    let hint = match nearest(&name, all.iter().filter_map(|it| it.name())) {
+        Some(meant) => format!("did you mean {}?", meant.word),
+        None => "commit it among the manifests, or name another one".to_owned(),
+    };
+    let message = format!("there is no Overlay {name}");
+    let nameless = all.iter().filter(|it| it.name().is_none());
+    let faults = nameless.flat_map(|it| it.faults.iter().cloned());
+    let fault = Fault::of_file(Code::BadOverlay, "", message, hint);
+    faults.chain([fault]).collect()
+}
+
+fn twice(name: &str, one: &Overlay, other: &Overlay) -> Vec<Fault> {
+    let told = [(one, other), (other, one)].into_iter();
+    let told = told.filter_map(|(here, there)| {
+        let node = here.document.as_ref()?.at("/metadata/name")?;
+        let place = there.document.as_ref()?.at("/metadata/name")?.position;
+        let message = format!("the Overlay {name} stands here and in {}", there.path);
+        let mut fault = here.tell(wrong(node, message, "give one of them another name"));
+        fault.related.push(Related {
+            file: there.path.to_string(),
+            line: place.line,
+            column: place.column,
+            message: "the other one stands here".to_owned(),
+        });
+        Some(fault)
+    });
+    told.collect()
+}

@@ -1,0 +1,113 @@
+//! What a Policy says.
+
+use std::collections::BTreeMap;
+
+use kelson_model::code::Code;
+use kelson_model::object::Namespace;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::rule::{self, MAX_LENGTH};
+use crate::manifest::flaw::Flaw;
+use crate::manifest::tree::{Content, Node};
+
+/// The JSON Schema of a Policy's specification.
+pub(crate) fn policy_schema() -> Value {
+    json!({
+        "title": "Policy",
+        "description": "A rule that objects are held to: those of its namespace and below; in default, all.",
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["rule", "message"],
+        "properties": {
+            "match": {
+                "description": "Which of those objects it is about. All that is said here must hold.",
+                "type": "object",
+                "additionalProperties": false,
+                "default": {},
+                "properties": {
+                    "kinds": {
+                        "description": "Of one of these kinds. Without any: of every kind.",
+                        "type": "array", "maxItems": 32, "default": [],
+                        "items": {"type": "string", "pattern": "^[A-Z][A-Za-z0-9]*$", "maxLength": 63},
+                    },
+                    "namespaces": {
+                        "description": "In one of these namespaces, or below it.",
+                        "type": "array", "maxItems": 32, "default": [],
+                        "items": {"type": "string", "format": "namespace"},
+                    },
+                    "labels": {
+                        "description": "With all of these labels.",
+                        "type": "object", "maxProperties": 32, "default": {},
+                        "additionalProperties": {"type": "string", "maxLength": 256},
+                    },
+                },
+            },
+            "rule": {
+                "description": "What must be true of `object`, in CEL.",
+                "type": "string", "minLength": 1, "maxLength": MAX_LENGTH,
+            },
+            "action": {
+                "description": "What happens where it is not: the object's file is at fault, or there is a warning.",
+                "type": "string", "enum": ["deny", "warn"], "default": "deny",
+            },
+            "message": {
+                "description": "What is said then, for the author of the object.",
+                "type": "string", "minLength": 1, "maxLength": 512,
+            },
+        },
+    })
+}
+
+/// The normalised specification of a Policy.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct PolicySpec {
+    #[serde(rename = "match")]
+    pub(super) about: Match,
+    pub(super) rule: String,
+    pub(super) action: Action,
+    pub(super) message: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Match {
+    pub(super) kinds: Vec<String>,
+    pub(super) namespaces: Vec<Namespace>,
+    pub(super) labels: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Action {
+    #[default]
+    Deny,
+    Warn,
+}
+
+/// What is wrong with the rule of a Policy's document: at its character, where the rule stands in
+/// one line as it is read.
+pub(crate) fn wrong_rule(document: &Node) -> Option<Flaw> {
+    let node = document.at("/spec/rule")?;
+    let text = node.as_text()?;
+    let wrong = rule::read(text).err()?;
+    let message = format!("spec.rule, character {}: {}", wrong.at + 1, wrong.message);
+    let hint = "docs/gitops/policies.md says what a rule may have";
+    let mut flaw = Flaw::at_value(Code::BadValue, node, message, hint);
+    let is_plain = matches!(&node.content, Content::Scalar(scalar) if scalar.is_plain);
+    let quote = u32::from(!is_plain);
+    let length = u32::try_from(text.chars().count()).unwrap_or(u32::MAX);
+    let is_as_read = node.through.is_none()
+        && node.end.line == node.position.line
+        && node
+            .end
+            .column
+            .checked_sub(node.position.column + 2 * quote)
+            == Some(length);
+    if is_as_read {
+        flaw.position.column += quote + u32::try_from(wrong.at).unwrap_or(0);
+        flaw.end = None;
+    }
+    Some(flaw)
+}

@@ -1,0 +1,84 @@
+//! What a rule computes with. A clone costs nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::Value as Json;
+
+/// How many decimals a number has.
+const DECIMALS: usize = 6;
+/// One, as a decimal.
+pub(super) const ONE: i128 = 1_000_000;
+
+#[derive(Debug, Clone)]
+pub(super) enum Value {
+    Null,
+    Bool(bool),
+    Int(i64),
+    /// In millionths.
+    Decimal(i128),
+    Text(Arc<str>),
+    List(Arc<[Value]>),
+    Map(Arc<BTreeMap<Arc<str>, Value>>),
+}
+
+impl Value {
+    pub(super) fn text(text: &str) -> Self {
+        Self::Text(text.into())
+    }
+
+    /// Reads `3` or `-0.25`.
+    pub(super) fn number(text: &str) -> Option<Self> {
+        let Some((whole, decimals)) = text.split_once('.') else {
+            return text.parse().ok().map(Self::Int);
+        };
+        if decimals.len() > DECIMALS || !decimals.starts_with(|c: char| c.is_ascii_digit()) {
+            return None;
+        }
+        let millionths = format!("{whole}{decimals:0<DECIMALS$}");
+        millionths.parse().ok().map(Self::Decimal)
+    }
+
+    /// A number that cannot be held exactly becomes a text, which is compared with no number.
+    pub(super) fn of(json: &Json) -> Self {
+        match json {
+            Json::Null => Self::Null,
+            Json::Bool(yes) => Self::Bool(*yes),
+            Json::Number(number) => {
+                let text = number.to_string();
+                Self::number(&text).unwrap_or_else(|| Self::text(&text))
+            }
+            Json::String(text) => Self::text(text),
+            Json::Array(items) => Self::List(items.iter().map(Self::of).collect()),
+            Json::Object(fields) => {
+                let fields = fields
+                    .iter()
+                    .map(|(key, it)| (key.as_str().into(), Self::of(it)));
+                Self::Map(Arc::new(fields.collect()))
+            }
+        }
+    }
+
+    /// A number of either type, in millionths.
+    pub(super) fn millionths(&self) -> Option<i128> {
+        if let Self::Int(whole) = self {
+            return Some(i128::from(*whole) * ONE);
+        }
+        let Self::Decimal(millionths) = self else {
+            return None;
+        };
+        Some(*millionths)
+    }
+
+    /// Its type in words. Messages never show a value: it may be one of a task's environment.
+    pub(super) fn noun(&self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Bool(_) => "a truth value",
+            Self::Int(_) | Self::Decimal(_) => "a number",
+            Self::Text(_) => "a text",
+            Self::List(_) => "a list",
+            Self::Map(_) => "a mapping",
+        }
+    }
+}

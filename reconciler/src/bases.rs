@@ -1,0 +1,101 @@
+//! A source as overlays see it: all files of the commit, wherever its manifests are.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kelson_reconciler_core::manifest::{Folder, MAX_FILE_BYTES, ManifestFile, Tree, Unreadable};
+
+use crate::desired::tree_fault;
+use crate::source::{Listing, ManifestSource, SourceError, TreeFile};
+
+/// Finds and reads bases for one load. What the listing has is taken from there.
+pub(crate) struct Bases<'a> {
+    source: &'a dyn ManifestSource,
+    listing: &'a Listing,
+    /// The manifests of folders outside the listing.
+    outside: BTreeMap<Arc<str>, TreeFile>,
+    /// What the source has refused.
+    pub(crate) errors: Vec<SourceError>,
+}
+
+impl<'a> Bases<'a> {
+    pub(crate) fn new(source: &'a dyn ManifestSource, listing: &'a Listing) -> Self {
+        Self {
+            source,
+            listing,
+            outside: BTreeMap::new(),
+            errors: Vec::new(),
+        }
+    }
+
+    fn noted<T>(&mut self, outcome: Result<T, SourceError>) -> Result<T, Unreadable> {
+        outcome.map_err(|error| {
+            let message = error.to_string();
+            self.errors.push(error);
+            let hint = "mend the file, or its permissions".to_owned();
+            Unreadable { message, hint }
+        })
+    }
+
+    fn unlisted(&mut self, path: &str) -> Result<Folder, SourceError> {
+        if !path.ends_with(".yaml") && !path.ends_with(".yml") {
+            let listing = self.source.files_in(path)?;
+            let files = listing.files.iter().cloned();
+            let files = files.map(|file| (Arc::clone(&file.path), file));
+            self.outside.extend(files);
+            return Ok(part(&listing, ""));
+        }
+        let blob = match self.source.blob_ids(&[path])?.pop().flatten() {
+            Some(blob) => blob,
+            None => self.source.read_at(path)?.blob,
+        };
+        let (path, blob) = (path.into(), blob.to_string().into());
+        Ok(Folder {
+            files: vec![ManifestFile { path, blob }],
+            faults: Vec::new(),
+        })
+    }
+}
+
+impl Tree for Bases<'_> {
+    fn find(&mut self, path: &str) -> Result<Folder, Unreadable> {
+        // A listing with faults may have been cut short anywhere.
+        if is_within(path, &self.listing.folder) && self.listing.faults.is_empty() {
+            let listed = part(self.listing, path);
+            if !listed.files.is_empty() {
+                return Ok(listed);
+            }
+        }
+        let found = self.unlisted(path);
+        self.noted(found)
+    }
+
+    fn read(&mut self, file: &ManifestFile) -> Result<Vec<u8>, Unreadable> {
+        let listed = self.outside.get(&file.path);
+        let read = match listed.or_else(|| self.listing.file(&file.path)) {
+            Some(listed) => self.source.read(listed),
+            None => self.source.read_at(&file.path).map(|it| it.bytes),
+        };
+        let bytes = self.noted(read)?;
+        Ok(bytes.get(..=MAX_FILE_BYTES).unwrap_or(&bytes).to_vec())
+    }
+}
+
+/// Whether a path is this one, or below it.
+fn is_within(path: &str, place: &str) -> bool {
+    let rest = path.strip_prefix(place);
+    place.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// The manifests of a listing at a path, and all its faults.
+fn part(listing: &Listing, path: &str) -> Folder {
+    let files = listing.files.iter().filter(|it| is_within(&it.path, path));
+    let files = files.map(|file| ManifestFile {
+        path: Arc::clone(&file.path),
+        blob: file.blob.to_string().into(),
+    });
+    Folder {
+        files: files.collect(),
+        faults: listing.faults.iter().map(tree_fault).collect(),
+    }
+}

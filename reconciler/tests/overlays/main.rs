@@ -1,0 +1,8 @@
+//! Overlays and policies, from commits of a real repository to what they ask for.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+mod hostile;
+mod laying;
+mod policies;
+mod selecting;
+mod support;

@@ -1,0 +1,166 @@
+//! What policies deny, and what their rules come to.
+
+use kelson_model::code::Code;
+use kelson_model::object::ObjectKey;
+use kelson_model::spec::Spec;
+use kelson_reconciler::validation;
+use serde_json::json;
+
+use crate::support::*;
+
+pub(crate) fn policy(metadata: &str, rule: &str, more: &str) -> String {
+    let spec = format!("rule: {}\nmessage: not so\n{more}", json!(rule));
+    document("Policy", metadata, &spec)
+}
+
+fn in_force(rule: &str) -> Vec<(ObjectKey, Spec)> {
+    let spec = json!({"rule": rule, "message": "not so"});
+    vec![(key("Policy", "default", "p"), spec.into())]
+}
+
+/// What is said against a Service under a rule.
+pub(crate) fn said(repo: &mut Repo, rule: &str) -> String {
+    repo.write("p.yaml", &policy("p", rule, ""));
+    let faults = repo.load(None).loaded.faults.into_iter();
+    faults.map(|fault| fault.message).collect()
+}
+
+pub(crate) fn web() -> Repo {
+    let spec =
+        "run: {command: web-1.2, env: {KEY: hidden}}\nports: [{name: a}, {name: b, port: 80}]";
+    let web = document("Service", "web, labels: {team: shop}", spec);
+    Repo::with(&[("web.yaml", &web)])
+}
+
+#[test]
+fn rules_mean_what_they_mean_in_cel() {
+    let mut repo = web();
+    for rule in [
+        "object.kind == 'Service' && object.metadata.namespace == \"default\"",
+        "1 + 2 * 3 == 7 && 7 / 2 == 3 && 7 % 4 == 3 && -1 - 1 == -2 && 1.5 * 3 == 4.5",
+        "'team' in object.metadata.labels && object.metadata.labels['team'] in ['a', 'shop']",
+        "!has(object.spec.health) && object.spec.instances == 1 // a default",
+        "object.spec.run.command.matches(r'^web-\\d+\\.\\d+$')",
+        "'abc'.startsWith('a') && 'abc'.endsWith('c') && 'abc'.contains('b') && 'a' < 'b'",
+        "quantity(object.spec.resources.memory) * 8 == quantity('1Gi')",
+        "quantity(object.spec.resources.cpus) < 0.25 && int('12') == int(12.9)",
+        "duration(object.spec.stop.grace) * 6 == duration('1m')",
+        "object.spec.ports.map(p, p.name + '!') == ['a!'] + ['b!']",
+        "object.spec.ports.exists_one(p, has(p.port)) && object.spec.run.env.all(k, k == 'KEY')",
+        "size(object.spec.ports.filter(p, p.name != 'a')) == 1 ? 'é'.size() == 1 : false",
+        "object.spec.ports.exists(p, p.port == 80) && (object.nothing || true)",
+    ] {
+        assert_eq!(said(&mut repo, rule), "", "{rule}");
+        let denial = said(&mut repo, &format!("!({rule}\n)"));
+        assert!(denial.ends_with(": not so"), "{rule}: {denial}");
+    }
+}
+
+#[test]
+fn a_rule_that_cannot_be_evaluated_denies_says_why_and_shows_no_value() {
+    let mut repo = web();
+    for (rule, why) in [
+        ("object.spec.health.interval == '1s'", "no field `health`"),
+        (
+            "object.spec.resources.cpus != 4",
+            "a text is compared with a number",
+        ),
+        ("int(object.spec.run.env.KEY) > 0", "cannot take"),
+        ("object.spec.instances", "true or false"),
+        ("1 / 0 == 1", "divides by zero"),
+        ("9223372036854775807 + 1 > 0", "too large"),
+    ] {
+        let said = said(&mut repo, rule);
+        assert!(said.contains("denies") && said.contains(why), "{said}");
+        assert!(!said.contains("hidden"));
+    }
+}
+
+#[test]
+fn a_bad_rule_is_a_fault_at_its_character() {
+    let mut repo = web();
+    for (rule, at) in [
+        ("objet.kind", 0),
+        ("1 = 1", 2),
+        ("object.sise()", 7),
+        ("1 < 1Gi", 4),
+    ] {
+        repo.write("p.yaml", &policy("p", rule, ""));
+        let desired = repo.load(None);
+        let fault = only_fault(&desired, Code::BadValue);
+        assert_eq!(
+            (&*fault.file, fault.line, fault.column),
+            ("p.yaml", 5, 10 + at)
+        );
+    }
+}
+
+#[test]
+fn a_policy_holds_in_its_namespace_and_below_for_what_it_matches() {
+    let mut repo = Repo::with(&[
+        ("a.yaml", &service("a, namespace: shop")),
+        ("b.yaml", &service("b, namespace: shop/eu, labels: {x: z}")),
+        ("c.yaml", &service("c, namespace: shopping")),
+    ]);
+    for (namespace, about, denied) in [
+        ("default", "{}", "abc"),
+        ("shop", "{}", "ab"),
+        ("shop", "{namespaces: [shopping]}", ""),
+        ("default", "{namespaces: [shop/eu, shopping]}", "bc"),
+        ("default", "{labels: {x: z}, kinds: [Service]}", "b"),
+        ("default", "{kinds: [Job]}", ""),
+    ] {
+        let (metadata, about) = (
+            format!("p, namespace: {namespace}"),
+            format!("match: {about}"),
+        );
+        repo.write("p.yaml", &policy(&metadata, "false", &about));
+        let bad = repo.load(None).loaded.bad_files.into_iter();
+        assert_eq!(
+            bad.collect::<String>().replace(".yaml", ""),
+            denied,
+            "{about}"
+        );
+    }
+}
+
+#[test]
+fn a_warning_keeps_nothing_back() {
+    let mut repo = web();
+    repo.write("p.yaml", &policy("p", "false", "action: warn"));
+    let desired = repo.load(None);
+    assert_eq!(good(&desired).len(), 2);
+    let checked = validation(&desired);
+    assert!(checked.valid && checked.warnings[0].code == Code::PolicyWarns);
+}
+
+#[test]
+fn a_policy_of_another_source_cannot_be_overridden_and_locks_out_no_repair() {
+    let mut repo = web();
+    repo.write("p.yaml", &policy("p", "true", ""));
+    repo.write("e.yaml", &document("Environment", "e", "overlay: e"));
+    repo.loader.obey(in_force("false"));
+    let desired = repo.load(None);
+    assert_eq!(only_fault(&desired, Code::PolicyDenies).file, "web.yaml");
+    assert_eq!(names(&desired), ["default/e", "default/p"]);
+}
+
+#[test]
+fn a_slip_in_a_policy_does_not_lift_it_and_a_repair_or_a_removal_does() {
+    let mut repo = web();
+    repo.loader.recall(in_force("false"));
+    assert!(said(&mut repo, "fals").contains("denies"));
+    assert_eq!(said(&mut repo, "true"), "");
+    repo.write("p.yaml", "");
+    assert_eq!(good(&repo.load(None)), ["default/web"]);
+}
+
+#[test]
+fn only_what_has_changed_is_evaluated() {
+    let mut repo = web();
+    repo.write("a.yaml", &service("a"));
+    said(&mut repo, "true");
+    repo.write("a.yaml", &service("b"));
+    said(&mut repo, "true");
+    assert_eq!(repo.loader.evaluated(), 3);
+}
