@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::declared::{ENVIRONMENT, SourceSpec};
 use kelson_model::report::Validation;
+use kelson_model::source::Fault;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::{Kinds, Loaded, LoadedObject, fault_at, tidy};
 
@@ -78,7 +79,7 @@ pub fn check_tree(
         let one = validation(&laid.desired);
         all.objects += one.objects;
         // What is told already may be told again, with a longer hint.
-        let is_new = |new: &kelson_model::source::Fault| {
+        let is_new = |new: &Fault| {
             let mut told = all.errors.iter();
             !told.any(|it| {
                 (&it.file, it.line, &it.message, &it.related)

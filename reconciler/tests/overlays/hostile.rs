@@ -12,6 +12,7 @@ use crate::support::*;
 
 fn runner() -> TestRunner {
     TestRunner::new(Config {
+        cases: 128,
         failure_persistence: None,
         ..Config::default()
     })

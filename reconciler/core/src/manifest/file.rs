@@ -32,6 +32,8 @@ pub struct Outcome {
     pub(crate) faults: Vec<Fault>,
     /// Documents that no framework takes as things stand.
     pub(crate) unjudged: Vec<Arc<Unjudged>>,
+    /// What the file is, where it is wholly of another program.
+    pub(crate) foreign: Option<&'static str>,
     /// Where the file is meant to be an Overlay. It has no objects then.
     pub(crate) overlay: Option<Arc<Overlay>>,
 }
@@ -81,6 +83,13 @@ pub(crate) fn check(path: &str, bytes: &[u8], envelope: &Schema, kinds: &Kinds) 
     }
     let read = yaml::read(text);
     let is_overlay = Overlay::is_meant(text, &read, kinds);
+    if !is_overlay && let Some((what, flaw)) = foreign::of_file(path, text, &read.documents) {
+        return Outcome {
+            faults: vec![flaw.in_file(path, &lines)],
+            foreign: Some(what),
+            ..Outcome::default()
+        };
+    }
     let file = File {
         path,
         lines: &lines,

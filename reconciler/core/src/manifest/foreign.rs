@@ -1,13 +1,23 @@
 //! Files that were made for other programs: each is one fault, which says what the file is.
+//! Many of one sort are one fault together.
+
+use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
 use kelson_model::report::API_VERSION;
+use kelson_model::source::Fault;
 
+use super::file::Outcome;
 use super::flaw::Flaw;
 use super::tree::{Content, Node, Position, Range};
 
 /// Largest pointer of git-lfs, in bytes.
 const MAX_POINTER: usize = 1024;
+
+/// Most files of one sort that are told one by one.
+const MAX_ALIKE: usize = 3;
+
+const HELM_TEMPLATE: &str = "a template of Helm";
 
 /// What to do with any of them.
 const CURE: &str =
@@ -30,6 +40,49 @@ pub(crate) fn of_text(text: &str) -> Option<Flaw> {
             "commit the manifest itself: take its path out of .gitattributes, and add it again",
         )
     })
+}
+
+/// What a whole file is that has nothing of ours, and its one flaw: how other programs spell their
+/// YAML is not ours to tell.
+pub(crate) fn of_file(path: &str, text: &str, documents: &[Node]) -> Option<(&'static str, Flaw)> {
+    if text.contains(API_VERSION) {
+        return None;
+    }
+    let is_helms = |word: &&str| text.contains(*word);
+    if text.contains("{{") && [".Values.", ".Release.", ".Chart."].iter().any(is_helms) {
+        let message = format!("this is {HELM_TEMPLATE}, and no manifest of Kelson");
+        let flaw = Flaw::new(Code::ApiVersion, Position::new(1, 1), message, CURE);
+        return Some((HELM_TEMPLATE, flaw));
+    }
+    let (_, what) = recognise(path, documents.first()?)?;
+    let mut strangers = Strangers::default();
+    let is_all = documents.iter().all(|it| strangers.take(path, it));
+    Some((what, strangers.flaw().filter(|_| is_all)?))
+}
+
+/// The faults of the files that are wholly of other programs: one for each sort of which there are
+/// many.
+pub(crate) fn by_sort<'a>(outcomes: impl Iterator<Item = &'a Outcome>) -> Vec<Fault> {
+    let mut sorts: BTreeMap<&str, Vec<&Fault>> = BTreeMap::new();
+    for outcome in outcomes {
+        if let Some(what) = outcome.foreign {
+            sorts.entry(what).or_default().extend(&outcome.faults);
+        }
+    }
+    let mut told = Vec::new();
+    for (what, faults) in sorts {
+        match faults.as_slice() {
+            [first, more @ ..] if more.len() >= MAX_ALIKE => told.push(Fault {
+                message: format!(
+                    "this is {what}, and no manifest of Kelson; so are {} more files",
+                    more.len()
+                ),
+                ..(*first).clone()
+            }),
+            few => told.extend(few.iter().copied().cloned()),
+        }
+    }
+    told
 }
 
 /// The documents of one file that were made for other programs.
@@ -97,6 +150,10 @@ fn recognise<'a>(path: &str, document: &'a Node) -> Option<(&'a Node, &'static s
         "a kustomization (Kustomize)"
     } else if text == "v2" && has("name") && has("version") || name == "Chart.yaml" {
         "a Helm chart"
+    } else if group.ends_with(".toolkit.fluxcd.io") {
+        "a resource of Flux"
+    } else if group == "argoproj.io" {
+        "a resource of Argo"
     } else if is_kubernetes(text, group) && has("kind") {
         "a Kubernetes manifest"
     } else {
@@ -156,6 +213,12 @@ fn unversioned(name: &str, document: &Node, has: impl Fn(&str) -> bool) -> Optio
         });
     if is_compose && !has("kind") {
         return Some("a file of docker-compose");
+    }
+    if name.starts_with("values") && !has("kind") && !has("spec") {
+        return Some("a file of values for Helm");
+    }
+    if (has("sops") || has("creation_rules")) && !has("kind") {
+        return Some("a file of SOPS");
     }
     if has("jobs") && has("on") && !has("kind") {
         return Some("a workflow of GitHub Actions");

@@ -10,6 +10,7 @@ use kelson_model::source::{Fault, Related};
 use super::envelope::envelope_schema;
 use super::file::{self, Outcome};
 use super::flaw::{Flaw, tidy};
+use super::foreign;
 use super::framework::FRAMEWORK;
 use super::kinds::Kinds;
 use super::lines::Lines;
@@ -305,9 +306,9 @@ pub(crate) fn gather<'a>(outcomes: impl Iterator<Item = &'a Outcome> + Clone) ->
         .collect();
     let brought = frameworks.iter();
     let brought: BTreeSet<String> = brought.map(|it| it.desired.key.name.clone()).collect();
-    let mut faults: Vec<Fault> = Vec::new();
+    let mut faults: Vec<Fault> = foreign::by_sort(outcomes.clone());
     let mut unjudged: Vec<Arc<Unjudged>> = Vec::new();
-    for outcome in outcomes.clone() {
+    for outcome in outcomes.clone().filter(|it| it.foreign.is_none()) {
         faults.extend(outcome.faults.iter().cloned());
         for document in &outcome.unjudged {
             if document.may_wait_for(&brought) {
@@ -326,7 +327,10 @@ pub(crate) fn gather<'a>(outcomes: impl Iterator<Item = &'a Outcome> + Clone) ->
             first.insert(&object.desired.key, object);
         }
     }
-    let bad_files: BTreeSet<String> = faults.iter().map(|fault| fault.file.clone()).collect();
+    let all = faults
+        .iter()
+        .chain(outcomes.clone().flat_map(|it| &it.faults));
+    let bad_files: BTreeSet<String> = all.map(|fault| fault.file.clone()).collect();
     let in_bad_files = first
         .values()
         .filter_map(|object| Some((&object.desired.key, object.file_among(&bad_files)?)))

@@ -21,7 +21,9 @@ const MAX_POLICIES: usize = 256;
 /// The steps that the rules about one object share, so that many rules cost no more than one may.
 const STEPS: usize = 100_000;
 /// Most denials, and most warnings, that are told of one object.
-const MAX_TOLD: usize = 8;
+const MAX_TOLD: usize = 3;
+/// Longest hint, in characters; it shows the rule.
+const MAX_HINT: usize = 200;
 
 /// A Policy as it is known: with the place of its rule, where that is in this commit.
 type Known = (ObjectKey, Spec, Option<Origin>);
@@ -186,6 +188,10 @@ impl Policy {
         };
         let message = format!("{} {does} {}: {why}", self.key, object.desired.key);
         let hint = hint.split_whitespace().collect::<Vec<_>>().join(" ");
+        let hint = match hint.char_indices().nth(MAX_HINT) {
+            Some((end, _)) => format!("{}…", hint.get(..end).unwrap_or_default()),
+            None => hint,
+        };
         let mut fault = fault_at(object, "/metadata/name", code, message, hint);
         fault.related.extend(self.place.iter().map(|place| Related {
             file: place.file.clone(),

@@ -13,6 +13,8 @@ use super::value::Value;
 pub(super) const MAX_LENGTH: usize = 2048;
 /// Deepest expression; reading and evaluating recurse no deeper.
 const MAX_DEPTH: usize = 40;
+/// Most patterns of one rule.
+const MAX_PATTERNS: usize = 8;
 /// Largest compiled pattern, in bytes.
 const MAX_PATTERN_BYTES: usize = 16 << 10;
 
@@ -88,6 +90,7 @@ pub(super) fn read(text: &str) -> Result<Rule, Wrong> {
         length,
         variables: vec!["object".to_owned()],
         nesting: 0,
+        patterns: 0,
     };
     let rule = reader.expression()?;
     match reader.tokens.peek() {
@@ -101,6 +104,7 @@ struct Reader {
     length: usize,
     variables: Vec<String>,
     nesting: usize,
+    patterns: usize,
 }
 
 impl Reader {
@@ -308,6 +312,12 @@ impl Reader {
         let Form::Literal(Value::Text(pattern)) = *self.until(")")?.form else {
             return Err(wrong("a pattern is written out, in quotes"));
         };
+        self.patterns += 1;
+        if self.patterns > MAX_PATTERNS {
+            return Err(wrong(&format!(
+                "a rule has at most {MAX_PATTERNS} patterns"
+            )));
+        }
         RegexBuilder::new(&pattern)
             .unicode(false)
             .nest_limit(16)
