@@ -25,16 +25,10 @@ pub(crate) fn frameworks() -> Vec<FrameworkRow> {
         templates: vec![String::new()],
         count: None,
     };
-    let environment = KindDescription {
-        kind: "Environment".to_owned(),
-        schema: serde_json::json!({"type": "object"}),
-        templates: Vec::new(),
-        count: None,
-    };
     let description = Description {
         name: "service".to_owned(),
         version: "0.1.0".to_owned(),
-        kinds: vec![service, environment],
+        kinds: vec![service],
         config_schema: None,
     };
     vec![FrameworkRow {

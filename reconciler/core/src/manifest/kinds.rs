@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::declared::{ENVIRONMENT, SOURCE};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::Namespace;
 use serde_json::Value;
 
+use super::declared::{environment_schema, source_schema};
 use super::framework::{FRAMEWORK, framework_schema};
 use super::namespace::namespace_schema;
 use super::nearest::{Meant, nearest};
@@ -123,6 +125,8 @@ impl Kinds {
         let own = [
             (OVERLAY, overlay_schema()),
             (kelson_model::declared::POLICY, policy_schema()),
+            (SOURCE, source_schema()),
+            (ENVIRONMENT, environment_schema()),
             (FRAMEWORK, framework_schema()),
             (NAMESPACE, namespace_schema()),
         ];
