@@ -88,7 +88,15 @@ fn a_kind_that_cannot_be_used_is_told_and_leaves_the_others() {
     let (kinds, errors) = Kinds::new(all);
     assert_eq!(
         kinds.names().collect::<Vec<_>>(),
-        ["Framework", "Herd", "Namespace"]
+        [
+            "Environment",
+            "Framework",
+            "Herd",
+            "Namespace",
+            "Overlay",
+            "Policy",
+            "Source"
+        ]
     );
     assert!(
         matches!(

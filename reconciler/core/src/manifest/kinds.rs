@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_model::declared::{ENVIRONMENT, SOURCE};
+use kelson_model::declared::{ENVIRONMENT, POLICY, SOURCE};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
@@ -124,7 +124,7 @@ impl Kinds {
         let mut errors = Vec::new();
         let own = [
             (OVERLAY, overlay_schema()),
-            (kelson_model::declared::POLICY, policy_schema()),
+            (POLICY, policy_schema()),
             (SOURCE, source_schema()),
             (ENVIRONMENT, environment_schema()),
             (FRAMEWORK, framework_schema()),
