@@ -94,6 +94,8 @@ pub(crate) enum Verb {
     Simulate(processes::simulate::Simulate),
     /// Checks manifests, without a kernel
     Validate(verbs::validate::Validate),
+    /// Prints the manifests that an environment or an overlay comes to
+    Render(verbs::render::Render),
     /// Shows what manifests would change, with real placements
     Plan(verbs::plan::Plan),
     /// Puts a plan into a merge request, in place of the one before
@@ -229,6 +231,7 @@ mod tests {
                 "agent",
                 "simulate",
                 "validate",
+                "render",
                 "plan",
                 "comment",
                 "status",

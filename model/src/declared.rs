@@ -51,6 +51,26 @@ pub fn key_of(source: &str) -> Option<ObjectKey> {
     declares(kind).then(|| ObjectKey::new(kind, namespace, name))
 }
 
+/// The source whose repository one reads, with what declares it where that is a Source that is
+/// there. `find` gives the declaration of a source, and the source that has it.
+pub fn repository_of(
+    source: &str,
+    find: impl Fn(&str) -> Option<(SourceSpec, String)>,
+) -> (String, Option<SourceSpec>) {
+    let mut at = source.to_owned();
+    for _ in 0..=MAX_SOURCES {
+        let Some((key, (spec, owner))) = key_of(&at).zip(find(&at)) else {
+            break;
+        };
+        at = match &spec.source {
+            _ if spec.git.is_some() => return (at, Some(spec)),
+            Some(source) => name_of(&ObjectKey::new(SOURCE, key.namespace, source)),
+            None => owner,
+        };
+    }
+    (at, None)
+}
+
 /// The specification of a Source or an Environment: the schema of each has some of these fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

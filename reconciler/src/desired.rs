@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::declared::Tenancy;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
-    Checker, FRAMEWORK, Kinds, Loaded, LoadedObject, ManifestFile, Outcome, ParseCache, Unreadable,
-    check_frameworks, check_namespaces, check_priorities, check_release, fault_at, load, rejected,
-    resolve, tidy,
+    Checker, FRAMEWORK, Files, Kinds, Loaded, LoadedObject, ManifestFile, Outcome, Overlays,
+    ParseCache, Policies, Unreadable, check_declarations, check_frameworks, check_namespaces,
+    check_priorities, check_release, check_rights, fault_at, load_with, rejected, resolve, tidy,
 };
 
+use crate::bases::Bases;
 use crate::side_by_side::side_by_side;
 use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault};
 use crate::validator::{Problem, Validator};
@@ -35,6 +37,21 @@ pub struct Desired {
     /// What is wrong with components that its frameworks name, where they were asked here. Their
     /// objects are accepted all the same, and the kernel says so of them.
     pub components: Vec<Fault>,
+    /// What policies warn of; it keeps nothing back.
+    pub warnings: Vec<Fault>,
+}
+
+/// What the manifests of a source are read by, beside the kinds.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Reading {
+    /// What it may touch.
+    pub tenancy: Tenancy,
+    /// The overlay whose objects it asks for; absent: the plain ones.
+    pub overlay: Option<String>,
+    /// The policies in force that other sources have set.
+    pub policies: Vec<(ObjectKey, Spec)>,
+    /// Those that it has set itself.
+    pub own_policies: Vec<(ObjectKey, Spec)>,
 }
 
 #[derive(Debug)]
@@ -59,6 +76,9 @@ impl Judged {
 pub struct Loader {
     validator: Arc<dyn Validator>,
     cache: ParseCache,
+    tenancy: Tenancy,
+    overlays: Overlays,
+    policies: Policies,
     names: BTreeMap<BlobId, Arc<str>>,
     digests: BTreeMap<BlobId, Digest>,
     /// What was judged the last time, in the order of its keys.
@@ -74,12 +94,44 @@ impl Loader {
         Self {
             validator,
             cache: ParseCache::default(),
+            tenancy: Tenancy::default(),
+            overlays: Overlays::default(),
+            policies: Policies::default(),
             names: BTreeMap::new(),
             digests: BTreeMap::new(),
             judged: Vec::new(),
             kinds: None,
             is_unsure: false,
         }
+    }
+
+    /// Loads by these terms from now on.
+    pub fn read_by(&mut self, reading: Reading) {
+        self.tenancy = reading.tenancy;
+        self.select(reading.overlay);
+        self.obey(reading.policies);
+        self.recall(reading.own_policies);
+    }
+
+    /// Loads the objects of this overlay from now on, and no others; `None`: the plain ones.
+    pub fn select(&mut self, overlay: Option<String>) {
+        self.overlays.select(overlay);
+    }
+
+    /// Takes the policies in force that other sources have set: later loads are held to them.
+    pub fn obey(&mut self, policies: Vec<(ObjectKey, Spec)>) {
+        self.policies.obey(policies);
+    }
+
+    /// Takes the policies in force that this source has set: a revision with faults, which leaves
+    /// them in force, is held to those of which it has no good version.
+    pub fn recall(&mut self, policies: Vec<(ObjectKey, Spec)>) {
+        self.policies.recall(policies);
+    }
+
+    /// How often an object was held against policies so far.
+    pub fn evaluated(&self) -> u64 {
+        self.policies.evaluated()
     }
 
     /// How many files were parsed so far.
@@ -116,24 +168,31 @@ impl Loader {
         let listing = source.files()?;
         let files = self.manifests(&listing);
         let mut errors = Vec::new();
-        let mut loaded = load(&files, kinds, &mut self.cache, |unknown, checker| {
+        let check_all = |unknown: &[&ManifestFile], checker: Checker<'_>| {
             let check = |file: &&ManifestFile| check(source, &listing, file, checker);
             let checked = side_by_side(unknown, check).into_iter();
             let (outcomes, failed): (Vec<Outcome>, Vec<Option<SourceError>>) = checked.unzip();
             errors.extend(failed.into_iter().flatten());
             outcomes
-        });
+        };
+        let mut bases = Bases::new(source, &listing);
+        let unlisted = listing.faults.iter().map(tree_fault).collect();
+        let gather = |files: Files<'_>| self.overlays.gather(files, unlisted, &mut bases);
+        let mut loaded = load_with(&files, kinds, &mut self.cache, check_all, gather);
+        errors.append(&mut bases.errors);
         self.is_unsure = errors.iter().any(SourceError::may_pass);
         let is_gone = |error: &SourceError| matches!(error, SourceError::Gone { .. });
         if let Some(error) = errors.into_iter().find(is_gone) {
             return Err(error);
         }
-        loaded.refuse(listing.faults.iter().map(tree_fault).collect());
         let pinned = self.pin(source, &mut loaded)?;
         let loaded = resolve(loaded, &mut self.cache, |path| pinned.get(path).cloned());
         let loaded = check_namespaces(check_frameworks(loaded, kinds));
-        let mut loaded = check_release(check_priorities(loaded, kinds));
+        let loaded = check_declarations(check_priorities(loaded, kinds));
+        let mut loaded = check_release(loaded);
+        check_rights(&mut loaded, &self.tenancy);
         self.judge(&mut loaded, kinds);
+        let warnings = self.policies.judge(&mut loaded);
         let files = pinned
             .into_iter()
             .map(|(path, digest)| (digest, path))
@@ -144,6 +203,7 @@ impl Loader {
             files,
             is_unsure: self.is_unsure,
             components: Vec::new(),
+            warnings,
         })
     }
 
@@ -404,7 +464,7 @@ fn cure(error: &SourceError) -> &'static str {
 }
 
 /// Something that stands where a manifest could stand and cannot be read as one.
-fn tree_fault(fault: &TreeFault) -> Fault {
+pub(crate) fn tree_fault(fault: &TreeFault) -> Fault {
     let (line, column) = fault.cause.position();
     Fault {
         line,

@@ -17,6 +17,7 @@
 mod aim;
 mod apply;
 mod authors;
+mod bases;
 mod bound;
 /// The way to the kernel.
 pub mod client;
@@ -32,6 +33,7 @@ mod notes;
 pub mod notify;
 mod observed;
 mod offline;
+mod overlays;
 mod planning;
 mod reconciler;
 /// Repositories elsewhere: fetching them, their signatures, their webhooks.
@@ -54,11 +56,12 @@ mod verdict;
 mod tests;
 
 pub use config::{Config, Hooks, OnBeat};
-pub use desired::{Desired, Loader, MAX_OBJECT_BYTES};
+pub use desired::{Desired, Loader, MAX_OBJECT_BYTES, Reading};
 pub use foretold::{Components, Foretold, check_source};
 pub use kinds::of_rows;
 pub use observed::{Changes, MIRRORED, Mirror};
 pub use offline::{plan_source, validation};
+pub use overlays::{NoOverlay, check_tree, overlay_of};
 pub use planning::{Circumstances, Lineage, plan_revision};
 pub use rows::RowError;
 pub use sources::{Declaration, Declarations, Means, run_sources};

@@ -303,6 +303,18 @@ impl Mirror {
         spec.unwrap_or_default()
     }
 
+    /// The folder of the manifests of a declared source, where its repository names one.
+    pub fn folder(&self, source: &str) -> Option<String> {
+        let (at, _) = declared::repository_of(source, |name| {
+            let object = self.objects.get(&declared::key_of(name)?)?;
+            Some((
+                SourceSpec::from_spec(&object.spec).ok()?,
+                object.source.clone()?,
+            ))
+        });
+        self.declaration(&at).git?.path
+    }
+
     /// What the manifests of a source are read by; `None`: it is declared no more.
     pub fn reading(&self, source: &str) -> Option<Reading> {
         let tenancy = Tenancy::of(source, |key| {
@@ -312,13 +324,15 @@ impl Mirror {
         let first = ObjectKey::new(POLICY, Namespace::first(), "");
         let policies = self.objects.range(first..).map(|(_, object)| object);
         let policies = policies.take_while(|it| it.key.kind == POLICY);
-        let policies = policies.filter(|it| !is_ours(it, source));
+        let whose = |is_own: bool| {
+            let some = policies.clone().filter(|it| is_ours(it, source) == is_own);
+            some.map(|it| (it.key.clone(), it.spec.clone())).collect()
+        };
         Some(Reading {
             tenancy,
             overlay: self.declaration(source).overlay,
-            policies: policies
-                .map(|it| (it.key.clone(), it.spec.clone()))
-                .collect(),
+            policies: whose(false),
+            own_policies: whose(true),
         })
     }
 

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_model::declared::{self, Git, MAX_SOURCES, SOURCE, SourceSpec, Verify};
+use kelson_model::declared::{self, Git, SourceSpec, Verify};
 use kelson_model::id::Index;
-use kelson_model::object::ObjectKey;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{Request, SourceReport};
 use kelson_model::source::Held;
@@ -173,24 +172,12 @@ fn fetcher(home: &Home, name: &str, git: Git) -> Fetcher {
 /// The repository and the overlay that a source reads.
 fn reads(name: &str, all: &Declarations) -> Option<(Repository, Option<String>)> {
     let overlay = all.get(name)?.spec.overlay.clone();
-    let mut at = name.to_owned();
-    for _ in 0..=MAX_SOURCES {
-        let Some((key, Declaration { spec, owner, .. })) = declared::key_of(&at).zip(all.get(&at))
-        else {
-            break;
-        };
-        if let Some(git) = &spec.git {
-            let repository = Repository::Of(at, Box::new(git.clone()), spec.verify.clone());
-            return Some((repository, overlay));
-        }
-        at = match &spec.source {
-            Some(source) => declared::name_of(&ObjectKey::new(SOURCE, key.namespace, source)),
-            None => owner.clone(),
-        };
-    }
-    let repository = match declared::key_of(&at).is_none() && at != declared::BY_HAND {
-        true => Repository::Local,
-        false => Repository::Unknown(format!(
+    let find = |name: &str| all.get(name).map(|it| (it.spec.clone(), it.owner.clone()));
+    let (at, spec) = declared::repository_of(name, find);
+    let repository = match spec.and_then(|spec| Some((spec.git?, spec.verify))) {
+        Some((git, verify)) => Repository::Of(at, Box::new(git), verify),
+        None if declared::key_of(&at).is_none() && at != declared::BY_HAND => Repository::Local,
+        None => Repository::Unknown(format!(
             "it reads the repository of {at}, which is not there"
         )),
     };

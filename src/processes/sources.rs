@@ -62,7 +62,9 @@ pub(super) async fn follow(
                 .take_while(|row| row.number > told);
             for row in rows.collect::<Vec<_>>().into_iter().rev() {
                 told = row.number;
-                if let Some(declaration) = all.get(&row.source) {
+                // Of one that has just gone, that is told too.
+                let known = sender.borrow();
+                if let Some(declaration) = all.get(&row.source).or(known.get(&row.source)) {
                     notifier.tell(&declaration.spec.notify, row);
                 }
             }

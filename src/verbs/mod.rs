@@ -29,6 +29,7 @@ pub(crate) mod overrides;
 pub(crate) mod plan;
 pub(crate) mod probe;
 pub(crate) mod rebalance;
+pub(crate) mod render;
 mod replay;
 pub(crate) mod rollout;
 pub(crate) mod run;

@@ -1,10 +1,12 @@
 //! `kelson plan`: what manifests would change, with the placements that the real schedulers decide
 //! on a fork of the state.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
 use clap::Args;
+use kelson_model::declared;
 use kelson_model::id::{Digest, Index, Revision};
 use kelson_model::preview::{PlanRequest, Preview, Step};
 use kelson_model::report::API_VERSION;
@@ -12,7 +14,7 @@ use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler::source::{GitSource, ManifestSource, Tip};
-use kelson_reconciler::{Desired, Foretold, Mirror, plan_source, validation};
+use kelson_reconciler::{Desired, Foretold, Lineage, Mirror, plan_source, validation};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 use kelson_reconciler_core::plan::Plan as CorePlan;
 use kelson_reconciler_core::render::{Mark, Texts, plan_lines, summary};
@@ -21,6 +23,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::manifests::{Schedulers, Where, open_repository};
+use super::source::meant;
 use super::validate::warned;
 use crate::client::{Client, WatchBatch};
 use crate::context::Context;
@@ -36,6 +39,12 @@ sarif a log of SARIF 2.1.0, and -o github commands of a GitHub workflow."
 pub(crate) struct Plan {
     #[command(flatten)]
     place: Where,
+    /// The source or environment that the manifests are for [default: the first]
+    #[arg(long, visible_alias = "env", value_name = "SOURCE")]
+    source: Option<String>,
+    /// Saves a plan that waits for approval, for `kelson apply`
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
     /// Exit with 1 when something would change
     #[arg(long)]
     exit_code: bool,
@@ -58,30 +67,58 @@ struct Report {
 }
 
 pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
-    let place = &arguments.place;
-    let source = place.open()?;
     let schedulers = Schedulers::open()?;
+    // What is wrong here is told before a kernel is looked for.
+    arguments.place.open()?;
     let client = context.client().await?;
     let mirror = observe(&client).await?;
-    let Foretold { desired, kinds } = schedulers.check(source.as_ref(), mirror.frameworks())?;
-    let record = mirror.sources().next().cloned().unwrap_or(SourceRecord {
-        name: "dev".to_owned(),
-        ..SourceRecord::default()
-    });
-    let is_rewritten = is_rewritten(place, &desired, &record);
+    let record = record_of(arguments, &mirror)?;
+    let mut reading = mirror.reading(&record.name).unwrap_or_default();
+    reading.overlay = arguments.place.overlay.clone().or(reading.overlay);
+    let place = &Where {
+        path: arguments
+            .place
+            .path
+            .clone()
+            .or_else(|| mirror.folder(&record.name)),
+        ..arguments.place.clone()
+    };
+    let source = place.open()?;
+    let Foretold { desired, kinds } =
+        schedulers.check(source.as_ref(), mirror.frameworks(), reading)?;
+    let lineage = match is_rewritten(place, &desired, &record) {
+        true => Lineage::Rewritten,
+        false => Lineage::GoesOn,
+    };
     let plan = plan_source(
         &desired,
-        mirror.objects(),
+        &mirror,
         &record,
         Some(&kinds),
-        is_rewritten,
+        lineage,
         now_wall(),
     );
-    let preview = if plan.has_changes() && !plan.is_blocked {
+    if let Some(file) = &arguments.out {
+        super::apply::save(file, &plan, &record, &mirror)?;
+    }
+    // Who is to approve a plan wants to see what comes of it.
+    let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
+    let preview = if plan.has_changes() && is_coming {
+        let (going, coming): (Vec<_>, Vec<_>) = plan.later.iter().partition(|it| it.kind.lets_go());
+        let coming = coming
+            .iter()
+            .filter_map(|step| desired.loaded.object(&step.object));
+        let objects = plan
+            .to_stage(&desired.loaded)
+            .chain(coming.map(|it| &it.desired));
         let request = PlanRequest {
             source: record.name.clone(),
-            objects: plan.to_stage(&desired.loaded).cloned().collect(),
-            prune: plan.to_prune().cloned().collect(),
+            objects: objects.cloned().collect(),
+            prune: plan
+                .to_prune()
+                .chain(going.iter().map(|it| &it.object))
+                .cloned()
+                .collect(),
         };
         store_components(&client, &request, &desired, source.as_ref()).await;
         Some(client.post_as("/v1/plan", &request).await?)
@@ -113,6 +150,27 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     Ok(if is_no { Exit::No } else { Exit::Done })
 }
 
+/// The source that the manifests are for: the one that is named, or has that overlay, else the
+/// first.
+fn record_of(arguments: &Plan, mirror: &Mirror) -> Result<SourceRecord> {
+    let names = mirror.sources().map(|record| record.name.as_str());
+    let overlay = &arguments.place.overlay;
+    let name = match (&arguments.source, overlay) {
+        (Some(typed), _) => meant(Some(typed), names)?,
+        (None, Some(_)) => meant(
+            None,
+            names.filter(|it| mirror.declaration(it).overlay == *overlay),
+        )?,
+        (None, None) => names
+            .min_by_key(|name| declared::key_of(name))
+            .unwrap_or("dev"),
+    };
+    Ok(mirror.source(name).cloned().unwrap_or(SourceRecord {
+        name: name.to_owned(),
+        ..SourceRecord::default()
+    }))
+}
+
 /// Gives the kernel the components that would be new, so that they decide in the preview. Where it
 /// does not take them, those in force do, which is said.
 async fn store_components(
@@ -137,7 +195,7 @@ async fn store_components(
 }
 
 /// What the kernel has, in the form in which the sync loop mirrors it.
-async fn observe(client: &Client) -> Result<Mirror> {
+pub(crate) async fn observe(client: &Client) -> Result<Mirror> {
     const KINDS: [RowKind; 3] = [RowKind::Object, RowKind::Source, RowKind::Framework];
     let mut mirror = Mirror::default();
     let mut rows = client
@@ -354,10 +412,10 @@ mod tests {
     fn warnings_stand_before_what_would_change() {
         let plan = plan_source(
             &Desired::default(),
-            &std::collections::BTreeMap::new(),
+            &Mirror::default(),
             &SourceRecord::default(),
             None,
-            false,
+            Lineage::GoesOn,
             WallTime::default(),
         );
         let report = Report {

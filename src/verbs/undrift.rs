@@ -144,7 +144,7 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
         );
         return Err(refused(message, &wanted).into());
     }
-    let tree = WorkTree::open(".".as_ref(), spec.git.and_then(|git| git.path).as_deref())?;
+    let tree = WorkTree::open(".".as_ref(), mirror.folder(&source).as_deref())?;
     let loaded = Schedulers::open()?
         .check(&tree, mirror.frameworks(), Default::default())?
         .desired

@@ -8,10 +8,10 @@ use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
+use super::load::{Loaded, LoadedObject, fault_at};
 use super::{check_git, check_verify};
 use crate::template::check_template;
 use crate::window::check_windows;
-use super::load::{Loaded, LoadedObject, fault_at};
 
 /// The JSON Schema of a Source.
 pub(super) fn source_schema() -> Value {
@@ -133,7 +133,7 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                         "type": "array", "maxItems": 16,
                         "items": {"type": "string", "enum": [
                             "applied", "refused", "held", "confirmed", "healthy", "degraded",
-                            "overridden", "lifted", "restored",
+                            "overridden", "lifted", "restored", "removed",
                         ]},
                     },
                     "template": {"description": "The text, with ${revision} and the like.", "type": "string", "maxLength": 2000},
@@ -170,7 +170,11 @@ pub fn flaws_of_declaration(spec: &SourceSpec) -> Vec<(String, String, String)> 
     }
     for (at, message) in check_windows(&spec.windows) {
         let field = at.rsplit('/').next().unwrap_or_default();
-        flaw(&format!("/windows{at}"), &format!("{field} {message}"), "see docs/gitops/release.md");
+        flaw(
+            &format!("/windows{at}"),
+            &format!("{field} {message}"),
+            "see docs/gitops/release.md",
+        );
     }
     for (place, recipient) in spec.notify.iter().enumerate() {
         if let Some(Err(message)) = recipient.template.as_deref().map(check_template) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_model::declared::{ENVIRONMENT, SOURCE};
+use kelson_model::declared::{ENVIRONMENT, POLICY, SOURCE};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
@@ -15,6 +15,8 @@ use super::framework::{FRAMEWORK, framework_schema};
 use super::namespace::namespace_schema;
 use super::nearest::{Meant, nearest};
 use super::other_words::of_kind;
+use super::overlay::{OVERLAY, overlay_schema};
+use super::policy::policy_schema;
 use super::schema::{Changed, Schema, Unfit};
 
 /// One kind that is known.
@@ -121,6 +123,8 @@ impl Kinds {
         let mut configs = BTreeMap::new();
         let mut errors = Vec::new();
         let own = [
+            (OVERLAY, overlay_schema()),
+            (POLICY, policy_schema()),
             (SOURCE, source_schema()),
             (ENVIRONMENT, environment_schema()),
             (FRAMEWORK, framework_schema()),
