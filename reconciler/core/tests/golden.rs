@@ -165,6 +165,10 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::TooMuchDrift,
         Code::Unlikely,
         Code::Overcommitted,
+        // In reconciler/tests/overlays.
+        Code::BadOverlay,
+        Code::PolicyDenies,
+        Code::PolicyWarns,
     ];
     let mut met: BTreeSet<ToldCode> = elsewhere.into_iter().map(ToldCode::from).collect();
     for path in cases() {

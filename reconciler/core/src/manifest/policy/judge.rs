@@ -161,7 +161,7 @@ impl Policy {
         let mut labels = about.labels.iter();
         !is_exempt
             && (self.is_everywhere || is_within(&self.key.namespace))
-            && (about.kinds.is_empty() || about.kinds.iter().any(|kind| key.kind == *kind))
+            && (about.kinds.is_empty() || about.kinds.contains(&key.kind))
             && (about.namespaces.is_empty() || about.namespaces.iter().any(is_within))
             && labels.all(|(name, value)| object.labels.get(name) == Some(value))
     }
