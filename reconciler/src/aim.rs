@@ -42,7 +42,7 @@ pub(crate) struct Upstream {
 /// What a pass is to do.
 pub(crate) enum Aim {
     /// To bring the kernel to a revision.
-    Follow(Target),
+    Follow(Box<Target>),
     /// To keep what is accepted, and say this.
     Stand(Verdict),
     /// To keep what is accepted; nothing is known yet that could be said.
@@ -290,7 +290,7 @@ impl Aiming {
     /// Follows a target once the mirror has its commit, and that is signed as it has to be.
     async fn vouch(&mut self, mut target: Target, record: &SourceRecord) -> Result<Aim, Trouble> {
         let Some(Upstream { news, verify, .. }) = &self.upstream else {
-            return Ok(Aim::Follow(target));
+            return Ok(Aim::Follow(Box::new(target)));
         };
         let Some(remote) = news.borrow().remote.clone() else {
             return Ok(Aim::Wait);
@@ -331,7 +331,7 @@ impl Aiming {
             let hint = "sign the next commit with a key of `spec.verify.signers`";
             target.warning = Some(Fault::of_file(Code::Unsigned, "", why, hint));
         }
-        Ok(Aim::Follow(target))
+        Ok(Aim::Follow(Box::new(target)))
     }
 
     /// Keeps a revision that is applied in the mirror, whatever becomes of its branch.

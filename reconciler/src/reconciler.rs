@@ -204,7 +204,7 @@ impl Reconciler {
                 if let Some(opens) = closed(&spec.windows, now).and_then(|it| it.opens) {
                     self.aiming.wake_at(opens);
                 }
-                self.follow(target, record, now).await
+                self.follow(*target, record, now).await
             }
             Aim::Stand(verdict) => self.stand_still(verdict, record, now).await,
             Aim::Wait => {

@@ -80,7 +80,7 @@ enum KernelVerb {
     /// Founds a cluster of several machines, beginning with this member
     Init(Init),
     /// Joins a cluster of several machines by a token, as a further member, and runs
-    Join(Join),
+    Join(Box<Join>),
 }
 
 /// What may be typed behind `kernel join`.

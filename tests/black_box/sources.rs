@@ -3,6 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
+use kelson_model::code::Code;
 use kelson_testkit::manifest::service;
 use kelson_testkit::processes::Signal;
 use kelson_testkit::{Dev, Look, TestRepo};
@@ -364,4 +365,10 @@ fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
     two.push("not signed");
     let shop = two.held("Unverified");
     assert_eq!(shop["applied"], signed);
+    let repo = &two.cluster.repo;
+    repo.commit_edit(&file("shop"), "strict", "warn", "only warn")
+        .unwrap();
+    two.until("it is applied, and warned of", |it| {
+        it["applied"] == shop["observed"] && it["errors"][0]["code"] == Code::Unsigned.id()
+    });
 }

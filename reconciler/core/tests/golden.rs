@@ -167,6 +167,13 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::Overcommitted,
         // In tests/release.
         Code::Cycle,
+        // In reconciler/tests/overlays.
+        Code::BadOverlay,
+        Code::PolicyDenies,
+        Code::PolicyWarns,
+        // In tests/black_box/sources.rs.
+        Code::BeyondRights,
+        Code::Unsigned,
     ];
     let mut met: BTreeSet<ToldCode> = elsewhere.into_iter().map(ToldCode::from).collect();
     for path in cases() {

@@ -146,7 +146,11 @@ impl Session<'_> {
             Outcome::Applied => (State::Pending, true),
             Outcome::Healthy => (State::Success, true),
             Outcome::Degraded => (State::Failure, true),
-            Outcome::Confirmed | Outcome::Overridden | Outcome::Lifted | Outcome::Removed => {
+            Outcome::Confirmed
+            | Outcome::Restored
+            | Outcome::Overridden
+            | Outcome::Lifted
+            | Outcome::Removed => {
                 return Ok(());
             }
         };
