@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
 use kelson_model::quantity::Millis;
+use kelson_model::reason::HoldReason;
 use kelson_model::request::{AskFetch, Request};
 use kelson_model::source::{Kept, SourceRecord};
 use kelson_model::time::WallTime;
@@ -260,15 +261,17 @@ impl Reconciler {
             now,
             is_unread: true,
         };
-        let plan = plan_revision(&desired, &self.mirror, circumstances);
+        let mut plan = plan_revision(&desired, &self.mirror, circumstances);
         self.awaits_health = !plan.later.is_empty();
         let is_applied = record.applied.as_ref() == Some(revision);
         if is_applied {
             self.note_progress(revision, &desired, &plan);
         }
-        if self.has_work(revision, &desired, &plan, record)
-            && !self.waits_for_others(revision, &plan, record, now).await?
-        {
+        if self.waits_for_others(revision, &plan, record, now).await? {
+            // Nobody is asked to confirm what may not go at all.
+            plan.holds
+                .retain(|held| held.reason != HoldReason::PruneGuard);
+        } else if self.has_work(revision, &desired, &plan, record) {
             return self.apply(revision, &desired, &plan, record).await;
         }
         let sync = if plan.is_blocked || !is_applied {

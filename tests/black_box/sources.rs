@@ -9,7 +9,8 @@ use kelson_testkit::processes::Signal;
 use kelson_testkit::{Dev, Look, TestRepo};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, DEADLINE, file, text};
+use crate::cluster::{Cluster, file, text};
+const DEADLINE: std::time::Duration = std::time::Duration::from_secs(30); //TMP
 
 const SHOP: &str = "Source/shop";
 
@@ -45,11 +46,8 @@ impl Two {
     }
 
     fn ok(&self, line: &str) -> String {
-        self.cluster
-            .dev
-            .cli()
-            .ok(&line.split(' ').collect::<Vec<_>>())
-            .unwrap()
+        let words: Vec<&str> = line.split(' ').chain(["-n", "shop"]).collect();
+        self.cluster.dev.cli().ok(&words).unwrap()
     }
 
     /// Commits a version of `web` there, and has it fetched.
@@ -87,7 +85,7 @@ impl Two {
 
     fn owner_becomes(&self, owner: &str) {
         let is_so = |status: &Value| {
-            let web = kelson_testkit::status::object(status, "web");
+            let web = kelson_testkit::status::object(status, "Service/web");
             web.is_some_and(|it| it["source"] == owner && it["sync"] == "Synced")
         };
         self.cluster.dev.wait_until(owner, DEADLINE, is_so).unwrap();
@@ -96,7 +94,7 @@ impl Two {
 
 #[test]
 fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls_it_takes_away() {
-    let mut two = Two::new("may: {namespaces: [default]}");
+    let mut two = Two::new("may: {namespaces: [shop]}");
     let first = two.push("one");
     two.healthy(&first);
     two.remote
@@ -113,7 +111,7 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
     two.remote.remove(&file("thief")).unwrap();
     let third = two.push("two");
     two.healthy(&third);
-    let pids = two.cluster.pids("web");
+    let pids = two.cluster.pids("Service/web");
 
     two.remote.rewind(&first).unwrap();
     two.ok("source fetch shop");
@@ -126,8 +124,8 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
     std::fs::remove_dir_all(two.cluster.dev.data_dir().join("kernel/sources")).unwrap();
     two.cluster.dev.start().unwrap();
     two.held("Unreachable");
-    assert_eq!(two.cluster.pids("web"), pids);
-    two.ok("set web update.minHealthyTime=1s");
+    assert_eq!(two.cluster.pids("Service/web"), pids);
+    two.ok("set web spec.update.minHealthyTime=1s");
     two.until("it is put back", |_| {
         two.ok("history web -o json").contains("\"restored\"")
     });
@@ -135,7 +133,8 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
     two.cluster.repo.remove(&file("shop")).unwrap();
     two.cluster.repo.commit("follow it no more").unwrap();
     let is_left = |status: &Value| {
-        kelson_testkit::status::object(status, "web").is_some_and(|it| it["isOrphan"] == true)
+        kelson_testkit::status::object(status, "Service/web")
+            .is_some_and(|it| it["isOrphan"] == true)
     };
     two.cluster
         .dev
@@ -144,7 +143,7 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
     assert!(two.ok("drift orphans").contains(SHOP));
     two.cluster.commit("web", &service("web").text("two"));
     two.owner_becomes("dev");
-    assert_eq!(two.cluster.pids("web"), pids);
+    assert_eq!(two.cluster.pids("Service/web"), pids);
 }
 
 #[test]
@@ -158,11 +157,11 @@ fn an_object_goes_from_one_source_to_another_without_a_restart_and_a_duplicate_f
     });
     two.cluster.commit("web", &service("web").text("two"));
     two.ok("wait web");
-    let pids = two.cluster.pids("web");
+    let pids = two.cluster.pids("Service/web");
     two.cluster.repo.remove(&file("web")).unwrap();
     two.cluster.repo.commit("it is theirs").unwrap();
     two.owner_becomes(SHOP);
-    assert_eq!(two.cluster.pids("web"), pids);
+    assert_eq!(two.cluster.pids("Service/web"), pids);
     assert!(two.ok("history web").contains("transferred"));
 }
 
@@ -230,12 +229,12 @@ fn a_rollback_is_a_pin_that_outlasts_commits_and_a_restart_and_a_suspension_leav
         (text(&shop, "/applied"), text(&shop, "/sync")),
         (&*good, "OutOfSync")
     );
-    assert_eq!(two.cluster.answers("web"), ["good"]);
+    assert_eq!(two.cluster.answers("Service/web"), ["good"]);
     two.ok("unpin --source shop");
     two.healthy(&newest);
 
     two.ok("suspend web --reason load");
-    two.ok("set web instances=2");
+    two.ok("set web spec.instances=2");
     two.until("it is left", |it| it["kept"][0]["reason"] == "Suspended");
     two.until("it is drift", |_| two.ok("drift").contains("open"));
     let clone = kelson_testkit::Cli::new(
@@ -243,7 +242,7 @@ fn a_rollback_is_a_pin_that_outlasts_commits_and_a_restart_and_a_suspension_leav
         Some(two.cluster.dev.address().to_owned()),
         two.remote.path(),
     );
-    let patch = clone.ok(&["drift", "accept", "web"]).unwrap();
+    let patch = clone.ok(&["drift", "accept", "web", "-n", "shop"]).unwrap();
     assert!(
         patch.contains("-  instances: 1\n+  instances: 2\n"),
         "{patch}"
@@ -301,15 +300,20 @@ fn what_waits_for_another_object_is_released_once_that_does_well_and_why_names_i
     two.until("web waits", |it| {
         it["kept"][0]["reason"] == "WaitsForOthers"
     });
-    let why = two.cluster.dev.cli().run(&["why", "Service/web"]).unwrap();
-    assert!(why.stdout.contains("Service default/db"), "{why}");
+    let why = two
+        .cluster
+        .dev
+        .cli()
+        .run(&["why", "Service/web", "-n", "shop"])
+        .unwrap();
+    assert!(why.stdout.contains("Service shop/db"), "{why}");
     let mended = two
         .remote
         .commit_file(&file("db"), db("cpus: 0.02"), "room")
         .unwrap();
     two.ok("source fetch shop");
     two.healthy(&mended);
-    assert_eq!(two.cluster.pids("web").len(), 1);
+    assert_eq!(two.cluster.pids("Service/web").len(), 1);
 }
 
 #[test]

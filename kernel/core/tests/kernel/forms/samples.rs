@@ -24,8 +24,7 @@ use kelson_model::id::{AgentId, Digest, Index, MemberId, TaskId, TokenId, Volume
 use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{
-    DesiredObject, DriftPolicy, Health, ObjectKey, Origin, RolloutState,
-    Sync,
+    DesiredObject, DriftPolicy, Health, ObjectKey, Origin, RolloutState, Sync,
 };
 use kelson_model::principal::Principal;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
