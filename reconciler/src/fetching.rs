@@ -26,13 +26,20 @@ pub(crate) async fn run_fetches(
     news: watch::Sender<News>,
 ) {
     let mut failures = 0_u32;
+    let mut known: Option<Arc<Remote>> = None;
     loop {
-        // Opened each time: a mirror that was deleted or damaged is made anew.
-        let fetched = match Remote::open(&home, &source, &git).await {
+        let opened = match known.take() {
+            Some(remote) => Ok(remote),
+            None => Remote::open(&home, &source, &git).await.map(Arc::new),
+        };
+        let fetched = match opened {
             Ok(remote) => {
-                let remote = Arc::new(remote);
                 news.send_if_modified(|news| news.remote.replace(Arc::clone(&remote)).is_none());
-                remote.fetch().await
+                let fetched = remote.fetch().await;
+                // A mirror that was deleted or damaged is made anew.
+                let is_sound = !matches!(fetched, Err(RemoteError::Local(_)));
+                known = (is_sound && remote.path().exists()).then_some(remote);
+                fetched
             }
             Err(error) => Err(error),
         };

@@ -140,8 +140,10 @@ fn the_example_is_valid_in_each_environment_until_it_breaks_its_policy() {
         &repo.tree(),
         frameworks(),
         &sandbox,
-        name.as_deref(),
-        Vec::new(),
+        kelson_reconciler::Reading {
+            overlay: name,
+            ..Default::default()
+        },
     );
     assert_eq!(manifest(&prod.unwrap().desired)["spec"]["instances"], 3);
 
