@@ -119,6 +119,8 @@ impl Client {
             going: 0,
             released: Vec::new(),
             hands: None,
+            consent: None,
+            transfers: 0,
         };
         let asked = Instant::now();
         self.change(address, Request::Accept(accept))?;

@@ -100,6 +100,8 @@ impl Crowd {
             going: 0,
             released: Vec::new(),
             hands: None,
+            consent: None,
+            transfers: 0,
         }))?;
         Ok(crowd)
     }

@@ -126,6 +126,8 @@ pub(crate) async fn launch(kernel: &Kernel, spec: Value, agent: AgentId, count: 
         going: 0,
         released: Vec::new(),
         hands: None,
+        consent: None,
+        transfers: 0,
     };
     done(kernel, Command::Accept(accept)).await;
     let workload = kernel.state().last_workload;

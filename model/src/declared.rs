@@ -273,6 +273,13 @@ impl Rights {
             let lack = lack.or_else(|| self.lack_of_all(given.namespaces.as_deref()));
             return lack.map(|lack| format!("{lack}, which {key} would be given"));
         }
+        // What is reserved is kept from the whole cluster.
+        if key.kind == NAMESPACE && spec.pointer("/reservations/0").is_some() {
+            let lack = self.lack_of_all(None)?;
+            return Some(format!(
+                "{lack}, from which {key} would keep what it reserves"
+            ));
+        }
         let served = (key.kind == "Framework").then(|| spec.pointer("/namespaces"))??;
         let served: Vec<Namespace> = serde_json::from_value(served).ok()?;
         let lack = self.lack_of_all(Some(&served))?;
@@ -310,6 +317,10 @@ impl Rights {
 pub struct Tenancy {
     /// Its own declaration first, each with its rights; empty: it may touch everything.
     chain: Vec<(ObjectKey, Rights)>,
+    /// Whether one through which its rights came is gone, and they with it.
+    is_orphaned: bool,
+    /// The owner of the last of them.
+    top: String,
 }
 
 impl Tenancy {
@@ -320,16 +331,26 @@ impl Tenancy {
         find: impl Fn(&ObjectKey) -> Option<(&'a Spec, Option<&'a str>)>,
     ) -> Option<Self> {
         let mut chain: Vec<(ObjectKey, Rights)> = Vec::new();
-        let mut next = key_of(source);
+        let (mut next, mut top) = (key_of(source), String::new());
         while let Some(key) = next.filter(|key| chain.iter().all(|(known, _)| known != key)) {
             let Some((spec, owner)) = find(&key) else {
-                return (!chain.is_empty()).then_some(Self { chain });
+                let is_orphaned = true;
+                return (!chain.is_empty()).then_some(Self {
+                    chain,
+                    is_orphaned,
+                    top,
+                });
             };
             let rights = Rights::of(&key, spec);
             chain.push((key, rights));
             next = owner.and_then(key_of);
+            owner.unwrap_or_default().clone_into(&mut top);
         }
-        Some(Self { chain })
+        Some(Self {
+            chain,
+            is_orphaned: false,
+            top,
+        })
     }
 
     /// Why it may not set an object, as a sentence.
@@ -342,6 +363,23 @@ impl Tenancy {
         self.first(key, |rights| rights.lack_of_key(key))
     }
 
+    /// Why it may touch nothing at all, as a sentence.
+    pub fn orphaned(&self) -> Option<String> {
+        let (last, _) = self.chain.last().filter(|_| self.is_orphaned)?;
+        Some(format!(
+            "{last} is an orphan, and has no rights until a source has a manifest of it"
+        ))
+    }
+
+    /// Whether its rights have come through a source, so that it has no say over that one. Those
+    /// that members are started with stand above all that were not declared by hand.
+    pub fn is_below(&self, source: &str) -> bool {
+        match key_of(source) {
+            Some(key) => self.chain.iter().any(|(declaring, _)| *declaring == key),
+            None => self.is_orphaned || !self.chain.is_empty() && self.top != BY_HAND,
+        }
+    }
+
     /// Whether it is declared in a namespace, or may touch it.
     pub fn concerns(&self, namespace: &Namespace) -> bool {
         let place = Some(std::slice::from_ref(namespace));
@@ -351,6 +389,9 @@ impl Tenancy {
     }
 
     fn first(&self, key: &ObjectKey, lack: impl Fn(&Rights) -> Option<String>) -> Option<String> {
+        if self.is_orphaned {
+            return self.orphaned();
+        }
         self.chain.iter().find_map(|(declaring, rights)| {
             if declaring == key {
                 return Some(format!("{key} cannot be set by what it declares itself"));
@@ -412,6 +453,15 @@ mod tests {
         }
         let serving = json!({"namespaces": ["shop/a", "bank"]});
         assert!(lack(may(), &key("Framework", "shop", "f"), serving).is_some());
+        let spaces = json!({"namespaces": ["shop"], "kinds": [NAMESPACE]});
+        assert!(
+            lack(
+                spaces,
+                &key(NAMESPACE, "shop", "a"),
+                json!({"reservations": [{}]})
+            )
+            .is_some()
+        );
         // At the top, both hold everywhere.
         let top = json!({"namespaces": ["default"], "kinds": ["*", SOURCE, POLICY]});
         for kind in [SOURCE, POLICY] {
@@ -437,6 +487,17 @@ mod tests {
         );
         let own = child.objection_to_key(&key(SOURCE, "shop", "child"));
         assert!(own.unwrap().contains("declares itself"));
+        assert!(
+            child.is_below("Source/parent") && child.is_below("dev") && !child.is_below("Source/x")
+        );
+        let cut = Tenancy::of("Source/shop/child", |key| {
+            find(key).filter(|_| key.name == "child")
+        });
+        assert!(
+            cut.unwrap()
+                .objection_to_key(&key("Service", "shop/a", "w"))
+                .is_some()
+        );
         assert_eq!(Tenancy::of("Source/gone", find), None);
         assert_eq!(Tenancy::of("dev", find), Some(Tenancy::default()));
     }

@@ -33,6 +33,15 @@ impl Order {
             Self::Suspend(_) | Self::Approve(_) => self == other,
         }
     }
+
+    /// What is so once it has ended.
+    pub fn ended(&self) -> String {
+        match self {
+            Self::Suspend(Some(object)) => format!("{object} is no longer suspended"),
+            Self::Approve(_) => "an approval is taken back".to_owned(),
+            Self::Suspend(None) | Self::Pin(_) | Self::Promote(_) => format!("no longer {self}"),
+        }
+    }
 }
 
 impl fmt::Display for Order {

@@ -96,6 +96,10 @@ words! {
         Promotion,
         /// The release of the applied revision ends first.
         Finishing,
+        /// The source that declared it, or one further up, is gone.
+        Orphaned,
+        /// The environment that it comes after is not there.
+        EnvironmentMissing,
     }
 }
 

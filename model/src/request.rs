@@ -195,6 +195,13 @@ pub struct Accept {
     /// nobody has told of. Absent: nobody looks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hands: Option<Digest>,
+    /// What [`crate::source::SourceRecord::consent`] is afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<Digest>,
+    /// How many of the objects that go are meant to go over to other sources; where fewer are
+    /// wanted there by now, the flip is refused.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub transfers: u32,
 }
 
 /// What the reconciler sees of its source.

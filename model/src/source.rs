@@ -259,6 +259,10 @@ pub struct SourceRecord {
     /// How `applied` has turned out; absent: that is not known yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fate: Option<Fate>,
+    /// Names all that the source asked for when a plan last passed its approval and its windows:
+    /// what is left of that needs neither again. Absent where it has neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<Digest>,
     /// The entry that last asked for a fetch.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub asked: Index,

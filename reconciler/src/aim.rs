@@ -39,6 +39,14 @@ pub(crate) struct Upstream {
     pub(crate) is_branch: bool,
 }
 
+impl Upstream {
+    /// Whether signatures decide. Who cannot sign can still name an old commit, by a tag or by the
+    /// branch that `HEAD` names, so that such a source only ever goes forward by itself.
+    pub(crate) fn is_signed(&self) -> bool {
+        matches!(self.verify.mode, VerifyMode::Head | VerifyMode::Strict)
+    }
+}
+
 /// What a pass is to do.
 pub(crate) enum Aim {
     /// To bring the kernel to a revision.
@@ -166,7 +174,7 @@ impl Aiming {
         &mut self,
         look: &Look,
         record: &SourceRecord,
-        spec: &SourceSpec,
+        (spec, mirror): (&SourceSpec, &Mirror),
         now: WallTime,
     ) -> Result<Aim, Trouble> {
         let ends = record.in_force(now).filter_map(|it| it.until());
@@ -197,6 +205,21 @@ impl Aiming {
             Some(Some(Err(error))) => Some(hold::unfetched(error)),
             Some(Some(Ok(_)) | None) | None => None,
         };
+        if let Some(why) = mirror
+            .reading(&record.name)
+            .and_then(|it| it.tenancy.orphaned())
+        {
+            return Ok(stand(None, Sync::Unknown, held(HoldReason::Orphaned, why)));
+        }
+        let is_missing = |before: &String| {
+            declared::key_of(before).is_some_and(|key| !mirror.objects().contains_key(&key))
+        };
+        let missing = before(record, spec).filter(is_missing).map(|before| {
+            held(
+                HoldReason::EnvironmentMissing,
+                format!("it comes after {before}, which is not there"),
+            )
+        });
         let chosen = |revision: &Revision, held| Target {
             revision: revision.clone(),
             is_chosen: true,
@@ -205,15 +228,12 @@ impl Aiming {
         };
         // A pin needs no network where the mirror has its commit.
         if let Some((pinned, _)) = record.pin(now) {
-            return self.vouch(chosen(pinned, away), record).await;
+            return self.vouch(chosen(pinned, missing.or(away)), record).await;
         }
         if let Some(before) = before(record, spec) {
             let message = format!("no revision has been healthy in {before} for long enough");
-            return Ok(stand(
-                None,
-                Sync::Unknown,
-                held(HoldReason::Promotion, message),
-            ));
+            let held = missing.unwrap_or(held(HoldReason::Promotion, message));
+            return Ok(stand(None, Sync::Unknown, held));
         }
         // What a new leader has in its mirror may be old.
         if matches!(fetched, Some(None)) {

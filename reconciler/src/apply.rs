@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::request::Refusal;
 use kelson_reconciler_core::manifest::LoadedObject;
-use kelson_reconciler_core::plan::Plan;
+use kelson_reconciler_core::plan::{Plan, StepKind};
 
 use crate::desired::Desired;
 use crate::observed::Mirror;
@@ -98,6 +98,12 @@ pub(crate) async fn carry_out(
         prune: plan.to_prune().cloned().collect(),
         released: plan.released.clone(),
         hands: mirror.hands(set.chain(plan.to_prune())),
+        consent: plan.consent.clone(),
+        transfers: plan
+            .steps
+            .iter()
+            .filter(|it| it.kind == StepKind::Transfer)
+            .count(),
         author,
         yields: true,
     };

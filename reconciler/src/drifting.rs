@@ -108,7 +108,10 @@ impl Drifting {
             return Ok(false);
         }
         tracing::info!(objects = objects.len(), "changes by hand are undone");
-        let flip = back(applied, objects, mirror);
+        let flip = Flip {
+            consent: record.consent.clone(),
+            ..back(applied, objects, mirror)
+        };
         if submitter.flip(flip, lookout).await?.is_err() {
             self.refused = Some(version);
             return Ok(false);
@@ -125,6 +128,8 @@ fn back<'a>(applied: &'a Revision, objects: Vec<DesiredObject>, mirror: &Mirror)
         objects,
         prune: Vec::new(),
         released: Vec::new(),
+        consent: None,
+        transfers: 0,
         author: None,
         yields: false,
     }

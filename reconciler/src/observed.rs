@@ -315,15 +315,27 @@ impl Mirror {
         self.declaration(&at).git?.path
     }
 
-    /// What the manifests of a source are read by; `None`: it is declared no more.
-    pub fn reading(&self, source: &str) -> Option<Reading> {
-        let tenancy = Tenancy::of(source, |key| {
+    fn tenancy(&self, source: &str) -> Option<Tenancy> {
+        Tenancy::of(source, |key| {
             let object = self.objects.get(key)?;
             Some((&object.spec, object.source.as_deref()))
-        })?;
+        })
+    }
+
+    /// What the manifests of a source are read by; `None`: it is declared no more.
+    pub fn reading(&self, source: &str) -> Option<Reading> {
+        let tenancy = self.tenancy(source)?;
         let first = ObjectKey::new(POLICY, Namespace::first(), "");
         let policies = self.objects.range(first..).map(|(_, object)| object);
         let policies = policies.take_while(|it| it.key.kind == POLICY);
+        // Who was given rights by this source cannot refuse it anything, least of all their end.
+        let is_below = |policy: &ObservedObject| match self
+            .tenancy(policy.source.as_deref().unwrap_or_default())
+        {
+            Some(owner) => owner.is_below(source),
+            None => declared::key_of(source).is_none(),
+        };
+        let policies = policies.filter(|it| is_ours(it, source) || !is_below(it));
         let whose = |is_own: bool| {
             let some = policies.clone().filter(|it| is_ours(it, source) == is_own);
             some.map(|it| (it.key.clone(), it.spec.clone())).collect()

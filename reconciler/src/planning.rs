@@ -4,12 +4,11 @@
 use kelson_model::declared::{Applying, Approving};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
-use kelson_model::reason::HoldReason;
-use kelson_model::source::{Held, SourceRecord};
+use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, Terms, consent, is_asked_for, plan, release};
+use kelson_reconciler_core::plan::{Context, Plan, Terms, consent, plan, release};
 use kelson_reconciler_core::window::closed;
 
 use crate::desired::Desired;
@@ -54,6 +53,7 @@ pub fn plan_revision(desired: &Desired, mirror: &Mirror, circumstances: Circumst
     let is_pinned = record
         .pin(now)
         .is_some_and(|(pinned, by)| Some(pinned) == revision && matches!(by.order, Order::Pin(_)));
+    let closed = closed(&spec.windows, now).filter(|_| !is_pinned);
     let overrides: Vec<Override> = record.in_force(now).cloned().collect();
     let others = mirror.sources().filter(|other| other.name != record.name);
     let others: Vec<&SourceRecord> = others.collect();
@@ -74,30 +74,19 @@ pub fn plan_revision(desired: &Desired, mirror: &Mirror, circumstances: Circumst
             overrides: &overrides,
             others: &others,
             is_atomic: spec.apply == Applying::Atomic,
+            is_gated: spec.approve == Approving::Manual || !spec.windows.is_empty(),
+            consent: record.consent.as_ref(),
             is_manual: spec.approve == Approving::Manual && !is_pinned,
+            closed: closed.as_ref().map(|closed| closed.message.as_str()),
             is_behind: circumstances.lineage == Lineage::Behind,
         },
     };
     let observed = mirror.objects();
     let mut plan = consent(plan(loaded, observed, context), loaded, observed, context);
-    let is_new = revision.is_none() || revision != record.applied.as_ref();
-    if is_new
-        && !is_pinned
-        && plan.has_changes()
-        && let Some(closed) = closed(&spec.windows, now)
-    {
-        plan.is_blocked = true;
-        plan.holds.push(Held {
-            reason: HoldReason::Window,
-            message: closed.message,
-            ..Held::default()
-        });
-        plan.held = plan.holds.first().cloned();
-    }
-    // The kernel takes no object with a new revision that nobody has approved. What needs no
-    // approval follows once that revision is applied.
-    let moves_on = context.terms.is_manual && is_new && !plan.steps.iter().any(is_asked_for);
-    if moves_on && circumstances.is_unread {
+    // The kernel takes no object with a new revision of a source that has never had approval. What
+    // needs none follows once that revision is applied.
+    let is_first = plan.consent.is_none() && revision != record.applied.as_ref();
+    if context.terms.is_manual && is_first && circumstances.is_unread {
         plan.steps.clear();
         return plan;
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
 use kelson_model::quantity::Millis;
-use kelson_model::reason::HoldReason;
+use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::request::{AskFetch, Request};
 use kelson_model::source::{Kept, SourceRecord};
 use kelson_model::time::WallTime;
@@ -183,7 +183,14 @@ impl Reconciler {
         };
         match self.aiming.label() {
             Some(label) => {
-                self.revisions.note_branch(record, &label);
+                if !self
+                    .aiming
+                    .upstream
+                    .as_ref()
+                    .is_some_and(Upstream::is_signed)
+                {
+                    self.revisions.note_branch(record, &label);
+                }
                 self.voice.branch = label;
             }
             None => self.voice.branch.clone_from(&record.branch),
@@ -199,7 +206,11 @@ impl Reconciler {
             self.stir();
             return Ok(());
         }
-        match self.aiming.aim(look, record, &spec, now).await? {
+        match self
+            .aiming
+            .aim(look, record, (&spec, &self.mirror), now)
+            .await?
+        {
             Aim::Follow(target) => {
                 tracing::Span::current().record("revision", target.revision.short());
                 if let Some(opens) = closed(&spec.windows, now).and_then(|it| it.opens) {
@@ -207,7 +218,16 @@ impl Reconciler {
                 }
                 self.follow(*target, record, now).await
             }
-            Aim::Stand(verdict) => self.stand_still(verdict, record, now).await,
+            Aim::Stand(verdict) => {
+                let is_unverified = verdict
+                    .holds
+                    .iter()
+                    .any(|it| it.reason == HoldReason::Unverified);
+                if is_unverified && self.go_on(record, now).await? {
+                    return Ok(());
+                }
+                self.stand_still(verdict, record, now).await
+            }
             Aim::Wait => {
                 self.look_for_drift(record, now).await?;
                 self.enforce(record, now).await.map(drop)
@@ -218,10 +238,18 @@ impl Reconciler {
     /// Nothing new is applied: what is accepted is enforced, and why is said.
     async fn stand_still(
         &mut self,
-        verdict: Verdict,
+        mut verdict: Verdict,
         record: &SourceRecord,
         now: WallTime,
     ) -> Result<(), Trouble> {
+        // It wants what it wanted: another source that lets go of that is not to delete it.
+        verdict.kept.clone_from(&record.kept);
+        verdict
+            .kept
+            .retain(|it| it.reason == KeptReason::OtherSource);
+        if !verdict.kept.is_empty() {
+            verdict.waiting_more = record.waiting_more;
+        }
         self.look_for_drift(record, now).await?;
         self.enforce_or_say(verdict, record, now).await
     }
@@ -244,28 +272,22 @@ impl Reconciler {
         self.is_unsure = desired.is_unsure;
         self.look_for_drift(record, now).await?;
         let upstream = self.aiming.upstream.as_ref();
-        let lineage = match target.is_chosen || upstream.is_some_and(|it| !it.is_branch) {
-            true => Lineage::GoesOn,
-            false => {
-                self.revisions
-                    .lineage(revision, record, upstream.is_some())
-                    .await?
-            }
-        };
-        let kinds = self.revisions.kinds(&self.mirror);
-        let circumstances = Circumstances {
-            record,
-            kinds: Some(&*kinds),
-            lineage,
-            prune_window: self.voice.prune_window,
-            now,
-            is_unread: true,
-        };
-        let mut plan = plan_revision(&desired, &self.mirror, circumstances);
+        let lineage =
+            match target.is_chosen || upstream.is_some_and(|it| !it.is_branch && !it.is_signed()) {
+                true => Lineage::GoesOn,
+                false => {
+                    self.revisions
+                        .lineage(revision, record, upstream.is_some())
+                        .await?
+                }
+            };
+        let mut plan = self.plan(&desired, record, lineage, now);
         self.awaits_health = !plan.later.is_empty();
         let is_applied = record.applied.as_ref() == Some(revision);
         if is_applied {
             self.note_progress(revision, &desired, &plan);
+        } else if plan.is_blocked && self.go_on(record, now).await? {
+            return Ok(());
         }
         if self.waits_for_others(revision, &plan, record, now).await? {
             // Nobody is asked to confirm what may not go at all.
@@ -300,6 +322,46 @@ impl Reconciler {
         Ok(())
     }
 
+    fn plan(
+        &mut self,
+        desired: &Desired,
+        record: &SourceRecord,
+        lineage: Lineage,
+        now: WallTime,
+    ) -> Plan {
+        let kinds = self.revisions.kinds(&self.mirror);
+        let circumstances = Circumstances {
+            record,
+            kinds: Some(&*kinds),
+            lineage,
+            prune_window: self.voice.prune_window,
+            now,
+            is_unread: true,
+        };
+        plan_revision(desired, &self.mirror, circumstances)
+    }
+
+    /// Goes on with a release that is under way, while a newer revision is held; says whether
+    /// anything was carried out.
+    async fn go_on(&mut self, record: &SourceRecord, now: WallTime) -> Result<bool, Trouble> {
+        let Some(applied) = record.applied.as_ref().filter(|_| self.is_releasing) else {
+            return Ok(false);
+        };
+        let Some(desired) = self.revisions.places(applied, &self.mirror).await? else {
+            return Ok(false);
+        };
+        let plan = self.plan(&desired, record, Lineage::GoesOn, now);
+        self.note_progress(applied, &desired, &plan);
+        self.awaits_health |= self.is_releasing;
+        if !self.has_work(applied, &desired, &plan, record) {
+            return Ok(false);
+        }
+        self.lookout.is_elsewhere = true;
+        self.is_releasing = true;
+        self.apply(applied, &desired, &plan, record).await?;
+        Ok(true)
+    }
+
     /// What is said of a revision that cannot be read as a whole.
     fn unreadable(
         &mut self,
@@ -326,9 +388,7 @@ impl Reconciler {
 
     fn note_progress(&mut self, applied: &Revision, desired: &Desired, plan: &Plan) {
         // What a person keeps back is not tried, so that nobody knows how it does.
-        let waits = |line: &ReportLine| {
-            line.why.reason().waits() || matches!(line.why, Why::Suspended | Why::OtherSource)
-        };
+        let waits = |line: &ReportLine| line.why.reason().waits() || line.why == Why::Suspended;
         let is_due = |step: &Step| !step.is_drift && step.held.is_none();
         let progress = if !desired.loaded.faults.is_empty() {
             Progress::Faulty
@@ -365,7 +425,8 @@ impl Reconciler {
             return Ok(false);
         }
         let others = self.mirror.sources().filter(|other| {
-            let is_free = other.held.is_none() && other.pin(now).is_none();
+            let looks = other.held.as_ref().is_none_or(|it| it.reason.is_planned());
+            let is_free = looks && other.pin(now).is_none();
             other.name != record.name && other.observed.as_ref() == left && is_free
         });
         let others: Vec<String> = others.map(|other| other.name.clone()).collect();
@@ -418,6 +479,8 @@ impl Reconciler {
         let (kept, waiting_more) = bound::kept(plan);
         let is_news = |it: &Kept| it.reason.waits() && !record.kept.contains(it);
         let has_news = kept.iter().any(is_news) || waiting_more > record.waiting_more;
+        // While a newer revision is held, it is that one which is told of.
+        let is_told = record.held.is_none() || record.applied.as_ref() != Some(revision);
         if !missing.is_empty() || has_news {
             // It takes a while, and people should see what for; and nobody should take what waits
             // for done because its revision is applied.
@@ -431,7 +494,9 @@ impl Reconciler {
                 // done with.
                 ..Verdict::default()
             };
-            self.say(verdict, record).await?;
+            if is_told {
+                self.say(verdict, record).await?;
+            }
             let (submitter, lookout) = (&self.submitter, &mut self.lookout);
             apply::upload(&self.git, revision, desired, missing, submitter, lookout).await?;
         }
@@ -445,7 +510,7 @@ impl Reconciler {
             // The next pass says so.
             Err(refusal) => self.voice.note_refusal(revision, refusal),
             Ok(()) if previous != Some(revision) => {
-                if std::mem::take(&mut self.is_releasing) {
+                if std::mem::replace(&mut self.is_releasing, !plan.later.is_empty()) {
                     self.aiming.note_preemption();
                 }
                 self.aiming.keep(revision).await;

@@ -3,7 +3,7 @@
 //! Fields that are not known here are left aside: a newer kernel may say more.
 
 use kelson_model::id::{AgentId, ParseIdError, TaskId};
-use kelson_model::object::Sync;
+use kelson_model::object::{Health, RolloutState, Sync};
 use kelson_model::report::TaskRow;
 use kelson_model::task::Exit;
 use kelson_model::view::ObjectRow;
@@ -26,6 +26,14 @@ pub enum RowError {
 /// Reads an object, and whether it is on its way out.
 pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
     let row: ObjectRow = serde_json::from_str(json)?;
+    // A rollout that waits for a person has not shown yet how it does.
+    let is_complete = row
+        .rollout
+        .is_some_and(|it| it.state == RolloutState::Complete);
+    let health = match row.health {
+        Health::Suspended if !is_complete => Health::Progressing,
+        health => health,
+    };
     let object = ObservedObject {
         key: row.key,
         labels: row.labels,
@@ -40,7 +48,7 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
         changed_by: row.changed_by,
         quarantined: row.quarantine.is_some(),
         is_word_unknown: row.sync == Sync::Unknown,
-        health: row.health,
+        health,
     };
     Ok((object, row.is_removed))
 }

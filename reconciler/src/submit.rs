@@ -37,6 +37,10 @@ pub(crate) struct Flip<'a> {
     pub(crate) released: Vec<Digest>,
     /// What of all that was changed by hand, see [`Mirror::hands`].
     pub(crate) hands: Digest,
+    /// What the source has consent for afterwards.
+    pub(crate) consent: Option<Digest>,
+    /// How many of those that go are to go over to other sources.
+    pub(crate) transfers: usize,
     /// Who has made the revision, where this carries it out.
     pub(crate) author: Option<String>,
     /// Whether a newer revision makes it void.
@@ -184,6 +188,8 @@ impl Submitter {
             going,
             released: flip.released,
             hands: (self.overtaken < MOST_OVERTAKEN).then_some(flip.hands),
+            consent: flip.consent,
+            transfers: count(flip.transfers),
         });
         let done = self.change_by(flip.author.as_deref(), accept).await;
         if matches!(done, Err(Trouble::Moved(..))) {

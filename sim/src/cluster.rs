@@ -291,6 +291,8 @@ impl Cluster {
             going: 0,
             released: Vec::new(),
             hands: None,
+            consent: None,
+            transfers: 0,
         };
         self.request(Request::Accept(accept)).map(drop)
     }

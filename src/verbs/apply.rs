@@ -14,7 +14,6 @@ use kelson_model::reason::HoldReason;
 use kelson_model::source::SourceRecord;
 use kelson_reconciler::Mirror;
 use kelson_reconciler_core::plan::Plan;
-use kelson_reconciler_core::render::summary;
 use serde::{Deserialize, Serialize};
 
 use super::overrides::submit;
@@ -22,6 +21,7 @@ use super::plan::observe;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files;
+use crate::output::{plain, say};
 
 /// Most bytes of a saved plan.
 const MAX_BYTES: u64 = 64 << 20;
@@ -41,9 +41,8 @@ pub(crate) struct Apply {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Saved {
     source: String,
-    summary: String,
-    /// Names what it changes, from what to what.
-    digest: Digest,
+    /// A line for each object: its name, a tab, and from what to what. An approval names this.
+    changes: Vec<String>,
     applied: Option<Revision>,
     /// The objects that it touches, each with its generation where it is there.
     touched: Vec<(ObjectKey, Option<u64>)>,
@@ -71,7 +70,7 @@ pub(crate) fn save(file: &Path, plan: &Plan, record: &SourceRecord, mirror: &Mir
         .holds
         .iter()
         .find(|it| it.reason == HoldReason::Approval);
-    let Some((held, digest)) = held.and_then(|it| Some((it, it.digest.clone()?))) else {
+    let Some(held) = held else {
         let message = format!(
             "nothing is saved: this plan of {} waits for no approval",
             record.name
@@ -88,8 +87,7 @@ pub(crate) fn save(file: &Path, plan: &Plan, record: &SourceRecord, mirror: &Mir
     };
     let saved = Saved {
         source: record.name.clone(),
-        summary: summary(plan),
-        digest,
+        changes: plan.approving.lines().map(str::to_owned).collect(),
         applied: record.applied.clone(),
         touched: held.objects.iter().map(generation).collect(),
         components: components(mirror),
@@ -138,12 +136,26 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
             .with_hint("plan again")
             .into());
     }
+    // What is shown is what is approved, whoever has made the file.
+    let text: String = saved
+        .changes
+        .iter()
+        .map(|line| format!("{line}\n"))
+        .collect();
+    let digest = Digest::of(text.as_bytes());
+    let names: Vec<&str> = text
+        .lines()
+        .filter_map(|line| line.split('\t').next())
+        .collect();
+    names
+        .iter()
+        .for_each(|name| say(&plain(&format!("approves the change of {name}"))));
     let mut holds = mirror
         .source(&saved.source)
         .into_iter()
         .flat_map(|it| &it.holds);
     let follows = match holds.find(|it| it.reason == HoldReason::Approval) {
-        Some(held) if held.digest.as_ref() == Some(&saved.digest) => {
+        Some(held) if held.digest.as_ref() == Some(&digest) => {
             "the revision that waits comes to just that"
         }
         Some(_) => "the revision that waits now comes to another plan, and goes on waiting",
@@ -151,9 +163,9 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
     };
     let set = SetOverride {
         source: saved.source,
-        order: Order::Approve(saved.digest),
+        order: Order::Approve(digest),
         lifts: false,
-        reason: saved.summary,
+        reason: names.join(", "),
         lasts: Some(arguments.lasts),
         soak: None,
     };

@@ -107,14 +107,14 @@ pub(crate) async fn submit(
     set: SetOverride,
     follows: &str,
 ) -> Result<Exit> {
-    let not = if set.lifts { "no longer " } else { "" };
-    let (source, order) = (set.source.clone(), set.order.to_string());
+    let source = set.source.clone();
+    let order = if set.lifts {
+        set.order.ended()
+    } else {
+        set.order.to_string()
+    };
     client.submit(Request::SetOverride(set)).await?;
-    done(
-        context,
-        &source,
-        &format!("{source}: {not}{order}; {follows}"),
-    )
+    done(context, &source, &format!("{source}: {order}; {follows}"))
 }
 
 impl Resume {
@@ -139,9 +139,16 @@ impl Resume {
 pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let (source, order) = arguments.what.find(&client, context).await?;
+    let what = match &order {
+        Order::Suspend(Some(key)) => format!("{}/{} -n {}", key.kind, key.name, key.namespace),
+        Order::Suspend(None) | Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => {
+            format!("--source {source}")
+        }
+    };
     let set = begun(&source, order, Some(&arguments.terms));
-    let follows = "tasks run on, nothing is applied or put back, and `kelson resume` ends that";
-    submit(&client, context, set, follows).await
+    let follows =
+        format!("tasks run on, and nothing is applied or put back until `kelson resume {what}`");
+    submit(&client, context, set, &follows).await
 }
 
 pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit> {
@@ -154,7 +161,9 @@ pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit
     submit(&client, context, set, "git's word holds again").await
 }
 
-const PINNED: &str = "new commits wait until `kelson unpin`";
+fn pinned(source: &str) -> String {
+    format!("new commits wait until `kelson unpin --source {source}`")
+}
 
 pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
@@ -168,12 +177,19 @@ pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
         None => resolve_revision(typed)?.0.parse()?,
     };
     let set = begun(&source, Order::Pin(revision), Some(&arguments.terms));
-    submit(&client, context, set, PINNED).await
+    submit(&client, context, set, &pinned(&source)).await
 }
 
 pub(crate) async fn unpin(which: &Which, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let source = which.find(&client).await?;
+    let promoted = source
+        .overrides
+        .iter()
+        .find(|it| matches!(it.order, Order::Promote(_)));
+    let follows = promoted.map_or("it follows git again".to_owned(), |it| {
+        format!("it is {} again", it.order)
+    });
     let mut orders = source.overrides.into_iter().map(|it| it.order);
     let Some(order) = orders.find(|order| matches!(order, Order::Pin(_))) else {
         return Err(Failure::new(Exit::Refused, format!("{} is not pinned", source.name)).into());
@@ -182,7 +198,7 @@ pub(crate) async fn unpin(which: &Which, context: &Context) -> Result<Exit> {
         lifts: true,
         ..begun(&source.name, order, None)
     };
-    submit(&client, context, set, "it follows git again").await
+    submit(&client, context, set, &follows).await
 }
 
 pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<Exit> {
@@ -200,7 +216,7 @@ pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<
         Order::Pin(revision.clone()),
         Some(&arguments.terms),
     );
-    submit(&client, context, set, PINNED).await
+    submit(&client, context, set, &pinned(&source)).await
 }
 
 /// The newest revision that was healthy before the last change. `rows`: the newest first. Going

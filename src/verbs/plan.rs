@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use clap::Args;
+use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::id::{Digest, Index, Revision};
 use kelson_model::preview::{PlanRequest, Preview, Step};
@@ -39,7 +40,8 @@ sarif a log of SARIF 2.1.0, and -o github commands of a GitHub workflow."
 pub(crate) struct Plan {
     #[command(flatten)]
     place: Where,
-    /// The source or environment that the manifests are for [default: the first]
+    /// The source or environment that the manifests are for [default: the first that reads this
+    /// repository]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
     /// Saves a plan that waits for approval, for `kelson apply`
@@ -75,6 +77,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let record = record_of(arguments, &mirror)?;
     let mut reading = mirror.reading(&record.name).unwrap_or_default();
     reading.overlay = arguments.place.overlay.clone().or(reading.overlay);
+    let reading_is_plain = reading.overlay.is_none();
     let place = &Where {
         path: arguments
             .place
@@ -126,7 +129,23 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         None
     };
     let texts = texts(&plan, &desired, source.as_ref(), place, &record);
-    let checked = validation(&desired);
+    let mut checked = validation(&desired);
+    if arguments.source.is_none() && reading_is_plain && !desired.loaded.overlays.is_empty() {
+        // A change of a base or an overlay is no change of this source.
+        let (all, _) = schedulers.check_all(source.as_ref())?;
+        let is_of_overlay =
+            |it: &Fault| it.code != Code::UnknownKind && !checked.errors.contains(it);
+        let more: Vec<Fault> = all.errors.into_iter().filter(is_of_overlay).collect();
+        checked.errors.extend(more);
+        let message = format!(
+            "this is the plan of {} alone, and not of what its overlays make",
+            record.name
+        );
+        let hint = "`kelson plan --env NAME` shows what would change in an environment";
+        checked
+            .warnings
+            .push(Fault::of_file(Code::Unlikely, "", message, hint));
+    }
     let report = Report {
         api_version: API_VERSION.to_owned(),
         kind: "Plan".to_owned(),
@@ -151,7 +170,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
 }
 
 /// The source that the manifests are for: the one that is named, or has that overlay, else the
-/// first.
+/// first that reads this repository.
 fn record_of(arguments: &Plan, mirror: &Mirror) -> Result<SourceRecord> {
     let names = mirror.sources().map(|record| record.name.as_str());
     let overlay = &arguments.place.overlay;
@@ -161,9 +180,19 @@ fn record_of(arguments: &Plan, mirror: &Mirror) -> Result<SourceRecord> {
             None,
             names.filter(|it| mirror.declaration(it).overlay == *overlay),
         )?,
-        (None, None) => names
-            .min_by_key(|name| declared::key_of(name))
-            .unwrap_or("dev"),
+        (None, None) => {
+            let here = open_repository(&arguments.place.repo, None).ok();
+            let is_here = |name: &str| {
+                let applied = mirror.source(name).and_then(|it| it.applied.as_ref());
+                here.as_ref()
+                    .zip(applied)
+                    .is_some_and(|(git, it)| git.commit(it).is_ok())
+            };
+            let is_overlay = |name: &str| mirror.declaration(name).overlay.is_some();
+            names
+                .min_by_key(|it| (!is_here(it), is_overlay(it), declared::key_of(it)))
+                .unwrap_or("dev")
+        }
     };
     Ok(mirror.source(name).cloned().unwrap_or(SourceRecord {
         name: name.to_owned(),

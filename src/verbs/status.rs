@@ -80,9 +80,11 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
     let mut text = String::new();
     for own in report.sources.iter().chain(only) {
         if report.sources.len() > 1 || declared::key_of(&own.name).is_some() {
-            text.push_str(&format!("{}: ", plain(&own.name)));
+            let lines = source(own, palette).trim_end().replace('\n', "\n  ");
+            text.push_str(&format!("{}: {lines}\n", plain(&own.name)));
+        } else {
+            text.push_str(&source(own, palette));
         }
-        text.push_str(&source(own, palette));
     }
     for late in &report.late {
         text.push_str(&palette.paint(Tint::Bad, &format!("{late}; see the kernel's log")));

@@ -347,6 +347,11 @@ fn every_command_of_the_readme_works() {
 }
 
 #[test]
+fn every_command_of_the_way_to_two_environments_works() {
+    follow("docs/gitops/README.md");
+}
+
+#[test]
 fn every_command_of_the_page_about_jobs_works() {
     follow("docs/guides/jobs.md");
 }

@@ -9,8 +9,7 @@ use kelson_testkit::processes::Signal;
 use kelson_testkit::{Dev, Look, TestRepo};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, file, text};
-const DEADLINE: std::time::Duration = std::time::Duration::from_secs(30); //TMP
+use crate::cluster::{Cluster, DEADLINE, file, text};
 
 const SHOP: &str = "Source/shop";
 
@@ -81,6 +80,12 @@ impl Two {
 
     fn held(&self, reason: &str) -> Value {
         self.until(reason, |it| it["held"]["reason"] == reason)
+    }
+
+    fn approve(&self, revision: &str) {
+        let waits = |it: &Value| it["observed"] == revision && it["held"]["reason"] == "Approval";
+        let shop = self.until("it waits for approval", waits);
+        self.ok(text(&shop, "/held/confirm").trim_start_matches("kelson "));
     }
 
     fn owner_becomes(&self, owner: &str) {
@@ -158,6 +163,8 @@ fn an_object_goes_from_one_source_to_another_without_a_restart_and_a_duplicate_f
     two.cluster.commit("web", &service("web").text("two"));
     two.ok("wait web");
     let pids = two.cluster.pids("Service/web");
+    two.ok("suspend --source shop --reason night");
+    two.held("Suspended");
     two.cluster.repo.remove(&file("web")).unwrap();
     two.cluster.repo.commit("it is theirs").unwrap();
     two.owner_becomes(SHOP);
@@ -199,7 +206,20 @@ fn one_commit_moves_hundreds_of_objects_between_two_sources_of_a_repository() {
     wait("shop", &first);
     wait("dev", &first);
     repo.rename("kelson/all.yaml", "shop/all.yaml").unwrap();
-    repo.commit("they are the shop's").unwrap();
+    let mended = repo.read("shop/all.yaml").unwrap();
+    repo.commit_file(
+        "shop/all.yaml",
+        format!("{mended}typo: 1\n"),
+        "they are the shop's",
+    )
+    .unwrap();
+    let stay = |status: &Value| status["source"]["kept"][0]["reason"] == "Transferring";
+    cluster
+        .dev
+        .wait_until("they stay for the typo", DEADLINE, stay)
+        .unwrap();
+    repo.commit_file("shop/all.yaml", mended, "without a typo")
+        .unwrap();
     let are_theirs = |status: &Value| {
         let objects = kelson_testkit::status::objects(status).iter();
         objects.filter(|it| it["source"] == SHOP).count() == 251
@@ -256,8 +276,7 @@ fn a_rollback_is_a_pin_that_outlasts_commits_and_a_restart_and_a_suspension_leav
 fn a_plan_that_was_approved_on_its_branch_is_carried_out_after_a_squash_merge_and_no_other() {
     let two = Two::new("approve: manual");
     let first = two.push("one");
-    let held = two.held("Approval");
-    two.ok(text(&held, "/held/confirm").trim_start_matches("kelson "));
+    two.approve(&first);
     two.healthy(&first);
     let (remote, folder) = (&two.remote, tempfile::tempdir().unwrap());
     remote.switch_to_new("change").unwrap();
@@ -375,4 +394,88 @@ fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
     two.until("it is applied, and warned of", |it| {
         it["applied"] == shop["observed"] && it["errors"][0]["code"] == Code::Unsigned.id()
     });
+}
+
+#[test]
+fn what_a_revision_comes_to_ask_for_only_later_needs_approval_and_an_open_window_too() {
+    let two = Two::new("approve: manual");
+    two.cluster.commit("web", &service("web").text("one"));
+    two.owner_becomes("dev");
+    let wanting = two.push("unseen");
+    two.until("it is wanted", |it| {
+        it["applied"] == wanting && it["kept"][0]["reason"] == "OtherSource"
+    });
+    let repo = &two.cluster.repo;
+    repo.remove(&file("web")).unwrap();
+    repo.commit("it is theirs").unwrap();
+    two.approve(&wanting);
+    two.until("it is changed", |_| {
+        two.ok("history web").contains("web changed")
+    });
+
+    let never = "windows: [{deny: '* * * * *', duration: 1h}]";
+    let closed = repo
+        .commit_edit(&file("shop"), "approve: manual", never, "a freeze")
+        .unwrap();
+    two.ok(&format!(
+        "wait --source dev --for synced --revision {closed}"
+    ));
+    two.ok("suspend web --reason night");
+    two.push("in the freeze");
+    assert_eq!(two.held("Window")["applied"], wanting);
+}
+
+#[test]
+fn a_release_that_was_approved_goes_on_while_a_newer_revision_waits() {
+    let two = Two::new("approve: manual");
+    let web = service("web")
+        .instances(0)
+        .lifecycle("dependsOn: [{kind: Service, name: db}]");
+    let first = two
+        .remote
+        .commit_file(&file("web"), web.yaml(), "web")
+        .unwrap();
+    two.ok("source fetch shop");
+    two.approve(&first);
+    two.until("web waits", |it| {
+        it["applied"] == first && it["kept"][0]["reason"] == "WaitsForOthers"
+    });
+    let newer = two
+        .remote
+        .commit_file(&file("api"), service("api").yaml(), "api")
+        .unwrap();
+    two.ok("source fetch shop");
+    two.until("it waits", |it| {
+        it["observed"] == newer && it["held"].is_object()
+    });
+    two.cluster.commit("db", &service("db").instances(0));
+    two.owner_becomes(SHOP);
+    assert_eq!(two.held("Approval")["applied"], first);
+}
+
+#[test]
+fn a_canary_that_waits_for_a_person_is_not_a_healthy_revision() {
+    let two = Two::new("");
+    let stepped = |version: &str| {
+        let web = service("web").instances(2).text(version).yaml();
+        let web = web.replace("update: {", "update: {steps: [{share: 1}], ");
+        let commit = two.remote.commit_file(&file("web"), web, version).unwrap();
+        two.ok("source fetch shop");
+        commit
+    };
+    two.healthy(&stepped("one"));
+    let second = stepped("two");
+    let waits = |status: &Value| {
+        kelson_testkit::status::object(status, "Service/web")
+            .is_some_and(|it| it["health"] == "Suspended")
+    };
+    two.cluster
+        .dev
+        .wait_until("the canary waits", DEADLINE, waits)
+        .unwrap();
+    // The loop has seen that by the time that it has seen this.
+    two.ok("suspend --source shop --reason looking");
+    assert_eq!(two.held("Suspended")["health"], "Progressing");
+    two.ok("rollout promote web");
+    two.healthy(&second);
 }

@@ -302,6 +302,8 @@ impl Fork {
             going: 0,
             released: self.consent(&request.source),
             hands: None,
+            consent: None,
+            transfers: 0,
         };
         // Whoever carries the plan out stores its files first.
         let objects = staged.objects.iter();

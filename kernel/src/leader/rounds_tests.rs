@@ -239,6 +239,8 @@ impl World {
             objects: 1,
             released: Vec::new(),
             hands: None,
+            consent: None,
+            transfers: 0,
             going: 0,
         }));
         assert!(matches!(accepted, Reply::Done { .. }), "{accepted:?}");

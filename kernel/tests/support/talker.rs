@@ -194,6 +194,8 @@ pub(crate) async fn accept(kernel: &Kernel, objects: Vec<DesiredObject>) {
         going: 0,
         released: Vec::new(),
         hands: None,
+        consent: None,
+        transfers: 0,
         objects: count,
     }));
     for (sequence, request) in (1..).zip(requests) {

@@ -297,6 +297,10 @@ impl Kernel {
                 .get_mut(name)
                 .and_then(|mishaps| mishaps.pop_front())
         };
+        // This kernel keeps no fates, as one of the version before.
+        if let Request::RecordFate(_) = request {
+            return Ok(refused(Code::NotKnownYet));
+        }
         match mishap {
             Some(Mishap::Lost) => return Err(lost()),
             Some(Mishap::Refused(code)) => return Ok(refused(code)),

@@ -5,6 +5,8 @@ use kelson_model::declared;
 use kelson_model::id::Revision;
 use kelson_model::overrides::Order;
 use kelson_model::report::{SourceStatus, StatusReport};
+use kelson_model::source::SourceRecord;
+use kelson_model::time::WallTime;
 use kelson_reconciler::source::GitSource;
 
 use super::verdict::{Question, Verdict, judge};
@@ -40,10 +42,11 @@ impl Sources<'_> {
         }
         let mut verdict = Verdict::NotYet("no source has been read yet".to_owned());
         for source in chosen {
-            // The newest commit here says nothing of another repository.
-            let is_foreign = self.is_implied && !self.is_here(&source);
+            // The newest commit here says nothing of another repository, nor of a pin.
+            let is_chosen = chosen_of(&source).is_some();
+            let is_foreign = self.is_implied && (is_chosen || !self.is_here(&source));
             let revision = match is_foreign {
-                true => source.observed.clone(),
+                true => chosen_of(&source).or_else(|| source.observed.clone()),
                 false => question.revision.map(str::to_owned),
             };
             let is_that = |other: &str| Some(other) == revision.as_deref();
@@ -53,8 +56,13 @@ impl Sources<'_> {
                 is_in: if is_foreign { &is_that } else { question.is_in },
                 ..*question
             };
+            let why = source.held.as_ref().map(|it| it.message.clone());
+            let why = why.or_else(|| source.overrides.last().map(ToString::to_string));
             report.source = Some(source);
             verdict = judge(report, &question)?;
+            if let (Verdict::NotYet(words), Some(why), Some(_)) = (&mut verdict, why, self.named) {
+                words.push_str(&format!(" ({why})"));
+            }
             if verdict != Verdict::Yes {
                 break;
             }
@@ -88,7 +96,16 @@ impl Sources<'_> {
                 names.extend(all.clone().map(|it| it.name.clone()));
                 names.sort();
                 names.dedup();
-                let name = meant(Some(typed), names.iter().map(String::as_str))?.to_owned();
+                // So has one that the first revision of the cluster is about to declare.
+                let is_early = report
+                    .source
+                    .as_ref()
+                    .is_some_and(|it| it.applied.is_none() && it.held.is_none())
+                    || names.is_empty();
+                let name = match meant(Some(typed), names.iter().map(String::as_str)) {
+                    Err(_) if is_early => typed.to_owned(),
+                    name => name?.to_owned(),
+                };
                 let known = all.clone().find(|it| it.name == name).cloned();
                 return Ok(vec![known.unwrap_or(SourceStatus {
                     name,
@@ -122,4 +139,16 @@ impl Sources<'_> {
             .is_some_and(|(git, it)| git.commit(&it).is_ok());
         is_known || self.is_implied && declared::key_of(&source.name).is_none()
     }
+}
+
+/// The revision that a source follows in place of the newest.
+fn chosen_of(source: &SourceStatus) -> Option<String> {
+    let record = SourceRecord {
+        overrides: source.overrides.clone(),
+        ..SourceRecord::default()
+    };
+    // Those that are told are in force.
+    record
+        .pin(WallTime(0))
+        .map(|(revision, _)| revision.to_string())
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::declared::{Approving, declares};
 use kelson_model::drift;
-use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Digest;
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
@@ -17,8 +17,7 @@ use kelson_model::time::WallTime;
 use super::report_source::of_source;
 use crate::context::Context;
 use crate::leaving;
-use crate::lifecycle::{check_source_count, remove_object, set_object};
-use crate::object::Object;
+use crate::lifecycle::{check_source_count, hand_over, remove_object, set_object};
 use crate::record::Staged;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -130,6 +129,11 @@ pub(super) fn apply(
         changes.extend(set_object(state, context, from, desired));
     }
     let heirs = state.heirs(&command.source);
+    if going().filter(|key| heirs.contains_key(key)).count() < announced(command.transfers) {
+        return Err(stale(
+            "another source no longer wants what was to go over".to_owned(),
+        ));
+    }
     let mut unasked = 0_u32;
     for key in going() {
         if let Some(heir) = heirs.get(key) {
@@ -156,6 +160,8 @@ pub(super) fn apply(
         staged.objects.len(),
         going().count()
     );
+    // How other objects have done says nothing of these.
+    let is_same = !is_new && (changes.is_empty() || outcome == Outcome::Restored);
     if is_new || !changes.is_empty() {
         let (name, revision) = (&command.source, Some(&command.revision));
         let row = context.happening(name, revision, outcome, &message);
@@ -189,7 +195,8 @@ pub(super) fn apply(
         .retain(|it| !matches!(&it.order, Order::Approve(plan) if command.released.contains(plan)));
     state.put_source(SourceRecord {
         overrides,
-        fate: source.fate.filter(|_| !is_new),
+        fate: source.fate.filter(|_| is_same),
+        consent: command.consent.clone(),
         released,
         pruned,
         name: command.source.clone(),
@@ -211,8 +218,15 @@ fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<(), 
     let Some(tenancy) = state.tenancy(source) else {
         return Err(stale(format!("the source {source} is declared no more")));
     };
+    if let Some(why) = tenancy.orphaned() {
+        return Err(stale(why));
+    }
     for desired in &staged.objects {
-        if let Some(objection) = tenancy.objection(&desired.key, &desired.spec) {
+        let before = state.objects.get(&desired.key).map(|it| it.accepted_spec());
+        let kept = before.map(|before| desired.lifecycle.keeping_ignored(&desired.spec, before));
+        if let Some(objection) =
+            tenancy.objection(&desired.key, kept.as_ref().unwrap_or(&desired.spec))
+        {
             let hint = "give the source more in `spec.may`, where it is declared";
             return Err(refusal(Code::BeyondRights, objection, hint));
         }
@@ -252,13 +266,15 @@ fn check_overrides(
     if let Some(suspending) = suspending {
         return Err(stale(suspending.to_string()));
     }
-    if record.applied.as_ref() == Some(&command.revision) {
-        return Ok(());
-    }
+    let is_applied = record.applied.as_ref() == Some(&command.revision);
     match record.pin(context.wall) {
-        Some((pinned, by)) if *pinned != command.revision => return Err(stale(by.to_string())),
+        Some((pinned, by)) if *pinned != command.revision && !is_applied => {
+            return Err(stale(by.to_string()));
+        }
         // Who pins a revision approves it.
-        Some((_, by)) if matches!(by.order, Order::Pin(_)) => return Ok(()),
+        Some((pinned, by)) if *pinned == command.revision && matches!(by.order, Order::Pin(_)) => {
+            return Ok(());
+        }
         Some(_) | None => {}
     }
     let declaration = state.declaration(&command.source);
@@ -267,25 +283,12 @@ fn check_overrides(
         let is_it = |it: &Release| it.reason == HoldReason::Approval && it.digest == *plan;
         record.released.iter().any(is_it) || record.is_approved(plan, context.wall)
     };
-    if is_manual && touched().next().is_some() && !command.released.iter().any(approves) {
+    let goes_on = command.consent == record.consent
+        && (is_applied || record.consent.is_some() || touched().next().is_none());
+    if is_manual && !goes_on && !command.released.iter().any(approves) {
         return Err(stale("nobody has approved the plan".to_owned()));
     }
     Ok(())
-}
-
-/// Gives an object that its source wants no more to one that does; its tasks run on.
-fn hand_over(state: &mut State, context: &Context, key: &ObjectKey, heir: &str) -> Option<Change> {
-    let mut object = Object::clone(state.objects.get(key).filter(|it| !it.is_removed)?);
-    object.source = Some(heir.to_owned());
-    let generation = object.generation;
-    state.put_object(object);
-    let message = format!("{key} goes over to the source {heir}");
-    state.push_event(context.event("ObjectTransferred", Some(key), message));
-    Some(Change {
-        object: key.clone(),
-        operation: Operation::Transferred,
-        generation,
-    })
 }
 
 /// Names what of these objects is changed by hand.

@@ -78,12 +78,10 @@ pub(super) fn apply(
     if after == before {
         return Ok(context.done(None));
     }
-    let revision = command
-        .observed
-        .as_ref()
-        .map_or_else(String::new, |revision| {
-            format!("revision {} ", revision.short())
-        });
+    let revision = match observed {
+        Some(revision) => format!("revision {} ", revision.short()),
+        None => "the source ".to_owned(),
+    };
     let keeping = |record: &SourceRecord| -> Vec<Fault> {
         record
             .errors

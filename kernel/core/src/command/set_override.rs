@@ -31,7 +31,7 @@ pub(super) fn apply(
     let before = before.map(|place| record.overrides.remove(place));
     let (outcome, order, message) = match (command.lifts, before) {
         (true, Some(before)) => {
-            let message = format!("no longer {}", before.order);
+            let message = before.order.ended();
             (Outcome::Lifted, before.order, message)
         }
         (true, None) => {

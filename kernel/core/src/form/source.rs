@@ -16,7 +16,10 @@ use super::statement::Form;
 use super::writer::Writer;
 
 form!(Stage { source as Name, revision, part, objects, prune });
-form!(Accept { source as Name, revision, previous, parts, prune, objects, going, released, hands });
+form!(Accept {
+    source as Name, revision, previous, parts, prune, objects, going, released, hands,
+    consent since 2, transfers since 2,
+});
 form!(SourceReport {
     source as Name, branch as Name, observed, sync, held, holds, errors, prune_window, kept,
     waiting_more, observed_by as Name, applied_by as Name,
@@ -67,7 +70,7 @@ form!(Kept {
 form!(SourceRecord {
     name as Name, branch as Name, observed, applied, sync, held, holds, errors,
     confirmed as Nothing, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
-    applied_by as Name, overrides since 2, fate since 2, asked since 2,
+    applied_by as Name, overrides since 2, fate since 2, asked since 2, consent since 2,
 });
 form!(Fate {
     health,

@@ -134,6 +134,8 @@ fn cluster(workloads: u32) -> State {
         going: 0,
         released: Vec::new(),
         hands: None,
+        consent: None,
+        transfers: 0,
     };
     put(&mut state, Command::Stage(stage));
     put(&mut state, Command::Accept(accept));
@@ -205,6 +207,8 @@ fn cost(workloads: u32, tasks: u32) -> u64 {
                 going: 0,
                 released: Vec::new(),
                 hands: None,
+                consent: None,
+                transfers: 0,
             };
             put(&mut state, Command::Accept(accept));
         }

@@ -16,7 +16,7 @@ pub(crate) use claims::{claim_room, let_move, settle_claim};
 pub(crate) use end::{end_task, forget};
 pub(crate) use launch::{Launch, launch, next_try};
 pub(crate) use lose::{live_on, lose};
-pub(crate) use objects::{check_source_count, remove_object, set_object};
+pub(crate) use objects::{check_source_count, hand_over, remove_object, set_object};
 pub(crate) use reservations::{fill_reservations, move_reservations, settle_reservations};
 pub(crate) use stop::order_stop;
 pub(crate) use told::{Step, tell_of};

@@ -9,7 +9,9 @@ use kelson_model::declared::{
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::{Index, Revision, TaskId};
 use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
+use kelson_model::overrides::{Order, Override};
 use kelson_model::request::Refusal;
+use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 use kelson_model::task::StopReason;
 
@@ -85,6 +87,9 @@ pub(crate) fn set_object(
     }
     let generation = object.generation;
     state.put_object(object);
+    if declares(&desired.key.kind) && desired.spec.pointer("/after").is_none() {
+        end_promotion(state, &declared::name_of(&desired.key));
+    }
     if is_changed {
         grow_volumes(state, context, &desired.key);
         settle_reservations(state, context, &desired.key);
@@ -98,6 +103,19 @@ pub(crate) fn set_object(
         },
         generation,
     })
+}
+
+/// A source that comes after no environment follows its branch again.
+fn end_promotion(state: &mut State, source: &str) {
+    let is_promotion = |it: &Override| matches!(it.order, Order::Promote(_));
+    let record = state
+        .sources
+        .get(source)
+        .filter(|it| it.overrides.iter().any(is_promotion));
+    if let Some(mut record) = record.map(|it| SourceRecord::clone(it)) {
+        record.overrides.retain(|it| !is_promotion(it));
+        state.put_source(record);
+    }
 }
 
 fn new_object(
@@ -193,10 +211,12 @@ fn end_source(state: &mut State, context: &Context, declaring: &Object) {
             && !is_suspended(None)
             && !is_suspended(Some(&it.key))
     });
-    let gone = going
-        .iter()
-        .filter_map(|it| remove_object(state, context, &it.key));
-    let changes: Vec<Change> = gone.map(|(_, change)| change).collect();
+    let heirs = state.heirs(&name);
+    let gone = going.iter().filter_map(|it| match heirs.get(&it.key) {
+        Some(heir) => hand_over(state, context, &it.key, heir),
+        None => remove_object(state, context, &it.key).map(|(_, change)| change),
+    });
+    let changes: Vec<Change> = gone.collect();
     let (gone, staying) = (changes.len(), staying.len());
     let message = format!("source {name} is removed: {gone} objects go, {staying} stay as orphans");
     state.push_history(Happening {
@@ -217,4 +237,24 @@ pub(crate) fn check_source_count(state: &State) -> Result<(), Refusal> {
         format!("a cluster has at most {MAX_SOURCES} Sources and Environments together"),
         "let one source have several folders",
     ))
+}
+
+/// Gives an object that its source wants no more to one that does; its tasks run on.
+pub(crate) fn hand_over(
+    state: &mut State,
+    context: &Context,
+    key: &ObjectKey,
+    heir: &str,
+) -> Option<Change> {
+    let mut object = Object::clone(state.objects.get(key).filter(|it| !it.is_removed)?);
+    object.source = Some(heir.to_owned());
+    let generation = object.generation;
+    state.put_object(object);
+    let message = format!("{key} goes over to the source {heir}");
+    state.push_event(context.event("ObjectTransferred", Some(key), message));
+    Some(Change {
+        object: key.clone(),
+        operation: Operation::Transferred,
+        generation,
+    })
 }

@@ -466,6 +466,8 @@ impl World {
             going: 0,
             released: Vec::new(),
             hands: None,
+            consent: None,
+            transfers: 0,
         })
     }
 

@@ -141,7 +141,7 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
             },
         },
         "onRemove": {
-            "description": "What becomes of its objects when it goes: they stay as orphans, or those with `prune: auto` go too.",
+            "description": "What becomes of its objects when it goes: they stay as orphans, or, once a person has confirmed, those with `prune: auto` go too.",
             "type": "string", "enum": ["orphan", "delete"], "default": "orphan",
         },
     });

@@ -8,7 +8,7 @@ use super::pointer;
 use super::tree::Spans;
 
 impl LoadedObject {
-    /// The whole document in its normal form, with all defaults: what a Policy sees.
+    /// The whole document in its normal form, with all defaults.
     pub fn document(&self) -> Value {
         let desired = &self.desired;
         json!({
@@ -24,7 +24,16 @@ impl LoadedObject {
         })
     }
 
-    /// The same without what no file spells.
+    /// What a Policy sees: an ignored field is null, since git does not say what it is.
+    pub(crate) fn judged(&self) -> Value {
+        let mut document = self.document();
+        for ignored in &self.desired.lifecycle.ignore {
+            document.pointer_mut(&ignored.path).map(Value::take);
+        }
+        document
+    }
+
+    /// The document without what no file spells.
     pub fn manifest(&self) -> Value {
         let mut document = self.document();
         keep_written(&mut document, "", &self.spans);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
+use kelson_model::declared::declares;
 use kelson_model::namespace::{
     Amounts, NAMESPACE, NamespaceSpec, ReservationWish, amount_of, declared,
 };
@@ -99,10 +100,12 @@ fn constraint() -> Value {
 }
 
 /// How an object is treated: a namespace that has something reserved goes only once a person has
-/// confirmed. By the time that a mistake is noticed, others would have the room.
+/// confirmed. By the time that a mistake is noticed, others would have the room. So does a source
+/// that takes its objects with it, which the prune guard counts as one.
 pub(super) fn lifecycle_of(kind: &str, lifecycle: Lifecycle, spec: &Value) -> Lifecycle {
     let has_reserved = kind == NAMESPACE && spec.pointer("/reservations/0").is_some();
-    if has_reserved && lifecycle.prune == PrunePolicy::Auto {
+    let takes_along = declares(kind) && spec.get("onRemove").is_some_and(|it| it == "delete");
+    if (has_reserved || takes_along) && lifecycle.prune == PrunePolicy::Auto {
         let prune = PrunePolicy::Confirm;
         return Lifecycle { prune, ..lifecycle };
     }

@@ -3,20 +3,24 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use kelson_model::id::Digest;
+use kelson_model::id::{Digest, Digester};
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Held;
 
 use super::holds::name_releases;
+use super::release::release;
 use super::shape::{Context, Plan, Step, StepKind, Why, line};
 use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
 use crate::render::summary;
 
-/// Holds a plan where its source takes all or nothing, or waits for a person; and leaves out of it
-/// what a person has suspended.
+/// Holds a plan where its source takes all or nothing, waits for a person or for a window; and
+/// leaves out of it what a person has suspended.
+///
+/// Consent is for all that a source asks for, whichever commit asks: the later waves of a release
+/// need none of their own, and what a revision that is applied comes to ask for only later does.
 pub fn consent(
     mut plan: Plan,
     loaded: &Loaded,
@@ -24,12 +28,22 @@ pub fn consent(
     context: Context<'_>,
 ) -> Plan {
     let terms = context.terms;
-    let is_new = context.revision.is_none() || context.revision != context.applied;
-    if terms.is_atomic && is_new && !loaded.faults.is_empty() {
+    let content = terms.is_gated.then(|| content(loaded));
+    let is_asking = content.is_some() && content.as_ref() != terms.consent && {
+        // A hook may be due where nothing else is.
+        let ordered = || release(plan.clone(), loaded, observed, context);
+        plan.steps.iter().any(is_asked_for) || ordered().all_steps().any(is_asked_for)
+    };
+    plan.consent = match is_asking {
+        true => content,
+        false => content.and(terms.consent.cloned()),
+    };
+    if terms.is_atomic && !loaded.faults.is_empty() {
         let message = "it has errors, and the source takes all of a revision or nothing";
         hold(&mut plan, HoldReason::Atomic, message.to_owned(), None);
-    } else if terms.is_manual && is_new && plan.steps.iter().any(is_asked_for) {
-        let digest = digest_of(&plan, loaded, observed);
+    } else if is_asking && terms.is_manual {
+        plan.approving = changes(&plan, loaded, observed);
+        let digest = Digest::of(plan.approving.as_bytes());
         let is_it = |it: &Override| matches!(&it.order, Order::Approve(of) if *of == digest);
         let is_released = context.released.iter().any(|it| it.digest == digest);
         if is_released || terms.overrides.iter().any(is_it) {
@@ -39,6 +53,9 @@ pub fn consent(
             hold(&mut plan, HoldReason::Approval, message, Some(digest));
             name_releases(&mut plan.holds, context);
         }
+    }
+    if let Some(closed) = terms.closed.filter(|_| is_asking) {
+        hold(&mut plan, HoldReason::Window, closed.to_owned(), None);
     }
     plan.held = plan.holds.first().cloned();
     for suspension in terms.overrides {
@@ -55,7 +72,7 @@ pub fn consent(
 }
 
 /// Whether a step is a change that a commit asks for, and so one that a person approves.
-pub fn is_asked_for(step: &Step) -> bool {
+fn is_asked_for(step: &Step) -> bool {
     step.kind != StepKind::Move && !step.is_drift
 }
 
@@ -71,34 +88,44 @@ fn hold(plan: &mut Plan, reason: HoldReason, message: String, digest: Option<Dig
     });
 }
 
-/// Names what a plan changes, from what to what. Which commit asks for it, where it stands there
-/// and what else has changed meanwhile is not in it: a squash merge comes to the same.
-fn digest_of(
-    plan: &Plan,
-    loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
-) -> Digest {
-    let steps = plan.steps.iter();
-    let mut keys: Vec<&ObjectKey> = steps
-        .filter(|step| is_asked_for(step))
-        .map(|step| &step.object)
-        .collect();
-    keys.sort();
-    let mut content = String::new();
-    for key in keys {
-        let before = observed.get(key).map(ObservedObject::as_accepted);
-        let after = loaded.object(key).map(|it| &it.desired);
-        for side in [before.as_ref(), after] {
-            let side = side.map(|it| {
-                // What somebody else owns is no part of the change.
-                let spec = after.map_or(it.spec.clone(), |after| {
-                    after.lifecycle.keeping_ignored(&it.spec, &after.spec)
-                });
-                (&it.labels, &it.lifecycle, spec.digest())
-            });
-            let side = serde_json::to_string(&side).unwrap_or_default();
-            let _ = writeln!(content, "{key} {side}");
-        }
+/// Names all that is asked for.
+fn content(loaded: &Loaded) -> Digest {
+    let mut digester = Digester::default();
+    for it in loaded.objects.iter().map(|object| &object.desired) {
+        let around = serde_json::to_vec(&(&it.key, &it.labels, &it.lifecycle));
+        digester.update(&around.unwrap_or_default());
+        digester.update(it.spec.text().as_bytes());
     }
-    Digest::of(content.as_bytes())
+    digester.finish()
+}
+
+/// What a plan changes, from what to what, and what it wants of other sources: a line for each
+/// object, with a tab behind its name. Which commit asks for it, where it stands there and what
+/// else has changed meanwhile is not in it: a squash merge comes to the same.
+fn changes(plan: &Plan, loaded: &Loaded, observed: &BTreeMap<ObjectKey, ObservedObject>) -> String {
+    let steps = plan.steps.iter().filter(|step| is_asked_for(step));
+    let claims = plan
+        .report
+        .iter()
+        .filter(|line| line.why == Why::OtherSource);
+    let own = steps.map(|step| (&step.object, observed.get(&step.object)));
+    let keys: BTreeMap<_, _> = own.chain(claims.map(|line| (&line.object, None))).collect();
+    let mut lines = String::new();
+    for (key, live) in keys {
+        let before = live.map(ObservedObject::as_accepted);
+        let after = loaded.object(key).map(|it| &it.desired);
+        let sides = [before.as_ref(), after].map(|side| {
+            let side = side?;
+            // What somebody else owns is no part of the change.
+            let kept = after.map(|it| it.lifecycle.keeping_ignored(&side.spec, &it.spec));
+            Some((
+                &side.labels,
+                &side.lifecycle,
+                kept.as_ref().unwrap_or(&side.spec).digest(),
+            ))
+        });
+        let sides = serde_json::to_string(&sides).unwrap_or_default();
+        let _ = writeln!(lines, "{key}\t{sides}");
+    }
+    lines
 }

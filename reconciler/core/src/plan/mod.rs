@@ -14,7 +14,7 @@ mod release;
 mod shape;
 mod transfer;
 
-pub use consent::{consent, is_asked_for};
+pub use consent::consent;
 pub use make::plan;
 pub use release::{Stamps, release};
 pub use shape::{Context, FieldChange, Plan, ReportLine, Step, StepKind, Terms, Why, is_ours};

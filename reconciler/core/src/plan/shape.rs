@@ -48,8 +48,14 @@ pub struct Terms<'a> {
     pub others: &'a [&'a SourceRecord],
     /// Whether a fault keeps the whole revision back.
     pub is_atomic: bool,
-    /// Whether a new revision waits for a person.
+    /// Whether it has approval or windows, which hold what it has no consent for.
+    pub is_gated: bool,
+    /// What it has consent for.
+    pub consent: Option<&'a Digest>,
+    /// Whether a change waits for a person.
     pub is_manual: bool,
+    /// Why its windows let no change through now.
+    pub closed: Option<&'a str>,
     /// Whether the revision that does not come after the applied one comes before it, and may be
     /// that of a replica which lags.
     pub is_behind: bool,
@@ -219,6 +225,12 @@ pub struct Plan {
     /// The confirmations that the plan relies on, by the digests of what they release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub released: Vec<Digest>,
+    /// What the source has consent for once the plan is carried out.
+    #[serde(skip)]
+    pub consent: Option<Digest>,
+    /// What an approval of it names, a line for each object; empty where it needs none.
+    #[serde(skip)]
+    pub approving: String,
     /// How many wanted objects are as they should be.
     pub unchanged: usize,
 }
@@ -262,10 +274,7 @@ impl Plan {
     /// What to say about the source while this plan is not carried out: whether what is accepted is
     /// what git asks for.
     pub fn sync(&self, loaded: &Loaded) -> Sync {
-        let waits = self
-            .report
-            .iter()
-            .any(|line| line.why != Why::PruneNever && line.why != Why::OtherSource);
+        let waits = self.report.iter().any(|line| line.why != Why::PruneNever);
         if self.has_changes() || self.held.is_some() || waits || !loaded.faults.is_empty() {
             Sync::OutOfSync
         } else {

@@ -22,6 +22,8 @@ fn accept(world: &World, number: u32, parts: u32, objects: u32) -> Accept {
         going: 0,
         released: Vec::new(),
         hands: None,
+        consent: None,
+        transfers: 0,
     }
 }
 

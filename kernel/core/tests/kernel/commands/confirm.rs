@@ -74,6 +74,8 @@ fn flip(world: &World, number: u32, released: Vec<Digest>) -> Command {
         going: 0,
         released,
         hands: None,
+        consent: None,
+        transfers: 0,
     })
 }
 

@@ -257,6 +257,14 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
     }
     world.wait(600);
     world.done(promote);
+    world.commit(
+        vec![declaring("Environment", "prod", json!({}))],
+        Vec::new(),
+    );
+    assert!(
+        world.state.sources[prod].overrides.is_empty(),
+        "it follows its branch again"
+    );
     let healthy = world
         .state
         .history
@@ -308,4 +316,30 @@ fn the_history_is_bounded_in_rows_and_in_changes() {
         (last.changes.len(), last.more),
         (Happening::MAX_CHANGES, 1000)
     );
+}
+
+#[test]
+fn what_was_to_go_over_is_not_removed_where_nobody_wants_it_any_more() {
+    let mut world = with_shop(json!({}));
+    world.commit(vec![web("a")], Vec::new());
+    let Command::Accept(accept) = world.stage(SOURCE, Vec::new(), vec![web("a").key]) else {
+        unreachable!()
+    };
+    world.refused(Command::Accept(Accept {
+        transfers: 1,
+        ..accept
+    }));
+}
+
+#[test]
+fn a_source_that_was_declared_by_one_that_is_gone_sets_and_removes_nothing() {
+    let mut world = with_shop(json!({"may": {"kinds": ["*", KIND]}}));
+    accept(&mut world, SHOP, vec![declaring(KIND, "child", json!({}))]);
+    accept(&mut world, "Source/child", vec![web("a")]);
+    world.commit(
+        Vec::new(),
+        vec![ObjectKey::new(KIND, ns("default"), "shop")],
+    );
+    let removing = world.stage("Source/child", Vec::new(), vec![web("a").key]);
+    assert!(world.refused(removing).message.contains("orphan"));
 }

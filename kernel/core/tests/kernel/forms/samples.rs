@@ -294,6 +294,8 @@ pub(crate) fn commands() -> Vec<Command> {
             going: 1,
             released: vec![digest()],
             hands: Some(digest()),
+            consent: Some(digest()),
+            transfers: 2,
         }),
         Command::ReportSource(SourceReport {
             source: "dev".to_owned(),

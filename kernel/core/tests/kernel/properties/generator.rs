@@ -321,6 +321,8 @@ fn a_commit(state: &State, step: &Step, number: u32) -> Vec<Command> {
         going: 0,
         released: Vec::new(),
         hands: None,
+        consent: None,
+        transfers: 0,
     });
     vec![stage, accept]
 }
@@ -566,6 +568,8 @@ pub(crate) fn run(steps: &[Step]) -> Vec<Applied> {
             going: 0,
             released: Vec::new(),
             hands: None,
+            consent: None,
+            transfers: 0,
         }),
         Command::InstallFramework(Box::new(framework_of(2))),
     ];

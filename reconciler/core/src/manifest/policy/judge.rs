@@ -123,7 +123,7 @@ impl Policies {
             return Vec::new();
         };
         self.evaluated += 1;
-        let value = Value::of(&object.document());
+        let value = Value::of(&object.judged());
         let mut found = Vec::new();
         for action in [Action::Deny, Action::Warn] {
             let asked = about.iter().filter(|it| it.spec.action == action);

@@ -13,6 +13,7 @@ use crate::diff::as_kept;
 use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
 use crate::plan::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
+use crate::plan::transfer::is_orphan;
 use crate::stamp;
 
 /// The hooks of a plan as they are staged.
@@ -141,6 +142,8 @@ fn content(
     let kept = observed.values().filter(is_kept);
     let kept = kept.map(|it| (&it.key, (&it.labels, &it.lifecycle, it.accepted_spec())));
     let wanted = loaded.objects.iter().map(|object| &object.desired);
+    let is_others = |live: &ObservedObject| !is_ours(live, source) && !is_orphan(live, observed);
+    let wanted = wanted.filter(|it| !observed.get(&it.key).is_some_and(is_others));
     let wanted = wanted.map(|it| (&it.key, (&it.labels, &it.lifecycle, &it.spec)));
     let mut all: BTreeMap<_, _> = wanted.collect();
     for (key, object) in kept {
