@@ -164,3 +164,11 @@ fn only_what_has_changed_is_evaluated() {
     said(&mut repo, "true");
     assert_eq!(repo.loader.evaluated(), 3);
 }
+
+#[test]
+fn a_field_that_is_ignored_is_not_taken_for_what_git_says() {
+    let ignoring = "web, lifecycle: {ignore: [{path: /spec/instances, owner: scaler}]}";
+    let web = document("Service", ignoring, "run: {command: web}");
+    let mut repo = Repo::with(&[("web.yaml", &web)]);
+    assert!(said(&mut repo, "object.spec.instances <= 3").contains("cannot be evaluated"));
+}
