@@ -70,8 +70,10 @@ pub(crate) fn pages(items: Vec<DriftItem>) -> Vec<Vec<DriftItem>> {
 /// has it. What is new in a revision that is held as a whole is told too.
 pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
     let reasons = plan.report.iter().map(|line| (line, line.why.reason()));
-    let (waiting, others): (Vec<_>, Vec<_>) =
+    let (mut waiting, others): (Vec<_>, Vec<_>) =
         reasons.partition(|(_, reason)| reason.waits() || *reason == KeptReason::OtherSource);
+    // What is not claimed may be deleted.
+    waiting.sort_by_key(|(_, reason)| *reason != KeptReason::OtherSource);
     let count = waiting.len();
     let lines = waiting
         .into_iter()

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
+use kelson_model::overrides::Order;
 use kelson_model::quantity::Millis;
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::request::{AskFetch, Request};
@@ -344,7 +345,19 @@ impl Reconciler {
     /// Goes on with a release that is under way, while a newer revision is held; says whether
     /// anything was carried out.
     async fn go_on(&mut self, record: &SourceRecord, now: WallTime) -> Result<bool, Trouble> {
-        let Some(applied) = record.applied.as_ref().filter(|_| self.is_releasing) else {
+        // What somebody is rolling back from, or the kernel has refused, goes no further.
+        let is_pinned = record
+            .pin(now)
+            .is_some_and(|(_, by)| matches!(by.order, Order::Pin(_)));
+        let applied = record
+            .applied
+            .as_ref()
+            .filter(|_| self.is_releasing && !is_pinned);
+        if applied.is_some_and(|applied| self.voice.is_refused(applied)) {
+            self.is_releasing = false;
+            return Ok(false);
+        }
+        let Some(applied) = applied else {
             return Ok(false);
         };
         let Some(desired) = self.revisions.places(applied, &self.mirror).await? else {
@@ -477,7 +490,9 @@ impl Reconciler {
     ) -> Result<(), Trouble> {
         let missing = apply::missing_files(plan, desired, &self.submitter).await?;
         let (kept, waiting_more) = bound::kept(plan);
-        let is_news = |it: &Kept| it.reason.waits() && !record.kept.contains(it);
+        let is_news = |it: &Kept| {
+            (it.reason.waits() || it.reason == KeptReason::OtherSource) && !record.kept.contains(it)
+        };
         let has_news = kept.iter().any(is_news) || waiting_more > record.waiting_more;
         // While a newer revision is held, it is that one which is told of.
         let is_told = record.held.is_none() || record.applied.as_ref() != Some(revision);

@@ -30,8 +30,9 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
     let is_complete = row
         .rollout
         .is_some_and(|it| it.state == RolloutState::Complete);
+    let is_asked = || row.spec.pointer("/suspend").is_some_and(|it| it == true);
     let health = match row.health {
-        Health::Suspended if !is_complete => Health::Progressing,
+        Health::Suspended if !is_complete && !is_asked() => Health::Progressing,
         health => health,
     };
     let object = ObservedObject {

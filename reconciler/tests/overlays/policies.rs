@@ -171,4 +171,5 @@ fn a_field_that_is_ignored_is_not_taken_for_what_git_says() {
     let web = document("Service", ignoring, "run: {command: web}");
     let mut repo = Repo::with(&[("web.yaml", &web)]);
     assert!(said(&mut repo, "object.spec.instances <= 3").contains("cannot be evaluated"));
+    assert!(said(&mut repo, "object.spec.instances != 1").contains("not so"));
 }

@@ -8,7 +8,7 @@ use super::pointer;
 use super::tree::Spans;
 
 impl LoadedObject {
-    /// The whole document in its normal form, with all defaults.
+    /// The whole document in its normal form, with all defaults: what a Policy sees.
     pub fn document(&self) -> Value {
         let desired = &self.desired;
         json!({
@@ -24,13 +24,15 @@ impl LoadedObject {
         })
     }
 
-    /// What a Policy sees: an ignored field is null, since git does not say what it is.
-    pub(crate) fn judged(&self) -> Value {
-        let mut document = self.document();
-        for ignored in &self.desired.lifecycle.ignore {
+    /// The same with null in the fields that are ignored, where any are: git does not say what they
+    /// will be.
+    pub(crate) fn without_ignored(&self) -> Option<Value> {
+        let ignore = &self.desired.lifecycle.ignore;
+        let mut document = ignore.first().map(|_| self.document())?;
+        for ignored in ignore {
             document.pointer_mut(&ignored.path).map(Value::take);
         }
-        document
+        Some(document)
     }
 
     /// The document without what no file spells.

@@ -1,6 +1,6 @@
 //! Consent: what the terms of a source keep of a plan from being carried out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use kelson_model::id::{Digest, Digester};
@@ -11,7 +11,7 @@ use kelson_model::source::Held;
 
 use super::holds::name_releases;
 use super::release::release;
-use super::shape::{Context, Plan, Step, StepKind, Why, line};
+use super::shape::{Context, Plan, ReportLine, Step, StepKind, Why, is_ours, line};
 use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
 use crate::render::summary;
@@ -42,7 +42,7 @@ pub fn consent(
         let message = "it has errors, and the source takes all of a revision or nothing";
         hold(&mut plan, HoldReason::Atomic, message.to_owned(), None);
     } else if is_asking && terms.is_manual {
-        plan.approving = changes(&plan, loaded, observed);
+        plan.approving = changes(&plan, loaded, observed, context.source);
         let digest = Digest::of(plan.approving.as_bytes());
         let is_it = |it: &Override| matches!(&it.order, Order::Approve(of) if *of == digest);
         let is_released = context.released.iter().any(|it| it.digest == digest);
@@ -96,22 +96,32 @@ fn content(loaded: &Loaded) -> Digest {
         digester.update(&around.unwrap_or_default());
         digester.update(it.spec.text().as_bytes());
     }
+    // Nothing goes while there is a fault, and what waits for a framework is not taken away.
+    let waiting: Vec<&ObjectKey> = loaded.waiting.iter().map(|it| &it.key).collect();
+    digester.update(&serde_json::to_vec(&(loaded.faults.is_empty(), waiting)).unwrap_or_default());
     digester.finish()
 }
 
-/// What a plan changes, from what to what, and what it wants of other sources: a line for each
+/// What a plan changes, from what to what, and what it puts off for other sources: a line for each
 /// object, with a tab behind its name. Which commit asks for it, where it stands there and what
 /// else has changed meanwhile is not in it: a squash merge comes to the same.
-fn changes(plan: &Plan, loaded: &Loaded, observed: &BTreeMap<ObjectKey, ObservedObject>) -> String {
+fn changes(
+    plan: &Plan,
+    loaded: &Loaded,
+    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    source: &str,
+) -> String {
     let steps = plan.steps.iter().filter(|step| is_asked_for(step));
-    let claims = plan
+    let is_put_off = |line: &&ReportLine| matches!(line.why, Why::OtherSource | Why::Transferring);
+    let put_off = plan
         .report
         .iter()
-        .filter(|line| line.why == Why::OtherSource);
-    let own = steps.map(|step| (&step.object, observed.get(&step.object)));
-    let keys: BTreeMap<_, _> = own.chain(claims.map(|line| (&line.object, None))).collect();
+        .filter(is_put_off)
+        .map(|line| &line.object);
+    let keys: BTreeSet<&ObjectKey> = steps.map(|step| &step.object).chain(put_off).collect();
     let mut lines = String::new();
-    for (key, live) in keys {
+    for key in keys {
+        let live = observed.get(key).filter(|live| is_ours(live, source));
         let before = live.map(ObservedObject::as_accepted);
         let after = loaded.object(key).map(|it| &it.desired);
         let sides = [before.as_ref(), after].map(|side| {

@@ -99,16 +99,15 @@ fn want(
         return;
     }
     let differences = diff(desired, live, context.kinds);
-    if differences.is_empty() {
+    if differences.is_empty() && !is_adopted {
         plan.unchanged += 1;
-        if live.quarantined && !is_adopted {
+        if live.quarantined {
             plan.report.push(line(
                 &desired.key,
                 Why::RolledBack,
                 "its newest version failed and was rolled back; it is tried again when git changes it",
             ));
         } else if live.origin.as_ref() != Some(&desired.origin)
-            || is_adopted
             || live.by_hand.is_some()
             || live.is_word_unknown
         {

@@ -54,7 +54,7 @@ pub(super) fn prune(
         keep_all(loaded, &unwanted, plan);
         return;
     }
-    hand_over(&mut unwanted, observed, context, plan);
+    hand_over(&mut unwanted, loaded, observed, context, plan);
     let mut going: Vec<&ObservedObject> = Vec::new();
     let mut asking: Vec<&ObservedObject> = Vec::new();
     for live in &unwanted {

@@ -2,64 +2,132 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::declared::{Tenancy, declares};
+use kelson_model::declared::{self, Git, SourceSpec, Tenancy, declares};
 use kelson_model::object::ObjectKey;
+use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, SourceRecord};
 
 use super::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
+use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
+
+type Observed = BTreeMap<ObjectKey, ObservedObject>;
+
+/// Another source, with its rights now and once the plan is carried out.
+struct Other<'a> {
+    record: &'a SourceRecord,
+    rights: [Tenancy; 2],
+}
+
+impl<'a> Other<'a> {
+    fn of(
+        record: &'a SourceRecord,
+        loaded: &Loaded,
+        observed: &Observed,
+        source: &str,
+    ) -> Option<Self> {
+        let rights = |is_after: bool| {
+            Tenancy::of(&record.name, |key| {
+                let live = observed.get(key)?;
+                let set = loaded
+                    .object(key)
+                    .filter(|_| is_after && is_ours(live, source));
+                let spec = set.map_or(&live.spec, |it| &it.desired.spec);
+                Some((spec, live.source.as_deref()))
+            })
+        };
+        let rights = [rights(false)?, rights(true)?];
+        Some(Self { record, rights })
+    }
+
+    fn may_have(&self, key: &ObjectKey) -> bool {
+        self.rights
+            .iter()
+            .all(|it| it.objection_to_key(key).is_none())
+    }
+
+    /// What has to happen before it is known what it wants, where that is not known.
+    fn awaited(
+        &self,
+        going: &BTreeSet<&ObjectKey>,
+        observed: &Observed,
+        context: Context<'_>,
+    ) -> Option<&'static str> {
+        let record = self.record;
+        let has = |key: &ObjectKey| {
+            observed
+                .get(key)
+                .is_some_and(|it| is_ours(it, &record.name))
+        };
+        // A source lists only the first of what it wants. Once it has those, it lists the next.
+        if record.waiting_more > 0 && record.claims().any(|it| going.contains(it) || has(it)) {
+            return Some("has taken all that it wants");
+        }
+        let awaited = if record.errors.iter().any(Fault::keeps_back) {
+            "has no errors: a file that it cannot read may ask for it"
+        } else if record
+            .holds
+            .iter()
+            .any(|it| it.reason == HoldReason::Suspended)
+        {
+            "is resumed: a commit may give it to that one"
+        } else {
+            return None;
+        };
+        let mut orders = record.overrides.iter().map(|it| &it.order);
+        let follows = !orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_)));
+        let is_here = record.observed.is_some() && record.observed.as_ref() == context.revision;
+        let is_beside =
+            follows && branch(&record.name, observed) == branch(context.source, observed);
+        (is_here || is_beside).then_some(awaited)
+    }
+}
+
+/// What tells the branch that a source reads from others.
+fn branch(source: &str, observed: &Observed) -> [Option<String>; 5] {
+    let (at, spec) = declared::repository_of(source, |name| {
+        let live = observed.get(&declared::key_of(name)?)?;
+        Some((
+            SourceSpec::from_spec(&live.spec).ok()?,
+            live.source.clone()?,
+        ))
+    });
+    let git = spec.and_then(|spec| spec.git).unwrap_or(Git {
+        url: at,
+        ..Git::default()
+    });
+    [Some(git.url), git.branch, git.tag, git.commit, git.semver]
+}
 
 /// Takes out of `unwanted` what goes over to another source, or may be about to.
 pub(super) fn hand_over(
     unwanted: &mut Vec<&ObservedObject>,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    loaded: &Loaded,
+    observed: &Observed,
     context: Context<'_>,
     plan: &mut Plan,
 ) {
-    let others = context.terms.others;
-    let rights = |other: &SourceRecord| {
-        Tenancy::of(&other.name, |key| {
-            observed.get(key).map(|it| (&it.spec, it.source.as_deref()))
-        })
-    };
-    let others: Vec<(&SourceRecord, Tenancy)> = others
-        .iter()
-        .filter_map(|it| Some((*it, rights(it)?)))
+    let others = context.terms.others.iter();
+    let others: Vec<Other<'_>> = others
+        .filter_map(|it| Other::of(it, loaded, observed, context.source))
         .collect();
-    let may_have = |rights: &Tenancy, key: &ObjectKey| rights.objection_to_key(key).is_none();
     let claimed = others
         .iter()
-        .flat_map(|(it, rights)| it.claims().filter(|key| may_have(rights, key)));
+        .flat_map(|it| it.record.claims().filter(|key| it.may_have(key)));
     let claimed: BTreeSet<&ObjectKey> = claimed.collect();
     let going: BTreeSet<&ObjectKey> = unwanted.iter().map(|live| &live.key).collect();
-    let undecided = others.iter().filter_map(|(other, rights)| {
-        let has = |key: &ObjectKey| observed.get(key).is_some_and(|it| is_ours(it, &other.name));
-        let is_suspended = other
-            .holds
-            .iter()
-            .any(|it| it.reason == HoldReason::Suspended);
-        let is_here = other.observed.is_some() && other.observed.as_ref() == context.revision;
-        // A source lists only the first of what it wants. Once it has those, it lists the next.
-        let until =
-            if other.waiting_more > 0 && other.claims().any(|it| going.contains(it) || has(it)) {
-                "has taken all that it wants"
-            } else if is_here && other.errors.iter().any(Fault::keeps_back) {
-                "has no errors: a file of this commit that it cannot read may ask for it"
-            } else if is_here && is_suspended {
-                "is resumed: this commit may give it to that one"
-            } else {
-                return None;
-            };
-        Some((rights, format!("it stays until {} {until}", other.name)))
-    });
-    let undecided: Vec<(&Tenancy, String)> = undecided.collect();
+    let undecided = others
+        .iter()
+        .filter_map(|it| Some((it, it.awaited(&going, observed, context)?)));
+    let undecided: Vec<(&Other<'_>, &str)> = undecided.collect();
     unwanted.retain(|live| {
-        if claimed.contains(&live.key) {
+        let key = &live.key;
+        if claimed.contains(key) {
             plan.steps.push(Step {
                 wave: 2,
                 kind: StepKind::Transfer,
-                object: live.key.clone(),
+                object: key.clone(),
                 fields: Vec::new(),
                 origin: live.origin.clone(),
                 is_drift: false,
@@ -70,21 +138,17 @@ pub(super) fn hand_over(
         // One that may have everything must not keep a broken source from being taken away.
         let waits = undecided
             .iter()
-            .find(|(rights, _)| may_have(rights, &live.key) && !declares(&live.key.kind));
-        let lines = waits.map(|(_, message)| line(&live.key, Why::Transferring, message));
-        plan.report.extend(lines);
+            .find(|(it, _)| it.may_have(key) && !declares(&key.kind));
+        if let Some((other, until)) = waits {
+            let message = format!("it stays until {} {until}", other.record.name);
+            plan.report.push(line(key, Why::Transferring, message));
+        }
         waits.is_none()
     });
 }
 
 /// Whether the source that had an object is declared no more, so that any other may have it.
-pub(super) fn is_orphan(
-    live: &ObservedObject,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
-) -> bool {
-    let declaring = live
-        .source
-        .as_deref()
-        .and_then(kelson_model::declared::key_of);
+pub(super) fn is_orphan(live: &ObservedObject, observed: &Observed) -> bool {
+    let declaring = live.source.as_deref().and_then(declared::key_of);
     declaring.is_some_and(|key| !observed.contains_key(&key))
 }

@@ -123,11 +123,15 @@ impl Policies {
             return Vec::new();
         };
         self.evaluated += 1;
-        let value = Value::of(&object.judged());
+        let value = Value::of(&object.document());
+        let later = object.without_ignored().map(|it| Value::of(&it));
         let mut found = Vec::new();
         for action in [Action::Deny, Action::Warn] {
             let asked = about.iter().filter(|it| it.spec.action == action);
-            let objections = asked.filter_map(|it| it.objection(object, &value, steps));
+            let objections = asked.filter_map(|it| {
+                let now = it.objection(object, &value, steps);
+                now.or_else(|| it.objection(object, later.as_ref()?, steps))
+            });
             found.extend(objections.take(MAX_TOLD));
         }
         found
