@@ -201,11 +201,14 @@ impl FakeKernel {
             all.retain(|one| one.task != task);
             all.push(assignment.clone());
         }
-        if self.inner.session.lock().unwrap().is_some() {
-            self.send(kernel_message::Message::Assignments(v1::Assignments {
-                tasks: vec![assignment],
-                ..v1::Assignments::default()
-            }));
+        let message = Some(kernel_message::Message::Assignments(v1::Assignments {
+            tasks: vec![assignment],
+            ..v1::Assignments::default()
+        }));
+        // A session that the agent has just left is followed by one that is told.
+        if let Some(session) = self.inner.session.lock().unwrap().clone() {
+            let sent = session.try_send(Ok(KernelMessage { message }));
+            assert!(sent.is_ok() || session.is_closed());
         }
     }
 
