@@ -7,7 +7,7 @@ use std::time::Duration;
 use kelson_model::guard;
 use kelson_model::quantity::Millis;
 
-use crate::source::{GitSource, RefWatcher, SourceError};
+use crate::source::{GitSource, Limits, RefWatcher, SourceError};
 use crate::validator::{SchemaOnly, Validator};
 
 /// What a reconciler follows.
@@ -29,6 +29,8 @@ pub struct Config {
     pub interval: Duration,
     /// Over which time the prune guard counts deletions together.
     pub prune_window: Millis,
+    /// How much of a commit is read.
+    pub limits: Limits,
 }
 
 impl Config {
@@ -43,6 +45,7 @@ impl Config {
             poll: RefWatcher::INTERVAL,
             interval: Duration::from_secs(30),
             prune_window: guard::WINDOW,
+            limits: Limits::default(),
         }
     }
 
@@ -52,10 +55,11 @@ impl Config {
     /// # Errors
     /// Those of [`GitSource::open`].
     pub fn open(&self) -> Result<GitSource, SourceError> {
-        GitSource::open(
+        GitSource::open_with(
             &self.repository,
             self.branch.as_deref(),
             self.subpath.as_deref(),
+            self.limits,
         )
     }
 }

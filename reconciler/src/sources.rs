@@ -24,6 +24,10 @@ use crate::sync::run_loop;
 /// How often it is looked whether all loops go on, and how long after its end one begins again.
 const AGAIN: Duration = Duration::from_secs(5);
 
+/// All manifests of a commit of a repository elsewhere. Read, they may take fifty times as much of
+/// the member's memory, and whoever can push there is not always trusted with that.
+const MANIFEST_BYTES: u64 = 16 << 20;
+
 /// What the kernel has of a declared source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Declaration {
@@ -251,6 +255,7 @@ async fn open(
     let mut config = Config::dev(mirror);
     config.branch = Some(Remote::FOLLOWED.to_owned());
     config.subpath.clone_from(&git.path);
+    config.limits.total_bytes = MANIFEST_BYTES;
     if let Some(local) = &means.local {
         config.prune_window = local.prune_window;
     }

@@ -1,12 +1,13 @@
 //! Declared sources: repositories elsewhere, what they may touch, and what people say over them.
 
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
+use std::path::Path;
 
 use kelson_model::code::Code;
 use kelson_testkit::manifest::service;
 use kelson_testkit::processes::Signal;
-use kelson_testkit::{Dev, Look, TestRepo};
+use kelson_testkit::{Dev, Look, Members, PortRange, TestRepo, wait_for};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, DEADLINE, file, text};
@@ -335,6 +336,84 @@ fn what_waits_for_another_object_is_released_once_that_does_well_and_why_names_i
     assert_eq!(two.cluster.pids("Service/web").len(), 1);
 }
 
+const SECRET: &str = "a secret that is long enough";
+
+/// An address for webhooks, and what keeps it from other tests.
+fn free_address() -> (String, PortRange) {
+    let ports = PortRange::take().unwrap();
+    (format!("127.0.0.1:{}", ports.nth(0)), ports)
+}
+
+/// Gives a member the secret `hook`.
+fn hold_secret(data_dir: &Path) {
+    let credentials = data_dir.join("credentials");
+    std::fs::create_dir_all(&credentials).unwrap();
+    std::fs::write(credentials.join("hook"), SECRET).unwrap();
+}
+
+/// Tells of a push, as GitLab does.
+fn ring(address: &str) {
+    let mut stream = TcpStream::connect(address).unwrap();
+    let head =
+        format!("X-Gitlab-Event: Push Hook\r\nX-Gitlab-Token: {SECRET}\r\nContent-Length: 2");
+    write!(
+        stream,
+        "POST /hooks/{SHOP} HTTP/1.1\r\nHost: h\r\n{head}\r\n\r\n{{}}"
+    )
+    .unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 202"), "{answer}");
+}
+
+#[test]
+fn any_member_takes_a_webhook_and_a_pin_outlasts_the_leader() {
+    let mut members = Members::raise(3).unwrap();
+    let (hooks, _ports) = free_address();
+    members.kill(2).unwrap();
+    members.run_with(2, &["--webhooks", &hooks]).unwrap();
+    members.wait_listening(2).unwrap();
+    hold_secret(members.data_dir(2).unwrap());
+    members.lead(0).unwrap();
+    let (remote, cli) = (TestRepo::init().unwrap(), members.cli());
+    let commit = |version| {
+        let web = service("web").instances(0).text(version).yaml();
+        remote.commit_file(&file("web"), web, version).unwrap()
+    };
+    let ok = |line: String| cli.ok(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    let wait = |revision| {
+        ok(format!(
+            "wait --source shop --revision {revision} --timeout 3m"
+        ))
+    };
+    let (first, url) = (commit("one"), remote.path().display());
+    ok(format!(
+        "source add shop file://{url} --interval 1h --webhook hook"
+    ));
+    wait(&first);
+    let second = commit("two");
+    ring(&hooks);
+    wait(&second);
+    ok(format!("pin {first} --reason leaks"));
+    wait(&first);
+    let third = commit("three");
+    members.kill(0).unwrap();
+    members.settle().unwrap();
+    // Only a new leader can put that back.
+    ok("set web spec.update.minHealthyTime=1s -n shop".to_owned());
+    let is_back = || {
+        let history = ok("history -o json".to_owned());
+        Ok(history
+            .contains("\"restored\"")
+            .then_some(())
+            .map_or(Look::NotYet(history), Look::Found))
+    };
+    wait_for("it is put back", DEADLINE, is_back).unwrap();
+    assert_eq!(cli.status().unwrap()["source"]["applied"], first);
+    ok("unpin".to_owned());
+    wait(&third);
+}
+
 #[test]
 fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
     let keys = tempfile::tempdir().unwrap();
@@ -345,31 +424,17 @@ fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
     if !made.is_ok_and(|it| it.success()) {
         return eprintln!("skipped: there is no ssh-keygen");
     }
-    let hooks = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .to_string();
+    let (hooks, _ports) = free_address();
     let repo = TestRepo::init().unwrap();
     let dev = Dev::builder()
         .repo(repo.path())
         .args(["--webhooks", &hooks])
         .start()
         .unwrap();
-    let credentials = dev.data_dir().join("kernel/credentials");
-    std::fs::create_dir_all(&credentials).unwrap();
-    std::fs::write(credentials.join("hook"), "a secret that is long enough").unwrap();
+    hold_secret(&dev.data_dir().join("kernel"));
     let signer = std::fs::read_to_string(format!("{key}.pub")).unwrap();
     let verify = format!("verify: {{mode: strict, signers: ['{}']}}", signer.trim());
     let two = Two::on(Cluster { repo, dev }, ", webhook: hook", &verify);
-    let ring = || {
-        let mut stream = TcpStream::connect(&hooks).unwrap();
-        let head = "X-Gitlab-Event: Push Hook\r\nX-Gitlab-Token: a secret that is long enough";
-        write!(stream, "POST /hooks/{SHOP} HTTP/1.1\r\nHost: h\r\n{head}\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{{}}").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 20"), "{answer}");
-    };
     two.remote
         .commit_file(&file("web"), service("web").yaml(), "signed")
         .unwrap();
@@ -383,7 +448,7 @@ fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
         .git(&[&signing[..], &["commit", "--amend", "--no-edit", "-S"]].concat())
         .unwrap();
     let signed = two.remote.head().unwrap();
-    ring();
+    ring(&hooks);
     two.healthy(&signed);
     two.push("not signed");
     let shop = two.held("Unverified");
@@ -478,4 +543,21 @@ fn a_canary_that_waits_for_a_person_is_not_a_healthy_revision() {
     assert_eq!(two.held("Suspended")["health"], "Progressing");
     two.ok("rollout promote web");
     two.healthy(&second);
+}
+
+#[test]
+fn more_manifests_than_a_source_may_have_are_told_with_the_limit() {
+    let two = Two::new("");
+    for number in 0..33 {
+        let comment = format!("# {number}{}\n", " ".repeat(1_000_000));
+        two.remote
+            .write(&file(&format!("big{number}")), comment)
+            .unwrap();
+    }
+    two.push("one");
+    let shop = two.until("it is refused", |it| it["errors"][0].is_object());
+    assert!(
+        shop["errors"].to_string().contains("16777216 bytes"),
+        "{shop}"
+    );
 }

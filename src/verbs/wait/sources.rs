@@ -3,13 +3,14 @@
 use anyhow::Result;
 use kelson_model::declared;
 use kelson_model::id::Revision;
+use kelson_model::object::Health;
 use kelson_model::overrides::Order;
 use kelson_model::report::{SourceStatus, StatusReport};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler::source::GitSource;
 
-use super::verdict::{Question, Verdict, judge};
+use super::verdict::{Question, Verdict, Wanted, judge};
 use crate::verbs::source::meant;
 
 /// What tells the sources apart that are meant.
@@ -58,8 +59,18 @@ impl Sources<'_> {
             };
             let why = source.held.as_ref().map(|it| it.message.clone());
             let why = why.or_else(|| source.overrides.last().map(ToString::to_string));
+            // What follows, such as a promotion, goes by what the kernel has been told.
+            let is_whole =
+                self.named.is_some() && question.target.is_none() && question.limit.is_none();
+            let is_untold =
+                is_whole && question.what == Wanted::Healthy && source.health != Health::Healthy;
             report.source = Some(source);
-            verdict = judge(report, &question)?;
+            verdict = match judge(report, &question)? {
+                Verdict::Yes if is_untold => {
+                    Verdict::NotYet("the source is not healthy yet".to_owned())
+                }
+                verdict => verdict,
+            };
             if let (Verdict::NotYet(words), Some(why), Some(_)) = (&mut verdict, why, self.named) {
                 words.push_str(&format!(" ({why})"));
             }
