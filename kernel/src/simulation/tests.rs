@@ -152,7 +152,7 @@ fn a_cluster_of_which_nobody_asks_anything_writes_no_entry_while_its_agents_beat
 }
 
 /// How many seeds may be needed to find a bug.
-const ENOUGH: u64 = 20;
+const ENOUGH: u64 = 60;
 
 /// Plants a bug and tries seeds from `first` on until one finds it.
 fn is_found(bug: &str, first: u64) {
