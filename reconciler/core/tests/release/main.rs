@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 mod checks;
+mod consent;
 mod hooks;
 mod order;
 mod removal;

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use kelson_model::framework::{Description, KindDescription};
-use kelson_model::id::Revision;
+use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::overrides::Override;
 use kelson_model::source::Release;
@@ -66,6 +66,8 @@ pub(crate) struct World {
     pub(crate) released: Vec<Release>,
     pub(crate) overrides: Vec<Override>,
     pub(crate) revision: Option<Revision>,
+    pub(crate) terms: Terms<'static>,
+    consent: Option<Digest>,
     applied: Option<Revision>,
     commits: usize,
     pruned: usize,
@@ -103,7 +105,8 @@ impl World {
             leaving: &self.leaving,
             terms: Terms {
                 overrides: &self.overrides,
-                ..Terms::default()
+                consent: self.consent.as_ref(),
+                ..self.terms
             },
             ..Context::default()
         };
@@ -139,6 +142,7 @@ impl World {
         let is_used = |word: &Release| plan.released.contains(&word.digest);
         self.released.retain(|word| !is_used(word));
         self.applied = self.revision.clone();
+        self.consent.clone_from(&plan.consent);
         begun
     }
 

@@ -1,0 +1,83 @@
+//! Consent: all or nothing, approval, and a window that is closed.
+
+use kelson_model::reason::HoldReason;
+use kelson_reconciler_core::manifest::Loaded;
+
+use crate::support::plans::release;
+use crate::world::*;
+
+fn held(world: &World) -> Option<HoldReason> {
+    world.plan().held.map(|it| it.reason)
+}
+
+fn approve(world: &mut World) {
+    assert_eq!(held(world), Some(HoldReason::Approval));
+    assert_eq!(world.finish(), NOTHING);
+    let word = release(&world.plan().held.unwrap());
+    world.released.push(word);
+}
+
+fn beside_a_typo(objects: &[Object<'_>]) -> Loaded {
+    let file = |object: &Object<'_>| (format!("{}.yaml", object.0), manifest(*object));
+    let mut files: Vec<_> = objects.iter().map(file).collect();
+    files.push(("typo.yaml".to_owned(), "kind: [".to_owned()));
+    load_texts(&files)
+}
+
+#[test]
+fn a_fault_keeps_back_all_of_a_revision_only_where_the_source_is_atomic() {
+    let mut world = World::of(&[("web", "", 1)]);
+    world.commit_loaded(beside_a_typo(&[("web", "", 2)]));
+    world.terms.is_atomic = true;
+    assert_eq!(held(&world), Some(HoldReason::Atomic));
+    assert_eq!(world.finish(), NOTHING);
+    world.terms.is_atomic = false;
+    assert_eq!(world.finish(), ["web"]);
+}
+
+#[test]
+fn a_deletion_that_a_typo_put_off_needs_an_approval_of_its_own() {
+    let mut world = World::of(&[("a", "", 1), ("b", "", 1), ("c", "", 1), ("db", "", 1)]);
+    (world.terms.is_gated, world.terms.is_manual) = (true, true);
+    let without_db = [("a", "", 2), ("b", "", 1), ("c", "", 1)];
+    world.commit_loaded(beside_a_typo(&without_db));
+    approve(&mut world);
+    assert_eq!(world.finish(), ["a"]);
+    world.commit(&without_db);
+    approve(&mut world);
+    assert_eq!(world.finish(), ["-db"]);
+}
+
+#[test]
+fn one_approval_lasts_for_all_waves() {
+    let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
+    (world.terms.is_gated, world.terms.is_manual) = (true, true);
+    world.commit(&[("db", "", 2), ("web", "wave: 1", 2)]);
+    approve(&mut world);
+    assert_eq!(world.finish(), ["db", "web"]);
+}
+
+#[test]
+fn a_hook_that_is_all_that_changes_waits_for_its_window_and_for_approval() {
+    let mut world = World::of(&[("migrate", "hook: before", 1), ("web", "", 1)]);
+    (world.terms.is_gated, world.terms.closed) = (true, Some("it is Friday"));
+    world.commit(&[("migrate", "hook: before", 2), ("web", "", 1)]);
+    assert_eq!(held(&world), Some(HoldReason::Window));
+    assert_eq!(world.finish(), NOTHING);
+    (world.terms.is_manual, world.terms.closed) = (true, None);
+    approve(&mut world);
+    assert_eq!(world.finish(), ["migrate"]);
+}
+
+#[test]
+fn a_hook_that_is_due_where_no_manifest_differs_waits_for_its_window() {
+    let shop = |version| [("migrate", "hook: before", 1), ("web", "", version)];
+    let mut world = World::of(&shop(1));
+    world.commit(&shop(2));
+    assert_eq!(world.pass(), ["migrate"]);
+    (world.terms.is_gated, world.terms.closed) = (true, Some("it is Friday"));
+    world.commit(&shop(1));
+    assert_eq!(world.finish(), NOTHING);
+    world.terms.closed = None;
+    assert_eq!(world.finish(), ["migrate"]);
+}
