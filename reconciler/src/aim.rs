@@ -205,16 +205,14 @@ impl Aiming {
             Some(Some(Err(error))) => Some(hold::unfetched(error)),
             Some(Some(Ok(_)) | None) | None => None,
         };
-        if let Some(why) = mirror
-            .reading(&record.name)
-            .and_then(|it| it.tenancy.orphaned())
-        {
+        if let Some(why) = mirror.tenancy(&record.name).and_then(|it| it.orphaned()) {
             return Ok(stand(None, Sync::Unknown, held(HoldReason::Orphaned, why)));
         }
-        let is_missing = |before: &String| {
+        let is_missing = |before: &&String| {
             declared::key_of(before).is_some_and(|key| !mirror.objects().contains_key(&key))
         };
-        let missing = before(record, spec).filter(is_missing).map(|before| {
+        let before = before(record, spec);
+        let missing = before.as_ref().filter(is_missing).map(|before| {
             held(
                 HoldReason::EnvironmentMissing,
                 format!("it comes after {before}, which is not there"),
@@ -230,7 +228,7 @@ impl Aiming {
         if let Some((pinned, _)) = record.pin(now) {
             return self.vouch(chosen(pinned, missing.or(away)), record).await;
         }
-        if let Some(before) = before(record, spec) {
+        if let Some(before) = before {
             let message = format!("no revision has been healthy in {before} for long enough");
             let held = missing.unwrap_or(held(HoldReason::Promotion, message));
             return Ok(stand(None, Sync::Unknown, held));

@@ -136,8 +136,8 @@ fn back<'a>(applied: &'a Revision, objects: Vec<DesiredObject>, mirror: &Mirror)
 }
 
 fn to_put_back(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> Vec<DesiredObject> {
-    let reading = mirror.reading(&record.name);
-    let Some(reading) = reading.filter(|_| record.suspension(None, now).is_none()) else {
+    let tenancy = mirror.tenancy(&record.name);
+    let Some(tenancy) = tenancy.filter(|_| record.suspension(None, now).is_none()) else {
         return Vec::new();
     };
     let is_enforced = |live: &&ObservedObject| {
@@ -146,10 +146,7 @@ fn to_put_back(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> Vec<Des
             && live.lifecycle.drift == DriftPolicy::Enforce
             && is_ours(live, &record.name)
             && record.suspension(Some(&live.key), now).is_none()
-            && reading
-                .tenancy
-                .objection(&live.key, live.accepted_spec())
-                .is_none()
+            && tenancy.objection(&live.key, live.accepted_spec()).is_none()
     };
     let objects = mirror.objects().values().filter(is_enforced);
     objects.map(ObservedObject::as_accepted).collect()

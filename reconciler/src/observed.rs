@@ -315,7 +315,8 @@ impl Mirror {
         self.declaration(&at).git?.path
     }
 
-    fn tenancy(&self, source: &str) -> Option<Tenancy> {
+    /// What a source may ask for; `None`: it is declared no more.
+    pub(crate) fn tenancy(&self, source: &str) -> Option<Tenancy> {
         Tenancy::of(source, |key| {
             let object = self.objects.get(key)?;
             Some((&object.spec, object.source.as_deref()))

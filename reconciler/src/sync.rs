@@ -187,7 +187,7 @@ async fn at(time: Option<Instant>) {
 }
 
 /// The wall clock, for people.
-fn now() -> WallTime {
+pub(crate) fn now() -> WallTime {
     let since = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();

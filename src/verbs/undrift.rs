@@ -9,7 +9,7 @@ use kelson_model::report::{DriftReport, ObjectStatus};
 use kelson_model::request::{RemoveObject, Request, SetField};
 use kelson_model::view::{List, ObjectView};
 use kelson_reconciler::source::{ManifestSource as _, WorkTree};
-use kelson_reconciler_core::manifest::patch_of;
+use kelson_reconciler_core::manifest::{patch_of, pointer_join};
 use serde_json::{Value, json};
 
 use super::manifests::Schedulers;
@@ -85,19 +85,20 @@ async fn differing(client: &Client, key: &ObjectKey) -> Result<Vec<FieldDrift>> 
     let fields: Vec<FieldDrift> = open.flat_map(|item| item.fields).collect();
     if fields.is_empty() {
         let hint = "what is enforced is put back at once; `kelson suspend` leaves it as it is set";
-        let failure = Failure::new(Exit::Refused, format!("no field of {key} differs from git"));
-        return Err(failure.with_hint(hint).into());
+        return Err(nothing_differs(key).with_hint(hint).into());
     }
     Ok(fields)
+}
+
+fn nothing_differs(key: &ObjectKey) -> Failure {
+    Failure::new(Exit::Refused, format!("no field of {key} differs from git"))
 }
 
 /// Sets each part of the specification that differs to what was accepted from git.
 async fn revert(client: &Client, key: &ObjectKey) -> Result<()> {
     let mirror = observe(client).await?;
     let Some(object) = mirror.objects().get(key).filter(|it| it.by_hand.is_some()) else {
-        return Err(
-            Failure::new(Exit::Refused, format!("no field of {key} differs from git")).into(),
-        );
+        return Err(nothing_differs(key).into());
     };
     let (live, accepted) = (object.spec.value(), object.accepted_spec().value());
     let names = [&accepted, &live]
@@ -108,7 +109,7 @@ async fn revert(client: &Client, key: &ObjectKey) -> Result<()> {
         if live.get(name) != accepted.get(name) {
             let set = SetField {
                 object: key.clone(),
-                path: format!("/spec/{}", name.replace('~', "~0").replace('/', "~1")),
+                path: pointer_join("/spec", name),
                 value: accepted.get(name).cloned().unwrap_or_default(),
             };
             client.submit(Request::SetField(set)).await?;

@@ -1,6 +1,6 @@
 //! A notification as JSON, and how it is posted.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use kelson_model::history::Happening;
 use kelson_model::report::API_VERSION;
@@ -46,8 +46,7 @@ pub(super) async fn post(
     body: String,
     patience: Duration,
 ) -> Result<(), Undelivered> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.unwrap_or_default().as_secs().to_string();
+    let now = (crate::sync::now().0 / 1000).to_string();
     let signed = [now.as_bytes(), b".", body.as_bytes()];
     let signature = key.map(|key| format!("sha256={}", key.mac_of(&signed).expose()));
     let mut headers = vec![("x-kelson-timestamp", now.as_str())];

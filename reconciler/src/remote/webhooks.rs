@@ -11,7 +11,7 @@
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
@@ -117,10 +117,7 @@ impl Door {
             Err(error) if error.is::<LengthLimitError>() => return TOO_LARGE,
             Err(_) => return (StatusCode::BAD_REQUEST, "the body cannot be read\n"),
         };
-        let now = SystemTime::UNIX_EPOCH
-            .elapsed()
-            .unwrap_or_default()
-            .as_secs();
+        let now = crate::sync::now().0 / 1000;
         let secret = self.secret_of(source);
         // Without a secret the same work is done, and thrown away.
         let none = Secret::new("");

@@ -70,7 +70,7 @@ pub use namespace::check_namespaces;
 pub use nearest::{Meant, nearest};
 pub use overlay::{Folder, OVERLAY, Overlays, Tree};
 pub use patch::patch_of;
-pub(crate) use pointer::join as pointer_join;
+pub use pointer::join as pointer_join;
 pub use policy::Policies;
 pub use priority::check_priorities;
 pub use reference::reference;

@@ -17,7 +17,7 @@ pub(crate) fn parts(pointer: &str) -> impl Iterator<Item = Cow<'_, str>> {
 }
 
 /// `pointer` with one more part.
-pub(crate) fn join(pointer: &str, part: &str) -> String {
+pub fn join(pointer: &str, part: &str) -> String {
     if part.contains(['~', '/']) {
         format!("{pointer}/{}", part.replace('~', "~0").replace('/', "~1"))
     } else {
