@@ -146,6 +146,9 @@ pub(crate) enum Verb {
     /// Lists, adds or removes the repositories that are followed
     #[command(visible_alias = "sources")]
     Source(verbs::source::Source),
+    /// Encrypts, edits and rotates the secrets of a repository
+    #[command(visible_alias = "secrets")]
+    Secret(verbs::secret::Secret),
     /// Approves a saved plan, for a source that waits for approval
     Apply(verbs::apply::Apply),
     /// Applies nothing, and puts nothing back, of a source or one object

@@ -106,6 +106,7 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Snapshot(snapshot) => runtime::of_verb(verbs::snapshot::run(&snapshot, context)),
         Verb::Login(login) => runtime::of_verb(verbs::login::run(&login, context)),
         Verb::Source(source) => runtime::of_verb(verbs::source::run(&source, context)),
+        Verb::Secret(secret) => runtime::of_verb(verbs::secret::run(&secret, context)),
         Verb::Apply(apply) => runtime::of_verb(verbs::apply::run(&apply, context)),
         Verb::Suspend(what) => runtime::of_verb(verbs::overrides::suspend(&what, context)),
         Verb::Resume(what) => runtime::of_verb(verbs::overrides::resume(&what, context)),

@@ -11,7 +11,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
-use crate::blob::Blobs;
 use crate::config::{AgentConfig, AgentError, ShutdownMode};
 use crate::connection::{Attachment, Told, channel, run_connection};
 use crate::ended::OutputLimits;
@@ -46,8 +45,8 @@ impl Agent {
     /// Where another agent has the data directory, or it cannot be used.
     pub async fn start(config: AgentConfig) -> Result<Self, AgentError> {
         let (dialer, authorities) = (config.kernel.clone(), config.authorities.clone());
-        let blobs = channel(&dialer);
-        let prepared = tokio::task::spawn_blocking(move || Prepared::new(config, blobs)).await;
+        let kernel = channel(&dialer);
+        let prepared = tokio::task::spawn_blocking(move || Prepared::new(config, kernel)).await;
         let prepared = prepared.map_err(|_| AgentError::Ended("its preparation"))??;
         // Adoption needs the runtime, so it is not done above; it reads a few small files per task.
         let recovered = recover(&prepared.launcher).map_err(|source| AgentError::Io {
@@ -133,7 +132,7 @@ struct Prepared {
 
 impl Prepared {
     /// Blocks.
-    fn new(mut config: AgentConfig, blobs: Channel) -> Result<Self, AgentError> {
+    fn new(mut config: AgentConfig, kernel: Channel) -> Result<Self, AgentError> {
         let lock = lock_directory(&config.data_dir)?;
         config.data_dir = absolute(&config.data_dir)?;
         config.shim_exe = absolute(&config.shim_exe)?;
@@ -158,7 +157,6 @@ impl Prepared {
             version: config.version.clone(),
         };
         let layout = Layout::new(config.data_dir);
-        let blobs = Blobs::new(layout.blobs(), blobs);
         let ports = PortGuard {
             address: config.address,
             range: config.ports,
@@ -168,7 +166,7 @@ impl Prepared {
             ended: config.kept_outputs,
         };
         let shim = config.shim_exe;
-        let launcher = Launcher::new(layout, isolation, blobs, shim, outputs, ports, lock);
+        let launcher = Launcher::new(layout, isolation, kernel, shim, outputs, ports, lock);
         Ok(Self {
             launcher: Arc::new(launcher),
             identity,

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
+use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat, symlinkat};
 use rustix::io::Errno;
 
 /// Writes a file at a relative path below `root`, and makes the directories in between.
@@ -15,6 +15,33 @@ use rustix::io::Errno;
 /// # Errors
 /// Where a part of the path is a symbolic link, `..`, or something else that is not a directory.
 pub(crate) fn lay_file(root: &Path, path: &str, content: &mut impl Read) -> std::io::Result<()> {
+    let (at, name) = place(root, path)?;
+    let mut head = Vec::new();
+    content.by_ref().take(4).read_to_end(&mut head)?;
+    let create =
+        OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let mut file = File::from(openat(&at, name, create, mode_of(&head))?);
+    file.write_all(&head)?;
+    std::io::copy(content, &mut file).map(drop)
+}
+
+/// Makes a symbolic link where [`lay_file`] would write a file.
+pub(crate) fn lay_link(root: &Path, path: &str, target: &str) -> std::io::Result<()> {
+    let (at, name) = place(root, path)?;
+    Ok(symlinkat(target, &at, name)?)
+}
+
+/// The mode of a file that begins so.
+pub(crate) fn mode_of(content: &[u8]) -> Mode {
+    if content.starts_with(b"#!") || content.starts_with(b"\x7fELF") {
+        Mode::RWXU
+    } else {
+        Mode::RUSR | Mode::WUSR
+    }
+}
+
+/// The directory of a path, which is made, and its last name.
+fn place<'a>(root: &Path, path: &'a str) -> std::io::Result<(OwnedFd, &'a str)> {
     let directory = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::RDONLY;
     let mut at: OwnedFd = openat(CWD, root, directory, Mode::empty())?;
     let mut parts: Vec<&str> = path.split('/').collect();
@@ -36,19 +63,7 @@ pub(crate) fn lay_file(root: &Path, path: &str, content: &mut impl Read) -> std:
         }
         at = openat(&at, part, directory, Mode::empty())?;
     }
-    let mut head = Vec::new();
-    content.by_ref().take(4).read_to_end(&mut head)?;
-    let is_program = head.starts_with(b"#!") || head.starts_with(b"\x7fELF");
-    let mode = if is_program {
-        Mode::RWXU
-    } else {
-        Mode::RUSR | Mode::WUSR
-    };
-    let create =
-        OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let mut file = File::from(openat(&at, name, create, mode)?);
-    file.write_all(&head)?;
-    std::io::copy(content, &mut file).map(drop)
+    Ok((at, name))
 }
 
 #[cfg(test)]

@@ -8,14 +8,16 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_agent_core::{Ending, Input, LaunchPlan, Moment, TaskOrder, interpolate};
+use kelson_agent_core::{Ending, FileContent, Input, LaunchPlan, Moment, TaskOrder, interpolate};
 use kelson_model::id::TaskId;
+use kelson_model::interpolation::{Piece, pieces};
 use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::io::{AsyncBufReadExt, BufReader, unix::AsyncFd};
 use tokio::sync::{Semaphore, mpsc};
+use tonic::transport::Channel;
 
 use crate::blob::Blobs;
 use crate::ended::{EndedOutputs, OutputLimits};
@@ -29,6 +31,8 @@ use crate::record::{
     EXITED, ExitedRecord, LOGS, LogLimit, ProcessName, RECORD_VERSION, RUNNING, SPEC, ShimLaunch,
     SpecRecord, WORK, read_bounded, read_record, write_first_record,
 };
+use crate::secrets::Secrets;
+use crate::shim::Bundle;
 use crate::volumes::Volumes;
 
 /// The standard error of the shim.
@@ -70,12 +74,21 @@ impl Read for Content {
     }
 }
 
+/// What a task needs from the kernel.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    /// The files that go to the disk, by their paths.
+    files: Vec<(String, Content)>,
+    secrets: Bundle,
+}
+
 /// What starting a task needs.
 #[derive(Debug)]
 pub(crate) struct Launcher {
     pub(crate) layout: Layout,
     pub(crate) isolation: Isolation,
     pub(crate) blobs: Blobs,
+    secrets: Secrets,
     pub(crate) volumes: Volumes,
     pub(crate) shim_exe: PathBuf,
     pub(crate) logs: LogLimit,
@@ -90,7 +103,7 @@ impl Launcher {
     pub(crate) fn new(
         layout: Layout,
         isolation: Isolation,
-        blobs: Blobs,
+        kernel: Channel,
         shim_exe: PathBuf,
         outputs: OutputLimits,
         ports: PortGuard,
@@ -99,9 +112,10 @@ impl Launcher {
         let ended = EndedOutputs::open(layout.ended(), outputs.ended);
         Self {
             volumes: Volumes::new(layout.volumes()),
+            blobs: Blobs::new(layout.blobs(), kernel.clone()),
+            secrets: Secrets::new(kernel),
             layout,
             isolation,
-            blobs,
             shim_exe,
             logs: outputs.each,
             ports,
@@ -111,30 +125,54 @@ impl Launcher {
         }
     }
 
-    /// Has the files of a task at hand; takes no turn of those that start tasks, since it may
-    /// wait for the kernel.
+    /// Has the files and secrets of a task at hand; takes no turn of those that start tasks, since
+    /// it may wait for the kernel.
     ///
     /// # Errors
     /// A sentence for people.
-    pub(crate) async fn fetch(&self, plan: &LaunchPlan) -> Result<Vec<(String, Content)>, String> {
-        let mut contents = Vec::with_capacity(plan.files.len());
+    pub(crate) async fn fetch(
+        &self,
+        order: &TaskOrder,
+        plan: &LaunchPlan,
+    ) -> Result<Fetched, String> {
+        let (mut files, mut secrets) = (Vec::with_capacity(plan.files.len()), Bundle::default());
+        for (variable, name) in &plan.secrets {
+            let value = self.secrets.get(order, name).await?;
+            let no_text = || format!("the secret '{name}' is no text, and can only be a file");
+            let text = value.as_text().ok_or_else(no_text)?.to_owned();
+            secrets.environment.insert(variable.clone(), text);
+        }
+        let mut environment = plan.environment.clone();
+        environment.extend(secrets.environment.clone());
         for file in &plan.files {
+            let path = file.path.clone();
             let say = |what: &dyn std::fmt::Display| format!("the file '{}': {what}", file.path);
             let mut content = match &file.content {
-                Ok(text) => Content::Text(Cursor::new(text.clone().into_bytes())),
-                Err(digest) => {
+                FileContent::Text(text) => Content::Text(Cursor::new(text.clone().into_bytes())),
+                FileContent::Blob(digest) => {
                     let fetched = self.blobs.get(digest).await;
                     Content::Blob(fetched.map_err(|error| say(&error))?)
+                }
+                FileContent::Secret(name) => {
+                    let value = self.secrets.get(order, name).await?;
+                    secrets.files.insert(path, value.expose().to_vec());
+                    continue;
                 }
             };
             if file.is_template {
                 let text = content.text().map_err(|error| say(&error))?;
-                let done = interpolate(&text, &plan.environment).map_err(|error| say(&error))?;
+                let done = interpolate(&text, &environment).map_err(|error| say(&error))?;
+                let is_secret =
+                    |it| matches!(it, Ok(Piece::Name(it)) if plan.secrets.contains_key(it));
+                if pieces(&text).any(is_secret) {
+                    secrets.files.insert(path, done.into_bytes());
+                    continue;
+                }
                 content = Content::Text(Cursor::new(done.into_bytes()));
             }
-            contents.push((file.path.clone(), content));
+            files.push((path, content));
         }
-        Ok(contents)
+        Ok(Fetched { files, secrets })
     }
 
     /// Makes the directory of a task that was ordered then, lays the files and the volumes, makes
@@ -147,7 +185,7 @@ impl Launcher {
         order: TaskOrder,
         ordered_at: Moment,
         plan: Arc<LaunchPlan>,
-        contents: Vec<(String, Content)>,
+        fetched: Fetched,
     ) -> Result<Groups, String> {
         let _turn = self
             .turn
@@ -155,7 +193,7 @@ impl Launcher {
             .await
             .map_err(|error| error.to_string())?;
         let launcher = Arc::clone(self);
-        let write = move || launcher.write(order, ordered_at, &plan, contents);
+        let write = move || launcher.write(order, ordered_at, &plan, fetched);
         tokio::task::spawn_blocking(write)
             .await
             .map_err(|error| error.to_string())?
@@ -166,7 +204,7 @@ impl Launcher {
         order: TaskOrder,
         ordered_at: Moment,
         plan: &LaunchPlan,
-        contents: Vec<(String, Content)>,
+        fetched: Fetched,
     ) -> Result<Groups, String> {
         let task = order.task;
         let directory = self.layout.task(task);
@@ -186,7 +224,7 @@ impl Launcher {
             made.map_err(say("the task's directory"))?;
         }
         let work = directory.join(WORK);
-        for (path, mut content) in contents {
+        for (path, mut content) in fetched.files {
             crate::files::lay_file(&work, &path, &mut content)
                 .map_err(|error| format!("the file '{path}': {error}"))?;
         }
@@ -213,12 +251,16 @@ impl Launcher {
                 logs: self.logs,
                 ports: Some(self.ports.clone()),
                 ordered_at: Some(ordered_at),
+                has_secrets: !fetched.secrets.is_empty(),
             },
             order,
         };
         if let Err(error) = write_first_record(&directory, SPEC, &spec) {
             groups.remove();
             return Err(error.to_string());
+        }
+        if spec.launch.has_secrets {
+            self.secrets.keep(task, fetched.secrets);
         }
         Ok(groups)
     }
@@ -234,7 +276,7 @@ impl Launcher {
         // Held until the shim has said something: as many as there are turns start at a time, and
         // the others wait.
         let turn = self.turn.acquire().await;
-        let mut child = match self.spawn_shim(&directory) {
+        let mut child = match self.spawn_shim(&directory, self.secrets.take(task)) {
             Ok(child) => child,
             Err(error) => {
                 let reason = format!("its shim could not be started: {error}");
@@ -289,7 +331,12 @@ impl Launcher {
         Carriers::of(&self.layout, &self.isolation, task)
     }
 
-    fn spawn_shim(&self, directory: &Path) -> std::io::Result<tokio::process::Child> {
+    fn spawn_shim(
+        &self,
+        directory: &Path,
+        secrets: Option<Bundle>,
+    ) -> std::io::Result<tokio::process::Child> {
+        let input = secrets.map(Bundle::into_input).transpose()?;
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
@@ -299,7 +346,7 @@ impl Launcher {
             .arg("shim")
             .arg(directory)
             .env_clear()
-            .stdin(Stdio::null())
+            .stdin(input.map_or_else(Stdio::null, Stdio::from))
             .stdout(Stdio::piped())
             .stderr(Stdio::from(log))
             .kill_on_drop(false)
@@ -309,6 +356,7 @@ impl Launcher {
     /// Deletes what is left of a task, its cgroups included. Blocks.
     pub(crate) fn remove(&self, task: TaskId) {
         let directory = self.layout.task(task);
+        drop(self.secrets.take(task));
         let carriers = self.carriers(task);
         carriers.end_groups();
         carriers.remove_groups();

@@ -44,6 +44,7 @@ mod proc;
 mod record;
 mod recovery;
 mod reset;
+mod secrets;
 mod shim;
 mod strangers;
 mod supervisor;

@@ -38,6 +38,8 @@ pub(crate) const NOTES: &str = "notes.json";
 pub(crate) const LOCK: &str = "shim.lock";
 /// The shim takes commands here.
 pub(crate) const CONTROL: &str = "control";
+/// A link to the secrets in the shim's memory, where the task has any.
+pub(crate) const SECRETS: &str = "secrets";
 /// The task's own directory.
 pub(crate) const WORK: &str = "work";
 /// What the task has written.
@@ -95,6 +97,9 @@ pub(crate) struct ShimLaunch {
     /// When the kernel's order came, for the fence; absent: an agent that did not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ordered_at: Option<Moment>,
+    /// Whether the shim is given secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_secrets: bool,
 }
 
 /// How much of a task's output is kept, per stream.

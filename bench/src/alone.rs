@@ -60,6 +60,7 @@ pub async fn start_alone(folder: &Path) -> Result<Kernel> {
         built_in: Vec::new(),
         ceiling: Ceiling::default(),
         repository: None,
+        seal: None,
         place: Place::default(),
     };
     let host = WasmHost::new(HostConfig::new(folder.join("components")))?;

@@ -13,7 +13,7 @@ use kelson_kernel_core::record::{Authorities, MemberRecord};
 use kelson_trust::{CaBundle, TrustError};
 use tokio::time::sleep;
 
-use crate::api::hand_key;
+use crate::api::hand_secretly;
 use crate::kernel::Kernel;
 use crate::trust::Trust;
 
@@ -87,9 +87,10 @@ async fn hand_out(
         return;
     };
     let own = kernel.member().id();
+    let path = format!("/v1/authorities/key?since={}", said.since);
     for member in awaited.iter().filter(|member| member.id.0 != own) {
         let address = &member.description.address;
-        if hand_key(kernel, member.id.0, address, said.since, &key).await {
+        if hand_secretly(kernel, member.id.0, address, &path, &key.to_pem()).await {
             tracing::info!(member = %member.id, "it has the key of the new CA");
         }
     }

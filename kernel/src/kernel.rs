@@ -18,6 +18,7 @@ use kelson_model::framework::{Ceiling, Limits};
 use kelson_model::id::{Digest, Index, MemberId};
 use kelson_model::request::Refusal;
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_trust::{KeyringFile, TrustError};
 use tokio::sync::watch;
 
 use crate::attendance::Roll;
@@ -39,6 +40,7 @@ use crate::raft::{
 use crate::refusals::Refusals;
 use crate::relay::{Links, Relays};
 use crate::removal::Handed;
+use crate::secrets::{Held, Keys};
 use crate::sessions::Sessions;
 
 // A turn that is within its limit always fits an entry.
@@ -83,6 +85,8 @@ pub struct KernelConfig {
     pub ceiling: Ceiling,
     /// The repository that the reconciler beside it follows, for clients that ask.
     pub repository: Option<PathBuf>,
+    /// The file with the seal under which it keeps the keys for secrets; absent: none.
+    pub seal: Option<PathBuf>,
     /// Which member it is, and how it reaches the others.
     pub place: Place,
 }
@@ -128,6 +132,9 @@ pub enum KernelError {
     /// The blob store does not open.
     #[error(transparent)]
     Blobs(#[from] BlobError),
+    /// The keys for secrets cannot be read.
+    #[error(transparent)]
+    Keys(#[from] TrustError),
     /// It has stopped because its state is not that of its cluster.
     #[error(transparent)]
     Differs(#[from] Difference),
@@ -164,6 +171,8 @@ pub(crate) struct Inner {
     components: watch::Sender<Arc<BTreeSet<Digest>>>,
     blobs: Blobs,
     fetching: Fetching,
+    keys: Keys,
+    held: Held,
     checkpoints: Checkpoints,
     /// Says why its program is too old for its cluster, once it is.
     outgrown: Arc<OnceLock<Refusal>>,
@@ -200,6 +209,7 @@ impl Kernel {
     ) -> Result<Self, KernelError> {
         let metrics = Metrics::default();
         ensure_same(&config.data_dir)?;
+        let keys = Keys::open(KeyringFile::of(&config.data_dir, config.seal.as_deref())?)?;
         let checkpoints = Checkpoints::default();
         let (machine, view) = KernelMachine::new(metrics.clone(), checkpoints.clone());
         let (rules, outgrown) = (machine.watch_rules(), machine.outgrown());
@@ -235,6 +245,8 @@ impl Kernel {
             components: watch::Sender::default(),
             blobs,
             fetching: Fetching::new(Arc::clone(&config.place.dialer)),
+            keys,
+            held: Held::of(&config.data_dir),
             checkpoints,
             outgrown,
             #[cfg(test)]
@@ -464,6 +476,16 @@ impl Kernel {
     /// What fetches blobs from other members.
     pub(crate) fn fetching(&self) -> &Fetching {
         &self.inner.fetching
+    }
+
+    /// Its keys for secrets.
+    pub(crate) fn keys(&self) -> &Keys {
+        &self.inner.keys
+    }
+
+    /// The values of secrets that it holds.
+    pub(crate) fn held(&self) -> &Held {
+        &self.inner.held
     }
 
     /// The hashes of its state, for the other members.

@@ -36,6 +36,7 @@ pub mod raft;
 mod refusals;
 mod relay;
 mod removal;
+mod secrets;
 mod sessions;
 #[cfg(test)]
 mod simulation;
@@ -56,4 +57,5 @@ pub use kernel::{BuiltIn, Kernel, KernelConfig, KernelError, Place};
 pub use members::{AdmitError, MembersError, SUPPORTS, run_record};
 pub use metrics::Metrics;
 pub use proposing::SubmitError;
+pub use secrets::{Unopened, run_keys};
 pub use trust::{Believed, SecureDialer, Trust};

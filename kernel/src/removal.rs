@@ -118,8 +118,10 @@ impl Kernel {
         look()
     }
 
-    /// Has a quorum of the voters that stay hold each blob that is recorded.
+    /// Has a quorum of the voters that stay hold each blob that is recorded, and the keys that open
+    /// those of secrets.
     async fn hand_blobs_over(&self, going: MemberId, handed: &mut Handed) -> Result<(), String> {
+        self.ensure_keys_held(Some(going)).await?;
         let (state, members) = (self.state(), self.member().members());
         let stays = |one: &&MemberView| {
             one.role == Role::Voter && one.id != going.0 && !is_dismissed(&state, one.id)

@@ -28,6 +28,7 @@ async fn start(data_dir: &Path, host: Arc<Talker>) -> Kernel {
         built_in: Vec::new(),
         ceiling: Ceiling::default(),
         repository: None,
+        seal: None,
         place: Place::default(),
     };
     let kernel = Kernel::start(config, host).await.unwrap();

@@ -99,8 +99,8 @@ codes! {
         UnreadableFile = "K0125", "A file cannot be read as a manifest";
         /// More faults than are listed.
         TooManyFaults = "K0126", "More faults than are listed";
-        /// A field that is reserved and not built yet.
-        Reserved = "K0127", "A field is reserved";
+        /// A `secretRef` that names nothing which the cluster can open there.
+        BadSecret = "K0127", "A secret cannot be used";
         /// More drift than is listed.
         TooMuchDrift = "K0128", "More drift than is listed";
         /// What is allowed, and is hardly ever meant: a warning.
@@ -199,6 +199,8 @@ codes! {
         OverrideRefused = "K0371", "An override is refused";
         /// An object that a source has, and a hand is to set or remove.
         OwnedBySource = "K0372", "A source has this object";
+        /// A secret that is not opened, or a key that is not made or dropped.
+        SecretRefused = "K0375", "A secret or its key is refused";
     }
 }
 

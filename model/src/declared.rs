@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::id::Digest;
 use crate::namespace::NAMESPACE;
 use crate::object::{Namespace, ObjectKey};
 use crate::quantity::Millis;
@@ -133,8 +134,24 @@ pub struct Git {
     pub interval: Option<Millis>,
     /// The name of credentials that the members hold.
     pub credentials: Option<String>,
+    /// In their place, a secret.
+    pub auth: Option<Auth>,
     /// The name of the secret, held by the members, with which its webhooks are signed.
     pub webhook: Option<String>,
+}
+
+/// How a repository is logged in to by a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Auth {
+    /// The secret, of the Source's namespace: a token or password for https, a private key for ssh.
+    pub secret_ref: String,
+    /// The blob that holds its file.
+    pub digest: Option<Digest>,
+    /// For https.
+    pub username: Option<String>,
+    /// For ssh: the keys of the server, as lines of `known_hosts`.
+    pub known_hosts: Option<String>,
 }
 
 /// Whose signatures count, and on which commits.

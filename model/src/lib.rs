@@ -39,6 +39,7 @@ pub mod reason;
 pub mod report;
 pub mod request;
 pub mod resources;
+pub mod secret;
 pub mod session;
 pub mod source;
 pub mod spec;

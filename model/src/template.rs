@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::de::value::MapAccessDeserializer;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Digest;
@@ -12,6 +13,7 @@ use crate::placement::Rules;
 use crate::priority::Priority;
 use crate::quantity::{Bytes, MilliCpus, Millis, ParseQuantityError};
 use crate::resources::{Others, Resources};
+use crate::secret::SecretRef;
 
 /// Everything that an agent needs to run one task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +72,7 @@ pub struct Run {
     pub args: Vec<String>,
     /// Added to the task's environment, last.
     #[serde(default)]
-    pub env: BTreeMap<String, String>,
+    pub env: BTreeMap<String, Variable>,
     /// Inside the task's directory.
     #[serde(default = "default_workdir")]
     pub workdir: String,
@@ -79,12 +81,57 @@ pub struct Run {
     pub files: Vec<File>,
 }
 
+impl Run {
+    /// The secrets that it names, each with the blob of its file where that is pinned.
+    pub fn secrets(&self) -> impl Iterator<Item = (&str, Option<&Digest>)> {
+        let variables = self.env.values().filter_map(|variable| match variable {
+            Variable::Text(_) => None,
+            Variable::Secret(secret) => Some((&*secret.secret_ref, secret.digest.as_ref())),
+        });
+        let files = self.files.iter();
+        variables
+            .chain(files.filter_map(|it| Some((it.secret_ref.as_deref()?, it.digest.as_ref()))))
+    }
+}
+
+/// What a variable of a task is set to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub enum Variable {
+    /// This, as it stands.
+    Text(String),
+    /// The value of a secret.
+    Secret(SecretRef),
+}
+
+impl<'de> Deserialize<'de> for Variable {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Either;
+        impl<'de> serde::de::Visitor<'de> for Either {
+            type Value = Variable;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("a string, or a secretRef")
+            }
+
+            fn visit_str<E>(self, text: &str) -> Result<Variable, E> {
+                Ok(Variable::Text(text.to_owned()))
+            }
+
+            fn visit_map<A: serde::de::MapAccess<'de>>(self, map: A) -> Result<Variable, A::Error> {
+                SecretRef::deserialize(MapAccessDeserializer::new(map)).map(Variable::Secret)
+            }
+        }
+        from.deserialize_any(Either)
+    }
+}
+
 fn default_workdir() -> String {
     ".".to_owned()
 }
 
-/// One file of a task: `content` in place, or a blob of the commit named by `source` and pinned by
-/// `digest`.
+/// One file of a task: `content` in place, a blob of the commit named by `source` and pinned by
+/// `digest`, or the value of a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct File {
@@ -96,7 +143,11 @@ pub struct File {
     /// The content, where the manifest gives it in place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
-    /// The blob that holds the content of `source`; filled in by the reconciler.
+    /// The secret whose value it holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_ref: Option<String>,
+    /// The blob that holds the content of `source`, or the file of the secret; filled in by the
+    /// reconciler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
     /// Whether `${NAME}` is replaced from the task's environment.

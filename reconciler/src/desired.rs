@@ -16,6 +16,7 @@ use kelson_reconciler_core::manifest::{
 };
 
 use crate::bases::Bases;
+use crate::secrets::Secrets;
 use crate::side_by_side::side_by_side;
 use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault};
 use crate::validator::{Problem, Validator};
@@ -79,6 +80,7 @@ pub struct Loader {
     tenancy: Tenancy,
     overlays: Overlays,
     policies: Policies,
+    secrets: Secrets,
     names: BTreeMap<BlobId, Arc<str>>,
     digests: BTreeMap<BlobId, Digest>,
     /// What was judged the last time, in the order of its keys.
@@ -97,6 +99,7 @@ impl Loader {
             tenancy: Tenancy::default(),
             overlays: Overlays::default(),
             policies: Policies::default(),
+            secrets: Secrets::default(),
             names: BTreeMap::new(),
             digests: BTreeMap::new(),
             judged: Vec::new(),
@@ -263,6 +266,11 @@ impl Loader {
         }
         let mut faults = Vec::new();
         for object in &loaded.objects {
+            let find = |path: &str| pinned.get(path).cloned();
+            for (fault, may_pass) in self.secrets.check(object, find, source, &*self.validator) {
+                self.is_unsure |= may_pass;
+                faults.push(fault);
+            }
             for need in &object.needs {
                 let is_found = need.paths.iter().any(|path| pinned.contains_key(path));
                 let error = need

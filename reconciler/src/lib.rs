@@ -40,6 +40,7 @@ mod reconciler;
 pub mod remote;
 mod revisions;
 mod rows;
+mod secrets;
 mod side_by_side;
 /// Where manifests come from: git branches and folders, and when to look again.
 pub mod source;
@@ -66,4 +67,4 @@ pub use planning::{Circumstances, Lineage, plan_revision};
 pub use rows::RowError;
 pub use sources::{Declaration, Declarations, Means, run_sources};
 pub use sync::run_reconciler;
-pub use validator::{Problem, SchemaOnly, Validator};
+pub use validator::{Problem, SchemaOnly, Unusable, Validator};

@@ -2,6 +2,7 @@
 
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
+use kelson_model::secret::SecretName;
 use kelson_model::spec::Spec;
 
 /// Something that a framework does not accept.
@@ -11,6 +12,15 @@ pub struct Problem {
     pub pointer: String,
     /// What is wrong and what to do.
     pub message: String,
+}
+
+/// Why a secret cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unusable {
+    /// In words.
+    pub why: String,
+    /// Whether the same file may be good later.
+    pub may_pass: bool,
 }
 
 /// Asks the framework that handles an object about its specification. The wiring puts the sandbox
@@ -26,6 +36,18 @@ pub trait Validator: Send + Sync + 'static {
     /// the same one; `None`: for as long as all kinds are the same.
     fn component(&self, _kind: &str) -> Option<Digest> {
         None
+    }
+
+    /// Checks the file of a secret; where there are no keys, its form alone.
+    ///
+    /// # Errors
+    /// No task could be given its value.
+    fn check_secret(&self, _secret: &SecretName, file: &[u8]) -> Result<(), Unusable> {
+        let unusable = |error: kelson_trust::SecretError| Unusable {
+            why: error.to_string(),
+            may_pass: false,
+        };
+        kelson_trust::kept_in(file).map(drop).map_err(unusable)
     }
 }
 

@@ -14,7 +14,7 @@ use kelson_kernel::leader::{Duty, DutyEnd, run_leader};
 use kelson_kernel::raft::RaftError;
 use kelson_kernel::{
     BuiltIn, Kernel as Member, KernelConfig, KernelError, Place, api, run_attendance,
-    run_authorities, run_blobs, run_comparison, run_components, run_record,
+    run_authorities, run_blobs, run_comparison, run_components, run_keys, run_record,
 };
 use kelson_kernel_core::LEASE;
 use kelson_kernel_core::port::SchedulerHost;
@@ -25,10 +25,11 @@ use kelson_model::object::ObjectKey;
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::report::LoopReport;
+use kelson_model::secret::SecretName;
 use kelson_model::spec::Spec;
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_reconciler::client::GrpcKernel;
-use kelson_reconciler::{Config, Hooks, Problem, Validator, run_reconciler};
+use kelson_reconciler::{Config, Hooks, Problem, Unusable, Validator, run_reconciler};
 use kelson_trust::Dialer;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -133,6 +134,10 @@ struct Run {
     /// Where it takes webhooks of forges, in plain HTTP [default: nowhere]
     #[arg(long, value_name = "HOST:PORT")]
     webhooks: Option<String>,
+    /// A file outside the data folder with 32 or more random characters, under which the keys for
+    /// secrets are kept [default: they are kept unencrypted]
+    #[arg(long, env = "KELSON_SEAL", hide_env_values = true, value_name = "FILE")]
+    seal: Option<PathBuf>,
     /// End at the end of stdin
     #[arg(long, hide = true)]
     supervised: bool,
@@ -188,7 +193,14 @@ async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>
     if let Some(certified) = &doors.certified {
         settle_at(&arguments.data_dir, &doors.whereabouts, certified).await?;
     }
-    let member = start_member(&arguments.data_dir, ceiling, repository, place).await?;
+    let member = start_member(
+        &arguments.data_dir,
+        ceiling,
+        repository,
+        arguments.seal.clone(),
+        place,
+    )
+    .await?;
     let is_local = |source: &String| declared::key_of(source).is_none();
     if arguments.repo.is_none() && member.state().sources.keys().any(is_local) {
         tracing::warn!(
@@ -229,7 +241,7 @@ async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>
             Failure::usage(format!("cannot take webhooks at {address}: {error}"))
         })?;
         tracing::info!(address = %listener.local_addr()?, "webhooks are taken");
-        let (own, home) = (member.clone(), sources::home(&arguments.data_dir));
+        let (own, home) = (member.clone(), sources::home(&member));
         parts.spawn(async move {
             sources::take_webhooks(own, listener, home, doors.own).await;
             Ok("the taking of webhooks")
@@ -287,6 +299,7 @@ pub(super) async fn start_member(
     data_dir: &Path,
     ceiling: Ceiling,
     repository: Option<PathBuf>,
+    seal: Option<PathBuf>,
     place: Place,
 ) -> Result<Member> {
     let host = WasmHost::new(HostConfig {
@@ -302,6 +315,7 @@ pub(super) async fn start_member(
             .collect(),
         ceiling,
         repository,
+        seal,
         place,
     };
     let host: Arc<dyn SchedulerHost> = Arc::new(host);
@@ -329,6 +343,7 @@ fn failed(error: KernelError) -> anyhow::Error {
         }
         error @ (KernelError::Raft(_)
         | KernelError::Blobs(_)
+        | KernelError::Keys(_)
         | KernelError::Differs(_)
         | KernelError::First(_)) => error.into(),
     }
@@ -355,6 +370,11 @@ fn spawn_member(member: &Member, parts: &mut JoinSet<Result<&'static str>>) {
     parts.spawn(async move {
         run_attendance(own).await;
         Ok("the look after sessions")
+    });
+    let own = member.clone();
+    parts.spawn(async move {
+        run_keys(own).await;
+        Ok("the giving of keys")
     });
     // It ends when it has said what this member is.
     tokio::spawn(run_record(member.clone()));
@@ -404,11 +424,11 @@ fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<Duty> {
             follow(tenure.kernel().clone(), config.clone(), own.clone())
         })
     });
-    let (home, own) = (sources::home(&arguments.data_dir), own.clone());
+    let own = own.clone();
     let of_declared = Duty::new("sources", move |tenure| {
         sources::follow(
             tenure.kernel().clone(),
-            home.clone(),
+            sources::home(tenure.kernel()),
             local.clone(),
             own.clone(),
         )
@@ -523,6 +543,14 @@ async fn comes_in_time(
 }
 
 impl Validator for Frameworks {
+    fn check_secret(&self, secret: &SecretName, file: &[u8]) -> Result<(), Unusable> {
+        let checked = self.member.check_secret(secret, file);
+        checked.map_err(|error| Unusable {
+            why: error.to_string(),
+            may_pass: error.may_pass(),
+        })
+    }
+
     fn validate(&self, key: &ObjectKey, spec: &Spec) -> Vec<Problem> {
         loop {
             let state = self.member.state();

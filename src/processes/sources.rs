@@ -2,21 +2,23 @@
 //! member may take their webhooks.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kelson_kernel::Kernel as Member;
 use kelson_kernel::leader::DutyEnd;
 use kelson_kernel_core::State;
 use kelson_model::declared::{self, ENVIRONMENT, SOURCE, SourceSpec};
+use kelson_model::id::Digest;
 use kelson_model::principal::Principal;
 use kelson_model::request::{AskFetch, Request};
+use kelson_model::secret::SecretName;
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::notify::Notifier;
-use kelson_reconciler::remote::{Home, Hooked, serve_webhooks};
+use kelson_reconciler::remote::{Home, Hooked, Opener, serve_webhooks};
 use kelson_reconciler::{Config, Declaration, Declarations, Hooks, Means, run_sources};
-use kelson_trust::Dialer;
+use kelson_trust::{Dialer, Plaintext};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 
@@ -25,11 +27,31 @@ use super::kernel::{built_in_loaded, hooks};
 /// The least time between two looks at the state, and between two entries for webhooks of a source.
 const REST: Duration = Duration::from_millis(20);
 
-/// Where a member with this data directory has mirrors and credentials.
-pub(super) fn home(data_dir: &Path) -> Home {
+/// Where a member has mirrors and credentials.
+pub(super) fn home(member: &Member) -> Home {
+    let data_dir = &member.config().data_dir;
     Home {
         mirrors: data_dir.join("sources"),
         credentials: data_dir.join("credentials"),
+        secrets: Some(Arc::new(Secrets(member.clone()))),
+    }
+}
+
+/// The secrets that a member opens.
+struct Secrets(Member);
+
+impl std::fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secrets")
+    }
+}
+
+impl Opener for Secrets {
+    fn open(&self, secret: SecretName, file: Digest) -> BoxFuture<'_, Result<Plaintext, String>> {
+        Box::pin(async move {
+            let opened = self.0.open_secret(&secret, &file).await;
+            opened.map_err(|error| error.to_string())
+        })
     }
 }
 

@@ -34,6 +34,7 @@ mod replay;
 pub(crate) mod rollout;
 pub(crate) mod run;
 pub(crate) mod schema;
+pub(crate) mod secret;
 pub(crate) mod set;
 pub(crate) mod snapshot;
 pub(crate) mod source;

@@ -352,6 +352,11 @@ fn every_command_of_the_way_to_two_environments_works() {
 }
 
 #[test]
+fn every_command_of_the_page_about_secrets_works() {
+    follow("docs/gitops/secrets.md");
+}
+
+#[test]
 fn every_command_of_the_page_about_jobs_works() {
     follow("docs/guides/jobs.md");
 }

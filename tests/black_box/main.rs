@@ -30,6 +30,7 @@ mod priorities;
 mod releases;
 mod renewal;
 mod restarts;
+mod secrets;
 mod servers;
 mod simulate;
 mod sources;

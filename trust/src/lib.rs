@@ -5,9 +5,10 @@
 //! (`identity.rs`, `authority.rs`), what a token is (`token.rs`), what lies in files (`keyed.rs`,
 //! `credentials.rs`), which connections come about (`tls.rs`, `entrance.rs`, `listener.rs`,
 //! `dialer.rs`). What the tokens of an identity provider say is read in `provider/`, and the
-//! signatures of webhooks are made in `shared.rs`. It never decides what somebody may do, keeps no
-//! list of tokens and makes no cryptography of its own: keys, signatures and handshakes are those
-//! of rcgen, rustls and ring. Read `identity.rs` first, then `authority.rs`, then `tls.rs`.
+//! signatures of webhooks are made in `shared.rs`; `secrets/` has those of repositories and their
+//! keys. It never decides what somebody may do, keeps no list of tokens and makes no cryptography
+//! of its own: keys, signatures and handshakes are those of rcgen, rustls, ring and age. Read
+//! `identity.rs` first, then `authority.rs`, then `tls.rs`.
 
 mod addresses;
 mod authority;
@@ -26,6 +27,7 @@ mod keyed;
 mod listener;
 mod provider;
 mod secret;
+mod secrets;
 mod shared;
 mod signer;
 mod strangers;
@@ -48,6 +50,10 @@ pub use provider::{
     Answer, BadToken, Call, CallError, Expected, FetchError, Fetcher, Provided, ProviderKeys,
 };
 pub use secret::Secret;
+pub use secrets::{
+    AgeKey, Keyring, KeyringFile, Plaintext, SecretError, encrypt, in_memory, kept_in, on_members,
+    path_of_open,
+};
 pub use signer::{Signer, check_certified};
 pub use strangers::{Place, Strangers};
 pub use tls::{ClientTls, Protocol, ServerTls, explain};

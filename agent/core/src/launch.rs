@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use kelson_model::agent::Devices;
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::quantity::{Bytes, MilliCpus};
-use kelson_model::template::{Check, CommandCheck, TaskTemplate};
+use kelson_model::secret::MOST_OF_TASK;
+use kelson_model::template::{Check, CommandCheck, TaskTemplate, Variable};
 use kelson_model::volume::VolumeLabel;
 use serde::{Deserialize, Serialize};
 
@@ -105,8 +106,10 @@ pub struct LaunchPlan {
     pub program: String,
     /// Its arguments.
     pub arguments: Vec<String>,
-    /// Its environment, all of it.
+    /// Its environment, all of it but the secrets.
     pub environment: Environment,
+    /// The variables that are secrets, with the names of these.
+    pub secrets: BTreeMap<String, String>,
     /// Its directory, relative to the task's work directory, `.` or names with `/` between them.
     pub directory: String,
     /// What is laid into the work directory first.
@@ -130,10 +133,21 @@ pub struct LaunchPlan {
 pub struct PlannedFile {
     /// Relative to the work directory, never outside it.
     pub path: String,
-    /// The content, where the order holds it; else it is the blob of that digest.
-    pub content: Result<String, Digest>,
+    /// What it holds.
+    pub content: FileContent,
     /// Whether `${NAME}` is replaced.
     pub is_template: bool,
+}
+
+/// What a file holds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FileContent {
+    /// This.
+    Text(String),
+    /// The blob of this digest.
+    Blob(Digest),
+    /// The value of the secret of this name.
+    Secret(String),
 }
 
 /// One volume to lay down.
@@ -212,9 +226,21 @@ impl TaskOrder {
             ports: &self.ports,
             devices: &self.devices,
         };
-        let mut environment = surroundings.environment(&run.env);
-        environment.extend(self.environment.clone());
-        if environment.iter().any(|(name, value)| {
+        if run.secrets().count() > MOST_OF_TASK {
+            let message = format!("run names more than {MOST_OF_TASK} secrets");
+            return Err(LaunchError::Arguments(message));
+        }
+        let (mut own, mut secrets) = (self.environment.clone(), BTreeMap::new());
+        for (name, variable) in &run.env {
+            match variable {
+                _ if own.contains_key(name) => None,
+                Variable::Text(text) => own.insert(name.clone(), text.clone()),
+                Variable::Secret(it) => secrets.insert(name.clone(), it.secret_ref.clone()),
+            };
+        }
+        let mut environment = surroundings.environment(&own);
+        environment.retain(|name, _| !secrets.contains_key(name));
+        if environment.iter().chain(&secrets).any(|(name, value)| {
             name.is_empty() || name.contains(['=', '\0']) || value.contains('\0')
         }) {
             return Err(LaunchError::Arguments(
@@ -234,6 +260,7 @@ impl TaskOrder {
             health: self.probe("health", self.template.health.as_ref(), &environment)?,
             readiness: self.probe("readiness", self.template.readiness.as_ref(), &environment)?,
             environment,
+            secrets,
         })
     }
 
@@ -245,10 +272,11 @@ impl TaskOrder {
     fn plan_files(&self) -> Result<Vec<PlannedFile>, LaunchError> {
         let mut out = Vec::new();
         for file in &self.template.run.files {
-            let content = match (&file.content, &file.digest) {
-                (Some(content), _) => Ok(content.clone()),
-                (None, Some(digest)) => Err(digest.clone()),
-                (None, None) => {
+            let content = match (&file.secret_ref, &file.content, &file.digest) {
+                (Some(name), _, _) => FileContent::Secret(name.clone()),
+                (None, Some(content), _) => FileContent::Text(content.clone()),
+                (None, None, Some(digest)) => FileContent::Blob(digest.clone()),
+                (None, None, None) => {
                     return Err(LaunchError::Arguments(format!(
                         "the file '{}' has neither content nor a digest",
                         file.path

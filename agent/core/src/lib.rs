@@ -22,7 +22,8 @@ pub use assignment::{Assignments, Batch, Decision, Order};
 pub use effect::{Effect, Ending, Input, StopNote, TaskNote, Which};
 pub use environment::{Environment, InterpolateError, Surroundings, interpolate, port_variable};
 pub use launch::{
-    LaunchError, LaunchPlan, PlannedFile, PlannedVolume, Probe, ProbeKind, TaskOrder, VolumeOrder,
+    FileContent, LaunchError, LaunchPlan, PlannedFile, PlannedVolume, Probe, ProbeKind, TaskOrder,
+    VolumeOrder,
 };
 pub use mailbox::{Mailbox, MessageError, Unsaid};
 pub use moment::Moment;

@@ -58,6 +58,7 @@ impl Prober {
                     arguments: arguments.clone(),
                     environment: plan.environment.clone(),
                     directory: self.layout.work(task).join(&plan.directory),
+                    secrets_of: (!plan.secrets.is_empty()).then(|| self.layout.task(task)),
                 };
                 within(timeout, command::run(&self.runner, &order)).await
             }
@@ -79,6 +80,7 @@ mod tests {
 
     fn plan(port: u16) -> (LaunchPlan, Probe) {
         let plan = LaunchPlan {
+            secrets: std::collections::BTreeMap::new(),
             program: String::new(),
             arguments: Vec::new(),
             environment: Environment::new(),

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clean::{keep_descriptors, stop_ignoring};
 use super::gate::{find_program, yield_to_the_agent};
+use super::secrets::Bundle;
 use super::sweep::sweep_orphans;
 use crate::isolation::Groups;
 
@@ -29,6 +30,9 @@ pub(crate) struct CheckOrder {
     pub(crate) arguments: Vec<String>,
     pub(crate) environment: Environment,
     pub(crate) directory: PathBuf,
+    /// The directory of the task, where some of its variables are secrets.
+    #[serde(default)]
+    pub(crate) secrets_of: Option<PathBuf>,
 }
 
 /// What came of it, one line of JSON on the standard output.
@@ -79,8 +83,11 @@ fn carry_out() -> Result<Option<ExitStatus>, String> {
     let mut input = BufReader::new(std::io::stdin().take(MAX_ORDER));
     let read = input.read_until(b'\n', &mut line);
     read.map_err(|error| format!("the order of a check: {error}"))?;
-    let order: CheckOrder =
+    let mut order: CheckOrder =
         serde_json::from_slice(&line).map_err(|error| format!("the order of a check: {error}"))?;
+    if let Some(task) = &order.secrets_of {
+        order.environment.extend(Bundle::of(task)?.environment);
+    }
     order.groups.enter()?;
     yield_to_the_agent();
     let cannot_enter = |error| format!("the workdir '{}': {error}", order.directory.display());

@@ -14,6 +14,7 @@ use rustix::process::{
 };
 
 use super::clean::stop_ignoring;
+use super::secrets::Bundle;
 use crate::record::{SPEC, ShimLaunch, SpecRecord, WORK, read_record};
 
 /// The gate was never opened.
@@ -56,11 +57,15 @@ pub fn run_gate() -> ExitCode {
 
 /// Reads what is to be run, and enters the task's cgroups; its volumes are bound from then on.
 fn prepare() -> Result<ShimLaunch, String> {
-    let spec = match read_record::<SpecRecord>(Path::new("."), SPEC) {
+    let mut spec = match read_record::<SpecRecord>(Path::new("."), SPEC) {
         Ok(Some(spec)) => spec.launch,
         Ok(None) => return Err(format!("{SPEC} is gone")),
         Err(error) => return Err(error.to_string()),
     };
+    if spec.has_secrets {
+        let secrets = Bundle::of(Path::new("."))?;
+        spec.environment.extend(secrets.environment);
+    }
     spec.groups.enter()?;
     Ok(spec)
 }

@@ -34,6 +34,7 @@ mod gate;
 mod oom;
 mod output;
 mod run;
+mod secrets;
 mod sweep;
 
 pub use check::run_check;
@@ -43,3 +44,4 @@ pub(crate) use control::{Command, send_command};
 pub use gate::run_gate;
 pub(crate) use output::rotated;
 pub use run::run_shim;
+pub(crate) use secrets::Bundle;

@@ -21,6 +21,7 @@ use super::control::{Command, listen};
 use super::fence::Fence;
 use super::oom::OomWatch;
 use super::output::{RotatedFile, Stream};
+use super::secrets;
 use super::sweep::{kill_all, reap_strangers, sweep_orphans};
 use crate::proc;
 use crate::record::{
@@ -107,6 +108,10 @@ fn hold(directory: &Path) -> Result<(), ShimError> {
             };
             return finish_unstarted(taken.reason, unstarted, &spec);
         }
+    };
+    let _secrets = match spec.launch.has_secrets.then(secrets::hold).transpose() {
+        Ok(held) => held,
+        Err(reason) => return finish_unstarted(reason, ExitedRecord::default(), &spec),
     };
     let control = listen().map_err(io("the control pipe"))?;
     let (mut child, mut socket) = start_gate()?;

@@ -81,13 +81,13 @@ impl Supervisor {
         );
         let prepare = async move {
             let fetched = tokio::select! {
-                fetched = launcher.fetch(&plan) => fetched,
+                fetched = launcher.fetch(&order, &plan) => fetched,
                 () = halt.notified() => {
                     Err("it is not wanted any more".to_owned())
                 }
             };
             let prepared = match fetched {
-                Ok(contents) => launcher.prepare(order, ordered_at, plan, contents).await,
+                Ok(fetched) => launcher.prepare(order, ordered_at, plan, fetched).await,
                 Err(reason) => Err(reason),
             };
             match prepared {

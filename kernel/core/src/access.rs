@@ -512,8 +512,15 @@ impl Command {
                 (Role::Admin, Place::Everywhere)
             }
             Self::RecordDeed(RecordDeed::Reset { .. }) => (Role::Operator, Place::Everywhere),
+            Self::RecordDeed(RecordDeed::ShowSecret(secret)) => {
+                (Role::Admin, Place::In(secret.namespace.clone()))
+            }
             Self::RecordDeed(
-                RecordDeed::Promote(_) | RecordDeed::Transfer(_) | RecordDeed::Save,
+                RecordDeed::Promote(_)
+                | RecordDeed::Transfer(_)
+                | RecordDeed::Save
+                | RecordDeed::MakeKey(_)
+                | RecordDeed::DropKey(_),
             ) => (Role::Admin, Place::Everywhere),
             // Whoever administers a namespace lets others in there.
             Self::CreateToken(create) => (Role::Admin, Place::of(create.namespace.as_ref())),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kelson_model::agent::Devices;
 use kelson_model::id::{AgentId, Digest, TaskId};
 use kelson_model::object::DriftPolicy;
+use kelson_model::secret::SecretName;
 use kelson_model::task::StopReason;
 use kelson_model::template::TaskTemplate;
 use kelson_model::volume::{VolumeLabel, VolumeState};
@@ -139,6 +140,25 @@ pub fn needs_file(state: &State, agent: AgentId, digest: &Digest) -> bool {
     let is_it = |content: &String| Digest::of(content.as_bytes()) == *digest;
     files().any(|file| file.digest.as_ref() == Some(digest))
         || files().filter_map(|file| file.content.as_ref()).any(is_it)
+}
+
+/// The secret of this name and the blob of its file, where a task has to run that names it; on
+/// this agent, where one is given. Whoever speaks for an agent gets nothing of this.
+pub fn secret_of(
+    state: &State,
+    agent: Option<AgentId>,
+    task: TaskId,
+    name: &str,
+) -> Option<(SecretName, Digest)> {
+    let task = state.tasks.get(task)?;
+    let is_its = agent.is_none_or(|agent| agent == task.agent());
+    let (true, Order::Run(run)) = (is_its, assignment(state, task).order) else {
+        return None;
+    };
+    let mut secrets = run.template.run.secrets();
+    let digest = secrets.find(|(named, _)| *named == name)?.1?.clone();
+    let (namespace, name) = (task.object().namespace.clone(), name.to_owned());
+    Some((SecretName { namespace, name }, digest))
 }
 
 /// All that an agent must run: what is not in it must not run there.

@@ -117,6 +117,8 @@ impl Command {
                     namespace,
                 } => format!("{framework}{}", there(namespace)),
                 RecordDeed::Save => "the whole cluster".to_owned(),
+                RecordDeed::ShowSecret(secret) => secret.to_string(),
+                RecordDeed::MakeKey(key) | RecordDeed::DropKey(key) => key.clone(),
             },
             #[cfg(feature = "next")]
             Self::Note(note) => note.text.clone(),

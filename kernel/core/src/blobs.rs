@@ -6,14 +6,19 @@
 //! say so.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::declared::SOURCE;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
+use kelson_model::secret::{OF_SOURCE, SECRET_REF, SecretName};
 use kelson_model::spec::Spec;
+use kelson_model::template::TaskTemplate;
 use serde_json::Value;
 
+use crate::assignment::template_of;
 use crate::reply::refusal;
 use crate::state::State;
 
@@ -26,7 +31,7 @@ const MARK: &str = "sha256:";
 
 impl State {
     /// The blobs that an object with this specification names: the component of a framework, the
-    /// files of a task.
+    /// files of a task, those of secrets.
     pub fn blobs_of(&self, key: &ObjectKey, spec: &Spec) -> BTreeSet<Digest> {
         if !spec.text().contains(MARK) {
             return BTreeSet::new();
@@ -34,13 +39,54 @@ impl State {
         if is_framework(key) {
             return of_framework(spec).collect();
         }
+        if key.kind == SOURCE {
+            return spec.pointer(OF_SOURCE).iter().filter_map(pinned).collect();
+        }
         let spec = spec.value();
         let pointers = kelson_model::template::places(&self.template_pointers(key), &spec);
         let files = pointers.iter().filter_map(|pointer| {
             let files = spec.pointer(&format!("{pointer}/run/files"))?;
             files.as_array()
         });
-        files.flatten().filter_map(pinned).collect()
+        let variables = pointers.iter().filter_map(|pointer| {
+            let variables = spec.pointer(&format!("{pointer}/run/env"))?;
+            Some(variables.as_object()?.values())
+        });
+        let all = files.flatten().chain(variables.flatten());
+        all.filter_map(pinned).collect()
+    }
+
+    /// The secrets that may be asked for, each with the blob of its file: those of what is in force,
+    /// and of tasks that have not ended.
+    pub fn secrets_in_use(&self) -> BTreeSet<(SecretName, Digest)> {
+        let mut used = BTreeSet::new();
+        for (key, object) in self.objects.iter() {
+            let has_any = |template: &Arc<TaskTemplate>| template.run.secrets().next().is_some();
+            if !(object.history.iter()).any(|it| it.templates.iter().any(has_any)) {
+                continue;
+            }
+            let newest = object.history.iter().next_back().into_iter();
+            let newest = newest.flat_map(|generation| generation.templates.iter().cloned());
+            let living = object.workload.into_iter().flat_map(|it| self.tasks_of(it));
+            let living = living.filter(|task| !task.state().is_terminal());
+            for template in newest.chain(living.filter_map(|task| template_of(self, task))) {
+                let secrets = template.run.secrets();
+                used.extend(secrets.filter_map(|(name, digest)| Some(use_of(key, name, digest?))));
+            }
+        }
+        used.extend(self.secrets_of_sources());
+        used
+    }
+
+    fn secrets_of_sources(&self) -> impl Iterator<Item = (SecretName, Digest)> {
+        self.objects_of_kind(SOURCE).filter_map(|(key, object)| {
+            let auth = object.spec.pointer(OF_SOURCE)?;
+            Some(use_of(
+                key,
+                auth.get(SECRET_REF)?.as_str()?,
+                &pinned(&auth)?,
+            ))
+        })
     }
 
     /// All blobs that a row names: of what is in force, of generations that can be gone back to, of
@@ -48,8 +94,12 @@ impl State {
     pub fn named_blobs(&self) -> BTreeSet<Digest> {
         let generations = self.objects.values().flat_map(|object| &object.history);
         let templates = generations.flat_map(|generation| &generation.templates);
-        let files = templates.flat_map(|template| &template.run.files);
-        let mut named: BTreeSet<Digest> = files.filter_map(|file| file.digest.clone()).collect();
+        let digests = templates.flat_map(|template| {
+            let files = template.run.files.iter().map(|file| file.digest.as_ref());
+            files.chain(template.run.secrets().map(|(_, digest)| digest))
+        });
+        let mut named: BTreeSet<Digest> = digests.flatten().cloned().collect();
+        named.extend(self.secrets_of_sources().map(|(_, digest)| digest));
         let frameworks = self.objects_of_kind("Framework");
         let generations = frameworks.flat_map(|(_, object)| &object.history);
         named.extend(generations.flat_map(|generation| of_framework(&generation.spec)));
@@ -98,6 +148,11 @@ fn is_framework(key: &ObjectKey) -> bool {
 fn of_framework(spec: &Spec) -> impl Iterator<Item = Digest> + '_ {
     let places = ["/digest", "/certified/digest"].into_iter();
     places.filter_map(|place| spec.pointer(place)?.as_str()?.parse().ok())
+}
+
+fn use_of(key: &ObjectKey, name: &str, digest: &Digest) -> (SecretName, Digest) {
+    let (namespace, name) = (key.namespace.clone(), name.to_owned());
+    (SecretName { namespace, name }, digest.clone())
 }
 
 fn pinned(file: &Value) -> Option<Digest> {

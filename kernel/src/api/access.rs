@@ -125,6 +125,15 @@ const ROUTES: &[Route] = &[
         changing: ADMIN,
         scope: Scope::Nowhere,
     },
+    route("/v1/secrets/ring", MEMBER, Scope::Everywhere),
+    // Of which namespace it is decides.
+    route("/v1/secrets/show", ADMIN, Scope::Nowhere),
+    Route {
+        path: "/v1/secrets/keys",
+        roles: READER,
+        changing: ADMIN,
+        scope: Scope::Nowhere,
+    },
     route("/v1/audit", ADMIN, Scope::Everywhere),
     route("/v1/audit/refused", ADMIN, Scope::Everywhere),
     // Of whom it is decides.
@@ -151,6 +160,7 @@ const ROUTES: &[Route] = &[
         Scope::Everywhere,
     ),
     route("/kelson.v1.Agents/Session", AGENT, Scope::Nowhere),
+    route("/kelson.v1.Secrets/Get", AGENT, Scope::Nowhere),
     // The log knows itself whom it has removed.
     route("/kelson.v1.Members/Append", MEMBER, Scope::Nowhere),
     route("/kelson.v1.Members/Beat", MEMBER, Scope::Nowhere),

@@ -84,18 +84,16 @@ pub(super) async fn followed(
     reply(FollowRequest { since })
 }
 
-/// Hands the key of a CA to another member, which has to know the entry `since`; says whether it
-/// was taken.
-pub(crate) async fn hand_key(
+/// Hands keys to a route of another member; says whether they were taken.
+pub(crate) async fn hand_secretly(
     kernel: &Kernel,
     member: u64,
     address: &str,
-    since: Index,
-    key: &Authority,
+    path: &str,
+    keys: &Secret,
 ) -> bool {
     let handed = async {
-        let body = secretly(&key.to_pem().expose()).ok()?;
-        let path = format!("/v1/authorities/key?since={since}");
+        let body = secretly(&keys.expose()).ok()?;
         let request = Request::post(path).body(body).ok()?;
         let answer = hand_on(kernel, member, address, request).await.ok()?;
         Some(answer.status().is_success())

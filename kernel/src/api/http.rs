@@ -28,8 +28,8 @@ use crate::api::guard::refuse_foreign;
 use crate::api::logs::{LogError, LogQuery, TRAILER, open_log};
 use crate::api::reads::{self, Freshness};
 use crate::api::{
-    archive, audit, authorities, clients, enrolment, frameworks, grants, members, tokens, views,
-    watch,
+    archive, audit, authorities, clients, enrolment, frameworks, grants, members, secrets, tokens,
+    views, watch,
 };
 use crate::kernel::Kernel;
 use crate::leader::preview::preview;
@@ -55,6 +55,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         )
         .route("/v1/why", get(why))
         .route("/v1/plan", post(plan))
+        .route("/v1/secrets/keys", get(secrets::keys).post(secrets::change))
         .route("/v1/members", get(members::list).post(members::change))
         .route_layer(axum::middleware::from_fn_with_state(
             kernel.clone(),
@@ -91,6 +92,8 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
             "/v1/ca",
             get(authorities::report).post(authorities::replace),
         )
+        .route("/v1/secrets/show", post(secrets::show))
+        .route("/v1/secrets/ring", post(secrets::take_ring))
         .route("/v1/audit", get(audit::list))
         .route("/v1/audit/refused", get(audit::refused))
         .route("/v1/access", get(grants::list).post(grants::change))

@@ -33,6 +33,7 @@ mod members;
 #[cfg(feature = "faults")]
 mod next;
 mod reads;
+mod secrets;
 mod serve;
 mod sessions;
 mod tokens;
@@ -40,7 +41,7 @@ mod views;
 mod watch;
 mod words;
 
-pub(crate) use authorities::hand_key;
+pub(crate) use authorities::hand_secretly;
 pub use doors::let_members_in;
 #[cfg(feature = "faults")]
 pub(crate) use next::asked_at;

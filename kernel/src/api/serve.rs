@@ -10,9 +10,11 @@ use axum::response::Response;
 use kelson_proto::v1::agents_server::AgentsServer;
 use kelson_proto::v1::kernel_server::KernelServer;
 use kelson_proto::v1::relay_server::RelayServer;
+use kelson_proto::v1::secrets_server::SecretsServer;
 use kelson_trust::Listener;
 use tokio::net::TcpListener;
 
+use crate::api::secrets::SecretService;
 use crate::api::tokens::Trusted;
 use crate::api::{access, clients, doors, http, sessions};
 use crate::kernel::Kernel;
@@ -54,6 +56,7 @@ pub async fn serve_api(
         .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
     let mut grpc = tonic::service::Routes::new(agents)
         .add_service(clients)
+        .add_service(SecretsServer::new(SecretService(kernel.clone())))
         .add_service(relay);
     // Over TLS the log is spoken of at the entrance alone, which sees who speaks.
     if trust.is_none() {

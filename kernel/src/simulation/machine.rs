@@ -78,6 +78,7 @@ impl Machine {
             built_in: vec![BuiltIn::new("keeper", b"keeper")],
             ceiling: Ceiling::default(),
             repository: None,
+            seal: None,
             place,
         };
         let kernel = Kernel::start(config, Arc::new(Keeper::default()))

@@ -84,6 +84,7 @@ async fn started(data_dir: &Path, lease: Duration) -> Result<Kernel, KernelError
         built_in: Vec::new(),
         ceiling: Ceiling::default(),
         repository: None,
+        seal: None,
         place: Place::default(),
     };
     Kernel::start(config, Arc::new(NoHost)).await

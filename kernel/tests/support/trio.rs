@@ -138,6 +138,7 @@ impl Start {
             built_in: Vec::new(),
             ceiling: Ceiling::default(),
             repository: None,
+            seal: None,
             place,
         };
         // Of its own, so that nothing of a member that was stopped answers any more.

@@ -1,16 +1,17 @@
-//! How git reaches a repository: with credentials that the member holds by name, or as the member's
-//! own configuration says.
+//! How git reaches a repository: with credentials that the member holds by name, with a secret, or
+//! as the member's own configuration says.
 //!
 //! *Guarantees.* Named credentials go only to URLs that their folder names. No secret is an
 //! argument. Nobody is prompted, and an unknown host is refused. Files are read at each use, so a
 //! new token needs no restart.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use kelson_model::declared::Git;
+use kelson_model::declared::{Auth, Git};
 use kelson_model::quantity::Millis;
 use kelson_reconciler_core::manifest::Location;
-use kelson_trust::Secret;
+use kelson_trust::{Plaintext, Secret, in_memory, path_of_open};
 
 use super::error::RemoteError;
 use super::home::{Home, read_held};
@@ -19,9 +20,9 @@ use super::program::{Program, Ran};
 
 /// ssh takes the first value of an option, so these go before any file of configuration.
 const SSH_ALWAYS: &str = "-o BatchMode=yes -o StrictHostKeyChecking=yes";
-/// Relative to the folder of the credentials, in which git is started: no path has to be quoted.
-const SSH_NAMED: &str = "-o IdentitiesOnly=yes -o IdentityAgent=none -o IdentityFile=identity \
-    -o UserKnownHostsFile=known_hosts -o GlobalKnownHostsFile=/dev/null -o UpdateHostKeys=no";
+/// Nothing of the member's own counts beside the key and the hosts that are named.
+const SSH_NAMED: &str = "-o IdentitiesOnly=yes -o IdentityAgent=none \
+    -o GlobalKnownHostsFile=/dev/null -o UpdateHostKeys=no";
 
 /// The last of git's credential helpers. It gives the named password. Where it is asked and has
 /// none, or is told to forget a password, it says [`DENIED`]: git's own words are for people.
@@ -41,9 +42,12 @@ pub(super) struct Access<'a> {
     ssh: Option<String>,
 }
 
-/// A folder of credentials.
+/// A folder of credentials, or a secret.
 struct Named {
+    /// Where git is started.
     folder: PathBuf,
+    /// The key and the known hosts for ssh, where they are not in the folder.
+    in_memory: Option<[File; 2]>,
     user: Option<Secret>,
     password: Option<Secret>,
 }
@@ -53,6 +57,7 @@ impl<'a> Access<'a> {
         home: &Home,
         source: &str,
         git: &Git,
+        secret: Option<Result<Plaintext, String>>,
         location: &'a Location,
         mirror: &'a Mirror,
     ) -> Result<Self, RemoteError> {
@@ -61,13 +66,27 @@ impl<'a> Access<'a> {
             let name = name.clone();
             named.map_err(|problem| RemoteError::Credentials { name, problem })
         };
-        let named = git.credentials.as_ref().map(read).transpose()?;
+        let of_secret = git.auth.as_ref().zip(secret).map(|(auth, value)| {
+            let value = value.map_err(|why| format!("cannot be opened: {why}"));
+            let named = value.and_then(|value| Named::of(auth, &value, location, mirror.path()));
+            let name = auth.secret_ref.clone();
+            named.map_err(|problem| RemoteError::Credentials { name, problem })
+        });
+        let named = of_secret
+            .or(git.credentials.as_ref().map(read))
+            .transpose()?;
         let ssh = match (location, &named) {
             (Location::File(path), _) => return Self::of_file(home, path, location, mirror),
             (Location::Https(_) | Location::Http(_) | Location::Ssh, Some(named)) => {
                 let has_own = named.folder.join("ssh_config").exists();
                 let config = if has_own { "ssh_config" } else { "/dev/null" };
-                Some(format!("ssh -F {config} {SSH_NAMED}"))
+                // Relative to the folder, or plain: no path has to be quoted.
+                let [key, hosts] = match &named.in_memory {
+                    Some(files) => files.each_ref().map(path_of_open),
+                    None => ["identity", "known_hosts"].map(str::to_owned),
+                };
+                let files = format!("-o IdentityFile={key} -o UserKnownHostsFile={hosts}");
+                Some(format!("ssh -F {config} {SSH_NAMED} {files}"))
             }
             // Also for https, which the member's `insteadOf` may turn into ssh.
             (Location::Https(_) | Location::Http(_) | Location::Ssh, None) => {
@@ -205,12 +224,44 @@ impl Named {
             return Err(format!("have no file `{name}`, which ssh needs"));
         }
         let (user, password) = (read("username")?, read("token")?.or(read("password")?));
+        Self::of_lines(folder, user, password)
+    }
+
+    /// The error is the rest of a sentence about them.
+    fn of(
+        auth: &Auth,
+        value: &Plaintext,
+        location: &Location,
+        folder: &Path,
+    ) -> Result<Self, String> {
+        let text = Secret::new(value.as_text().ok_or("are no text")?);
+        if *location != Location::Ssh {
+            let user = auth.username.clone().map(Secret::new);
+            return Self::of_lines(folder.to_owned(), user, Some(text));
+        }
+        let lay = |text: &str| {
+            let file = in_memory(Secret::new([text, "\n"].concat()).expose().as_bytes());
+            file.map_err(|error| format!("cannot be given to ssh: {error}"))
+        };
+        let hosts = auth.known_hosts.as_deref().unwrap_or_default();
+        Ok(Self {
+            in_memory: Some([lay(text.expose())?, lay(hosts)?]),
+            ..Self::of_lines(folder.to_owned(), None, None)?
+        })
+    }
+
+    fn of_lines(
+        folder: PathBuf,
+        user: Option<Secret>,
+        password: Option<Secret>,
+    ) -> Result<Self, String> {
         let is_line = |it: &Secret| !it.expose().is_empty() && !it.expose().contains(['\n', '\0']);
         if !user.iter().chain(&password).all(is_line) {
             return Err("have a user, token or password that is not one line".to_owned());
         }
         Ok(Self {
             folder,
+            in_memory: None,
             user,
             password,
         })

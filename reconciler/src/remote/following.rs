@@ -228,7 +228,19 @@ impl Remote {
 
     async fn access(&self) -> Result<Access<'_>, RemoteError> {
         let (home, source) = (&self.home, &self.source);
-        Access::new(home, source, &self.git, &self.location, &self.mirror).await
+        let secret = match &self.git.auth {
+            Some(auth) => Some(home.open(source, auth).await),
+            None => None,
+        };
+        Access::new(
+            home,
+            source,
+            &self.git,
+            secret,
+            &self.location,
+            &self.mirror,
+        )
+        .await
     }
 
     /// The commit that is meant, and the id under which the repository lists it: that of an

@@ -2,10 +2,13 @@
 
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use kelson_model::declared::Git;
+use futures_util::future::BoxFuture;
+use kelson_model::declared::{Auth, Git, key_of};
 use kelson_model::id::Digest;
-use kelson_trust::Secret;
+use kelson_model::secret::SecretName;
+use kelson_trust::{Plaintext, Secret};
 
 /// The largest file of credentials that is read here.
 const MAX_HELD_BYTES: u64 = 64 << 10;
@@ -17,9 +20,32 @@ pub struct Home {
     pub mirrors: PathBuf,
     /// `<data-dir>/credentials`: written by the operator.
     pub credentials: PathBuf,
+    /// What opens secrets; absent: nothing does.
+    pub secrets: Option<Arc<dyn Opener>>,
+}
+
+/// Opens the secrets that Sources name.
+pub trait Opener: std::fmt::Debug + Send + Sync {
+    /// The value of a secret whose file is this blob.
+    ///
+    /// # Errors
+    /// Why there is none, in words.
+    fn open(&self, secret: SecretName, file: Digest) -> BoxFuture<'_, Result<Plaintext, String>>;
 }
 
 impl Home {
+    /// The value of a secret of the namespace in which a source is declared.
+    pub(super) async fn open(&self, source: &str, auth: &Auth) -> Result<Plaintext, String> {
+        let (Some(opener), Some(key), Some(file)) = (&self.secrets, key_of(source), &auth.digest)
+        else {
+            return Err("only a Source of a repository has secrets".to_owned());
+        };
+        let (namespace, name) = (key.namespace, auth.secret_ref.clone());
+        opener
+            .open(SecretName { namespace, name }, file.clone())
+            .await
+    }
+
     /// The folder of a source's mirror: its name for people, and a digest that makes it the only
     /// one. Two sources share none, for one may not be allowed what the other has fetched.
     pub(super) fn folder_of(&self, source: &str, git: &Git) -> PathBuf {

@@ -30,7 +30,7 @@ mod webhooks;
 
 pub use error::RemoteError;
 pub use following::{Bounds, Fetched, Remote};
-pub use home::{Home, sweep};
+pub use home::{Home, Opener, sweep};
 pub use kelson_reconciler_core::manifest::{check_git, check_verify};
 pub use mirror::FOLLOWED;
 pub use pace::pause;

@@ -122,6 +122,7 @@ fn home_in(folder: &Path) -> Home {
     Home {
         mirrors: data.join("sources"),
         credentials: data.join("credentials"),
+        secrets: None,
     }
 }
 

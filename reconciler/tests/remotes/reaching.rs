@@ -1,9 +1,15 @@
 //! Repositories behind https and ssh: credentials, known hosts, and servers that do not answer.
 
-use kelson_model::declared::{Git, Verify};
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use kelson_model::declared::{Auth, Git, Verify};
+use kelson_model::id::Digest;
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
-use kelson_reconciler::remote::{Bounds, Remote, RemoteError};
+use kelson_model::secret::SecretName;
+use kelson_reconciler::remote::{Bounds, Fetched, Opener, Remote, RemoteError};
+use kelson_trust::Plaintext;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
@@ -15,6 +21,58 @@ fn with_credentials(url: String) -> Git {
         credentials: Some("forge".to_owned()),
         ..of_url(url)
     }
+}
+
+/// The one secret that a member opens.
+#[derive(Debug)]
+struct Holds(Plaintext);
+
+impl Opener for Holds {
+    fn open(&self, secret: SecretName, _: Digest) -> BoxFuture<'_, Result<Plaintext, String>> {
+        assert_eq!(secret.to_string(), "default/login");
+        Box::pin(async { Ok(self.0.clone()) })
+    }
+}
+
+async fn by_secret(
+    origin: &Origin,
+    url: &str,
+    value: Vec<u8>,
+    known_hosts: Option<String>,
+) -> Result<Fetched, RemoteError> {
+    let mut home = origin.home();
+    home.secrets = Some(Arc::new(Holds(Plaintext::new(value).unwrap())));
+    let auth = Some(Auth {
+        secret_ref: "login".to_owned(),
+        digest: Some(Digest::of(b"its file")),
+        username: None,
+        known_hosts,
+    });
+    let git = Git { auth, ..of_url(url) };
+    Remote::open(&home, SOURCE, &git).await?.fetch().await
+}
+
+#[tokio::test]
+async fn a_secret_is_a_token_for_http_and_a_key_for_ssh() {
+    let origin = Origin::new();
+    let commit = origin.commit("1");
+    let forge = Forge::start(&origin, "http").await;
+    let url = format!("{}/closed/shop", forge.origin);
+    let wrong = by_secret(&origin, &url, b"revoked".to_vec(), None).await;
+    assert_eq!(wrong, Err(RemoteError::Denied));
+    let fetched = by_secret(&origin, &url, format!("{TOKEN}\n").into(), None).await;
+    assert_eq!(fetched.unwrap().revision, commit);
+
+    let Some((port, known_host)) = sshd(&origin).await else {
+        return;
+    };
+    let url = format!("ssh://git@127.0.0.1:{port}{}", origin.path("shop").display());
+    let key = std::fs::read(origin.path("deploy")).unwrap();
+    let other = format!("[127.0.0.1]:{port} {}", ssh_key(&origin, "stranger"));
+    let said = by_secret(&origin, &url, key.clone(), Some(other)).await;
+    assert!(said.unwrap_err().to_string().ends_with("Host key verification failed"));
+    let fetched = by_secret(&origin, &url, key, Some(known_host)).await;
+    assert_eq!(fetched.unwrap().revision, commit);
 }
 
 async fn failure(origin: &Origin, git: &Git) -> String {

@@ -53,6 +53,7 @@ impl Listening {
         let home = Home {
             mirrors: folder.path().join("sources"),
             credentials: folder.path().to_owned(),
+            secrets: None,
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, bell) = (listener.local_addr().unwrap(), Arc::new(Bell::default()));

@@ -160,7 +160,7 @@ function checkVariables(spec, ports, given, tell) {
   if (spec.resources?.gpus !== undefined) known.add("KELSON_GPUS").add("CUDA_VISIBLE_DEVICES");
   for (const [name, value] of Object.entries(spec.run?.env ?? {})) {
     known.add(name);
-    if (value.includes("\0")) tell(`/run/env/${name}`, NUL);
+    if (typeof value === "string" && value.includes("\0")) tell(`/run/env/${name}`, NUL);
   }
   const commands = {
     "/run": spec.run,

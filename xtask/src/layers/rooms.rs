@@ -216,6 +216,12 @@ pub(crate) const KEPT: &[Kept] = &[
         folders: &["trust/"],
     },
     Kept {
+        dependency: "age",
+        path: "age",
+        packages: &["kelson-trust"],
+        folders: &["trust/"],
+    },
+    Kept {
         dependency: "jsonwebtoken",
         path: "jsonwebtoken",
         packages: &["kelson-trust"],

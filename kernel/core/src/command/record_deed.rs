@@ -3,6 +3,7 @@
 
 use kelson_model::id::MemberId;
 use kelson_model::object::Namespace;
+use kelson_model::secret::SecretName;
 
 /// Says what somebody has had done.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,12 @@ pub enum RecordDeed {
     },
     /// All that the cluster holds was given out as one file.
     Save,
+    /// The value of a secret was given to a person.
+    ShowSecret(SecretName),
+    /// A key for secrets was made, with this public half.
+    MakeKey(String),
+    /// One was destroyed.
+    DropKey(String),
 }
 
 impl RecordDeed {
@@ -30,6 +37,9 @@ impl RecordDeed {
             Self::Transfer(_) => "transferLeadership",
             Self::Reset { .. } => "resetFramework",
             Self::Save => "saveSnapshot",
+            Self::ShowSecret(_) => "showSecret",
+            Self::MakeKey(_) => "makeSecretKey",
+            Self::DropKey(_) => "dropSecretKey",
         }
     }
 }

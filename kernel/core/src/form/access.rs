@@ -4,6 +4,7 @@ use core::net::IpAddr;
 
 use kelson_model::access::{Role, Subject};
 use kelson_model::enrol::Joining;
+use kelson_model::secret::SecretName;
 
 use super::error::FormError;
 use super::reader::Reader;
@@ -60,6 +61,7 @@ form!(RevokeRole { who, namespace });
 form!(GrantKey { who, namespace });
 form!(Grant { role, by, made });
 form!(LockOut { who });
+form!(SecretName { namespace, name });
 form!(LetIn { who });
 form!(Lockout { by, made, until });
 form!(Deed {
@@ -158,6 +160,18 @@ impl Form for RecordDeed {
                 namespace.put(to);
             }
             Self::Save => to.number(3),
+            Self::ShowSecret(secret) => {
+                to.number(4);
+                secret.put(to);
+            }
+            Self::MakeKey(key) => {
+                to.number(5);
+                key.put(to);
+            }
+            Self::DropKey(key) => {
+                to.number(6);
+                key.put(to);
+            }
         }
     }
     fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
@@ -169,6 +183,9 @@ impl Form for RecordDeed {
                 namespace: Form::take(from)?,
             },
             3 => Self::Save,
+            4 => Self::ShowSecret(Form::take(from)?),
+            5 => Self::MakeKey(Form::take(from)?),
+            6 => Self::DropKey(Form::take(from)?),
             number => {
                 let what = "deed";
                 return Err(FormError::Unknown { what, number });

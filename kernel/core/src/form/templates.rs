@@ -8,15 +8,16 @@ use kelson_model::declared::declares;
 use kelson_model::framework::Description;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, SetField};
+use kelson_model::secret::SECRET_REF;
 use kelson_model::template::{TaskTemplate, list_of};
 use serde_json::Value;
 
-use crate::command::{Command, set_at};
+use crate::command::{Command, RecordDeed, set_at};
 use crate::reply::refusal;
 use crate::state::State;
 
 /// Since which version of a cluster all members know `placement`, `volumes`, `priority`, resources
-/// beside [`ALWAYS`], and lists of templates.
+/// beside [`ALWAYS`], lists of templates, and secrets.
 const SINCE: u32 = 2;
 const ALWAYS: [&str; 3] = ["cpus", "memory", "disk"];
 
@@ -39,6 +40,12 @@ pub(super) fn allow_templates(command: &Command, state: &State) -> Result<(), Re
         let mut objects = stage.objects.iter();
         return objects.try_for_each(|it| check(state, &it.key, &it.spec.value()));
     }
+    if let Command::RecordDeed(
+        deed @ (RecordDeed::ShowSecret(_) | RecordDeed::MakeKey(_) | RecordDeed::DropKey(_)),
+    ) = command
+    {
+        return Err(not_yet(state, deed.name()));
+    }
     if let Command::SetField(set) = command
         && let Some(spec) = spec_after(state, set)
     {
@@ -59,15 +66,19 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     // Such a member would let a declared source touch everything.
     let kind = declares(&key.kind).then(|| "kind".to_owned());
     let field = || pointers.iter().find_map(|pointer| new_field(spec, pointer));
-    let Some(field) = kind.or_else(field) else {
-        return Ok(());
-    };
+    match kind.or_else(field) {
+        Some(field) => Err(not_yet(state, &format!("'{field}' of {key}"))),
+        None => Ok(()),
+    }
+}
+
+fn not_yet(state: &State, what: &str) -> Refusal {
     let version = state.cluster_version;
     let message = format!(
-        "'{field}' of {key} is known since cluster version {SINCE}, and the cluster has version {version}"
+        "{what} is known since cluster version {SINCE}, and the cluster has version {version}"
     );
     let hint = "bring every member to the newer version, then ask again";
-    Err(refusal(Code::NotKnownYet, message, hint))
+    refusal(Code::NotKnownYet, message, hint)
 }
 
 /// The first field of a template that is new, and says something.
@@ -78,6 +89,9 @@ fn new_field(spec: &Value, pointer: &str) -> Option<String> {
     }
     if !template.volumes.is_empty() {
         return Some("volumes".to_owned());
+    }
+    if template.run.secrets().next().is_some() {
+        return Some(SECRET_REF.to_owned());
     }
     if !template.priority.is_default() {
         return Some("priority".to_owned());

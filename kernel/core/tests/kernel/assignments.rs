@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kelson_kernel_core::RowKey;
-use kelson_kernel_core::assignment::{Order, assignment, full_assignment, needs_file};
+use kelson_kernel_core::assignment::{Order, assignment, full_assignment, needs_file, secret_of};
 use kelson_kernel_core::port::Op;
 use kelson_kernel_core::report::task_row;
 use kelson_model::id::{Digest, TaskId};
@@ -123,6 +123,36 @@ fn a_task_takes_less_where_its_launch_says_so_and_never_more_than_its_template_a
 
     world.say(small, TaskState::Finished);
     assert_eq!(world.the_agent(agent).used.cpus.0, 1000);
+}
+
+#[test]
+fn a_secret_is_for_the_agent_of_a_task_that_names_it_and_while_that_has_to_run() {
+    let mut world = World::new();
+    let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
+    let web = service("web");
+    let with = |file: &Digest| {
+        let mut specification = spec("a", 1);
+        specification["run"]["env"] = json!({"A": {"secretRef": "db", "digest": file}});
+        specification
+    };
+    let (old, new) = (Digest::of(b"old"), Digest::of(b"new"));
+    world.serve(&web, with(&old));
+    let task = world.launch(&web, 0, one);
+    world.serve(&web, with(&new));
+    let given = |world: &World, agent, name| {
+        let given = secret_of(&world.state, Some(agent), task, name);
+        given.map(|(secret, file)| (secret.to_string(), file))
+    };
+    let in_use = |world: &World| world.state.secrets_in_use().len();
+    assert_eq!(given(&world, one, "db"), Some(("default/db".into(), old.clone())));
+    assert_eq!(given(&world, other, "db"), None);
+    assert_eq!(given(&world, one, "bank"), None);
+    assert_eq!(in_use(&world), 2);
+    world.say(task, TaskState::Failed);
+    assert_eq!(given(&world, one, "db"), None);
+    assert_eq!(in_use(&world), 1);
+    // It can be gone back to.
+    assert!(world.state.named_blobs().contains(&old));
 }
 
 #[test]

@@ -32,6 +32,16 @@ pub(super) fn source_schema() -> Value {
                     "type": "string", "format": "duration", "default": "30s",
                 },
                 "credentials": name("The name of credentials that the members hold."),
+                "auth": {
+                    "description": "In place of credentials: a secret of the Source's namespace.",
+                    "type": "object", "additionalProperties": false, "required": ["secretRef"],
+                    "properties": {
+                        "secretRef": name("The secret: a token or password for https, a private key for ssh."),
+                        "digest": {"description": "The sha256 of the secret's file; filled in from the commit.", "type": "string", "format": "digest"},
+                        "username": text("For https. Without it: git."),
+                        "knownHosts": {"description": "For ssh, required: the keys of the server, as lines of known_hosts.", "type": "string", "minLength": 1, "maxLength": 16384},
+                    },
+                },
                 "webhook": name("The name of the secret, held by the members, with which its webhooks are signed."),
             },
         },

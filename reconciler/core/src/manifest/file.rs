@@ -23,7 +23,7 @@ use super::resolve;
 use super::schema::{Place, Schema};
 use super::tree::{Node, Position, Spans};
 use super::waiting::Unjudged;
-use super::{written, yaml};
+use super::{secrets, written, yaml};
 
 /// What one file came to. Depends on nothing but its path, its bytes and the kinds.
 #[derive(Debug, Default)]
@@ -270,9 +270,18 @@ impl File<'_> {
             gathered.flaws.extend(wrong_rule(document));
         }
         let file_of = |line| self.file_of(line);
-        let (needs, mut bad_paths) =
+        let (mut needs, mut bad_paths) =
             resolve::needs(file_of, &kind, &known.templates, &checked.value, document);
         gathered.flaws.append(&mut bad_paths);
+        let (mut of_secrets, mut misplaced) = secrets::needs(
+            file_of,
+            &envelope.key,
+            &known.templates,
+            &checked.value,
+            document,
+        );
+        needs.append(&mut of_secrets);
+        gathered.flaws.append(&mut misplaced);
         gathered.outcome.objects.push(Arc::new(LoadedObject {
             desired: DesiredObject {
                 key: envelope.key,

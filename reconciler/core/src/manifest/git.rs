@@ -29,6 +29,16 @@ pub fn check_git(git: &Git) -> Vec<Objection> {
             found.push(objection(field, format!("`{field}` is no name"), hint));
         }
     }
+    if let Some(auth) = &git.auth {
+        if git.credentials.is_some() {
+            let message = "`auth` stands in the place of `credentials`";
+            found.push(objection("auth", message, "keep one of the two"));
+        }
+        if Location::parse(&git.url) == Ok(Location::Ssh) && auth.known_hosts.is_none() {
+            let hint = "add `knownHosts`, with what `ssh-keyscan HOST` prints";
+            found.push(objection("auth", "ssh needs the keys of the server", hint));
+        }
+    }
     if git.interval.is_some_and(|it| it < SHORTEST_INTERVAL) {
         let message = format!("the interval is shorter than {SHORTEST_INTERVAL}");
         let hint = "a webhook tells of a push at once, whatever the interval";

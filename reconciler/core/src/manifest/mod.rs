@@ -41,6 +41,7 @@ mod release;
 mod resolve;
 mod resource;
 mod schema;
+mod secrets;
 mod sentence;
 mod signed;
 mod surprise;

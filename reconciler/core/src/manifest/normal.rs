@@ -147,6 +147,10 @@ fn together<'a>(
     }
     let schema = resolve(root, schema);
     found.push(schema);
+    // What a value is held to unless it is something special.
+    if let (Branches::All, Some(usual)) = (branches, schema.get("else")) {
+        together(root, usual, branches, depth - 1, found);
+    }
     for keyword in ["allOf", "anyOf", "oneOf"] {
         let Some(list) = schema.get(keyword).and_then(Value::as_array) else {
             continue;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
+use kelson_model::secret::SecretName;
 use kelson_model::source::Fault;
 use kelson_model::template::places;
 use serde_json::Value;
@@ -27,6 +28,8 @@ pub struct BlobNeed {
     /// Where it may stand, from the repository's root; the first that is there counts: as it is
     /// written, then beside the manifest.
     pub paths: Vec<String>,
+    /// The secret whose file it is.
+    pub secret: Option<SecretName>,
 }
 
 /// Finds what an object names, and what it must not name. `file_of` says in which file a line of
@@ -88,6 +91,7 @@ pub(crate) fn needs<'a>(
                 pointer,
                 digest_at,
                 paths,
+                secret: None,
             });
         }
     }
@@ -230,13 +234,20 @@ fn digests_of(
     let mut faults = Vec::new();
     for need in &object.needs {
         let Some(digest) = need.paths.iter().find_map(|path| find(path)) else {
+            let (message, hint) = match &need.secret {
+                Some(secret) => super::secrets::missing(secret),
+                None => (
+                    format!("the commit has no file {}", need.paths.join(" or ")),
+                    "commit the file, or correct the path; it begins at the repository's root or at the manifest's folder"
+                        .to_owned(),
+                ),
+            };
             faults.push(fault_at(
                 object,
                 &need.pointer,
                 Code::MissingFile,
-                format!("the commit has no file {}", need.paths.join(" or ")),
-                "commit the file, or correct the path; it begins at the repository's root or at the manifest's folder"
-                    .to_owned(),
+                message,
+                hint,
             ));
             continue;
         };

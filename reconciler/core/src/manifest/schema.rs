@@ -109,11 +109,10 @@ impl Schema {
         let Normal {
             value,
             mut flaws,
-            mut spoiled,
+            spoiled,
             respelt,
         } = normal::of_node(&self.json, node, base);
         flaws.retain(|flaw| !quiet.contains(&flaw.written()));
-        reserved(node, base, "", &mut spoiled, &mut flaws);
         let view = View {
             schema: &self.json,
             node,
@@ -275,50 +274,6 @@ fn is_own(code: Code) -> bool {
         code,
         Code::WrongType | Code::BadValue | Code::BadName | Code::BadQuantity | Code::ApiVersion
     )
-}
-
-/// Finds `secretRef`, which is reserved in every kind; what holds it is not looked at further.
-fn reserved(
-    node: &Node,
-    base: &str,
-    path: &str,
-    spoiled: &mut BTreeSet<String>,
-    flaws: &mut Vec<Flaw>,
-) {
-    match &node.content {
-        Content::Scalar(_) => {}
-        Content::Sequence(items) => {
-            for (index, item) in items.iter().enumerate() {
-                reserved(
-                    item,
-                    base,
-                    &pointer::join(path, &index.to_string()),
-                    spoiled,
-                    flaws,
-                );
-            }
-        }
-        Content::Mapping(entries) => {
-            for entry in entries {
-                let below = pointer::join(path, &entry.key);
-                if entry.key == "secretRef" {
-                    let name = pointer::dotted(&format!("{base}{below}"));
-                    flaws.push(Flaw::at_key(
-                        Code::Reserved,
-                        node,
-                        entry,
-                        format!("{name} is reserved for secrets, which are not built yet"),
-                        "let the program read the secret from where it is kept; never write one \
-                         into a manifest",
-                    ));
-                    spoiled.insert(path.to_owned());
-                    spoiled.insert(below);
-                } else {
-                    reserved(&entry.value, base, &below, spoiled, flaws);
-                }
-            }
-        }
-    }
 }
 
 /// Turns the errors of the schema library into flaws.

@@ -1,0 +1,78 @@
+//! The secrets of a task, in the memory of its shim.
+//!
+//! The shim's standard input is a file in memory with all of them. Each file of the task that holds
+//! one is such a file too, and what stands in the task's directory is a link to it in `/proc`. So
+//! they outlive an agent, and are gone with the shim.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use kelson_agent_core::Environment;
+use kelson_trust::{in_memory, path_of_open};
+use rustix::fs::fchmod;
+use serde::{Deserialize, Serialize};
+
+use crate::files::{lay_link, mode_of};
+use crate::record::{SECRETS, WORK};
+
+/// Largest bundle as JSON, in bytes.
+const MAX_BUNDLE: usize = 32 << 20;
+
+/// All of a task that is secret.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Bundle {
+    /// Variables.
+    pub(crate) environment: Environment,
+    /// Files by their paths in the work directory.
+    pub(crate) files: BTreeMap<String, Vec<u8>>,
+}
+
+impl std::fmt::Debug for Bundle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("(secrets)")
+    }
+}
+
+impl Bundle {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.environment.is_empty() && self.files.is_empty()
+    }
+
+    /// It as the standard input of a shim.
+    pub(crate) fn into_input(self) -> std::io::Result<File> {
+        let json = serde_json::to_vec(&self)?;
+        if json.len() > MAX_BUNDLE {
+            let message = "its files with secrets in them are too large together";
+            return Err(std::io::Error::other(message));
+        }
+        in_memory(&json)
+    }
+
+    /// That of the task with this directory, whose shim has done [`hold`].
+    pub(super) fn of(directory: &Path) -> Result<Self, String> {
+        let mut json = Vec::new();
+        let file = File::open(directory.join(SECRETS));
+        let read = file.and_then(|file| file.take(MAX_BUNDLE as u64).read_to_end(&mut json));
+        read.map_err(|error| format!("its secrets cannot be read: {error}"))?;
+        // What the reader of JSON says would quote them.
+        serde_json::from_slice(&json).map_err(|_| "its shim was not given its secrets".to_owned())
+    }
+}
+
+/// Makes the secrets of this shim's task readable, for as long as what it gives is held. Works in
+/// the task's directory.
+pub(super) fn hold() -> Result<Vec<File>, String> {
+    let here = Path::new(".");
+    let linked = lay_link(here, SECRETS, &path_of_open(&std::io::stdin()));
+    linked.map_err(|error| format!("its secrets: {error}"))?;
+    let lay = |(path, content): (String, Vec<u8>)| {
+        let say = |error: std::io::Error| format!("the file '{path}': {error}");
+        let file = in_memory(&content).map_err(say)?;
+        fchmod(&file, mode_of(&content)).map_err(|error| say(error.into()))?;
+        lay_link(Path::new(WORK), &path, &path_of_open(&file)).map_err(say)?;
+        Ok(file)
+    };
+    Bundle::of(here)?.files.into_iter().map(lay).collect()
+}

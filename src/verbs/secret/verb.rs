@@ -1,0 +1,296 @@
+//! What may be typed behind `kelson secret`, and what each of it does.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use clap::{Args, Subcommand};
+use kelson_model::code::Code;
+use kelson_model::object::is_valid_name;
+use kelson_model::principal::Principal;
+use kelson_model::secret::{
+    Kept, KeysChange, KeysReport, KeysRequest, MAX_FILE, SecretName, ShowAnswer, ShowRequest,
+};
+use kelson_trust::{AgeKey, Plaintext, encrypt, on_members};
+use serde_json::json;
+
+use super::folder::{Folder, Recipients};
+use super::typing::{edited, typed};
+use crate::client::user;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::files;
+use crate::output::{Palette, Table, failure, now, plain, print, say};
+
+const KEYS: &str = "/v1/secrets/keys";
+
+/// What may be typed behind `secret`.
+#[derive(Debug, Args)]
+pub(crate) struct Secret {
+    #[command(subcommand)]
+    verb: SecretVerb,
+}
+
+/// What to do with secrets.
+#[derive(Debug, Subcommand)]
+enum SecretVerb {
+    /// Writes secrets/NAMESPACE/NAME.age, with the value from the standard input
+    Encrypt {
+        /// What manifests name in secretRef
+        name: String,
+        /// Write a file that says that the members hold the value
+        #[arg(long)]
+        on_members: bool,
+    },
+    /// Changes a value in your editor
+    Edit {
+        /// What manifests name in secretRef
+        name: String,
+        #[command(flatten)]
+        opener: Opener,
+    },
+    /// Encrypts secrets anew, for the newest key; what uses them is restarted once that is
+    /// committed
+    Rotate {
+        /// These only [default: all that are encrypted, or with -n those of one namespace]
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        /// Let the cluster make a new key first
+        #[arg(long)]
+        new_key: bool,
+        #[command(flatten)]
+        opener: Opener,
+    },
+    /// Lists the public keys of the cluster
+    Keys,
+    /// Destroys a key of the cluster, for good
+    DropKey {
+        /// Its public half: age1…
+        key: String,
+        /// Also where secrets are in use that no other key opens
+        #[arg(long)]
+        anyway: bool,
+    },
+}
+
+/// Who opens a secret.
+#[derive(Debug, Args)]
+struct Opener {
+    /// Open it by this private key of age [default: a member does, for an administrator of its
+    /// namespace]
+    #[arg(long, value_name = "FILE")]
+    identity: Option<PathBuf>,
+}
+
+pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
+    match &arguments.verb {
+        SecretVerb::Encrypt { name, on_members } => {
+            let (folder, secret) = (Folder::here()?, named(name, context)?);
+            let path = if *on_members {
+                mark(&folder, &secret)?
+            } else {
+                let recipients = recipients(&folder, &secret, context).await?;
+                seal(&folder, &secret, &typed(&secret)?, &recipients)?
+            };
+            written(&[path], context)
+        }
+        SecretVerb::Edit { name, opener } => {
+            let (folder, secret) = (Folder::here()?, named(name, context)?);
+            let (Kept::Encrypted, file) = folder.read(&secret)? else {
+                let hint = "change it on each of them, then `kelson secret rotate NAME`";
+                let failure = Failure::usage(format!("the members hold the value of {secret}"));
+                return Err(failure.with_hint(hint).into());
+            };
+            let recipients = recipients(&folder, &secret, context).await?;
+            let before = opener.open(&secret, file, context).await?;
+            let after = edited(&secret, &before)?;
+            let changed = (after != before).then(|| seal(&folder, &secret, &after, &recipients));
+            written(changed.transpose()?.as_slice(), context)
+        }
+        SecretVerb::Rotate {
+            names,
+            new_key,
+            opener,
+        } => rotate(names, *new_key, opener, context).await,
+        SecretVerb::Keys => show(&keys(None, context).await?, context),
+        SecretVerb::DropKey { key, anyway } => {
+            let (key, anyway) = (key.clone(), *anyway);
+            let change = KeysChange::Drop { key, anyway };
+            show(&keys(Some(change), context).await?, context)
+        }
+    }
+}
+
+fn named(name: &str, context: &Context) -> Result<SecretName> {
+    // It is not repeated: somebody may have typed the value in its place.
+    if !is_valid_name(name) {
+        return Err(Failure::usage("the name of a secret has 1 to 63 of a-z, 0-9 and -").into());
+    }
+    let (namespace, name) = (context.namespace()?, name.to_owned());
+    Ok(SecretName { namespace, name })
+}
+
+/// The keys of the cluster, after a change.
+async fn keys(change: Option<KeysChange>, context: &Context) -> Result<KeysReport> {
+    let client = context.client().await?;
+    let Some(change) = change else {
+        return Ok(client.get_as(KEYS, &[]).await?);
+    };
+    let principal = Principal::new(&user(), "cli");
+    let request = KeysRequest { principal, change };
+    Ok(client.post_as(KEYS, &request).await?)
+}
+
+/// For whom a secret is encrypted. The cluster is asked only where the repository does not say.
+async fn recipients(folder: &Folder, secret: &SecretName, context: &Context) -> Result<Recipients> {
+    if let Some(recipients) = folder.recipients(&secret.namespace)? {
+        return Ok(recipients);
+    }
+    let report = keys(None, context).await?;
+    let newest = report.items.last().context("the cluster has no key")?;
+    let recipients = folder.begin_recipients(&newest.key)?;
+    say(&format!(
+        "{} has the cluster's key",
+        recipients.path.display()
+    ));
+    Ok(recipients)
+}
+
+fn seal(
+    folder: &Folder,
+    secret: &SecretName,
+    value: &Plaintext,
+    recipients: &Recipients,
+) -> Result<PathBuf> {
+    let wrong = |error| Failure::usage(format!("{}: {error}", recipients.path.display()));
+    let file = encrypt(secret, value, &recipients.keys()).map_err(wrong)?;
+    folder.write(secret, Kept::Encrypted, &file)
+}
+
+fn mark(folder: &Folder, secret: &SecretName) -> Result<PathBuf> {
+    folder.write(secret, Kept::OnMembers, &on_members(&now().to_string()))
+}
+
+impl Opener {
+    async fn open(
+        &self,
+        secret: &SecretName,
+        file: Vec<u8>,
+        context: &Context,
+    ) -> Result<Plaintext> {
+        let (key, file) = match &self.identity {
+            Some(path) => (key_in(path)?, file),
+            None => {
+                let key = AgeKey::generate();
+                let request = ShowRequest {
+                    principal: Principal::new(&user(), "cli"),
+                    secret: secret.clone(),
+                    file: String::from_utf8_lossy(&file).into_owned(),
+                    recipient: key.public(),
+                };
+                // A file that somebody has left plain goes nowhere.
+                kelson_trust::kept_in(&file).map_err(|error| unopened(secret, &error))?;
+                let client = context.client().await?;
+                let answer: ShowAnswer = client.post_as("/v1/secrets/show", &request).await?;
+                (key, answer.file.into_bytes())
+            }
+        };
+        Ok(key
+            .open(secret, &file)
+            .map_err(|error| unopened(secret, &error))?)
+    }
+}
+
+fn unopened(secret: &SecretName, error: &kelson_trust::SecretError) -> Failure {
+    let message = format!("the secret {secret} cannot be opened: {error}");
+    Failure::new(Exit::Refused, message).with_code(Code::SecretRefused)
+}
+
+fn key_in(path: &Path) -> Result<AgeKey> {
+    let text = String::from_utf8(files::read_bounded(path, MAX_FILE as u64)?);
+    let key = AgeKey::from_text(&kelson_trust::Secret::new(text.unwrap_or_default()));
+    Ok(key.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?)
+}
+
+/// One secret that cannot be opened, such as that of another cluster, keeps no other back.
+async fn rotate(
+    names: &[String],
+    new_key: bool,
+    opener: &Opener,
+    context: &Context,
+) -> Result<Exit> {
+    let folder = Folder::here()?;
+    let named = names.iter().map(|name| named(name, context));
+    let mut secrets = named.collect::<Result<Vec<_>>>()?;
+    if secrets.is_empty() {
+        let limit = context.explicit_limit()?;
+        secrets = folder.encrypted()?;
+        secrets.retain(|secret| limit.as_ref().is_none_or(|it| *it == secret.namespace));
+    }
+    let files = secrets.iter().map(|secret| folder.read(secret));
+    let files = files.collect::<Result<Vec<_>>>()?;
+    let is_asked = opener.identity.is_none() && files.iter().any(|it| it.0 == Kept::Encrypted);
+    let keys = match new_key || is_asked {
+        true => {
+            keys(new_key.then_some(KeysChange::New), context)
+                .await?
+                .items
+        }
+        false => Vec::new(),
+    };
+    let (mut paths, mut exit) = (Vec::new(), Exit::Done);
+    for (secret, (kept, file)) in secrets.iter().zip(files) {
+        let anew = async {
+            if kept == Kept::OnMembers {
+                return mark(&folder, secret);
+            }
+            let value = opener.open(secret, file, context).await?;
+            let mut recipients = recipients(&folder, secret, context).await?;
+            recipients.renew(&keys)?;
+            seal(&folder, secret, &value, &recipients)
+        };
+        match anew.await {
+            Ok(path) => paths.push(path),
+            Err(error) => {
+                say(failure(&error, Palette::of_stderr()).trim_end());
+                exit = Exit::Refused;
+            }
+        }
+    }
+    written(&paths, context).map(|_| exit)
+}
+
+fn written(paths: &[PathBuf], context: &Context) -> Result<Exit> {
+    let lines = |_: &_| {
+        paths
+            .iter()
+            .map(|it| format!("{}\n", it.display()))
+            .collect()
+    };
+    print(context.format(), &json!({"written": paths}), lines)?;
+    say(match paths {
+        [] => "nothing has changed",
+        [..] => "once that is committed, what uses it is restarted at the pace of its rollout",
+    });
+    Ok(Exit::Done)
+}
+
+fn show(report: &KeysReport, context: &Context) -> Result<Exit> {
+    print(context.format(), report, |_| {
+        let mut table = Table::new(["KEY", "STATE"]);
+        for (item, from_last) in report.items.iter().zip((0..report.items.len()).rev()) {
+            let state = match (item.dropped, from_last) {
+                (true, _) => "dropped",
+                (false, 0) => "newest",
+                (false, _) => "older",
+            };
+            table.push([plain(&item.key).into(), state.into()]);
+        }
+        table.render(context.palette())
+    })?;
+    for member in &report.lacking {
+        say(&format!(
+            "{member} has not taken this yet; it does when it is back"
+        ));
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,240 @@
+//! Secrets on several machines: who gets a value, and that nothing else has it.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use kelson_model::code::Code;
+use kelson_testkit::processes::variable;
+use kelson_testkit::status::{errors, is_settled};
+use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
+use serde_json::Value;
+
+use crate::cluster::{DEADLINE, file, pid};
+
+/// Every value here begins so.
+const CANARY: &str = "canary-7f3a";
+
+/// The check needs a secret too, and notes each time that it has had it.
+const WEB: &str = r#"apiVersion: kelson/v1
+kind: Service
+metadata: {name: web, namespace: shop}
+spec:
+  run:
+    command: sleep
+    args: ["86400"]
+    env: {PASSWORD: {secretRef: db}, TOKEN: {secretRef: vault}}
+    files:
+      - {path: tls/key, secretRef: tls}
+      - {path: web.conf, content: "password=${PASSWORD};", template: true}
+  health:
+    command: {command: sh, args: [-c, 'test -n "$$PASSWORD" && test -s tls/key && echo >> checks']}
+    interval: 200ms
+    timeout: 60s
+  resources: {cpus: 0.1, memory: 64Mi}
+  update: {minHealthyTime: 100ms}
+"#;
+
+struct Shop {
+    repo: TestRepo,
+    members: Members,
+}
+
+impl Shop {
+    /// The command line in the repository, for whom these credentials let in.
+    fn cli_of(&self, credentials: PathBuf) -> Cli {
+        let address = Some(self.members.addresses());
+        Cli::new(programs::kelson().unwrap(), address, self.repo.path()).with_credentials(credentials)
+    }
+
+    fn cli(&self) -> Cli {
+        self.cli_of(self.members.credentials())
+    }
+
+    fn ok(&self, line: &str) -> String {
+        self.cli().ok(&words(line)).unwrap()
+    }
+
+    fn encrypt(&self, name: &str, value: &[u8]) {
+        let mut command = self.cli().command(&["secret", "encrypt", name, "-n", "shop"]);
+        let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(value).unwrap();
+        assert!(child.wait().unwrap().success());
+    }
+
+    /// Gives a member a program for the secret `vault`, which keeps its value in no one piece.
+    fn hold(&self, member: usize) {
+        let folder = self.members.data_dir(member).unwrap().join("secrets/shop");
+        let (head, tail) = CANARY.split_at(3);
+        let script = format!("#!/bin/sh\nprintf '%s%s-%s\\n' {head} {tail} $KELSON_SECRET\n");
+        fs::create_dir_all(&folder).unwrap();
+        let program = folder.join("vault.command");
+        fs::write(&program, script).unwrap();
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+        fs::set_permissions(program, mode).unwrap();
+    }
+
+    fn until(&self, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
+        let look = || {
+            Ok(match self.cli().status() {
+                Ok(status) if is_so(&status) => Look::Found(status),
+                other => Look::NotYet(format!("{other:?} {:?}", self.cli().tasks())),
+            })
+        };
+        wait_for(what, DEADLINE, look).unwrap()
+    }
+
+    /// Commits, and gives the process of the one task that runs then.
+    fn release(&self, message: &str) -> u32 {
+        let commit = self.repo.commit(message).unwrap();
+        self.until(message, |status| is_settled(status, &commit));
+        self.running()
+    }
+
+    fn running(&self) -> u32 {
+        let look = || {
+            Ok(match self.cli().running("Service/web")?.as_slice() {
+                [task] => Look::Found(pid(task)),
+                other => Look::NotYet(format!("{other:?}")),
+            })
+        };
+        wait_for("one task runs", DEADLINE, look).unwrap()
+    }
+
+    fn keys(&self) -> Vec<String> {
+        let keys = self.cli().json(&["secret", "keys"]).unwrap();
+        let items = keys["items"].as_array().unwrap().iter();
+        items.map(|it| it["key"].as_str().unwrap().to_owned()).collect()
+    }
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn file_of(pid: u32, path: &str) -> Vec<u8> {
+    fs::read(format!("/proc/{pid}/cwd/{path}")).unwrap()
+}
+
+/// The files below a folder that have a text in them; links are not followed.
+fn holding(folder: &Path, text: &str) -> String {
+    let mut grep = std::process::Command::new("grep");
+    let found = grep.args(["-rlaF", "-D", "skip", text]).arg(folder).output();
+    String::from_utf8(found.unwrap().stdout).unwrap()
+}
+
+#[test]
+fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing_else_has_it() {
+    let repo = TestRepo::init().unwrap();
+    let members = Members::following(repo.path(), 1).unwrap();
+    let mut shop = Shop { repo, members };
+    shop.members.join_agent(&[]).unwrap();
+    let tls = [b"\0\xff", CANARY.as_bytes(), b"\n"].concat();
+    shop.encrypt("db", format!("{CANARY}-one\n").as_bytes());
+    shop.encrypt("tls", &tls);
+    shop.ok("secret encrypt vault -n shop --on-members");
+    shop.hold(0);
+    shop.repo.write(&file("web"), WEB).unwrap();
+    let mut told = shop.ok("plan");
+    let first = shop.release("web");
+    assert_eq!(variable(first, "PASSWORD"), Some(format!("{CANARY}-one")));
+    assert_eq!(variable(first, "TOKEN"), Some(format!("{CANARY}-vault")));
+    assert_eq!(file_of(first, "tls/key"), tls);
+    assert_eq!(file_of(first, "web.conf"), format!("password={CANARY}-one;").as_bytes());
+
+    // A new agent checks the task as the one before did, with no kernel to ask.
+    shop.members.kill(0).unwrap();
+    shop.members.kill_agent(0).unwrap();
+    let checks = file_of(first, "checks").len();
+    shop.members.run_agent(0).unwrap();
+    wait_for("it is checked", DEADLINE, || {
+        Ok(match file_of(first, "checks").len() {
+            now if now > checks + 1 => Look::Found(()),
+            now => Look::NotYet(now.to_string()),
+        })
+    })
+    .unwrap();
+    let seal = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&seal, "0123456789abcdef".repeat(2)).unwrap();
+    let sealed = ["--seal", seal.path().to_str().unwrap()];
+    shop.members.run_with(0, &sealed).unwrap();
+    shop.members.wait_listening(0).unwrap();
+    shop.members.settle().unwrap();
+    assert_eq!(holding(shop.members.data_dir(0).unwrap(), "AGE-SECRET-KEY"), "");
+
+    // A copy of the file is worth nothing in another namespace, and nothing is started for it.
+    for name in ["db.age", "tls.age"] {
+        let copy = shop.repo.read(&format!("secrets/shop/{name}")).unwrap();
+        shop.repo.write(&format!("secrets/blog/{name}"), copy).unwrap();
+    }
+    let thief = WEB.replace("shop", "blog").replace("vault", "db");
+    shop.repo.commit_file(&file("thief"), thief, "steal").unwrap();
+    let status = shop.until("it is refused", |status| !errors(status).is_empty());
+    assert_eq!(errors(&status)[0]["code"], Code::BadSecret.id(), "{status}");
+    assert!(status.to_string().contains("another namespace"), "{status}");
+    told += &status.to_string();
+    assert_eq!(shop.running(), first);
+    // Nor is it shown to whoever administers that one, under either name.
+    let token = shop.members.token(&words("--role admin -n blog")).unwrap();
+    let home = tempfile::tempdir().unwrap();
+    let own = home.path().join("blog");
+    let login = ["login", shop.members.address(0).unwrap(), "--token", &token];
+    shop.cli_of(own.clone()).ok(&login).unwrap();
+    for (namespace, code) in [("shop", Code::Denied), ("blog", Code::SecretRefused)] {
+        let edit = ["secret", "edit", "db", "-n", namespace];
+        let refused = shop.cli_of(own.clone()).run(&edit).unwrap();
+        assert!(refused.stderr.contains(code.id()), "{refused}");
+    }
+    shop.repo.remove(&file("thief")).unwrap();
+    fs::remove_dir_all(shop.repo.path().join("secrets/blog")).unwrap();
+
+    // The member that has made the key goes for good.
+    let second = shop.members.join().unwrap();
+    shop.hold(second);
+    shop.members.settle().unwrap();
+    shop.members.lead(second).unwrap();
+    shop.ok("members remove mbr_1");
+    shop.members.wait_ended(0).unwrap();
+    let mut edit = shop.cli().command(&words("secret edit db -n shop"));
+    let edited = edit.env("VISUAL", "sed -i s/one/two/").status();
+    assert!(edited.unwrap().success());
+    let next = shop.release("another password");
+    assert_eq!(variable(next, "PASSWORD"), Some(format!("{CANARY}-two")));
+
+    // A key goes only once nothing needs it.
+    let old = shop.keys().remove(0);
+    shop.ok("secret rotate --new-key");
+    let drop = ["secret", "drop-key", &old];
+    let refused = shop.cli().run(&drop).unwrap();
+    assert!(refused.stderr.contains("shop/db is in use"), "{refused}");
+    let last = shop.release("a new key");
+    assert_ne!(last, next);
+    wait_for("the key is dropped", DEADLINE, || {
+        let outcome = shop.cli().run(&drop)?;
+        Ok(match outcome.code {
+            Some(0) => Look::Found(()),
+            _ => Look::NotYet(outcome.to_string()),
+        })
+    })
+    .unwrap();
+    assert_eq!(file_of(last, "tls/key"), tls);
+
+    let audit = shop.ok("audit -o json");
+    for deed in ["showSecret", "makeSecretKey", "dropSecretKey"] {
+        assert!(audit.contains(deed), "{deed}: {audit}");
+    }
+    for line in ["get web", "describe web", "events", "why web", "tasks", "history", "plan"] {
+        told += &shop.cli().run(&words(&format!("{line} -n shop -o json"))).unwrap().to_string();
+    }
+    assert!(!(told + &audit).contains(CANARY));
+    let all = shop.members.data_dir(0).unwrap().parent().unwrap();
+    let saved = all.join("saved");
+    shop.ok(&format!("snapshot save {}", saved.display()));
+    assert_eq!(holding(&saved, "AGE-SECRET-KEY"), "");
+    assert_eq!(holding(shop.members.agent_dir(0).unwrap(), "AGE-SECRET-KEY"), "");
+    assert_eq!(holding(all, CANARY) + &holding(shop.repo.path(), CANARY), "");
+    // The same search finds what is no secret, in the log and at the agent.
+    let found = holding(all, "password=${PASSWORD}");
+    assert!(found.contains("raft") && found.contains("spec.json"), "{found}");
+}
