@@ -1,12 +1,15 @@
-//! Drift on the plane of the agent: limits that somebody has changed by hand.
+//! Drift on the plane of the agent: limits that somebody has changed by hand, and what `started.rs`
+//! finds.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kelson_model::id::TaskId;
 use kelson_proto::v1::AgentDrift;
 
 use crate::isolation::{Difference, Limit};
 use crate::proc;
+use crate::started::Started;
 
 /// Most reports that wait for a session.
 const MAX_WAITING: usize = 1000;
@@ -18,6 +21,7 @@ pub(crate) struct Watched {
     /// Its program.
     pub(crate) pid: Option<u32>,
     pub(crate) limits: Vec<Limit>,
+    pub(crate) started: Arc<Started>,
     pub(crate) is_enforced: bool,
 }
 
@@ -48,13 +52,14 @@ pub(crate) fn compare(watched: &[Watched]) -> Vec<Seen> {
                     one.is_enforced && limit.set().is_ok() && limit.difference().is_none();
                 Some((difference, is_healed))
             });
+            let of_program = one.started.differences().map(|it| (it, false));
             Seen {
                 task: one.task,
                 is_unreaped: one
                     .pid
                     .and_then(proc::stat)
                     .is_some_and(proc::Stat::is_over),
-                differences: differences.collect(),
+                differences: differences.chain(of_program).collect(),
             }
         })
         .collect()
@@ -125,7 +130,7 @@ impl DriftBook {
         if self.waiting.len() >= MAX_WAITING {
             self.waiting.remove(0);
         }
-        tracing::info!(%task, field = difference.field, live = %difference.live, healed, "a limit was changed by hand");
+        tracing::info!(%task, field = difference.field, healed, "it is not as it was assigned");
         self.waiting.push(AgentDrift {
             task: task.0,
             field: difference.field.clone(),
@@ -152,6 +157,7 @@ mod tests {
             task: TaskId(1),
             pid: None,
             limits: vec![limit],
+            started: Arc::default(),
             is_enforced,
         }]
     }

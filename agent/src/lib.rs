@@ -46,6 +46,7 @@ mod recovery;
 mod reset;
 mod secrets;
 mod shim;
+mod started;
 mod strangers;
 mod supervisor;
 mod volumes;

@@ -26,7 +26,8 @@ use crate::isolation::Groups;
 use crate::launch::{AdoptedShim, Launcher, ending};
 use crate::proc;
 use crate::record::{
-    EXITED, LOCK, RUNNING, RunningRecord, SPEC, SpecRecord, read_notes, read_record, read_stop,
+    EXITED, LOCK, RUNNING, RunningRecord, SPEC, ShimLaunch, SpecRecord, read_notes, read_record,
+    read_stop,
 };
 
 /// How long a shim that has just been started may take to write its record.
@@ -49,6 +50,8 @@ pub(crate) struct Recovered {
     pub(crate) task: TaskId,
     /// Absent: it cannot be read.
     pub(crate) order: Option<TaskOrder>,
+    /// What its shim was told; absent with the order.
+    pub(crate) launch: Option<ShimLaunch>,
     pub(crate) groups: Groups,
     pub(crate) found: Found,
 }
@@ -75,7 +78,8 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
                     task,
                     found,
                     order: Some(spec.order),
-                    groups: spec.launch.groups,
+                    groups: spec.launch.groups.clone(),
+                    launch: Some(spec.launch),
                 }),
                 None => {
                     tracing::info!(%task, "deleting a task that was never started");
@@ -124,6 +128,7 @@ fn unreadable(launcher: &Launcher, task: TaskId, reason: String) -> Recovered {
     Recovered {
         task,
         order: None,
+        launch: None,
         groups: Groups::default(),
         found,
     }

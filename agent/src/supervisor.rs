@@ -32,7 +32,9 @@ use crate::config::ShutdownMode;
 use crate::drift::{DriftBook, Seen};
 use crate::isolation::Groups;
 use crate::launch::{Launcher, not_laid};
+use crate::record::ShimLaunch;
 use crate::recovery::{Found, Recovered};
+use crate::started::Started;
 use crate::strangers::Strangers;
 use crate::words::Words;
 
@@ -84,6 +86,7 @@ struct Held {
     machine: Task,
     order: Option<TaskOrder>,
     plan: Option<Arc<LaunchPlan>>,
+    started: Arc<Started>,
     groups: Groups,
     is_omitted: bool,
     /// Told when the task is to end: nobody waits for its files then.
@@ -203,6 +206,7 @@ impl Supervisor {
                 Held {
                     machine,
                     order: one.order,
+                    started: self.started(task, plan.as_deref(), one.launch.as_ref()),
                     plan,
                     groups: one.groups,
                     is_omitted: false,
@@ -225,6 +229,16 @@ impl Supervisor {
             socket.as_ref().and_then(|socket| socket.to_str()),
         );
         planned.map(Arc::new).map_err(|error| error.to_string())
+    }
+
+    fn started(
+        &self,
+        task: TaskId,
+        plan: Option<&LaunchPlan>,
+        launch: Option<&ShimLaunch>,
+    ) -> Arc<Started> {
+        let of = |plan| Started::new(self.launcher.layout.task(task), plan, launch);
+        Arc::new(plan.map(of).unwrap_or_default())
     }
 
     fn settings(&self, order: &TaskOrder, plan: Option<&Arc<LaunchPlan>>) -> TaskSettings {
@@ -459,6 +473,7 @@ impl Supervisor {
                 machine,
                 order: None,
                 plan: None,
+                started: Arc::default(),
                 groups: Groups::default(),
                 is_omitted: false,
                 halt: Arc::default(),
@@ -482,6 +497,7 @@ impl Supervisor {
         let entry = Held {
             machine,
             order: Some(order),
+            started: self.started(task, planned.as_deref().ok(), None),
             plan: planned.ok(),
             groups: Groups::default(),
             is_omitted: false,

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use kelson_agent::{LogLimit, ShutdownMode};
 use kelson_model::task::TaskState;
-use support::{FakeKernel, script, start, wait_for};
+use support::{FakeKernel, config, script, start, wait_for};
 
 /// The file of the memory limit of a task, where memory is enforced here.
 fn memory_limit(directory: &std::path::Path, task: u64) -> Option<PathBuf> {
@@ -181,5 +181,48 @@ async fn output_is_bounded_and_the_newest_is_kept() {
     }
     assert!(all.ends_with("line 1998\nline 1999\n"));
     assert!(!logs.join("stdout.log.3").exists());
+    agent.stop(ShutdownMode::StopTasks).await;
+}
+
+#[tokio::test]
+async fn a_program_that_was_replaced_and_a_task_that_was_started_otherwise_are_reported() {
+    let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
+    let agent = start(directory.path(), &kernel).await;
+    let program = "#!/bin/sh\nchmod 500 bin/run; echo mine >> notes; exec sleep 1000\n";
+    let files = [("bin/run", program), ("notes", "")];
+    let files = files.map(|(path, content)| serde_json::json!({"path": path, "content": content}));
+    let run = serde_json::json!({"command": "./bin/run", "args": ["${HOST}"], "files": files});
+    let template = serde_json::json!({"run": run, "stop": {"grace": "1s"}});
+    for task in [1, 2] {
+        kernel.run(task, &template);
+        kernel.wait_state(task, TaskState::Running).await;
+    }
+    agent.stop(ShutdownMode::LeaveTasks).await;
+    let mut elsewhere = config(directory.path(), &kernel);
+    elsewhere.address = "127.0.0.2".to_owned();
+    // Only an agent that is started anew looks at once.
+    let (laid, other) = (
+        directory.path().join("tasks/tsk_2/work/bin/run"),
+        directory.path().join("other"),
+    );
+    std::fs::write(&other, format!("{program}# patched\n")).unwrap();
+    std::fs::rename(other, laid).unwrap();
+    let agent = kelson_agent::Agent::start(elsewhere).await.unwrap();
+    let told = kernel.wait("the reports", |seen| {
+        let told = seen
+            .drift
+            .iter()
+            .map(|it| format!("{} {}", it.task, it.field));
+        let told: std::collections::BTreeSet<String> = told.collect();
+        told.contains("2 run/files/bin/run").then_some(told)
+    });
+    let all = [
+        "1 run/args",
+        "1 run/env/HOST",
+        "2 run/args",
+        "2 run/env/HOST",
+        "2 run/files/bin/run",
+    ];
+    assert_eq!(Vec::from_iter(told.await), all);
     agent.stop(ShutdownMode::StopTasks).await;
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::Digest;
 use crate::namespace::NAMESPACE;
 use crate::object::{Namespace, ObjectKey};
+use crate::pool::AGENT_POOL;
 use crate::quantity::Millis;
 use crate::spec::Spec;
 
@@ -24,7 +25,14 @@ pub const BY_HAND: &str = "hand";
 pub const MAX_SOURCES: usize = 64;
 
 /// Kinds that count only from a source that was given them by name.
-pub const RESERVED_KINDS: [&str; 5] = [SOURCE, ENVIRONMENT, POLICY, "Framework", NAMESPACE];
+pub const RESERVED_KINDS: [&str; 6] = [
+    SOURCE,
+    ENVIRONMENT,
+    POLICY,
+    "Framework",
+    NAMESPACE,
+    AGENT_POOL,
+];
 
 /// Whether objects of a kind declare a source.
 pub fn declares(kind: &str) -> bool {
@@ -33,7 +41,7 @@ pub fn declares(kind: &str) -> bool {
 
 /// Whether objects of a kind are for the reconciler: no framework handles them.
 pub fn is_for_reconciler(kind: &str) -> bool {
-    declares(kind) || kind == POLICY
+    declares(kind) || kind == POLICY || kind == AGENT_POOL
 }
 
 /// The name of the source that an object declares.
@@ -306,7 +314,8 @@ impl Rights {
     /// What of the name of an object is beyond them, in words.
     pub fn lack_of_key(&self, key: &ObjectKey) -> Option<String> {
         // A policy at the top holds everywhere.
-        let is_everywhere = key.kind == POLICY && key.namespace == Namespace::default_namespace();
+        let is_everywhere = key.kind == AGENT_POOL
+            || key.kind == POLICY && key.namespace == Namespace::default_namespace();
         let place = std::slice::from_ref(&key.namespace);
         let lack = self.lack_of_kind(&key.kind);
         lack.or_else(|| self.lack_of_all((!is_everywhere).then_some(place)))

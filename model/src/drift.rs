@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::declared::RESERVED_KINDS;
 use crate::id::{Digest, Digester, TaskId};
 use crate::object::{DriftPolicy, ObjectKey, Origin};
 use crate::principal::Principal;
@@ -22,6 +23,22 @@ pub enum Plane {
     /// What really runs differs: limits, processes, attributes.
     Agent,
 }
+
+/// How much a difference matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Severity {
+    /// A task was ended, and its scheduler replaces it.
+    Low,
+    /// How much runs, or where.
+    #[default]
+    Medium,
+    /// What runs, or what git may do.
+    High,
+}
+
+/// How the names of what an agent reports begin that are about a task's program: `run/args`.
+pub const OF_PROGRAM: &str = "run/";
 
 /// Whether the difference is still there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -153,6 +170,26 @@ impl DriftItem {
         let goes_on =
             || self.plane == Plane::Specification && self.paths().any(|path| other.names(path));
         is_about_the_same && (self.paths().eq(other.paths()) || goes_on())
+    }
+
+    /// How much it matters.
+    pub fn severity(&self) -> Severity {
+        let is_run = |path: &str| {
+            path.split('/')
+                .any(|part| matches!(part, "run" | "command"))
+        };
+        let is_high = match self.plane {
+            Plane::Placement => return Severity::Low,
+            Plane::Agent => self.paths().any(|path| path.starts_with(OF_PROGRAM)),
+            Plane::Specification => {
+                RESERVED_KINDS.contains(&&*self.object.kind) || self.paths().any(is_run)
+            }
+        };
+        if is_high {
+            Severity::High
+        } else {
+            Severity::Medium
+        }
     }
 
     /// Whether each field that differs here does so in `other`.

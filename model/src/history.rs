@@ -63,6 +63,8 @@ pub enum Operation {
     Removed,
     /// Another source has it now.
     Transferred,
+    /// It has this name now.
+    Renamed,
 }
 
 impl Operation {

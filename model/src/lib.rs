@@ -31,6 +31,7 @@ pub mod namespace;
 pub mod object;
 pub mod overrides;
 pub mod placement;
+pub mod pool;
 pub mod preview;
 pub mod principal;
 pub mod priority;

@@ -28,6 +28,21 @@ pub struct Lifecycle {
     /// Fields that git sets once, and somebody else from then on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignore: Vec<Ignored>,
+    /// What it was called before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_from: Option<MovedFrom>,
+}
+
+/// The former name of an object; its kind is the same.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct MovedFrom {
+    /// Absent: the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Absent: the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<Namespace>,
 }
 
 /// An object that another one waits for.
@@ -88,6 +103,14 @@ pub struct Ignored {
 }
 
 impl Lifecycle {
+    /// The object that the one with this key was, where that is another one.
+    pub fn former(&self, key: &ObjectKey) -> Option<ObjectKey> {
+        let MovedFrom { name, namespace } = self.moved_from.as_ref()?;
+        let namespace = namespace.as_ref().unwrap_or(&key.namespace).clone();
+        let former = ObjectKey::new(&key.kind, namespace, name.as_ref().unwrap_or(&key.name));
+        (former != *key).then_some(former)
+    }
+
     /// Whether `actor` owns what stands at a path.
     pub fn is_owned_by(&self, path: &str, actor: &str) -> bool {
         self.ignore.iter().any(|Ignored { path: own, owner }| {

@@ -164,6 +164,9 @@ pub struct ObjectStatus {
     /// Whether that source is declared no more.
     #[serde(default, skip_serializing_if = "crate::source::is_zero")]
     pub is_orphan: bool,
+    /// `metadata.labels`.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub labels: std::collections::BTreeMap<String, String>,
     /// Whether what is accepted is what git asks for and what runs is what is accepted.
     pub sync: Sync,
     /// How well it does.
@@ -364,6 +367,9 @@ pub struct DriftRow {
     pub task: Option<String>,
     /// Where it was seen.
     pub plane: crate::drift::Plane,
+    /// How much it matters.
+    #[serde(default)]
+    pub severity: crate::drift::Severity,
     /// Whether it is still there.
     pub state: crate::drift::DriftState,
     /// What happens about it.

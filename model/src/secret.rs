@@ -21,7 +21,7 @@ pub const OF_SOURCE: &str = "/git/auth";
 /// The longest value, in bytes.
 pub const MAX_VALUE: usize = 64 << 10;
 /// The longest file of a secret, in bytes.
-pub const MAX_FILE: usize = 128 << 10;
+pub const MAX_FILE: usize = 160 << 10;
 /// Most places of one template that name a secret.
 pub const MOST_OF_TASK: usize = 64;
 
@@ -95,12 +95,20 @@ pub fn places(spec: &Value, template: &str) -> Vec<String> {
     variables.chain(files).collect()
 }
 
+/// What a key is called, whose public half is too long for that: 16 hex digits of its digest.
+pub fn key_id(public: &str) -> String {
+    let digest = Digest::of(public.as_bytes());
+    digest.hex().chars().take(16).collect()
+}
+
 /// The answer of `/v1/secrets/keys`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct KeysReport {
-    /// The oldest first; the last one is that for which secrets are encrypted.
+    /// The oldest first.
     pub items: Vec<KeyView>,
+    /// The public half of the last one, for which secrets are encrypted: `age1pq1…`.
+    pub recipient: String,
     /// The members that have not said that they hold them.
     pub lacking: Vec<MemberId>,
 }
@@ -109,7 +117,7 @@ pub struct KeysReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyView {
-    /// Its public half, `age1…`.
+    /// See [`key_id`].
     pub key: String,
     /// Whether its private half is gone for good.
     pub dropped: bool,
@@ -133,7 +141,7 @@ pub enum KeysChange {
     New,
     /// Destroys one.
     Drop {
-        /// Its public half.
+        /// See [`key_id`].
         key: String,
         /// Also where secrets are in use that no other key opens.
         anyway: bool,

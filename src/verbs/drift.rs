@@ -1,10 +1,11 @@
 //! `kelson drift`: what differs from git without a commit.
 
 use anyhow::Result;
-use clap::Args;
-use kelson_model::drift::{DriftState, FieldDrift, Plane};
+use clap::{Args, Subcommand};
+use kelson_model::drift::{DriftState, FieldDrift, Plane, Severity};
 use kelson_model::object::DriftPolicy;
 use kelson_model::report::{DriftReport, DriftRow, DriftSummary};
+use kelson_model::text::number;
 use serde_json::Value;
 
 use super::freshness::Freshness;
@@ -20,13 +21,36 @@ use crate::output::{Cell, Palette, Table, Tint, age, now, plain, say};
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Drift {
     #[command(subcommand)]
-    verb: Option<Undrift>,
+    verb: Option<DriftVerb>,
+    #[command(flatten)]
+    list: List,
+}
+
+/// What to do about drift; otherwise it is listed.
+#[derive(Debug, Subcommand)]
+enum DriftVerb {
+    /// Lists what differs, and what did
+    List(List),
+    /// The same, with each field on a line and its values whole
+    Show(List),
+    /// Lists it again whenever it has changed
+    Watch(List),
+    #[command(flatten)]
+    Undrift(Undrift),
+}
+
+/// Which drift is meant.
+#[derive(Debug, Args)]
+struct List {
     /// Only these objects
     #[arg(value_name = "[KIND/]NAME")]
     objects: Vec<Target>,
     /// Exit with 1 when something differs now, in any namespace unless -n names one
     #[arg(long)]
     exit_code: bool,
+    /// Only what matters this much or more: low, medium or high
+    #[arg(long, default_value = "low", value_name = "SEVERITY", value_parser = severity)]
+    severity: Severity,
     #[command(flatten)]
     watching: Watching,
     #[command(flatten)]
@@ -34,9 +58,14 @@ pub(crate) struct Drift {
 }
 
 pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
-    if let Some(verb) = &arguments.verb {
-        return verb.run(context).await;
-    }
+    let verb = arguments.verb.as_ref();
+    let arguments = match verb {
+        None => &arguments.list,
+        Some(DriftVerb::List(list) | DriftVerb::Show(list) | DriftVerb::Watch(list)) => list,
+        Some(DriftVerb::Undrift(verb)) => return verb.run(context).await,
+    };
+    let watch = arguments.watching.watch || matches!(verb, Some(DriftVerb::Watch(_)));
+    let is_whole = matches!(verb, Some(DriftVerb::Show(_)));
     let client = arguments.freshness.of(context.client().await?);
     // A script that asks for a verdict means everything, unless a namespace was named.
     let limit = if arguments.exit_code {
@@ -52,7 +81,6 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
             let is_it = |target: &Target| target.is(&object.kind, &object.name);
             wanted.is_empty() || wanted.iter().any(is_it)
         });
-        report.summary = summary(&report.items);
         let is_told = |target: &&Target| {
             let mut items = report.items.iter();
             items.any(|item| target.is(&item.object.kind, &item.object.name))
@@ -69,16 +97,27 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
                 return Err(target.missing(limit.as_ref(), &keys).into());
             }
         }
+        report
+            .items
+            .retain(|item| item.severity >= arguments.severity);
+        report.summary = summary(&report.items);
         Ok(report)
     };
-    let report = arguments
-        .watching
+    let report = Watching { watch }
         .show(
             &client,
             context,
             limit.as_ref(),
             fetch,
-            |report, is_wide| table(report, is_wide, palette),
+            |report, is_wide| match is_whole {
+                true => report
+                    .items
+                    .iter()
+                    .map(whole)
+                    .collect::<Vec<_>>()
+                    .join("\n"),
+                false => table(report, is_wide, palette),
+            },
         )
         .await?;
     if report.items.is_empty() {
@@ -109,7 +148,7 @@ fn summary(items: &[DriftRow]) -> DriftSummary {
 fn table(report: &DriftReport, is_wide: bool, palette: Palette) -> String {
     let mut heads = vec!["STATE", "OBJECT", "TASK", "WHAT", "BY", "SEEN"];
     if is_wide {
-        heads.extend(["PLANE", "POLICY", "TIMES"]);
+        heads.extend(["SEVERITY", "PLANE", "POLICY", "TIMES"]);
     }
     heads.push("GIT");
     let now = now();
@@ -129,6 +168,7 @@ fn table(report: &DriftReport, is_wide: bool, palette: Palette) -> String {
             age(&item.first_seen, now).into(),
         ];
         if is_wide {
+            row.push(severity_word(item.severity).into());
             row.push(plane_word(item.plane).into());
             row.push(policy_word(item.policy).into());
             row.push(item.count.to_string().into());
@@ -142,6 +182,57 @@ fn table(report: &DriftReport, is_wide: bool, palette: Palette) -> String {
         table.push(row);
     }
     table.render(palette)
+}
+
+/// All that is known of an item.
+fn whole(item: &DriftRow) -> String {
+    let task = item.task.as_ref().map(|task| format!(", {task}"));
+    let healed = item.healed_at.as_ref().map(|at| format!("healed at {at}"));
+    let mut lines = vec![
+        format!(
+            "{}{}: {}",
+            item.object,
+            task.unwrap_or_default(),
+            healed.as_deref().unwrap_or("open")
+        ),
+        format!(
+            "  severity {}, plane {}, policy {}",
+            severity_word(item.severity),
+            plane_word(item.plane),
+            policy_word(item.policy)
+        ),
+        format!(
+            "  by {}, first seen at {}, {}",
+            names(item),
+            item.first_seen,
+            number(item.count, "time")
+        ),
+    ];
+    lines.extend(
+        item.origin
+            .iter()
+            .map(|at| format!("  in git at {}:{}", at.file, at.line)),
+    );
+    for field in &item.fields {
+        lines.push(format!("  {} ({})", field_path(&field.path), field.op));
+        lines.push(format!("    git asks: {}", field.desired));
+        lines.push(format!("    it is:    {}", field.live));
+    }
+    lines.iter().map(|line| plain(line) + "\n").collect()
+}
+
+fn severity(word: &str) -> Result<Severity, String> {
+    let mut all = [Severity::Low, Severity::Medium, Severity::High].into_iter();
+    let found = all.find(|severity| severity_word(*severity) == word);
+    found.ok_or_else(|| "it is low, medium or high".to_owned())
+}
+
+fn severity_word(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Low => "low",
+        Severity::Medium => "medium",
+        Severity::High => "high",
+    }
 }
 
 /// Who did it: everyone who set one of the fields.

@@ -32,6 +32,7 @@ pub(crate) mod rebalance;
 pub(crate) mod render;
 mod replay;
 pub(crate) mod rollout;
+mod rollup;
 pub(crate) mod run;
 pub(crate) mod schema;
 pub(crate) mod secret;

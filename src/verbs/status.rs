@@ -8,6 +8,7 @@ use kelson_model::report::{ObjectStatus, SourceStatus, StatusReport};
 
 use super::freshness::Freshness;
 use super::members;
+use super::rollup::{self, By};
 use super::target::{Target, keys, status};
 use super::watching::Watching;
 use crate::context::Context;
@@ -21,6 +22,9 @@ pub(crate) struct Status {
     /// Only these objects
     #[arg(value_name = "[KIND/]NAME")]
     objects: Vec<Target>,
+    /// The health of groups of them: source, namespace, folder, or label:KEY
+    #[arg(long, value_name = "WHAT")]
+    by: Option<By>,
     #[command(flatten)]
     watching: Watching,
     #[command(flatten)]
@@ -53,6 +57,15 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
         }
         Ok(report)
     };
+    if let Some(by) = &arguments.by {
+        let groups = async || Ok(by.groups(&fetch().await?.objects));
+        let table = |groups: &_, _| rollup::table(groups, palette);
+        let watching = arguments.watching;
+        watching
+            .show(&client, context, limit.as_ref(), groups, table)
+            .await?;
+        return Ok(Exit::Done);
+    }
     let report = arguments
         .watching
         .show(

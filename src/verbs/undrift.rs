@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Table, print, say};
 
-/// What to do about drift; otherwise it is listed.
+/// The ways out.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Undrift {
     /// Prints a patch by which the clone here says what was set by hand: `| git apply`

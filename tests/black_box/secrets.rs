@@ -45,7 +45,8 @@ impl Shop {
     /// The command line in the repository, for whom these credentials let in.
     fn cli_of(&self, credentials: PathBuf) -> Cli {
         let address = Some(self.members.addresses());
-        Cli::new(programs::kelson().unwrap(), address, self.repo.path()).with_credentials(credentials)
+        Cli::new(programs::kelson().unwrap(), address, self.repo.path())
+            .with_credentials(credentials)
     }
 
     fn cli(&self) -> Cli {
@@ -57,7 +58,9 @@ impl Shop {
     }
 
     fn encrypt(&self, name: &str, value: &[u8]) {
-        let mut command = self.cli().command(&["secret", "encrypt", name, "-n", "shop"]);
+        let mut command = self
+            .cli()
+            .command(&["secret", "encrypt", name, "-n", "shop"]);
         let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(value).unwrap();
         assert!(child.wait().unwrap().success());
@@ -105,7 +108,9 @@ impl Shop {
     fn keys(&self) -> Vec<String> {
         let keys = self.cli().json(&["secret", "keys"]).unwrap();
         let items = keys["items"].as_array().unwrap().iter();
-        items.map(|it| it["key"].as_str().unwrap().to_owned()).collect()
+        items
+            .map(|it| it["key"].as_str().unwrap().to_owned())
+            .collect()
     }
 }
 
@@ -120,7 +125,10 @@ fn file_of(pid: u32, path: &str) -> Vec<u8> {
 /// The files below a folder that have a text in them; links are not followed.
 fn holding(folder: &Path, text: &str) -> String {
     let mut grep = std::process::Command::new("grep");
-    let found = grep.args(["-rlaF", "-D", "skip", text]).arg(folder).output();
+    let found = grep
+        .args(["-rlaF", "-D", "skip", text])
+        .arg(folder)
+        .output();
     String::from_utf8(found.unwrap().stdout).unwrap()
 }
 
@@ -141,7 +149,10 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     assert_eq!(variable(first, "PASSWORD"), Some(format!("{CANARY}-one")));
     assert_eq!(variable(first, "TOKEN"), Some(format!("{CANARY}-vault")));
     assert_eq!(file_of(first, "tls/key"), tls);
-    assert_eq!(file_of(first, "web.conf"), format!("password={CANARY}-one;").as_bytes());
+    assert_eq!(
+        file_of(first, "web.conf"),
+        format!("password={CANARY}-one;").as_bytes()
+    );
 
     // A new agent checks the task as the one before did, with no kernel to ask.
     shop.members.kill(0).unwrap();
@@ -161,15 +172,22 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     shop.members.run_with(0, &sealed).unwrap();
     shop.members.wait_listening(0).unwrap();
     shop.members.settle().unwrap();
-    assert_eq!(holding(shop.members.data_dir(0).unwrap(), "AGE-SECRET-KEY"), "");
+    assert_eq!(
+        holding(shop.members.data_dir(0).unwrap(), "AGE-SECRET-KEY"),
+        ""
+    );
 
     // A copy of the file is worth nothing in another namespace, and nothing is started for it.
     for name in ["db.age", "tls.age"] {
         let copy = shop.repo.read(&format!("secrets/shop/{name}")).unwrap();
-        shop.repo.write(&format!("secrets/blog/{name}"), copy).unwrap();
+        shop.repo
+            .write(&format!("secrets/blog/{name}"), copy)
+            .unwrap();
     }
     let thief = WEB.replace("shop", "blog").replace("vault", "db");
-    shop.repo.commit_file(&file("thief"), thief, "steal").unwrap();
+    shop.repo
+        .commit_file(&file("thief"), thief, "steal")
+        .unwrap();
     let status = shop.until("it is refused", |status| !errors(status).is_empty());
     assert_eq!(errors(&status)[0]["code"], Code::BadSecret.id(), "{status}");
     assert!(status.to_string().contains("another namespace"), "{status}");
@@ -224,17 +242,38 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     for deed in ["showSecret", "makeSecretKey", "dropSecretKey"] {
         assert!(audit.contains(deed), "{deed}: {audit}");
     }
-    for line in ["get web", "describe web", "events", "why web", "tasks", "history", "plan"] {
-        told += &shop.cli().run(&words(&format!("{line} -n shop -o json"))).unwrap().to_string();
+    for line in [
+        "get web",
+        "describe web",
+        "events",
+        "why web",
+        "tasks",
+        "history",
+        "plan",
+    ] {
+        told += &shop
+            .cli()
+            .run(&words(&format!("{line} -n shop -o json")))
+            .unwrap()
+            .to_string();
     }
     assert!(!(told + &audit).contains(CANARY));
     let all = shop.members.data_dir(0).unwrap().parent().unwrap();
     let saved = all.join("saved");
     shop.ok(&format!("snapshot save {}", saved.display()));
     assert_eq!(holding(&saved, "AGE-SECRET-KEY"), "");
-    assert_eq!(holding(shop.members.agent_dir(0).unwrap(), "AGE-SECRET-KEY"), "");
-    assert_eq!(holding(all, CANARY) + &holding(shop.repo.path(), CANARY), "");
+    assert_eq!(
+        holding(shop.members.agent_dir(0).unwrap(), "AGE-SECRET-KEY"),
+        ""
+    );
+    assert_eq!(
+        holding(all, CANARY) + &holding(shop.repo.path(), CANARY),
+        ""
+    );
     // The same search finds what is no secret, in the log and at the agent.
     let found = holding(all, "password=${PASSWORD}");
-    assert!(found.contains("raft") && found.contains("spec.json"), "{found}");
+    assert!(
+        found.contains("raft") && found.contains("spec.json"),
+        "{found}"
+    );
 }

@@ -180,6 +180,7 @@ impl Supervisor {
                 task: *task,
                 pid: entry.machine.pid(),
                 limits: entry.groups.limits.clone(),
+                started: Arc::clone(&entry.started),
                 is_enforced: entry
                     .order
                     .as_ref()

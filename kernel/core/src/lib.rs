@@ -26,6 +26,7 @@ mod leaving;
 mod lifecycle;
 pub mod object;
 mod per_agent;
+mod pools;
 pub mod port;
 mod ports;
 pub mod preemption;

@@ -527,6 +527,8 @@ pub struct Volume {
     pub made: WallTime,
     /// Since when no object has it, for people; absent: one has.
     pub orphaned: Option<WallTime>,
+    /// The name that is written on it, where its object was renamed since.
+    pub made_for: Option<String>,
 }
 
 impl Volume {
@@ -537,9 +539,10 @@ impl Volume {
 
     /// What is written on it.
     pub fn label(&self) -> VolumeLabel {
+        let name = self.made_for.as_ref().unwrap_or(&self.object.name);
         VolumeLabel {
             id: self.id,
-            object: self.object.clone(),
+            object: ObjectKey::new(&self.object.kind, self.object.namespace.clone(), name),
             slot: self.slot,
             name: self.name.clone(),
             size: self.size,

@@ -179,6 +179,7 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         revision: object.revision.as_ref().map(ToString::to_string),
         source: object.source.clone(),
         is_orphan: state.is_orphan(object),
+        labels: object.labels.clone(),
         sync: object.sync(),
         health,
         reason,
@@ -416,10 +417,12 @@ fn leaving(state: &State, task: TaskRef<'_>) -> Option<String> {
 
 /// `GET /v1/drift`; `namespace` absent: all.
 pub fn drift_report(state: &State, namespace: Option<&Namespace>) -> DriftReport {
+    let of_pools = crate::pools::drift(state, namespace);
     let (mut open, mut healed): (Vec<&DriftItem>, Vec<&DriftItem>) = state
         .drift
         .iter()
         .map(AsRef::as_ref)
+        .chain(&of_pools)
         .filter(|item| namespace.is_none_or(|wanted| item.object.namespace == *wanted))
         .partition(|item| item.state == DriftState::Open);
     open.sort_by_key(|item| std::cmp::Reverse(item.first_seen));
@@ -446,6 +449,7 @@ fn drift_row(item: &DriftItem) -> DriftRow {
         object: item.object.clone(),
         task: item.task.map(|task| task.to_string()),
         plane: item.plane,
+        severity: item.severity(),
         state: item.state,
         policy: item.policy,
         origin: item.origin.clone(),

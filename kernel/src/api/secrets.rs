@@ -17,7 +17,7 @@ use kelson_model::id::TaskId;
 use kelson_model::object::is_valid_name;
 use kelson_model::principal::Principal;
 use kelson_model::secret::{
-    KeysChange, KeysReport, KeysRequest, SecretName, ShowAnswer, ShowRequest,
+    KeysChange, KeysReport, KeysRequest, SecretName, ShowAnswer, ShowRequest, key_id,
 };
 use kelson_proto::v1;
 use kelson_trust::{AgeKey, Keyring, Secret, SecretError, encrypt};
@@ -120,10 +120,15 @@ pub(super) async fn keys(Shared(kernel): Shared<Kernel>) -> Answered {
     };
     let made = kernel.change_keys(first).await;
     made.map_err(Failure::unavailable)?;
-    let items = kernel.keys().ring().keys();
+    let ring = kernel.keys().ring();
+    let (items, recipient) = (ring.keys(), ring.recipient().unwrap_or_default());
     let lacking = kernel.ensure_keys_held(None).await;
     let lacking = lacking.map_err(Failure::unavailable)?.into_iter().collect();
-    reply(KeysReport { items, lacking })
+    reply(KeysReport {
+        items,
+        recipient,
+        lacking,
+    })
 }
 
 /// Makes or drops a key, and says which there are then.
@@ -145,7 +150,13 @@ pub(super) async fn change(
                 return Err(refused(message, "go on with the newest"));
             }
             let key = AgeKey::generate();
-            record(&kernel, &who, principal, RecordDeed::MakeKey(key.public())).await?;
+            record(
+                &kernel,
+                &who,
+                principal,
+                RecordDeed::MakeKey(key_id(&key.public())),
+            )
+            .await?;
             kernel.change_keys(|ring| ring.add(key)).await
         }
         KeysChange::Drop { key, anyway } => {

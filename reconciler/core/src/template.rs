@@ -99,6 +99,7 @@ fn changes(happening: &Happening) -> String {
             Operation::Changed => "changed",
             Operation::Removed => "removed",
             Operation::Transferred => "transferred",
+            Operation::Renamed => "renamed",
         };
         format!("{done} {}", change.object)
     });

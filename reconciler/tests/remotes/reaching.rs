@@ -48,7 +48,10 @@ async fn by_secret(
         username: None,
         known_hosts,
     });
-    let git = Git { auth, ..of_url(url) };
+    let git = Git {
+        auth,
+        ..of_url(url)
+    };
     Remote::open(&home, SOURCE, &git).await?.fetch().await
 }
 
@@ -66,11 +69,18 @@ async fn a_secret_is_a_token_for_http_and_a_key_for_ssh() {
     let Some((port, known_host)) = sshd(&origin).await else {
         return;
     };
-    let url = format!("ssh://git@127.0.0.1:{port}{}", origin.path("shop").display());
+    let url = format!(
+        "ssh://git@127.0.0.1:{port}{}",
+        origin.path("shop").display()
+    );
     let key = std::fs::read(origin.path("deploy")).unwrap();
     let other = format!("[127.0.0.1]:{port} {}", ssh_key(&origin, "stranger"));
     let said = by_secret(&origin, &url, key.clone(), Some(other)).await;
-    assert!(said.unwrap_err().to_string().ends_with("Host key verification failed"));
+    assert!(
+        said.unwrap_err()
+            .to_string()
+            .ends_with("Host key verification failed")
+    );
     let fetched = by_secret(&origin, &url, key, Some(known_host)).await;
     assert_eq!(fetched.unwrap().revision, commit);
 }

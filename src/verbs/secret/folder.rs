@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use kelson_model::object::{Namespace, is_valid_name};
-use kelson_model::secret::{FOLDER, Kept, KeyView, MAX_FILE, SecretName};
+use kelson_model::secret::{FOLDER, Kept, KeysReport, MAX_FILE, SecretName, key_id};
 
 use crate::exit::Failure;
 use crate::files;
@@ -118,12 +118,11 @@ impl Recipients {
     }
 
     /// Puts the newest key of a cluster in the place of its others.
-    pub(super) fn renew(&mut self, keys: &[KeyView]) -> Result<()> {
-        let Some((newest, older)) = keys.split_last() else {
-            return Ok(());
-        };
-        let replace = |text: String, old: &KeyView| text.replace(&old.key, &newest.key);
-        let text = older.iter().fold(self.text.clone(), replace);
+    pub(super) fn renew(&mut self, cluster: &KeysReport) -> Result<()> {
+        let is_its = |key: &String| cluster.items.iter().any(|it| it.key == key_id(key));
+        let replace = |text: String, old: String| text.replace(&old, &cluster.recipient);
+        let older = self.keys().into_iter().filter(is_its);
+        let text = older.fold(self.text.clone(), replace);
         if text != self.text {
             files::replace(&self.path, text.as_bytes())?;
             self.text = text;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_model::code::Code;
 use kelson_model::object::is_valid_name;
@@ -19,7 +19,7 @@ use crate::client::user;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files;
-use crate::output::{Palette, Table, failure, now, plain, print, say};
+use crate::output::{Palette, Table, emit, failure, now, plain, print, say};
 
 const KEYS: &str = "/v1/secrets/keys";
 
@@ -60,11 +60,15 @@ enum SecretVerb {
         #[command(flatten)]
         opener: Opener,
     },
-    /// Lists the public keys of the cluster
-    Keys,
+    /// Lists the keys of the cluster
+    Keys {
+        /// Print the public half of the newest alone, a line for secrets/recipients
+        #[arg(long)]
+        public: bool,
+    },
     /// Destroys a key of the cluster, for good
     DropKey {
-        /// Its public half: age1…
+        /// As `kelson secret keys` calls it
         key: String,
         /// Also where secrets are in use that no other key opens
         #[arg(long)]
@@ -111,7 +115,11 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
             new_key,
             opener,
         } => rotate(names, *new_key, opener, context).await,
-        SecretVerb::Keys => show(&keys(None, context).await?, context),
+        SecretVerb::Keys { public: false } => show(&keys(None, context).await?, context),
+        SecretVerb::Keys { public: true } => {
+            emit(&(keys(None, context).await?.recipient + "\n"))?;
+            Ok(Exit::Done)
+        }
         SecretVerb::DropKey { key, anyway } => {
             let (key, anyway) = (key.clone(), *anyway);
             let change = KeysChange::Drop { key, anyway };
@@ -145,9 +153,7 @@ async fn recipients(folder: &Folder, secret: &SecretName, context: &Context) -> 
     if let Some(recipients) = folder.recipients(&secret.namespace)? {
         return Ok(recipients);
     }
-    let report = keys(None, context).await?;
-    let newest = report.items.last().context("the cluster has no key")?;
-    let recipients = folder.begin_recipients(&newest.key)?;
+    let recipients = folder.begin_recipients(&keys(None, context).await?.recipient)?;
     say(&format!(
         "{} has the cluster's key",
         recipients.path.display()
@@ -230,12 +236,8 @@ async fn rotate(
     let files = files.collect::<Result<Vec<_>>>()?;
     let is_asked = opener.identity.is_none() && files.iter().any(|it| it.0 == Kept::Encrypted);
     let keys = match new_key || is_asked {
-        true => {
-            keys(new_key.then_some(KeysChange::New), context)
-                .await?
-                .items
-        }
-        false => Vec::new(),
+        true => Some(keys(new_key.then_some(KeysChange::New), context).await?),
+        false => None,
     };
     let (mut paths, mut exit) = (Vec::new(), Exit::Done);
     for (secret, (kept, file)) in secrets.iter().zip(files) {
@@ -245,7 +247,7 @@ async fn rotate(
             }
             let value = opener.open(secret, file, context).await?;
             let mut recipients = recipients(&folder, secret, context).await?;
-            recipients.renew(&keys)?;
+            keys.iter().try_for_each(|keys| recipients.renew(keys))?;
             seal(&folder, secret, &value, &recipients)
         };
         match anew.await {

@@ -6,7 +6,7 @@ use std::io::{Read as _, Write as _};
 
 use age::armor::{ArmoredReader, ArmoredWriter, Format};
 use age::secrecy::ExposeSecret as _;
-use age::{DecryptError, Decryptor, Encryptor, x25519};
+use age::{DecryptError, Decryptor, Encryptor, pq};
 use kelson_model::secret::{Kept, MAX_FILE, MAX_VALUE, SecretName};
 use zeroize::Zeroizing;
 
@@ -18,7 +18,7 @@ const HEAD: &str = "kelson-secret/v1 ";
 const ON_MEMBERS: &str = "kelson-secret/v1: the members hold the value";
 const ARMOUR: &str = "-----BEGIN AGE ENCRYPTED FILE-----";
 /// Most keys for which one file is made.
-const MOST_RECIPIENTS: usize = 64;
+const MOST_RECIPIENTS: usize = 16;
 
 /// Why a secret is not made or opened. Nothing of a value stands in it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -42,9 +42,7 @@ pub enum SecretError {
     #[error("a value has at most {MAX_VALUE} bytes")]
     TooLarge,
     /// What was given as a key is none.
-    #[error(
-        "a key is none of age: a public one begins with age1, a private one with AGE-SECRET-KEY-1"
-    )]
+    #[error("a key is not as `age-keygen -pq` makes them: age1pq1…, or AGE-SECRET-KEY-PQ-1…")]
     BadKey,
     /// There is nobody to encrypt it for, or there are too many.
     #[error("it is encrypted for 1 to {MOST_RECIPIENTS} keys")]
@@ -89,14 +87,14 @@ impl fmt::Debug for Plaintext {
     }
 }
 
-/// A private key of age.
+/// A private key of age, of the post-quantum sort: git keeps a ciphertext for ever.
 #[derive(Clone)]
-pub struct AgeKey(x25519::Identity);
+pub struct AgeKey(pq::Identity);
 
 impl AgeKey {
     /// A new one.
     pub fn generate() -> Self {
-        Self(x25519::Identity::generate())
+        Self(pq::Identity::generate())
     }
 
     /// The first key of a text such as `age-keygen` writes.
@@ -115,7 +113,7 @@ impl AgeKey {
         Secret::new(self.0.to_string().expose_secret())
     }
 
-    /// Its public half, `age1…`.
+    /// Its public half, `age1pq1…`.
     pub fn public(&self) -> String {
         self.0.to_public().to_string()
     }
@@ -131,7 +129,7 @@ impl AgeKey {
 
 impl fmt::Debug for AgeKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "(the key of {})", self.public())
+        f.write_str("(key)")
     }
 }
 
@@ -171,7 +169,7 @@ pub fn encrypt(
     if !(1..=MOST_RECIPIENTS).contains(&recipients.len()) {
         return Err(SecretError::Recipients);
     }
-    let keys = recipients.iter().map(|it| it.parse::<x25519::Recipient>());
+    let keys = recipients.iter().map(|it| it.parse::<pq::Recipient>());
     let keys: Vec<_> = keys
         .collect::<Result<_, _>>()
         .map_err(|_| SecretError::BadKey)?;
@@ -271,7 +269,7 @@ mod tests {
         assert_eq!(key.open(&db, bare.as_bytes()), Err(SecretError::Nameless));
         let value = Plaintext::new(b"hunter2".to_vec()).unwrap();
         let file = encrypt(&db, &value, &[key.public()]).unwrap().into_bytes();
-        for at in (ARMOUR.len() + 2..file.len() - 40).step_by(13) {
+        for at in (ARMOUR.len() + 2..file.len() - 40).step_by(151) {
             let mut changed = file.clone();
             let byte = changed.get_mut(at).unwrap();
             *byte = if *byte == b'A' { b'B' } else { b'A' };

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use age::scrypt;
-use kelson_model::secret::{KeyView, SecretName};
+use kelson_model::secret::{KeyView, SecretName, key_id};
 
 use super::file::{self, AgeKey, Plaintext, SecretError, armoured, unarmoured};
 use crate::error::TrustError;
 use crate::files;
 use crate::secret::Secret;
 
-/// The first line of a ring as text. A line for each key follows: its number, its public half, and
-/// its private one unless that was dropped.
+/// The first line of a ring as text. A line for each key follows: its number, its id, and its
+/// private half unless that was dropped.
 const HEAD: &str = "kelson-keys/v1";
 /// The least characters of a seal. It is random, so guessing need not be made slow.
 const LEAST_SEAL: usize = 32;
@@ -38,16 +38,21 @@ impl Keyring {
         self.0.iter().map(view).collect()
     }
 
+    /// The public half of the newest one.
+    pub fn recipient(&self) -> Option<String> {
+        self.0.values().flatten().next_back().map(AgeKey::public)
+    }
+
     /// Takes a key as its newest.
     pub fn add(&mut self, key: AgeKey) {
         let last = self.0.keys().next_back().map_or(0, |(number, _)| *number);
-        let place = (last.saturating_add(1), key.public());
+        let place = (last.saturating_add(1), key_id(&key.public()));
         self.0.insert(place, Some(key));
     }
 
     /// Forgets the private half of a key, and remembers that it has.
-    pub fn drop_key(&mut self, public: &str) {
-        let named = self.0.iter_mut().filter(|((_, key), _)| key == public);
+    pub fn drop_key(&mut self, id: &str) {
+        let named = self.0.iter_mut().filter(|((_, key), _)| key == id);
         named.for_each(|(_, private)| *private = None);
     }
 
@@ -73,8 +78,8 @@ impl Keyring {
         // Large enough that no copy is left behind by growing.
         let mut text = String::with_capacity(200 * (self.0.len() + 1));
         text.push_str(HEAD);
-        for ((number, public), private) in &self.0 {
-            text.push_str(&format!("\n{number} {public} "));
+        for ((number, id), private) in &self.0 {
+            text.push_str(&format!("\n{number} {id} "));
             if let Some(private) = private {
                 text.push_str(private.to_text().expose());
             }
@@ -188,7 +193,7 @@ mod tests {
         one.add(first.clone());
         let (mut two, behind) = (one.clone(), one.clone());
         one.add(AgeKey::generate());
-        one.drop_key(&first.public());
+        one.drop_key(&key_id(&first.public()));
         two.add(AgeKey::generate());
         let merged = |order: [&Keyring; 3]| {
             let mut ring = Keyring::default();

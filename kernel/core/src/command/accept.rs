@@ -7,7 +7,7 @@ use kelson_model::declared::{Approving, declares};
 use kelson_model::drift;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Digest;
-use kelson_model::object::{ObjectKey, PrunePolicy};
+use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{Accept, Refusal};
@@ -17,7 +17,7 @@ use kelson_model::time::WallTime;
 use super::report_source::of_source;
 use crate::context::Context;
 use crate::leaving;
-use crate::lifecycle::{check_source_count, hand_over, remove_object, set_object};
+use crate::lifecycle::{check_source_count, hand_over, remove_object, rename, set_object};
 use crate::record::Staged;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -125,6 +125,7 @@ pub(super) fn apply(
     let mut changes = Vec::new();
     for desired in &staged.objects {
         state.check_blobs(&desired.key, &desired.spec)?;
+        changes.extend(rename(state, context, &command.source, desired)?);
         let from = (command.source.as_str(), Some(&command.revision));
         changes.extend(set_object(state, context, from, desired));
     }
@@ -158,7 +159,7 @@ pub(super) fn apply(
         "revision {} accepted: {} objects set, {} removed",
         command.revision.short(),
         staged.objects.len(),
-        going().count()
+        going().filter(|key| !heirs.contains_key(key)).count()
     );
     // How other objects have done says nothing of these.
     let is_same = !is_new && (changes.is_empty() || outcome == Outcome::Restored);
@@ -260,7 +261,12 @@ fn check_overrides(
     let touched = || set.clone().chain(&staged.prune).chain(&command.prune);
     let suspending = record.in_force(context.wall).find(|it| match &it.order {
         Order::Suspend(None) => true,
-        Order::Suspend(Some(object)) => touched().any(|key| key == object),
+        Order::Suspend(Some(object)) => {
+            let is_moved =
+                |it: &Arc<DesiredObject>| it.lifecycle.former(&it.key).as_ref() == Some(object);
+            let is_there = state.objects.contains_key(object);
+            touched().any(|key| key == object) || is_there && staged.objects.iter().any(is_moved)
+        }
         Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => false,
     });
     if let Some(suspending) = suspending {

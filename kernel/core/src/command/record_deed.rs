@@ -23,7 +23,7 @@ pub enum RecordDeed {
     Save,
     /// The value of a secret was given to a person.
     ShowSecret(SecretName),
-    /// A key for secrets was made, with this public half.
+    /// A key for secrets was made, which is called so.
     MakeKey(String),
     /// One was destroyed.
     DropKey(String),

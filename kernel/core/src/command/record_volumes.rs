@@ -111,6 +111,7 @@ fn find(state: &mut State, context: &Context, agent: AgentId, label: &VolumeLabe
                 state: VolumeState::Ready,
                 made: context.wall,
                 orphaned: Some(context.wall),
+                made_for: None,
             };
             let message = format!(
                 "{agent} has {id} ({}, slot {slot}), which was not known here: it is kept",

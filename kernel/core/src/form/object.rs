@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::Vector;
 use kelson_model::drift::{ByHand, DriftItem, DriftState, FieldDrift, HandField, Plane};
 use kelson_model::event::Event;
-use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored};
+use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, MovedFrom};
 use kelson_model::object::{
     DesiredObject, DriftPolicy, Health, Lifecycle, Origin, PrunePolicy, RolloutState, Sync,
 };
@@ -17,7 +17,8 @@ use super::writer::Writer;
 use crate::object::{Generation, Object, Quarantine, Status};
 
 form!(Origin { file as Name, line, column });
-form!(Lifecycle { prune, drift, wave since 2, depends_on since 2, hook since 2, ignore since 2 });
+form!(Lifecycle { prune, drift, wave since 2, depends_on since 2, hook since 2, ignore since 2, moved_from since 2 });
+form!(MovedFrom { name, namespace });
 form!(Dependency { kind as Name, name as Name, namespace, until });
 form!(Ignored { path as Name, owner as Name });
 form!(DesiredObject { key, labels as Name, lifecycle, spec, origin, written });

@@ -102,7 +102,7 @@ numbers!(Outcome, "outcome" {
     0 = Applied, 1 = Refused, 2 = Held, 3 = Confirmed, 4 = Healthy, 5 = Degraded, 6 = Overridden,
     7 = Lifted, 8 = Removed, 9 = Restored,
 });
-numbers!(Operation, "operation" { 0 = Created, 1 = Changed, 2 = Removed, 3 = Transferred });
+numbers!(Operation, "operation" { 0 = Created, 1 = Changed, 2 = Removed, 3 = Transferred, 4 = Renamed });
 
 impl Form for Order {
     fn put(&self, to: &mut Writer) {

@@ -102,6 +102,7 @@ pub(super) fn take_volumes(
                 size: wish.size,
                 state: VolumeState::Creating,
                 made: context.wall,
+                made_for: None,
                 orphaned: None,
             });
             let size = wish.size.for_people();

@@ -107,6 +107,17 @@ impl State {
         }
     }
 
+    /// Puts a workload's object under another key, which is free.
+    pub(crate) fn rekey_object(&mut self, from: &ObjectKey, to: &ObjectKey) {
+        if let Some(object) = self.records.objects.remove(from) {
+            self.bury(RowKey::Object(Arc::new(from.clone())));
+            self.put_object(Object {
+                key: to.clone(),
+                ..Arc::unwrap_or_clone(object)
+            });
+        }
+    }
+
     /// Gives the running tasks of a workload assignments of a newer generation.
     pub(crate) fn assign_again(&mut self, workload: WorkloadId) {
         let is_running = |task: &TaskRef<'_>| task.stop().is_none();

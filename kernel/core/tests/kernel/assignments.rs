@@ -144,7 +144,10 @@ fn a_secret_is_for_the_agent_of_a_task_that_names_it_and_while_that_has_to_run()
         given.map(|(secret, file)| (secret.to_string(), file))
     };
     let in_use = |world: &World| world.state.secrets_in_use().len();
-    assert_eq!(given(&world, one, "db"), Some(("default/db".into(), old.clone())));
+    assert_eq!(
+        given(&world, one, "db"),
+        Some(("default/db".into(), old.clone()))
+    );
     assert_eq!(given(&world, other, "db"), None);
     assert_eq!(given(&world, one, "bank"), None);
     assert_eq!(in_use(&world), 2);

@@ -104,6 +104,14 @@ fn lifecycle_schema() -> Value {
                 "description": "Of a Job: it runs whenever its source changes: before its wave, after all waves, or when something has failed.",
                 "type": "string", "enum": ["before", "after", "onFailure"],
             },
+            "movedFrom": {
+                "description": "What a workload was called before. In the same namespace it keeps its tasks and volumes; from another one, the old one goes once this one is healthy.",
+                "type": "object", "additionalProperties": false, "minProperties": 1,
+                "properties": {
+                    "name": {"description": "Its name, where that was another one.", "type": "string", "format": "name"},
+                    "namespace": {"description": "Its namespace, where that was another one.", "type": "string", "format": "namespace"},
+                },
+            },
             "ignore": {
                 "description": "Fields that git sets once, and somebody else from then on.",
                 "type": "array", "maxItems": 16, "items": ignored,

@@ -8,6 +8,7 @@ use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::Namespace;
+use kelson_model::pool::AGENT_POOL;
 use serde_json::Value;
 
 use super::declared::{environment_schema, source_schema};
@@ -17,6 +18,7 @@ use super::nearest::{Meant, nearest};
 use super::other_words::of_kind;
 use super::overlay::{OVERLAY, overlay_schema};
 use super::policy::policy_schema;
+use super::pool::pool_schema;
 use super::schema::{Changed, Schema, Unfit};
 
 /// One kind that is known.
@@ -124,6 +126,7 @@ impl Kinds {
         let mut errors = Vec::new();
         let own = [
             (OVERLAY, overlay_schema()),
+            (AGENT_POOL, pool_schema()),
             (POLICY, policy_schema()),
             (SOURCE, source_schema()),
             (ENVIRONMENT, environment_schema()),

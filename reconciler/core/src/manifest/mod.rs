@@ -32,6 +32,7 @@ mod overlay;
 mod patch;
 mod pointer;
 mod policy;
+mod pool;
 mod priority;
 mod program;
 mod reader_words;

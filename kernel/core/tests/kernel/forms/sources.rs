@@ -70,6 +70,10 @@ pub(super) fn lifecycle() -> Lifecycle {
         depends_on: vec![db],
         hook: Some(Hook::OnFailure),
         ignore: vec![Ignored { path, owner }],
+        moved_from: Some(kelson_model::lifecycle::MovedFrom {
+            name: Some("www".to_owned()),
+            namespace: Some(ns("shop")),
+        }),
     }
 }
 

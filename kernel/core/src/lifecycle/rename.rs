@@ -1,0 +1,88 @@
+//! A workload gets another name in its namespace. It keeps its number, and with that its tasks,
+//! its generations and all that its scheduler has kept of it; and its volumes.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::history::{Change, Operation};
+use kelson_model::object::{DesiredObject, ObjectKey};
+use kelson_model::request::Refusal;
+
+use crate::context::Context;
+use crate::record::{Seat, Volume};
+use crate::reply::refusal;
+use crate::state::State;
+use crate::tasks::{Shape, TaskRef};
+
+/// Gives its name to the workload that an object says it was, where that is there, is of the same
+/// source and namespace, and the object itself is not there.
+///
+/// # Errors
+/// Volumes are left under the new name: nobody could say which ones a slot is to have.
+pub(crate) fn rename(
+    state: &mut State,
+    context: &Context,
+    source: &str,
+    desired: &DesiredObject,
+) -> Result<Option<Change>, Refusal> {
+    let key = &desired.key;
+    let living = |key: &ObjectKey| state.objects.get(key).filter(|it| !it.is_removed);
+    let former = desired.lifecycle.former(key);
+    let former = former.filter(|it| it.namespace == key.namespace && living(key).is_none());
+    let before = former.and_then(|former| living(&former).cloned());
+    let before = before.filter(|it| it.source.as_deref() == Some(source));
+    let Some((workload, before)) = before.and_then(|it| Some((it.workload?, it))) else {
+        return Ok(None);
+    };
+    let former = &before.key;
+    if let Some(left) = state.volumes_of(key).next() {
+        return Err(refusal(
+            Code::VolumeOwned,
+            format!(
+                "{former} cannot be renamed: {} is left of an earlier {key}",
+                left.id
+            ),
+            "take another name, or delete what is left: see `kelson volumes`",
+        ));
+    }
+    // The last tasks of one that was removed end under their old number.
+    state.orphan_tasks(key);
+    state.rekey_object(former, key);
+    let volumes: Vec<Arc<Volume>> = state.volumes_of(former).cloned().collect();
+    for volume in volumes {
+        state.put_volume(Volume {
+            object: key.clone(),
+            made_for: Some(volume.label().object.name),
+            ..Volume::clone(&volume)
+        });
+    }
+    let object = Arc::new(key.clone());
+    let drafts: Vec<_> = state.tasks_of(workload).map(TaskRef::draft).collect();
+    for mut task in drafts {
+        let shape = Shape {
+            object: Arc::clone(&object),
+            ..Shape::clone(task.as_ref().shape())
+        };
+        task.set_shape(state.share_shape(shape));
+        state.put_task(task);
+    }
+    // A scheduler reads a name once. Numbers that are passed over void a turn that is under way,
+    // and have the next one begin with a restore.
+    if let Some(seat) = state
+        .seat_of(key)
+        .and_then(|it| state.seats.get(&it).cloned())
+    {
+        let turn_no = seat.turn_no.saturating_add(2);
+        state.put_seat(Seat {
+            turn_no,
+            ..Seat::clone(&seat)
+        });
+    }
+    let message = format!("{former} is called {} now; its tasks run on", key.name);
+    state.push_event(context.event("ObjectRenamed", Some(key), message));
+    Ok(Some(Change {
+        object: key.clone(),
+        operation: Operation::Renamed,
+        generation: before.generation,
+    }))
+}
