@@ -262,7 +262,7 @@ async fn rotate(
 }
 
 fn written(paths: &[PathBuf], context: &Context) -> Result<Exit> {
-    let lines = |_: &_| {
+    let lines = |_| {
         paths
             .iter()
             .map(|it| format!("{}\n", it.display()))
