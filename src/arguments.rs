@@ -167,6 +167,8 @@ pub(crate) enum Verb {
     History(verbs::history::History),
     /// Goes from a task or an object to its file, commit and author
     Trace(verbs::history::Trace),
+    /// Signs and uploads the programs that a Cluster names
+    Cluster(verbs::cluster::Cluster),
     /// Saves all that a cluster holds, or says what is in such a file
     Snapshot(verbs::snapshot::Snapshot),
     /// Examines the data directory of a kernel that does not run
@@ -268,6 +270,7 @@ mod tests {
                 "promote",
                 "history",
                 "trace",
+                "cluster",
                 "snapshot",
                 "doctor",
                 "token",

@@ -103,6 +103,7 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Audit(audit) => runtime::of_verb(verbs::audit::run(&audit, context)),
         Verb::Access(access) => runtime::of_verb(verbs::access::run(&access, context)),
         Verb::Token(token) => runtime::of_verb(verbs::token::run(&token, context)),
+        Verb::Cluster(cluster) => runtime::of_verb(verbs::cluster::run(&cluster, context)),
         Verb::Snapshot(snapshot) => runtime::of_verb(verbs::snapshot::run(&snapshot, context)),
         Verb::Login(login) => runtime::of_verb(verbs::login::run(&login, context)),
         Verb::Source(source) => runtime::of_verb(verbs::source::run(&source, context)),

@@ -45,6 +45,7 @@ impl Agent {
     /// Where another agent has the data directory, or it cannot be used.
     pub async fn start(config: AgentConfig) -> Result<Self, AgentError> {
         let (dialer, authorities) = (config.kernel.clone(), config.authorities.clone());
+        let replace = config.replace.clone();
         let kernel = channel(&dialer);
         let prepared = tokio::task::spawn_blocking(move || Prepared::new(config, kernel)).await;
         let prepared = prepared.map_err(|_| AgentError::Ended("its preparation"))??;
@@ -72,6 +73,7 @@ impl Agent {
             told: Told::default(),
             lease: LeaseKeeper::spawn(prepared.launcher.layout.root().to_owned()),
             authorities,
+            replace,
         };
         Ok(Self {
             registered: registered_receiver,

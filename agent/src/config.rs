@@ -53,6 +53,8 @@ pub struct AgentConfig {
     pub version: String,
     /// Hears of each change of the cluster's CAs: the entry that has made it.
     pub authorities: watch::Sender<Index>,
+    /// Hears whether it is this agent's turn to run another program.
+    pub replace: watch::Sender<bool>,
     /// What happens to the tasks when nobody asks for them any more: the kernel does not know this
     /// agent, or is that of another cluster.
     pub dismissed: ShutdownMode,
@@ -83,6 +85,7 @@ impl AgentConfig {
             use_cgroups: true,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             authorities: watch::Sender::new(Index(0)),
+            replace: watch::Sender::new(false),
             dismissed: ShutdownMode::LeaveTasks,
         }
     }

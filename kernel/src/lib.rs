@@ -54,7 +54,7 @@ pub use components::run_components;
 pub use doctor::examine_directory;
 pub use heart::{Heart, Hearts};
 pub use kernel::{BuiltIn, Kernel, KernelConfig, KernelError, Place};
-pub use members::{AdmitError, MembersError, SUPPORTS, run_record};
+pub use members::{AdmitError, MembersError, SUPPORTS, VERSION, run_record};
 pub use metrics::Metrics;
 pub use proposing::SubmitError;
 pub use secrets::{Unopened, run_keys};

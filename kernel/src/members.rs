@@ -35,6 +35,11 @@ use crate::proposing::SubmitError;
 use crate::raft::{ChangeError, MemberView, Role};
 use crate::removal::Handed;
 
+/// The version of this program; of the one that tests upgrade to, a higher one.
+pub const VERSION: &str = match cfg!(feature = "faults") {
+    true => "1000.0.0",
+    false => env!("CARGO_PKG_VERSION"),
+};
 /// Which versions of the cluster this program can work with.
 pub const SUPPORTS: Supports = Supports {
     oldest: 0,
@@ -133,7 +138,7 @@ impl Kernel {
         MemberDescription {
             name: place.name.clone(),
             address: place.address.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: VERSION.to_owned(),
             supports: SUPPORTS,
         }
     }
@@ -300,7 +305,8 @@ pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
     }
 }
 
-/// The version that the cluster may have: what all its members know, where that is more than now.
+/// The version that the cluster may have: what all its members know, where that is more than now
+/// and no Cluster says when.
 fn next_version(state: &State, members: &[MemberView]) -> Option<u32> {
     let known = members.iter().map(|view| {
         let record = state.members.get(&MemberId(view.id));
@@ -313,7 +319,7 @@ fn next_version(state: &State, members: &[MemberView]) -> Option<u32> {
         .filter(|one| !one.description.version.is_empty())
         .map(|one| one.description.supports.newest);
     let newest = known?.into_iter().chain(admitted).min()?;
-    (newest > state.cluster_version).then_some(newest)
+    (newest > state.cluster_version && !state.is_version_held()).then_some(newest)
 }
 
 /// Whether everybody who was admitted votes, and nobody else.

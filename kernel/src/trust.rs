@@ -4,7 +4,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use kelson_model::id::{Digest, Index};
 use kelson_trust::{
-    Addresses, Authority, CaBundle, ClientTls, ParseAddressError, Protocol, TrustError, TrustFolder,
+    Addresses, Authority, CaBundle, ClientTls, ParseAddressError, PinnedSigner, Protocol,
+    TrustError, TrustFolder,
 };
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 use tonic::transport::Channel;
@@ -111,6 +112,11 @@ impl Trust {
         let mut all = std::iter::once(&held.authority).chain(&held.next);
         let found = all.find(|authority| authority.fingerprint() == *fingerprint);
         found.cloned()
+    }
+
+    /// Whose signature a program needs here.
+    pub(crate) fn signer(&self) -> Result<Option<PinnedSigner>, TrustError> {
+        self.inner.folder.signer()
     }
 
     /// Where others reach this member, `host:port`.

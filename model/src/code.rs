@@ -201,6 +201,8 @@ codes! {
         OwnedBySource = "K0372", "A source has this object";
         /// A secret that is not opened, or a key that is not made or dropped.
         SecretRefused = "K0375", "A secret or its key is refused";
+        /// A program that is not signed as it has to be, or an upgrade that is not there.
+        UpgradeRefused = "K0380", "A program or a step of an upgrade is refused";
     }
 }
 

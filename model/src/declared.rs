@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::CLUSTER;
 use crate::id::Digest;
 use crate::namespace::NAMESPACE;
 use crate::object::{Namespace, ObjectKey};
@@ -25,12 +26,13 @@ pub const BY_HAND: &str = "hand";
 pub const MAX_SOURCES: usize = 64;
 
 /// Kinds that count only from a source that was given them by name.
-pub const RESERVED_KINDS: [&str; 6] = [
+pub const RESERVED_KINDS: [&str; 7] = [
     SOURCE,
     ENVIRONMENT,
     POLICY,
     "Framework",
     NAMESPACE,
+    CLUSTER,
     AGENT_POOL,
 ];
 
@@ -39,9 +41,9 @@ pub fn declares(kind: &str) -> bool {
     kind == SOURCE || kind == ENVIRONMENT
 }
 
-/// Whether objects of a kind are for the reconciler: no framework handles them.
+/// Whether objects of a kind are for the reconciler or the kernel: no framework handles them.
 pub fn is_for_reconciler(kind: &str) -> bool {
-    declares(kind) || kind == POLICY || kind == AGENT_POOL
+    declares(kind) || [POLICY, CLUSTER, AGENT_POOL].contains(&kind)
 }
 
 /// The name of the source that an object declares.
@@ -313,8 +315,9 @@ impl Rights {
 
     /// What of the name of an object is beyond them, in words.
     pub fn lack_of_key(&self, key: &ObjectKey) -> Option<String> {
-        // A policy at the top holds everywhere.
-        let is_everywhere = key.kind == AGENT_POOL
+        // A policy at the top holds everywhere, and so does what is about machines wherever it
+        // stands.
+        let is_everywhere = [CLUSTER, AGENT_POOL].contains(&&*key.kind)
             || key.kind == POLICY && key.namespace == Namespace::default_namespace();
         let place = std::slice::from_ref(&key.namespace);
         let lack = self.lack_of_kind(&key.kind);

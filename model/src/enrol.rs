@@ -73,6 +73,10 @@ pub struct EnrolAnswer {
     pub authorities: String,
     /// Where members are, `host:port`.
     pub addresses: Vec<String>,
+    /// Whose signature a program needs, `ed25519:…`; a machine takes it when it joins, and only
+    /// then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signer: Option<String>,
     /// Of a member that joins: the certificate and the secret key of the CA, as PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,

@@ -12,6 +12,7 @@ pub mod archive;
 pub mod audit;
 pub mod authority;
 pub mod certified;
+pub mod cluster;
 pub mod code;
 pub mod declared;
 pub mod doctor;

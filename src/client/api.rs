@@ -182,6 +182,21 @@ impl Client {
         self.parsed(path, answer)
     }
 
+    /// Sends bytes to a path, and reads the answer in its form.
+    ///
+    /// # Errors
+    /// As [`Client::get_as`].
+    pub(crate) async fn post_bytes<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        bytes: Bytes,
+    ) -> Result<T, Failure> {
+        let body = Some(("application/octet-stream", bytes));
+        let sent = connection::send_bytes(&self.address, Method::POST, path, body, ANSWER);
+        let arrived = connection::read(&self.address, sent.await?).await?;
+        self.parsed(path, self.accepted(arrived)?)
+    }
+
     /// Asks for a change. A request whose outcome is not known is repeated: it is carried out once.
     ///
     /// # Errors

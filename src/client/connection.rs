@@ -54,6 +54,21 @@ pub(crate) async fn send(
     body: Option<&Value>,
     patience: Duration,
 ) -> Result<Response<Incoming>, Failure> {
+    let body = body.map(|body| ("application/json", body.to_string().into()));
+    send_bytes(address, method, target, body, patience).await
+}
+
+/// The same, with a body of the media type that stands beside it.
+///
+/// # Errors
+/// As [`send`].
+pub(super) async fn send_bytes(
+    address: &Address,
+    method: Method,
+    target: &str,
+    body: Option<(&str, Bytes)>,
+    patience: Duration,
+) -> Result<Response<Incoming>, Failure> {
     let stream = connect(address).await?;
     let member = address.authority();
     let lost = |error: hyper::Error| lost(&member, &error);
@@ -66,7 +81,6 @@ pub(crate) async fn send(
             tracing::debug!(%error, "the connection has ended");
         }
     });
-    let bytes = body.map_or_else(Vec::new, |body| body.to_string().into_bytes());
     let mut request = Request::builder()
         .method(method)
         .uri(target)
@@ -79,11 +93,11 @@ pub(crate) async fn send(
         bearer.set_sensitive(true);
         request = request.header(header::AUTHORIZATION, bearer);
     }
-    if body.is_some() {
-        request = request.header(header::CONTENT_TYPE, "application/json");
+    if let Some((media_type, _)) = &body {
+        request = request.header(header::CONTENT_TYPE, *media_type);
     }
     let request = request
-        .body(Full::new(Bytes::from(bytes)))
+        .body(Full::new(body.unwrap_or_default().1))
         .map_err(|error| Failure::usage(format!("cannot ask for {target}: {error}")))?;
     timeout(patience, sender.send_request(request))
         .await

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use kelson_agent::{AgentConfig, AgentError, KeptOutputs, ShutdownMode, run_agent};
 use kelson_model::agent::{PortRange, check_devices};
+use kelson_model::cluster::{PROGRAM, ReplacementOrder};
 use kelson_model::id::Index;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::Amount;
@@ -17,6 +18,7 @@ use super::ending::{Ending, Endings};
 use super::joining::{Invitation, join_as_agent};
 use super::log;
 use super::loopback::ensure_loopback;
+use super::programs::{Cue, Replacing, Running};
 use super::ranges::{DEFAULT, parse_range};
 use super::renewal::{Certifier, Renewal};
 use super::supplies::{parse_devices, parse_resource};
@@ -217,12 +219,19 @@ fn address_of_kernel(typed: Option<String>) -> Option<String> {
 }
 
 async fn go(arguments: Run) -> Result<Exit> {
+    let running = Running::enter(&arguments.data_dir)?;
+    running.leave(go_as(&running, arguments).await)
+}
+
+/// Runs the agent until it is to end, or to become the program of an order.
+async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOrder>> {
     let mut endings = Endings::watch(arguments.supervised)?;
     let authorities = watch::Sender::new(Index(0));
     let given = address_of_kernel(arguments.kernel);
     let (kernel, renewal) = kernel_of(&arguments.data_dir, given.as_deref(), &authorities)?;
     std::fs::create_dir_all(&arguments.data_dir)
         .with_context(|| format!("cannot make {}", arguments.data_dir.display()))?;
+    let replacing = Replacing::new(running, &arguments.data_dir, &kernel)?;
     let mut config = AgentConfig::new(arguments.data_dir, kernel);
     if let Some(name) = arguments.name {
         config.name = name;
@@ -238,6 +247,10 @@ async fn go(arguments: Run) -> Result<Exit> {
     check_devices(&config.devices).map_err(Failure::usage)?;
     config.ports = arguments.port_range;
     config.attributes = arguments.attributes.into_iter().collect::<BTreeMap<_, _>>();
+    let own = replacing.as_ref().map(|it| it.own.to_string());
+    config
+        .attributes
+        .extend(own.map(|own| (PROGRAM.to_owned(), own)));
     config.kept_outputs = KeptOutputs {
         tasks: arguments.kept_outputs,
         bytes: arguments.kept_output_bytes.0,
@@ -250,10 +263,18 @@ async fn go(arguments: Run) -> Result<Exit> {
         ShutdownMode::LeaveTasks
     };
     config.dismissed = at_signal;
-    let shutdown = async move {
-        match endings.next().await {
-            Ending::Signal => at_signal,
-            Ending::Orphaned => ShutdownMode::LeaveTasks,
+    let cue = Cue::Agent(config.replace.subscribe());
+    let mut next = None;
+    let shutdown = async {
+        tokio::select! {
+            ending = endings.next() => match ending {
+                Ending::Signal => at_signal,
+                Ending::Orphaned => ShutdownMode::LeaveTasks,
+            },
+            order = Replacing::run(replacing, cue) => {
+                next = Some(order);
+                ShutdownMode::LeaveTasks
+            }
         }
     };
     let renewing = renewal.map(|renewal| tokio::spawn(renewal.run()));
@@ -261,7 +282,7 @@ async fn go(arguments: Run) -> Result<Exit> {
     if let Some(renewing) = renewing {
         renewing.abort();
     }
-    ended.map(|()| Exit::Done).map_err(failure)
+    ended.map(|()| next).map_err(failure)
 }
 
 /// How an error of the agent ends this process.

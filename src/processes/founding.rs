@@ -9,7 +9,8 @@ use kelson_kernel::Place;
 use kelson_model::access::{FIRST_ADMIN, Role};
 use kelson_model::framework::Ceiling;
 use kelson_trust::{
-    Addresses, Authority, Credentials, Identity, MACHINE_LIFE, PERSON_LIFE, Proof, TrustFolder,
+    Addresses, Authority, Credentials, Identity, MACHINE_LIFE, PERSON_LIFE, PinnedSigner, Proof,
+    TrustFolder,
 };
 
 use super::kernel::start_member;
@@ -40,6 +41,10 @@ pub(crate) struct Init {
     data_dir: PathBuf,
     #[command(flatten)]
     whereabouts: Typed,
+    /// Whose signature a program needs on every machine, as `kelson cluster key` prints it
+    /// [default: nobody's, and programs are replaced by hand]
+    #[arg(long, value_name = "SIGNER")]
+    signer: Option<PinnedSigner>,
 }
 
 /// Founds a cluster: its log with one member, its CA, the member's certificate, and credentials of
@@ -47,7 +52,7 @@ pub(crate) struct Init {
 pub(crate) async fn init(arguments: Init) -> Result<Exit> {
     log::start()?;
     let founding = Founding::begin(&arguments.data_dir, &arguments.whereabouts, INIT)?;
-    founding.finish().await?;
+    founding.finish(arguments.signer.as_ref()).await?;
     Ok(Exit::Done)
 }
 
@@ -113,7 +118,7 @@ impl<'a> Founding<'a> {
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub(crate) async fn finish(self) -> Result<()> {
+    pub(crate) async fn finish(self, signer: Option<&PinnedSigner>) -> Result<()> {
         let Self {
             data_dir,
             own,
@@ -133,6 +138,7 @@ impl<'a> Founding<'a> {
         let authority = Authority::found(&cluster, now)?;
         let bundle = authority.bundle()?;
         folder.save_authority(&authority)?;
+        folder.pin_signer(signer)?;
         let of = |role: Role, name: String| Identity {
             cluster: cluster.clone(),
             role,

@@ -8,7 +8,9 @@ use kelson_kernel::raft::claim_directory;
 use kelson_model::access::Role;
 use kelson_model::enrol::{EnrolAnswer, EnrolRequest, Joining};
 use kelson_model::member::MemberDescription;
-use kelson_trust::{Addresses, Authority, CaBundle, KeyedCertificate, Secret, Token, TrustFolder};
+use kelson_trust::{
+    Addresses, Authority, CaBundle, KeyedCertificate, PinnedSigner, Secret, Token, TrustFolder,
+};
 
 use super::place::{Certified, LOG};
 use super::whereabouts::Whereabouts;
@@ -30,6 +32,7 @@ struct Given {
     identity: KeyedCertificate,
     bundle: CaBundle,
     addresses: Addresses,
+    signer: Option<PinnedSigner>,
     authority: Option<Authority>,
 }
 
@@ -154,6 +157,7 @@ async fn ask(
         identity,
         bundle,
         addresses: Addresses::new(&all)?,
+        signer: answer.signer.map(|text| text.parse()).transpose()?,
         authority,
     }))
 }
@@ -162,6 +166,7 @@ async fn ask(
 fn keep(data_dir: &Path, given: &Given) -> Result<()> {
     let folder = TrustFolder::of(data_dir);
     folder.save_addresses(&given.addresses)?;
+    folder.pin_signer(given.signer.as_ref())?;
     folder
         .save(&given.identity, &given.bundle)
         .context("what the cluster has given cannot be kept")?;

@@ -18,6 +18,7 @@ use kelson_kernel::{
 };
 use kelson_kernel_core::LEASE;
 use kelson_kernel_core::port::SchedulerHost;
+use kelson_model::cluster::ReplacementOrder;
 use kelson_model::declared;
 use kelson_model::framework::Ceiling;
 use kelson_model::id::Digest;
@@ -44,6 +45,7 @@ use super::founding::{self, Init};
 use super::joining::Invitation;
 use super::log;
 use super::place::{place_of, settle_at};
+use super::programs::{Cue, Replacing, Running};
 use super::sources;
 use super::whereabouts::Typed;
 use crate::exit::{Exit, Failure};
@@ -179,6 +181,17 @@ pub(crate) async fn run(arguments: Kernel) -> Result<Exit> {
 
 async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>) -> Result<Exit> {
     log::start()?;
+    let running = Running::enter(&arguments.data_dir)?;
+    running.leave(serve_as(&running, arguments, typed, invitation).await)
+}
+
+/// Runs the member until it is to end, or to become the program of an order.
+async fn serve_as(
+    running: &Running,
+    arguments: Run,
+    typed: &Typed,
+    invitation: Option<Invitation<'_>>,
+) -> Result<Option<ReplacementOrder>> {
     let mut endings = Endings::watch(arguments.supervised)?;
     files::make_own_folder(&arguments.data_dir)?;
     let doors = doors::open(&arguments.data_dir, typed, invitation).await?;
@@ -193,6 +206,7 @@ async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>
     if let Some(certified) = &doors.certified {
         settle_at(&arguments.data_dir, &doors.whereabouts, certified).await?;
     }
+    let replacing = Replacing::new(running, &arguments.data_dir, &doors.own)?;
     let member = start_member(
         &arguments.data_dir,
         ceiling,
@@ -255,8 +269,10 @@ async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>
     });
     announce(&arguments.data_dir, address, is_secure)?;
     let stopped = async || failed(member.stopped().await).context("the log has stopped");
+    let cue = Cue::Member(member.config().place.member, member.watch());
     let ended = tokio::select! {
-        _ = endings.next() => Ok(()),
+        _ = endings.next() => Ok(None),
+        order = Replacing::run(replacing, cue) => Ok(Some(order)),
         error = stopped() => Err(error),
         part = parts.join_next() => {
             let symptom = match part {
@@ -283,7 +299,7 @@ async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>
     .await;
     parts.shutdown().await;
     member.member().shutdown().await;
-    ended.map(|()| Exit::Done)
+    ended
 }
 
 /// A path that means the same to every client on this machine.

@@ -13,6 +13,7 @@ pub(crate) mod kernel;
 pub(crate) mod log;
 mod loopback;
 mod place;
+pub(crate) mod programs;
 mod ranges;
 pub(crate) mod renewal;
 pub(crate) mod shim;

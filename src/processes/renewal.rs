@@ -159,15 +159,25 @@ impl Renewal {
     }
 
     fn client(&self, own: &KeyedCertificate, bundle: &CaBundle) -> Result<Client> {
-        let own = KeyedCertificate::from_pem(&own.to_pem())?;
-        let credentials = Credentials {
-            addresses: self.kernel.addresses(),
-            bundle: bundle.clone(),
-            proof: Proof::Certificate(Box::new(own)),
-        };
-        let address = Address::secure(&credentials, &self.folder.identity_file(), None)?;
-        Client::new(address)
+        client_of(&self.folder, &self.kernel, own, bundle)
     }
+}
+
+/// A client that speaks as the machine whose folder this is.
+pub(super) fn client_of(
+    folder: &TrustFolder,
+    kernel: &Dialer,
+    own: &KeyedCertificate,
+    bundle: &CaBundle,
+) -> Result<Client> {
+    let own = KeyedCertificate::from_pem(&own.to_pem())?;
+    let credentials = Credentials {
+        addresses: kernel.addresses(),
+        bundle: bundle.clone(),
+        proof: Proof::Certificate(Box::new(own)),
+    };
+    let address = Address::secure(&credentials, &folder.identity_file(), None)?;
+    Client::new(address)
 }
 
 /// The wall clock.

@@ -6,6 +6,7 @@ pub(crate) mod apply;
 pub(crate) mod audit;
 mod authoring;
 pub(crate) mod ca;
+pub(crate) mod cluster;
 pub(crate) mod comment;
 pub(crate) mod completions;
 pub(crate) mod confirm;

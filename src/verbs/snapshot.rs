@@ -13,6 +13,7 @@ use kelson_kernel::archive::{
 use kelson_model::archive::{ArchiveReport, ArchiveRestored, ArchiveSaved};
 use kelson_model::report::API_VERSION;
 use kelson_model::text::number;
+use kelson_trust::PinnedSigner;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -56,6 +57,9 @@ enum SnapshotVerb {
         data_dir: PathBuf,
         #[command(flatten)]
         whereabouts: Typed,
+        /// Whose signature a program needs on every machine [default: nobody's]
+        #[arg(long, value_name = "SIGNER")]
+        signer: Option<PinnedSigner>,
     },
 }
 
@@ -100,8 +104,9 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
             file,
             data_dir,
             whereabouts,
+            signer,
         } => {
-            let restored = restore(file, data_dir, whereabouts).await?;
+            let restored = restore(file, data_dir, whereabouts, signer.as_ref()).await?;
             for digest in &restored.missing {
                 say(&format!("{digest} is not in the file; git may have it"));
             }
@@ -165,11 +170,16 @@ fn save_offline(data_dir: &Path, part: &Path) -> Result<ArchiveSaved> {
     save_directory(data_dir, wall(), create(part)?).map_err(refused)
 }
 
-async fn restore(file: &Path, data_dir: &Path, typed: &Typed) -> Result<ArchiveRestored> {
+async fn restore(
+    file: &Path,
+    data_dir: &Path,
+    typed: &Typed,
+    signer: Option<&PinnedSigner>,
+) -> Result<ArchiveRestored> {
     log::start()?;
     let founding = Founding::begin(data_dir, typed, "snapshot restore")?;
     let begun = begin_cluster(file, data_dir, founding.address(), wall()).map_err(refused)?;
-    founding.finish().await?;
+    founding.finish(signer).await?;
     Ok(ArchiveRestored {
         api_version: API_VERSION.to_owned(),
         kind: "ArchiveRestored".to_owned(),

@@ -8,8 +8,7 @@ use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::print;
 
-/// The version of this program.
-pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) use kelson_kernel::VERSION;
 
 /// What may be typed behind `version`.
 #[derive(Debug, Args)]

@@ -90,7 +90,7 @@ impl Members {
     /// # Errors
     /// As [`Members::raise`].
     pub fn raise_in(folder: TempDir, count: usize) -> Result<Members> {
-        Members::found(folder, Vec::new(), count)
+        Members::found(folder, programs::kelson()?, &[], Vec::new(), count)
     }
 
     /// Founds a cluster of `count` members that follow a repository.
@@ -107,12 +107,28 @@ impl Members {
     /// As [`Members::raise`].
     pub fn following_in(folder: TempDir, repo: &Path, count: usize) -> Result<Members> {
         let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
-        Members::found(folder, args, count)
+        Members::found(folder, programs::kelson()?, &[], args, count)
     }
 
-    fn found(folder: TempDir, args: Vec<String>, count: usize) -> Result<Members> {
+    /// The same, of members that are this program and take others from this signer.
+    ///
+    /// # Errors
+    /// As [`Members::raise`].
+    pub fn pinning(program: &Path, signer: &str, repo: &Path, count: usize) -> Result<Members> {
+        let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
+        let init = ["--signer", signer];
+        Members::found(new_folder()?, program.to_owned(), &init, args, count)
+    }
+
+    fn found(
+        folder: TempDir,
+        program: PathBuf,
+        init: &[&str],
+        args: Vec<String>,
+        count: usize,
+    ) -> Result<Members> {
         let mut members = Members {
-            program: programs::kelson()?,
+            program,
             members: Vec::new(),
             agents: Vec::new(),
             args,
@@ -125,7 +141,7 @@ impl Members {
         let data = text(&first.data)?;
         let found = ["kernel", "init", "--data-dir", data, "--name", "a"];
         let cli = Cli::new(&members.program, None, members.folder.path());
-        cli.ok(&[&found[..], &["--listen", &first.address]].concat())?;
+        cli.ok(&[&found[..], &["--listen", &first.address], init].concat())?;
         members.members.push(first);
         members.run(0)?;
         for _ in 1..count {

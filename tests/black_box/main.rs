@@ -11,6 +11,7 @@ mod archives;
 mod cluster;
 mod command_line;
 mod crashes;
+mod declared_upgrade;
 mod documents;
 mod drift;
 mod first_steps;

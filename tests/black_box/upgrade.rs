@@ -13,7 +13,7 @@ use crate::cluster::{DEADLINE, file, pid, text};
 use crate::members::Load;
 
 /// A Service that needs nothing but a shell's programs.
-const SLEEPER: &str = "apiVersion: kelson/v1
+pub(crate) const SLEEPER: &str = "apiVersion: kelson/v1
 kind: Service
 metadata: {name: web, namespace: shop}
 spec:
@@ -22,7 +22,7 @@ spec:
 ";
 
 /// The tasks of the Service, once so many run.
-fn running(cli: &Cli, count: usize) -> Vec<Value> {
+pub(crate) fn running(cli: &Cli, count: usize) -> Vec<Value> {
     wait_for("its tasks run", DEADLINE, || {
         let running = cli.running("Service/web")?;
         Ok(match running.len() == count {
@@ -42,7 +42,7 @@ fn restart(members: &mut Members, member: usize) {
 }
 
 /// Asks a newer member for what only that version has; gives the code of its refusal.
-fn note(members: &Members, member: usize, sentence: &str) -> Option<String> {
+pub(crate) fn note(members: &Members, member: usize, sentence: &str) -> Option<String> {
     let client = http::Client::with_credentials(&members.credentials()).unwrap();
     let url = format!("https://{}/v1/notes", members.address(member).unwrap());
     let answer = client.post(&url, sentence, DEADLINE).unwrap();

@@ -16,6 +16,7 @@ use crate::error::TrustError;
 use crate::files;
 use crate::identity::Certified;
 use crate::key::PrivateKey;
+use crate::programs::PinnedSigner;
 use crate::secret::Secret;
 
 /// A certificate, those that stand behind it, and its private key.
@@ -256,6 +257,31 @@ impl TrustFolder {
     pub fn save_addresses(&self, addresses: &Addresses) -> Result<(), TrustError> {
         files::make_folder(&self.path)?;
         files::replace(&self.addresses_file(), &format!("{addresses}\n"))
+    }
+
+    /// Whose signature a program needs on this machine; `None`: it takes none.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub fn signer(&self) -> Result<Option<PinnedSigner>, TrustError> {
+        let text = files::read_if_there(&self.signer_file())?;
+        text.map(|text| text.parse()).transpose()
+    }
+
+    /// Pins it, or none, as this machine founds or joins a cluster.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn pin_signer(&self, signer: Option<&PinnedSigner>) -> Result<(), TrustError> {
+        files::make_folder(&self.path)?;
+        match signer {
+            Some(signer) => files::replace(&self.signer_file(), &format!("{signer}\n")),
+            None => files::remove(&self.signer_file()),
+        }
+    }
+
+    fn signer_file(&self) -> PathBuf {
+        self.path.join("signer")
     }
 
     fn addresses_file(&self) -> PathBuf {

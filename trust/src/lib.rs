@@ -25,6 +25,7 @@ mod identity;
 mod key;
 mod keyed;
 mod listener;
+mod programs;
 mod provider;
 mod secret;
 mod secrets;
@@ -46,6 +47,7 @@ pub use identity::{Certified, Identity, member_host};
 pub use key::PrivateKey;
 pub use keyed::{KeyedCertificate, TrustFolder, is_due};
 pub use listener::{Limits, Listener, Peer, PlainOutsideError};
+pub use programs::PinnedSigner;
 pub use provider::{
     Answer, BadToken, Call, CallError, Expected, FetchError, Fetcher, Provided, ProviderKeys,
 };

@@ -18,13 +18,13 @@ use crate::files;
 use crate::secret::{Secret, hex};
 
 /// What the name of a signer begins with; its public key follows.
-const NAME: &str = "ed25519:";
+pub(crate) const NAME: &str = "ed25519:";
 /// Stands before what is signed, so that no other signature of the key is taken for one of these.
 const PURPOSE: &str = "kelson certificate of a component\n";
 /// Most bytes of a certificate.
 const MOST_BYTES: usize = 1 << 20;
 
-/// A private key that signs certificates.
+/// A private key that signs certificates, or programs.
 ///
 /// *Guarantees*: `Debug` shows nothing of it but its name.
 #[derive(Debug)]
@@ -77,13 +77,18 @@ impl Signer {
         format!("{NAME}{}", hex(self.0.public_key().as_ref()))
     }
 
+    /// Its signature of a text, in hex digits.
+    pub(crate) fn signature(&self, text: &str) -> String {
+        hex(self.0.sign(text.as_bytes()).as_ref())
+    }
+
     /// The signed certificate of a summary.
     pub fn sign(&self, summary: Value) -> String {
-        let signature = self.0.sign(format!("{PURPOSE}{summary}").as_bytes());
+        let signature = self.signature(&format!("{PURPOSE}{summary}"));
         let signed = Signed {
             summary,
             signer: self.name(),
-            signature: hex(signature.as_ref()),
+            signature,
         };
         format!("{:#}\n", serde_json::json!(signed))
     }
@@ -130,7 +135,7 @@ pub fn check_certified(file: &[u8], component: &Digest, wanted: &Certified) -> R
     }
 }
 
-fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
+pub(crate) fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
     let bytes = (0..text.len()).step_by(2).map(byte);
     bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()

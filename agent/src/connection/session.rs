@@ -61,6 +61,8 @@ pub(crate) struct Attachment {
     pub(crate) told: Told,
     /// Hears of each change of the cluster's CAs.
     pub(crate) authorities: watch::Sender<Index>,
+    /// Hears whether it is to run another program.
+    pub(crate) replace: watch::Sender<bool>,
 }
 
 /// What this process was told of its assignments, whichever member it was.
@@ -244,6 +246,7 @@ impl Attachment {
                         if !renewed.members.is_empty() {
                             self.learn(&renewed.members);
                         }
+                        self.replace.send_replace(renewed.replace);
                         self.authorities.send_if_modified(|known| {
                             let told = Index(renewed.authorities);
                             let is_new = told > *known;

@@ -306,7 +306,7 @@ fn enable(own: &Path) -> std::io::Result<Vec<String>> {
     let alone =
         fs::read_to_string(own.join("cgroup.procs"))?.trim() == std::process::id().to_string();
     if alone {
-        let leaf: PathBuf = own.join("kelson-agent");
+        let leaf: PathBuf = own.join(super::hierarchy::LEAF);
         fs::create_dir_all(&leaf)?;
         fs::write(leaf.join("cgroup.procs"), std::process::id().to_string())?;
         if enable_all().is_ok() {

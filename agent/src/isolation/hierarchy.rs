@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 
 use super::group::Version;
 
+/// The v2 group that an agent moves into, so that its own may have controllers for its children.
+pub(super) const LEAF: &str = "kelson-agent";
+
 /// One mounted hierarchy, and our own group in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hierarchy {
@@ -62,10 +65,15 @@ fn parse_mount(line: &str, cgroup: &str) -> Option<Hierarchy> {
     } else {
         path.strip_prefix(root.as_str())?
     };
+    let mut own = Path::new(&mount_point).join(below.trim_start_matches('/'));
+    // The program before this one has moved the process there.
+    if version == Version::V2 && own.ends_with(LEAF) {
+        own.pop();
+    }
     Some(Hierarchy {
         version,
         controllers,
-        own: Path::new(&mount_point).join(below.trim_start_matches('/')),
+        own,
     })
 }
 
@@ -105,6 +113,12 @@ mod tests {
         assert_eq!(own("cpu").unwrap(), "/sys/fs/cgroup/cpu,cpuacct/");
         let unified = found.iter().find(|one| one.version == Version::V2).unwrap();
         assert_eq!(unified.own, Path::new("/sys/fs/cgroup/unified/user"));
+    }
+
+    #[test]
+    fn an_agent_that_takes_the_place_of_another_in_its_process_has_the_group_of_that_one() {
+        let own = |cgroup: &str| parse_hierarchies(HYBRID, cgroup);
+        assert_eq!(own("0::/unit/kelson-agent\n"), own("0::/unit\n"));
     }
 
     #[test]

@@ -415,6 +415,7 @@ impl Agents for FakeKernel {
                 {
                     let renewed = v1::Renewed {
                         number: beat.number,
+                        replace: false,
                         authorities: *kernel.inner.authorities.lock().unwrap(),
                         members: kernel.inner.members.lock().unwrap().clone(),
                     };

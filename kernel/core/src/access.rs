@@ -9,6 +9,7 @@
 use core::net::IpAddr;
 
 use kelson_model::access::{Role, Subject};
+use kelson_model::cluster::ClusterChange;
 use kelson_model::code::Code;
 use kelson_model::declared::{RESERVED_KINDS, is_for_reconciler, key_of};
 use kelson_model::id::{AgentId, MemberId, TaskId, TokenId};
@@ -21,7 +22,7 @@ use kelson_model::request::{Refusal, SetField};
 use kelson_model::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Command, RecordDeed};
+use crate::command::{ChangeUpgrade, Command, RecordDeed};
 use crate::record::{Grant, GrantKey};
 use crate::reply::refusal;
 use crate::state::State;
@@ -535,6 +536,11 @@ impl Command {
             | Self::LetIn(_)
             | Self::SetProvider(_)
             | Self::ReplaceAuthority(_) => (Role::Admin, Place::Everywhere),
+            Self::ChangeUpgrade(change) => match **change {
+                ChangeUpgrade::Asked(ClusterChange::Upload(_)) => (Role::Admin, Place::Everywhere),
+                ChangeUpgrade::Asked(ClusterChange::Retry) => (Role::Operator, Place::Everywhere),
+                ChangeUpgrade::Told(..) => (Role::Member, Place::Everywhere),
+            },
             // What members say, for themselves and for agents.
             Self::FoundCluster(_)
             | Self::RegisterAgent(_)
@@ -548,6 +554,7 @@ impl Command {
             | Self::InstallFramework(_)
             | Self::UpgradeFramework(_)
             | Self::EndProbation(_)
+            | Self::AdvanceUpgrade(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordMember(_)

@@ -7,6 +7,7 @@
 
 use core::net::IpAddr;
 
+use kelson_model::cluster::ClusterChange;
 use kelson_model::code::ToldCode;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
@@ -14,7 +15,7 @@ use kelson_model::principal::Principal;
 use kelson_model::text;
 use kelson_model::time::WallTime;
 
-use crate::command::{Command, RecordDeed, ReplaceAuthority};
+use crate::command::{ChangeUpgrade, Command, RecordDeed, ReplaceAuthority};
 
 /// One change that somebody asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,6 +136,13 @@ impl Command {
                 ReplaceAuthority::Drop { .. } => "the old CA is dropped",
             }
             .to_owned(),
+            Self::ChangeUpgrade(change) => match &**change {
+                ChangeUpgrade::Asked(ClusterChange::Upload(program)) => {
+                    format!("upload {}", program.signed.name)
+                }
+                ChangeUpgrade::Asked(ClusterChange::Retry) => "retry".to_owned(),
+                ChangeUpgrade::Told(..) => return None,
+            },
             Self::FoundCluster(_)
             | Self::RegisterAgent(_)
             | Self::SetAgentState(_)
@@ -147,6 +155,7 @@ impl Command {
             | Self::InstallFramework(_)
             | Self::UpgradeFramework(_)
             | Self::EndProbation(_)
+            | Self::AdvanceUpgrade(_)
             | Self::FailFramework(_)
             | Self::Stage(_)
             | Self::ReportSource(_)

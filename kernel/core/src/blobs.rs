@@ -90,7 +90,7 @@ impl State {
     }
 
     /// All blobs that a row names: of what is in force, of generations that can be gone back to, of
-    /// what is staged.
+    /// what is staged, of programs.
     pub fn named_blobs(&self) -> BTreeSet<Digest> {
         let generations = self.objects.values().flat_map(|object| &object.history);
         let templates = generations.flat_map(|generation| &generation.templates);
@@ -107,6 +107,8 @@ impl State {
         let from_git = self.frameworks.values().filter(|one| !one.is_built_in);
         let from_git = from_git.chain(self.probations.values().map(|it| &it.before));
         named.extend(from_git.filter_map(|framework| framework.component.clone()));
+        let programs = self.upgrade.iter().flat_map(|upgrade| &upgrade.programs);
+        named.extend(programs.flat_map(|program| &program.parts).cloned());
         for object in self.staged.values().flat_map(|staged| &staged.objects) {
             named.extend(self.blobs_of(&object.key, &object.spec));
         }

@@ -42,6 +42,7 @@ mod rows;
 mod state;
 mod tasks;
 pub mod turn_size;
+pub mod upgrade;
 mod volumes;
 
 pub use apply::{Entry, apply, apply_form};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::cluster::CLUSTER;
 use kelson_model::declared::{self, declares, is_for_reconciler};
 use kelson_model::drift::{DriftItem, DriftState};
 use kelson_model::framework::FaultCause;
@@ -135,6 +136,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         framework_health(state, object)
     } else if object.key.kind == NAMESPACE {
         namespace_health(state, object)
+    } else if object.key.kind == CLUSTER {
+        state.cluster_health(object)
     } else if is_for_reconciler(&object.key.kind) {
         declared_health(state, object)
     } else if object.is_removed {

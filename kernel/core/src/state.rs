@@ -33,6 +33,7 @@ mod strangers;
 mod talks;
 mod task_index;
 mod tokens;
+mod upgrade;
 mod volumes;
 mod write;
 
@@ -69,6 +70,7 @@ use crate::record::{
 };
 use crate::refusal::{Objection, RefusalCode};
 use crate::tasks::{Shape, TaskRef, Tasks};
+use crate::upgrade::Upgrade;
 
 pub use self::claims::{Claim, NOTICE};
 pub(crate) use self::claims::{KEPT, MOVING};
@@ -206,6 +208,9 @@ pub struct Records {
     /// so.
     #[serde(skip)]
     pub followers: OrdMap<Subject, Index>,
+    /// The programs of members and agents; absent: nobody has said anything of them.
+    #[serde(skip)]
+    pub upgrade: Option<Arc<Upgrade>>,
     /// What has become of the revisions of sources.
     #[serde(skip)]
     pub history: Vector<Arc<Happening>>,

@@ -117,6 +117,8 @@ fn a_machine_asks_for_what_is_its_own_and_for_nothing_of_people() {
         "/readyz",
         "/v1/authorities",
         "/v1/authorities/followed",
+        "/v1/cluster/replacement",
+        "/v1/cluster/program",
         "/v1/renew",
         "/v1/enrol",
         "/kelson.v1.Kernel/GetBlob",

@@ -75,6 +75,7 @@ fn certify(
         certificate,
         authorities: trust.believed().bundle.to_pem(),
         addresses: addresses(kernel, trust),
+        signer: None,
         authority: None,
     })
 }
@@ -165,7 +166,10 @@ pub(super) async fn enrol(
         other => return Err(Failure::unavailable(format!("unexpected reply {other:?}"))),
     };
     tracing::info!(%id, token = %token.id, "a machine has joined");
-    let answer = certify(&kernel, &trust, &asked.request, (role, &id), &hosts)?;
+    let mut answer = certify(&kernel, &trust, &asked.request, (role, &id), &hosts)?;
+    let signer = trust.signer();
+    let signer = signer.map_err(|error| Failure::unavailable(error.to_string()))?;
+    answer.signer = signer.map(|signer| signer.to_string());
     if role == Role::Member {
         reply_with_authority(answer, &trust.authority())
     } else {

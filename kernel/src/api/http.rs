@@ -28,8 +28,8 @@ use crate::api::guard::refuse_foreign;
 use crate::api::logs::{LogError, LogQuery, TRAILER, open_log};
 use crate::api::reads::{self, Freshness};
 use crate::api::{
-    archive, audit, authorities, clients, enrolment, frameworks, grants, members, secrets, tokens,
-    views, watch,
+    archive, audit, authorities, clients, cluster, enrolment, frameworks, grants, members, secrets,
+    tokens, views, watch,
 };
 use crate::kernel::Kernel;
 use crate::leader::preview::preview;
@@ -100,6 +100,13 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/v1/access/check", get(grants::check))
         .route("/v1/tokens", get(tokens::list_tokens).post(tokens::create))
         .route("/v1/tokens/revoke", post(tokens::revoke))
+        .route("/v1/cluster", post(cluster::change))
+        .route("/v1/cluster/part", post(cluster::part))
+        .route(
+            "/v1/cluster/replacement",
+            get(cluster::order).post(cluster::hear),
+        )
+        .route("/v1/cluster/program", get(cluster::program))
         .route("/v1/renew", post(enrolment::renew))
         .route("/v1/enrol", joining);
     #[cfg(feature = "faults")]
@@ -648,7 +655,7 @@ async fn info(Shared(kernel): Shared<Kernel>) -> Answered {
     let hash = kernel.checkpoints().hash_of(state.clone()).await;
     reply(MemberInfo {
         cluster: state.cluster.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: crate::VERSION.to_owned(),
         index: state.index,
         term: kernel.member().term(),
         state_hash: hash.to_string(),

@@ -19,6 +19,7 @@ mod attach;
 mod audit;
 mod authorities;
 mod clients;
+mod cluster;
 mod doors;
 mod enrolment;
 mod forward;

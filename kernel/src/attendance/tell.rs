@@ -46,6 +46,7 @@ pub async fn run_attendance(kernel: Kernel) {
             Ok(over) => {
                 in_vain = None;
                 news.authorities = kernel.authorities_since();
+                news.replaced = kernel.state().replaced_machines();
                 news.follow(kernel.addresses());
                 for (session, number) in beats {
                     if !over.contains(&session.agent) {

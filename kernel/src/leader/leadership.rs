@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::{Tenure, run_clock, run_fleet, run_frameworks, run_leases, run_rounds};
+use super::{Tenure, run_clock, run_fleet, run_frameworks, run_leases, run_rounds, run_upgrade};
 use crate::blobs::run_records;
 use crate::kernel::{Inner, Kernel};
 use crate::members::run_membership;
@@ -54,7 +54,7 @@ impl Duty {
     }
 
     /// The duties of every leader: frameworks, rounds, leases, agents that are away or drained,
-    /// members, clocks, and blobs.
+    /// members, clocks, blobs, and the upgrade of the cluster.
     pub fn common() -> Vec<Self> {
         vec![
             Self::new("frameworks", |tenure| async {
@@ -78,6 +78,7 @@ impl Duty {
             Self::new("members", run_membership),
             Self::new("clock", run_clock),
             Self::new("blob records", run_records),
+            Self::new("upgrade", run_upgrade),
         ]
     }
 }

@@ -11,6 +11,7 @@ mod leases;
 pub mod preview;
 mod rounds;
 mod tenure;
+mod upgrade;
 
 pub(crate) use clock::{follow_clock, run_clock};
 pub use fleet::run_fleet;
@@ -20,3 +21,4 @@ pub use leadership::{Duty, DutyEnd, run_leader};
 pub use leases::run_leases;
 pub use rounds::run_rounds;
 pub use tenure::Tenure;
+pub(crate) use upgrade::run_upgrade;

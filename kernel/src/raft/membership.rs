@@ -23,8 +23,8 @@ use super::roster::Roster;
 use super::types::{Peer, TypeConfig};
 use crate::heart::Heart;
 
-/// How far behind the leader a learner may be to become a voter, in entries.
-const CAUGHT_UP: u64 = 1_000;
+/// How far behind the leader a member may be to count as caught up, in entries.
+pub(crate) const CAUGHT_UP: u64 = 1_000;
 /// How long the loop that ends interrupted changes waits after a failure.
 const PAUSE: Duration = Duration::from_millis(200);
 

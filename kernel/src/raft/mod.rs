@@ -70,6 +70,7 @@ pub use identity::{ClusterId, ParseClusterError, claim_directory, owner_of};
 pub use log::LogError;
 pub use machine::{Encode, Machine, MachineError, Position};
 pub use member::{Leadership, Member};
+pub(crate) use membership::CAUGHT_UP;
 pub use membership::{MemberView, Role};
 pub use propose::{Committed, MAX_PAYLOAD_BYTES};
 pub use service::MemberService;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_kernel_core::record::Agent;
 use kelson_model::agent::AgentState;
+use kelson_model::cluster::Machine;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::session::SessionEnd;
 use kelson_proto::v1;
@@ -77,6 +78,8 @@ pub(crate) struct SessionId {
 pub(crate) struct News {
     /// The entry that has changed the CAs last.
     pub(crate) authorities: Index,
+    /// Whose turn it is to run another program.
+    pub(crate) replaced: Vec<Machine>,
     /// Where members are.
     members: Vec<String>,
     /// Counts up with each change of these.
@@ -195,6 +198,7 @@ impl Session {
         let renewed = Down::Renewed(v1::Renewed {
             number,
             authorities: news.authorities.0,
+            replace: news.replaced.contains(&Machine::Agent(self.agent)),
             members: if is_told {
                 Vec::new()
             } else {

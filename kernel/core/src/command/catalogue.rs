@@ -148,6 +148,12 @@ pub enum Command {
     /// Keeps a workload's specification from its scheduler.
     #[serde(skip)]
     SkipWorkload(request::SkipWorkload),
+    /// Keeps a program, or hears what a machine has made of one.
+    #[serde(skip)]
+    ChangeUpgrade(Box<ChangeUpgrade>),
+    /// Takes the steps of an upgrade of the cluster that are due.
+    #[serde(skip)]
+    AdvanceUpgrade(AdvanceUpgrade),
     /// Suspends, pins, promotes or approves; or ends that.
     #[serde(skip)]
     SetOverride(SetOverride),
@@ -259,6 +265,8 @@ impl Command {
             Self::UpgradeFramework(command) => upgrade_framework::apply(state, context, command),
             Self::EndProbation(command) => end_probation::apply(state, context, command),
             Self::SkipWorkload(command) => skip_workload::apply(state, context, command),
+            Self::ChangeUpgrade(command) => change_upgrade::apply(state, context, command),
+            Self::AdvanceUpgrade(command) => Ok(advance_upgrade::apply(state, context, command)),
             Self::SetOverride(command) => set_override::apply(state, context, command),
             Self::AskFetch(command) => ask_fetch::apply(state, context, command),
             Self::RecordFate(command) => Ok(record_fate::apply(state, context, command)),

@@ -2,10 +2,12 @@
 
 mod accept;
 mod admit_member;
+mod advance_upgrade;
 mod agent_state;
 mod ask_fetch;
 mod call_framework;
 mod catalogue;
+mod change_upgrade;
 mod commit_turn;
 mod confirm;
 mod create_token;
@@ -60,9 +62,11 @@ mod upgrade_framework;
 mod use_token;
 
 pub use admit_member::AdmitMember;
+pub use advance_upgrade::AdvanceUpgrade;
 pub use agent_state::SetAgentState;
 pub use call_framework::CallFramework;
 pub use catalogue::Command;
+pub use change_upgrade::ChangeUpgrade;
 pub use commit_turn::CommitTurn;
 pub use create_token::CreateToken;
 pub use dismiss_member::DismissMember;

@@ -30,7 +30,19 @@ pub(super) fn apply(
             "a cluster's version only goes up",
         ));
     }
-    state.raise_cluster_version(*version);
+    if state.is_version_held() {
+        let message = "the cluster's version rises when what its Cluster names has soaked";
+        let hint = "see `kelson why Cluster/NAME`";
+        return Err(refusal(Code::UpgradeRefused, message, hint));
+    }
+    raise(state, context, *version);
+    Ok(context.done(None))
+}
+
+/// Takes a version that is above the present one.
+pub(super) fn raise(state: &mut State, context: &Context, version: u32) {
+    let present = state.cluster_version;
+    state.raise_cluster_version(version);
     // Where it had none yet, nothing has changed for anybody.
     if present > 0 {
         let message = format!("the cluster's version is {version}, and was {present}");
@@ -38,5 +50,4 @@ pub(super) fn apply(
     }
     // What manifests said before is in force from here on.
     fill_reservations(state, context, None);
-    Ok(context.done(None))
 }

@@ -119,6 +119,8 @@ commands! {
     102 DeclareSource "declareSource" SECOND;
     103 RemoveObject "removeObject" SECOND;
     104 AskFetch "askFetch" SECOND;
+    109 ChangeUpgrade "changeUpgrade" SECOND;
+    110 AdvanceUpgrade "advanceUpgrade" SECOND;
     #[cfg(feature = "next")]
     1000 Note "note" &[3];
 }

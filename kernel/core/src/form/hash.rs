@@ -244,6 +244,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         provider,
         authorities,
         followers,
+        upgrade,
         volumes,
     } = after;
     of_map(Table::Workloads, &before.workloads, workloads, see);
@@ -265,6 +266,10 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
     if before.authorities != *authorities {
         let (old, new) = (before.authorities.as_ref(), authorities.as_ref());
         of_row(Table::Authorities, &"CAs", old, new, see);
+    }
+    if before.upgrade != *upgrade {
+        let (old, new) = (before.upgrade.as_ref(), upgrade.as_ref());
+        of_row(Table::Upgrade, &"upgrade", old, new, see);
     }
     of_map(Table::Lockouts, &before.lockouts, lockouts, see);
     of_map(Table::Followers, &before.followers, followers, see);

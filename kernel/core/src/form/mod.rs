@@ -39,6 +39,7 @@ mod table;
 mod task;
 mod templates;
 mod turn;
+mod upgrade;
 mod version;
 mod volume;
 mod writer;

@@ -149,6 +149,8 @@ tables! {
     85 Skipped "skipped workloads" &[2];
     /// What has become of revisions.
     90 History "history" &[2];
+    /// The programs of members and agents.
+    95 Upgrade "upgrade" &[2];
 }
 
 impl Table {
@@ -254,6 +256,7 @@ impl Table {
             }),
             Self::Audit => each(state, &state.audit, |row, to| row.put(to)),
             Self::History => each(state, &state.history, |row, to| row.put(to)),
+            Self::Upgrade => each(state, &state.upgrade, |row, to| row.put(to)),
             Self::Provider => each(state, &state.provider, |row, to| row.put(to)),
             Self::Authorities => each(state, &state.authorities, |row, to| row.put(to)),
             Self::Followers => each(state, &state.followers, |(machine, since), to| {
@@ -416,6 +419,7 @@ impl Table {
                 records.history.push_back(Arc::clone(&row));
                 last.is_none_or(|last| last < row.number)
             }
+            Self::Upgrade => records.upgrade.replace(Form::take(from)?).is_none(),
             Self::Provider => {
                 let row: Provider = Form::take(from)?;
                 records.provider.replace(row.into()).is_none()

@@ -34,6 +34,10 @@ impl State {
         records.lockouts.remove(FIRST_ADMIN);
         records.authorities = None;
         records.followers = OrdMap::new();
+        if let Some(upgrade) = records.upgrade.as_mut().map(Arc::make_mut) {
+            upgrade.members.clear();
+            upgrade.replacements.clear();
+        }
         records.clients = OrdMap::new();
         records.forgotten = Some(records.time);
         for digest in missing {

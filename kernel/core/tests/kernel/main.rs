@@ -33,6 +33,7 @@ mod reservations;
 mod rounds;
 mod standing;
 mod under_way;
+mod upgrades;
 mod views;
 mod wall_time;
 mod world;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::cluster::CLUSTER;
 use kelson_model::declared::{ENVIRONMENT, POLICY, SOURCE};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
@@ -11,6 +12,7 @@ use kelson_model::object::Namespace;
 use kelson_model::pool::AGENT_POOL;
 use serde_json::Value;
 
+use super::cluster::cluster_schema;
 use super::declared::{environment_schema, source_schema};
 use super::framework::{FRAMEWORK, framework_schema};
 use super::namespace::namespace_schema;
@@ -132,6 +134,7 @@ impl Kinds {
             (ENVIRONMENT, environment_schema()),
             (FRAMEWORK, framework_schema()),
             (NAMESPACE, namespace_schema()),
+            (CLUSTER, cluster_schema()),
         ];
         for (name, schema) in own {
             // The schemas are ours and a test holds them valid.

@@ -9,6 +9,7 @@
 mod advice;
 mod below;
 mod builder;
+mod cluster;
 mod constraint;
 mod declared;
 mod document;

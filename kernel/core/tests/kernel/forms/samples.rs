@@ -474,6 +474,7 @@ pub(crate) fn commands() -> Vec<Command> {
     ]
     .into_iter()
     .chain(super::sources::commands())
+    .chain(crate::upgrades::commands())
     .collect()
 }
 
@@ -659,5 +660,5 @@ pub(crate) fn state() -> State {
     world.done(clock());
     world.done(skip());
     crate::commands::upgrade_framework::begin_probation(&mut world, 0);
-    world.state
+    crate::upgrades::put_row(world).state
 }

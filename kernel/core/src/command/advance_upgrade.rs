@@ -1,0 +1,38 @@
+//! AdvanceUpgrade: takes the steps of an upgrade that are due.
+
+use kelson_model::cluster::CLUSTER;
+use kelson_model::id::MemberId;
+
+use super::set_cluster_version::raise;
+use crate::context::Context;
+use crate::reply::Reply;
+use crate::state::State;
+use crate::upgrade::plan_upgrade;
+
+/// Says what only the leader knows; what follows is decided when it is applied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AdvanceUpgrade {
+    /// Who leads.
+    pub leader: MemberId,
+    /// The voters that it reaches and that have caught up, itself among them.
+    pub present: Vec<MemberId>,
+}
+
+pub(super) fn apply(state: &mut State, context: &Context, command: &AdvanceUpgrade) -> Reply {
+    let outlook = plan_upgrade(state, command, context.now);
+    state.put_upgrade(outlook.upgrade);
+    for (reason, message) in outlook.events {
+        tell(state, context, reason, message);
+    }
+    if let Some(version) = outlook.version {
+        raise(state, context, version);
+    }
+    context.done(None)
+}
+
+/// Makes an event of the Cluster.
+pub(super) fn tell(state: &mut State, context: &Context, reason: &str, message: String) {
+    let key = state.objects_of_kind(CLUSTER).next().map(|(key, _)| key);
+    let event = context.event(reason, key, message);
+    state.push_event(event);
+}

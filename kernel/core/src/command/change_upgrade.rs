@@ -1,0 +1,143 @@
+//! ChangeUpgrade: what people and machines say of programs.
+
+use kelson_model::cluster::{ClusterChange, Machine, Program, ProgramNews};
+use kelson_model::code::Code;
+use kelson_model::id::Digest;
+use kelson_model::member::MemberDescription;
+use kelson_model::request::Refusal;
+use kelson_model::text;
+use semver::Version;
+
+use super::advance_upgrade::tell;
+use crate::context::Context;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+use crate::upgrade::{Step, Upgrade};
+
+/// The hex digits of a signature.
+const SIGNATURE_BYTES: usize = 128;
+
+/// Changes what an upgrade goes by. Signatures are for the machines to check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ChangeUpgrade {
+    /// A person asks.
+    Asked(ClusterChange),
+    /// A machine says something of itself; of an order that is over it changes nothing.
+    Told(Machine, ProgramNews),
+}
+
+pub(super) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &ChangeUpgrade,
+) -> Result<Reply, Refusal> {
+    let mut upgrade = state.upgrade_to_change();
+    match command {
+        ChangeUpgrade::Asked(ClusterChange::Upload(program)) => {
+            check(state, program)?;
+            keep(&mut upgrade, program);
+        }
+        ChangeUpgrade::Asked(ClusterChange::Retry) => {
+            if state.the_cluster().is_err() {
+                let message = "no one Cluster says what is to run";
+                return Err(refusal(
+                    Code::UpgradeRefused,
+                    message,
+                    "see `kelson status -A`",
+                ));
+            }
+            // It is as if the specification had just come.
+            (upgrade.spec, upgrade.halt) = (None, None);
+        }
+        ChangeUpgrade::Told(machine, news) => hear(state, context, &mut upgrade, *machine, news),
+    }
+    state.put_upgrade(upgrade);
+    Ok(context.done(None))
+}
+
+fn check(state: &State, program: &Program) -> Result<(), Refusal> {
+    let signed = &program.signed;
+    let version = &signed.name.version;
+    let refuse = |message: String| {
+        let hint = "sign it with `kelson cluster sign`, and upload it again";
+        Err(refusal(Code::UpgradeRefused, message, hint))
+    };
+    if version.len() > MemberDescription::VERSION_BYTES || Version::parse(version).is_err() {
+        return refuse(format!("'{version}' is no version such as 1.2.3"));
+    }
+    let parts = u64::try_from(program.parts.len()).unwrap_or(u64::MAX);
+    let sizes = program.parts.iter().map(|part| state.blobs.get(part));
+    let size: Option<u64> = sizes.map(|part| Some(part?.size)).sum();
+    if signed.signature.len() != SIGNATURE_BYTES
+        || signed.size > Program::MOST_BYTES
+        || parts != signed.size.div_ceil(Program::PART_BYTES)
+        || size != Some(signed.size)
+    {
+        return refuse(format!("what is stored is not all of {}", signed.name));
+    }
+    Ok(())
+}
+
+/// Keeps a program. Where there is no room, the oldest goes that nothing is on its way to or from.
+fn keep(upgrade: &mut Upgrade, program: &Program) {
+    let mut programs = std::mem::take(&mut upgrade.programs);
+    programs.retain(|it| it.signed.name.digest != program.signed.name.digest);
+    let is_needed = |digest: &Digest| {
+        let open = upgrade.open.iter().map(|it| &it.programs);
+        let mut named = open.chain(upgrade.settled.iter().map(|it| &it.programs));
+        named.any(|programs| programs.name(digest))
+    };
+    let mut surplus = (programs.len() + 1).saturating_sub(Upgrade::KEPT_PROGRAMS);
+    programs.retain(|it| {
+        let goes = surplus > 0 && !is_needed(&it.signed.name.digest);
+        surplus -= usize::from(goes);
+        !goes
+    });
+    programs.push(program.clone());
+    upgrade.programs = programs;
+}
+
+fn hear(
+    state: &mut State,
+    context: &Context,
+    upgrade: &mut Upgrade,
+    machine: Machine,
+    news: &ProgramNews,
+) {
+    let Some(called) = state.called(machine) else {
+        return;
+    };
+    let turns = &mut upgrade.replacements;
+    match (news, machine) {
+        (ProgramNews::Runs(digest), Machine::Member(id)) => {
+            upgrade.members.insert(id, digest.clone());
+            // A program under which members start again and again never soaks.
+            if let Some(open) = &mut upgrade.open {
+                open.soaks_since = None;
+            }
+        }
+        (ProgramNews::Runs(_), Machine::Agent(_)) => {}
+        (ProgramNews::Prepared(given), _) => {
+            let mut turns = turns.iter_mut();
+            let turn = turns.find(|it| it.machine == machine && it.given == *given);
+            if let Some(turn) = turn.filter(|it| it.step == Step::Fetching) {
+                turn.step = Step::Prepared;
+            }
+        }
+        (ProgramNews::Failed(given, why), _) => {
+            let failed = turns.extract_if(.., |it| it.machine == machine && it.given == *given);
+            let Some(turn) = failed.last() else {
+                return;
+            };
+            let why = text::cut(why, text::MESSAGE_BYTES / 2);
+            let why = format!("{called} cannot run {}: {why}", turn.program);
+            // The failure of what is named no more does not halt the way back.
+            let named = upgrade.open.as_ref().map(|it| &it.programs);
+            let named = named.or(upgrade.settled.as_ref().map(|it| &it.programs));
+            if named.is_some_and(|it| it.name(&turn.program.digest)) {
+                upgrade.halt.get_or_insert_with(|| why.clone());
+                tell(state, context, "UpgradeHalted", why);
+            }
+        }
+    }
+}

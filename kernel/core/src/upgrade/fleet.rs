@@ -1,0 +1,108 @@
+//! What machines run, and how the cluster does.
+
+use kelson_model::agent::AgentState;
+use kelson_model::cluster::{Machine, PROGRAM, ProgramName};
+use kelson_model::id::{AgentId, MemberId};
+use kelson_model::object::{Health, ObjectKey};
+
+use super::record::Programs;
+use super::target::is_older;
+use crate::record::MemberRecord;
+use crate::state::State;
+
+/// Who runs what is named, and who does not.
+#[derive(Debug, Default)]
+pub(super) struct Census {
+    /// Members that do not.
+    pub(super) members: Vec<MemberId>,
+    /// Agents that do not, and are there.
+    pub(super) agents: Vec<AgentId>,
+    /// Whether one of these runs a newer version than is named for the kernel.
+    pub(super) is_agent_ahead: bool,
+    /// How many agents do.
+    pub(super) done: u64,
+    /// How many do not, and cannot be reached.
+    pub(super) away: u64,
+    /// How many have no signer pinned.
+    pub(super) by_hand: u64,
+}
+
+impl Census {
+    pub(super) fn of(state: &State, programs: &Programs) -> Self {
+        let mut census = Self::default();
+        let members = state.come_members().map(|member| member.id);
+        let is_stale = |id: &MemberId| !state.runs(Machine::Member(*id), &programs.kernel);
+        census.members.extend(members.filter(is_stale));
+        let (wanted, digest) = (&programs.agents, programs.agents.digest.to_string());
+        for agent in state.agents.values() {
+            let version = &agent.description.version;
+            match (agent.description.attributes.get(PROGRAM), agent.state) {
+                (_, AgentState::Gone) => {}
+                (None, _) => census.by_hand += 1,
+                (Some(own), _) if *own == digest && *version == wanted.version => census.done += 1,
+                (Some(_), AgentState::Unreachable) => census.away += 1,
+                (Some(_), AgentState::Ready) => {
+                    census.agents.push(agent.id);
+                    census.is_agent_ahead |= is_older(&programs.kernel.version, version);
+                }
+            }
+        }
+        census
+    }
+}
+
+impl State {
+    /// The members that have come, and were not removed.
+    pub(super) fn come_members(&self) -> impl Iterator<Item = &MemberRecord> {
+        let living = self.living_members().map(AsRef::as_ref);
+        living.filter(|member| !member.description.version.is_empty())
+    }
+
+    /// What a machine has said last that it runs.
+    pub(super) fn program_of(&self, machine: Machine) -> Option<ProgramName> {
+        let (version, digest) = match machine {
+            Machine::Member(id) => (
+                &self.members.get(&id)?.description.version,
+                self.upgrade.as_ref()?.members.get(&id)?.clone(),
+            ),
+            Machine::Agent(id) => {
+                let said = &self.agents.get(&id)?.description;
+                (&said.version, said.attributes.get(PROGRAM)?.parse().ok()?)
+            }
+        };
+        let version = version.clone();
+        Some(ProgramName { version, digest })
+    }
+
+    pub(super) fn runs(&self, machine: Machine, program: &ProgramName) -> bool {
+        self.program_of(machine).as_ref() == Some(program)
+    }
+
+    pub(super) fn is_ready(&self, agent: AgentId) -> bool {
+        let known = self.agents.get(&agent);
+        known.is_some_and(|agent| agent.state == AgentState::Ready)
+    }
+
+    /// A machine as people know it, `agt_7 (rack-3)`; `None`: it has left for good.
+    pub(crate) fn called(&self, machine: Machine) -> Option<String> {
+        let name = match machine {
+            Machine::Member(id) => {
+                let member = self.members.get(&id).filter(|it| !it.is_dismissed());
+                &member?.description.name
+            }
+            Machine::Agent(id) => {
+                let agent = self.agents.get(&id);
+                let agent = agent.filter(|it| it.state != AgentState::Gone);
+                &agent?.description.name
+            }
+        };
+        Some(format!("{machine} ({name})"))
+    }
+
+    /// The workloads that their schedulers call degraded.
+    pub(super) fn degraded(&self) -> impl Iterator<Item = &ObjectKey> {
+        let all = self.objects.values();
+        let degraded = all.filter(|it| it.status.health == Health::Degraded && !it.is_removed);
+        degraded.map(|object| &object.key)
+    }
+}

@@ -1,0 +1,251 @@
+//! What the state keeps of upgrades, and what is read from it.
+
+use imbl::OrdMap;
+use kelson_model::cluster::{
+    CLUSTER, Machine, Program, ProgramName, ReplacementAnswer, ReplacementOrder,
+};
+use kelson_model::id::{Digest, MemberId};
+use kelson_model::object::{Health, RolloutState};
+use kelson_model::quantity::Millis;
+use kelson_model::time::{ClusterTime, WallTime};
+
+use crate::object::Object;
+use crate::state::State;
+
+/// All that is kept of upgrades.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Upgrade {
+    /// What was uploaded, the newest last; at most [`Upgrade::KEPT_PROGRAMS`].
+    pub programs: Vec<Program>,
+    /// What the members run that have a signer pinned.
+    pub members: OrdMap<MemberId, Digest>,
+    /// The digest of the specification that is followed; absent: there is no Cluster, or several.
+    pub spec: Option<Digest>,
+    /// Whose turn it is: one member's, or that of some agents.
+    pub replacements: Vec<Replacement>,
+    /// Why nobody else's turn comes, until the specification changes or a person says so.
+    pub halt: Option<String>,
+    /// The upgrade that has not soaked yet.
+    pub open: Option<Open>,
+    /// What has soaked last.
+    pub settled: Option<Settled>,
+    /// What people are told.
+    pub said: Said,
+}
+
+/// The programs of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Programs {
+    /// Of members.
+    pub kernel: ProgramName,
+    /// Of agents.
+    pub agents: ProgramName,
+}
+
+/// An upgrade from which there is a way back.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Open {
+    /// To what.
+    pub programs: Programs,
+    /// How many workloads were degraded when the specification came.
+    pub degraded: u64,
+    /// Whether a machine was let go over.
+    pub has_begun: bool,
+    /// Since when all run these programs, and no member has started again.
+    pub soaks_since: Option<ClusterTime>,
+}
+
+/// Programs that have soaked.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settled {
+    /// Which.
+    pub programs: Programs,
+    /// When: an older version counts only with a signature from after that.
+    pub at: WallTime,
+}
+
+/// The turn of one machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Replacement {
+    /// Whose.
+    pub machine: Machine,
+    /// What it is to run.
+    pub program: ProgramName,
+    /// When it was given, which names it.
+    pub given: ClusterTime,
+    /// How far it is.
+    pub step: Step,
+    /// When it has failed, unless it waits to be let go.
+    pub until: ClusterTime,
+    /// How long it has to stay once it is back, at the most.
+    pub min_healthy_time: Millis,
+}
+
+/// How far a machine is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// It fetches the program, and tries it.
+    Fetching,
+    /// It waits to be let go.
+    Prepared,
+    /// It was let go, and may be away.
+    Going,
+    /// It is there with the program, since then.
+    Back(ClusterTime),
+}
+
+/// What people are told of a Cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Said {
+    /// In a word.
+    pub phase: Phase,
+    /// In a sentence.
+    pub message: String,
+}
+
+/// Where an upgrade stands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Phase {
+    /// All run what is named, and that has soaked.
+    #[default]
+    Settled,
+    /// No member has a signer pinned.
+    NoSigner,
+    /// What is named may not be run.
+    Refused,
+    /// It goes on by itself once something else is so.
+    Waiting,
+    /// Machines are being replaced.
+    Replacing,
+    /// A machine has failed.
+    Halted,
+    /// All run what is named, and the way back is open.
+    Soaking,
+    /// Machines run something else than what has soaked.
+    Drift,
+}
+
+impl Phase {
+    fn shown(self) -> (Health, Option<&'static str>, RolloutState) {
+        use {Health as H, RolloutState as R};
+        match self {
+            Self::Settled => (H::Healthy, None, R::Complete),
+            Self::NoSigner => (H::Suspended, Some("NoSigner"), R::Complete),
+            Self::Refused => (H::Degraded, Some("Refused"), R::Paused),
+            Self::Waiting => (H::Progressing, Some("Waiting"), R::Progressing),
+            Self::Replacing => (H::Progressing, Some("Replacing"), R::Progressing),
+            Self::Halted => (H::Degraded, Some("Halted"), R::Paused),
+            Self::Soaking => (H::Healthy, Some("Soaking"), R::Complete),
+            Self::Drift => (H::Progressing, Some("Drift"), R::Progressing),
+        }
+    }
+
+    pub(super) fn because(self, message: impl Into<String>) -> Said {
+        Said {
+            phase: self,
+            message: kelson_model::text::message(&message.into()),
+        }
+    }
+}
+
+impl Programs {
+    pub(super) fn of(&self, machine: Machine) -> &ProgramName {
+        match machine {
+            Machine::Member(_) => &self.kernel,
+            Machine::Agent(_) => &self.agents,
+        }
+    }
+
+    pub(crate) fn name(&self, digest: &Digest) -> bool {
+        self.kernel.digest == *digest || self.agents.digest == *digest
+    }
+}
+
+impl Replacement {
+    /// Whether its machine may be away because of it.
+    pub(super) fn has_gone(&self) -> bool {
+        matches!(self.step, Step::Going | Step::Back(_))
+    }
+}
+
+impl Upgrade {
+    /// How many programs are kept: of members and of agents, the last, the present and the next.
+    pub const KEPT_PROGRAMS: usize = 6;
+
+    /// The program that was uploaded with this digest.
+    pub fn program(&self, digest: &Digest) -> Option<&Program> {
+        let mut all = self.programs.iter();
+        all.find(|it| it.signed.name.digest == *digest)
+    }
+}
+
+impl State {
+    /// The turn of a machine, where it has one.
+    pub fn replacement_of(&self, machine: Machine) -> Option<&Replacement> {
+        let mut all = self.upgrade.as_ref()?.replacements.iter();
+        all.find(|it| it.machine == machine)
+    }
+
+    /// The machines whose turn it is.
+    pub fn replaced_machines(&self) -> Vec<Machine> {
+        let all = self.upgrade.iter().flat_map(|it| &it.replacements);
+        all.map(|it| it.machine).collect()
+    }
+
+    /// What a machine is to know.
+    pub fn told_to(&self, machine: Machine) -> ReplacementAnswer {
+        let order = self.replacement_of(machine).and_then(|turn| {
+            let program = self.upgrade.as_ref()?.program(&turn.program.digest)?;
+            Some(ReplacementOrder {
+                given: turn.given,
+                program: program.signed.clone(),
+                cluster_version: matches!(machine, Machine::Member(_))
+                    .then_some(self.cluster_version),
+                may_go: turn.has_gone(),
+                patience: turn.until.since(self.time),
+            })
+        });
+        let runs = self.program_of(machine).map(|name| name.digest);
+        ReplacementAnswer {
+            runs: runs.filter(|_| match machine {
+                // It answers for itself, and only when it has caught up.
+                Machine::Member(_) => true,
+                Machine::Agent(id) => self.is_ready(id),
+            }),
+            order,
+        }
+    }
+
+    /// Whether the cluster's version rises by a soak, and not as soon as all members know one.
+    pub fn is_version_held(&self) -> bool {
+        self.upgrade.as_ref().is_some_and(|upgrade| {
+            let is_declared = self.objects_of_kind(CLUSTER).next().is_some();
+            upgrade.open.as_ref().is_some_and(|open| open.has_begun)
+                || is_declared && !upgrade.members.is_empty()
+        })
+    }
+
+    /// Whether the leader has to look after upgrades.
+    pub fn has_upgrades(&self) -> bool {
+        let is_busy = |it: &Upgrade| it.spec.is_some() || !it.replacements.is_empty();
+        self.upgrade.as_deref().is_some_and(is_busy)
+            || self.objects_of_kind(CLUSTER).next().is_some()
+    }
+
+    /// How a Cluster does: health, reason, message and rollout.
+    pub(crate) fn cluster_health(
+        &self,
+        object: &Object,
+    ) -> (Health, Option<String>, Option<String>, Option<RolloutState>) {
+        let followed = self.upgrade.as_ref();
+        let followed = followed.filter(|it| it.spec == Some(object.spec.digest()));
+        let Said { phase, message } = match (self.the_cluster(), followed) {
+            (Err(said), _) => said,
+            (Ok(_), Some(upgrade)) => upgrade.said.clone(),
+            (Ok(_), None) => Phase::Waiting.because("the leader has not looked at it yet"),
+        };
+        let (health, reason, rollout) = phase.shown();
+        let reason = reason.map(str::to_owned);
+        (health, reason, Some(message), Some(rollout))
+    }
+}

@@ -1,0 +1,284 @@
+//! Following the cluster's orders: a program is fetched, checked and tried before anything ends.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use kelson_kernel_core::State;
+use kelson_model::cluster::{
+    Machine, ProgramNews, ReplacementAnswer, ReplacementOrder, SignedProgram,
+};
+use kelson_model::id::{Digest, Digester, MemberId};
+use kelson_model::member::Supports;
+use kelson_trust::{Dialer, PinnedSigner, TrustFolder};
+use serde::{Deserialize, Serialize};
+use tokio::fs::File;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::Command;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::folder::digest_of;
+use super::running::{OWN, Running};
+use crate::client::Client;
+use crate::processes::renewal::client_of;
+
+const REPLACEMENT: &str = "/v1/cluster/replacement";
+/// Between two questions while it is this machine's turn.
+const LOOK: Duration = Duration::from_millis(500);
+/// After a question that was not answered.
+const AGAIN: Duration = Duration::from_secs(2);
+/// How long a member may send nothing of a program, and a program take to say what it is.
+const SILENCE: Duration = Duration::from_secs(30);
+/// Most bytes that are read of what it says.
+const SAID_BYTES: u64 = 4 << 10;
+
+/// What a program says of itself when it is tried.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Abilities {
+    pub(crate) version: String,
+    pub(crate) supports: Supports,
+}
+
+/// How a machine hears that its turn has come, without asking.
+pub(crate) enum Cue {
+    /// From its own state.
+    Member(MemberId, watch::Receiver<State>),
+    /// With its lease.
+    Agent(watch::Receiver<bool>),
+}
+
+impl Cue {
+    async fn wait(&mut self) {
+        let has_come = match self {
+            Self::Member(id, states) => {
+                let has_turn = |state: &State| state.replacement_of(Machine::Member(*id)).is_some();
+                states.wait_for(has_turn).await.is_ok()
+            }
+            Self::Agent(turns) => turns.wait_for(|has_turn| *has_turn).await.is_ok(),
+        };
+        if !has_come {
+            // The process is ending, and what has ended says why.
+            std::future::pending().await
+        }
+    }
+}
+
+/// Why a program is not ready to be gone over to.
+enum Unready {
+    /// It is tried again, for as long as the order stands.
+    ForNow(anyhow::Error),
+    /// The cluster is told.
+    ForGood(String),
+}
+
+impl From<io::Error> for Unready {
+    fn from(error: io::Error) -> Self {
+        Self::ForGood(format!("it cannot be kept: {error}"))
+    }
+}
+
+/// A machine that has a signer pinned.
+pub(crate) struct Replacing {
+    running: Running,
+    folder: TrustFolder,
+    signer: PinnedSigner,
+    kernel: Dialer,
+    /// The digest of what runs.
+    pub(crate) own: Digest,
+    /// The order whose program is ready.
+    prepared: Option<ReplacementOrder>,
+}
+
+impl Replacing {
+    /// That of a data directory; `None`: it has no signer, and is given no programs.
+    ///
+    /// # Errors
+    /// The signer, or the file of this process, cannot be read.
+    pub(crate) fn new(running: &Running, data_dir: &Path, kernel: &Dialer) -> Result<Option<Self>> {
+        let folder = TrustFolder::of(data_dir);
+        let Some(signer) = folder.signer()? else {
+            return Ok(None);
+        };
+        let (own, _) = digest_of(Path::new(OWN)).context("this program cannot be read")?;
+        Ok(Some(Self {
+            running: running.clone(),
+            folder,
+            signer,
+            kernel: kernel.clone(),
+            own,
+            prepared: None,
+        }))
+    }
+
+    /// Follows orders until one lets this process go over; for ever where there is nobody to.
+    ///
+    /// *Guarantees:* an order is given back only right after a majority has confirmed it.
+    /// *Caveats:* outside its turn a machine asks nothing.
+    pub(crate) async fn run(this: Option<Self>, mut cue: Cue) -> ReplacementOrder {
+        let Some(mut this) = this else {
+            return std::future::pending().await;
+        };
+        let mut is_known = matches!(cue, Cue::Agent(_));
+        loop {
+            if is_known && this.running.on_trial().is_none() {
+                cue.wait().await;
+            }
+            match this.step(&mut is_known).await {
+                Ok(Some(order)) => return order,
+                Ok(None) => sleep(LOOK).await,
+                Err(error) => {
+                    let error = format!("{error:#}");
+                    tracing::info!(error, "which program is to run is asked again");
+                    sleep(AGAIN).await;
+                }
+            }
+        }
+    }
+
+    /// `is_known`: whether the cluster was told what runs here.
+    async fn step(&mut self, is_known: &mut bool) -> Result<Option<ReplacementOrder>> {
+        let (own, bundle) = self.folder.load()?.context("there is no certificate")?;
+        let client = client_of(&self.folder, &self.kernel, &own, &bundle)?;
+        let tell = async |news: ProgramNews| {
+            let told = client.post_as::<ReplacementAnswer>(REPLACEMENT, &news);
+            told.await.map(drop)
+        };
+        if !*is_known {
+            tell(ProgramNews::Runs(self.own.clone())).await?;
+            *is_known = true;
+        }
+        let ReplacementAnswer { runs, order } = client.get_as(REPLACEMENT, &[]).await?;
+        if let Some(given) = self.running.on_trial() {
+            if runs.as_ref() == Some(&self.own) && order.is_none_or(|it| it.given != given) {
+                self.running.install()?;
+            }
+            return Ok(None);
+        }
+        let Some(order) = order else {
+            return Ok(None);
+        };
+        let failed = self.running.folder.read().failed;
+        if let Some((given, why)) = failed.filter(|(given, _)| *given == order.given) {
+            tell(ProgramNews::Failed(given, why)).await?;
+            return Ok(None);
+        }
+        if self
+            .prepared
+            .as_ref()
+            .is_some_and(|it| it.given == order.given)
+        {
+            return Ok(order.may_go.then_some(order));
+        }
+        match self.prepare(&client, &order).await {
+            Ok(()) => {
+                tell(ProgramNews::Prepared(order.given)).await?;
+                self.prepared = Some(order);
+            }
+            Err(Unready::ForGood(why)) => {
+                tracing::warn!(program = %order.program.name, why, "a program is refused");
+                tell(ProgramNews::Failed(order.given, why)).await?;
+            }
+            Err(Unready::ForNow(error)) => return Err(error),
+        }
+        Ok(None)
+    }
+
+    async fn prepare(&self, client: &Client, order: &ReplacementOrder) -> Result<(), Unready> {
+        let program = &order.program;
+        self.signer.check(program).map_err(Unready::ForGood)?;
+        let (folder, digest) = (self.running.folder.clone(), program.name.digest.clone());
+        let file = folder.file(&digest);
+        let looking =
+            spawn_blocking(move || anyhow::Ok((folder.make_room(&digest)?, folder.holds(&digest))));
+        let looked = looking.await.map_err(io::Error::other)?;
+        let (place, is_there) = looked.map_err(io::Error::other)?;
+        if !is_there {
+            let coming = place.join("coming");
+            let fetched = fetch(client, program, &coming).await;
+            // On a full disk it would keep the room that everything else needs.
+            fetched.inspect_err(|_| drop(std::fs::remove_file(&coming)))?;
+            tokio::fs::rename(&coming, &file).await?;
+            File::open(&place).await?.sync_all().await?;
+        }
+        let Abilities { version, supports } = try_out(&file).await?;
+        let works_with = |cluster: &u32| (supports.oldest..=supports.newest).contains(cluster);
+        let why = match order.cluster_version.filter(|it| !works_with(it)) {
+            _ if version != program.name.version => format!("it says that it is version {version}"),
+            Some(cluster) => format!(
+                "the cluster has version {cluster}, and it knows {} to {}",
+                supports.oldest, supports.newest
+            ),
+            None => return Ok(()),
+        };
+        Err(Unready::ForGood(why))
+    }
+}
+
+/// Writes a program to a file, durably.
+async fn fetch(client: &Client, program: &SignedProgram, to: &Path) -> Result<(), Unready> {
+    let passing = |error| Unready::ForNow(anyhow::Error::new(error));
+    let coming = client.stream("/v1/cluster/program", &[]).await;
+    let mut coming = coming.map_err(passing)?;
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(0o755);
+    let mut file = options.open(to).await?;
+    let (mut digester, mut size) = (Digester::default(), 0_u64);
+    while size < program.size {
+        let piece = timeout(SILENCE, coming.chunk()).await.unwrap_or(Ok(None));
+        let piece = piece
+            .map_err(passing)?
+            .context("the program has not come whole");
+        let piece = piece.map_err(Unready::ForNow)?;
+        size = size.saturating_add(u64::try_from(piece.len()).unwrap_or(u64::MAX));
+        digester.update(&piece);
+        file.write_all(&piece).await?;
+    }
+    if digester.finish() != program.name.digest {
+        let why = "what the members hold is not what was signed";
+        return Err(Unready::ForGood(why.to_owned()));
+    }
+    file.flush().await?;
+    Ok(file.sync_all().await?)
+}
+
+/// Starts a program beside this one, which reads the arguments of this one and says what it is.
+async fn try_out(file: &Path) -> Result<Abilities, Unready> {
+    let unfit = |why: &dyn std::fmt::Display| {
+        Unready::ForGood(format!("it does not start on this machine: {why}"))
+    };
+    let started = Command::new(file)
+        .args(["cluster", "try", "--"])
+        .args(std::env::args_os())
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn();
+    let mut child = started.map_err(|error| match error.kind() {
+        // A child that was being started while the file was written has it open for a moment.
+        ErrorKind::ExecutableFileBusy => Unready::ForNow(error.into()),
+        _ => unfit(&error),
+    })?;
+    let (out, errors) = (said(child.stdout.take()), said(child.stderr.take()));
+    let ended = timeout(SILENCE, async { tokio::join!(out, errors, child.wait()) }).await;
+    let (out, errors, status) = ended.map_err(|_| unfit(&"it says nothing"))?;
+    let status = status.map_err(|error| unfit(&error))?;
+    if !status.success() {
+        return Err(unfit(&format!("{status}: {}", errors.trim())));
+    }
+    serde_json::from_str(&out).map_err(|_| unfit(&"it does not say what it is"))
+}
+
+async fn said(stream: Option<impl AsyncRead + Unpin>) -> String {
+    let mut bytes = Vec::new();
+    if let Some(stream) = stream {
+        // What has come before an error is all that there is to go by.
+        drop(stream.take(SAID_BYTES).read_to_end(&mut bytes).await);
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}

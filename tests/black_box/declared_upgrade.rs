@@ -1,0 +1,158 @@
+//! `kind: Cluster`: commits take a running cluster to a program that is a version newer, and back.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use kelson_model::code::Code;
+use kelson_testkit::processes::is_alive;
+use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
+
+use crate::cluster::{DEADLINE, file, pid, text};
+use crate::upgrade::{SLEEPER, note, running};
+
+/// Says what it is, and dies when it is to be a member.
+const DYING: &str = r#"#!/bin/sh
+[ "$1" = cluster ] || exit 1
+echo '{"version": "7.0.0", "supports": {"oldest": 0, "newest": 2}}'
+"#;
+
+/// A build without its symbols, which are most of what would be hashed and copied.
+fn stripped(build: &Path, to: PathBuf) -> PathBuf {
+    let strip = Command::new("strip").arg("-o").arg(&to).arg(build).status();
+    assert!(strip.unwrap().success());
+    to
+}
+
+/// The file that a process runs.
+fn file_of(pid: Option<u32>) -> PathBuf {
+    std::fs::read_link(format!("/proc/{}/exe", pid.unwrap())).unwrap()
+}
+
+fn until(what: &str, is_so: impl Fn() -> bool) {
+    let look = || match is_so() {
+        true => Look::Found(()),
+        false => Look::NotYet(String::new()),
+    };
+    wait_for(what, DEADLINE, || Ok(look())).unwrap();
+}
+
+/// The messages of the events with a reason.
+fn events(cli: &Cli, reason: &str) -> Vec<String> {
+    let all = cli.json(&["events"]).unwrap();
+    let all = all["items"].as_array().unwrap().iter();
+    let meant = all.filter(|event| text(event, "/reason") == reason);
+    meant.map(|it| text(it, "/message").to_owned()).collect()
+}
+
+#[test]
+fn commits_upgrade_members_and_an_agent_in_place_and_take_them_back_until_that_has_soaked() {
+    let desk = tempfile::tempdir().unwrap();
+    let on_desk = |name: &str| desk.path().join(name);
+    let old = stripped(&programs::kelson().unwrap(), on_desk("old"));
+    stripped(&programs::faulty_kelson().unwrap(), on_desk("new"));
+    std::fs::write(on_desk("foreign"), b"\x7fELF for another machine").unwrap();
+    std::fs::write(on_desk("dying"), DYING).unwrap();
+    let offline = Cli::new(&old, None, desk.path());
+    let signer = offline.ok(&["cluster", "key", "ours"]).unwrap();
+    offline.ok(&["cluster", "key", "theirs"]).unwrap();
+
+    let repo = TestRepo::init().unwrap();
+    repo.commit_file(&file("web"), SLEEPER, "web").unwrap();
+    let mut members = Members::pinning(&old, signer.trim(), repo.path(), 3).unwrap();
+    let machine = members.join_agent(&[]).unwrap();
+    let cli = members.cli();
+    let task = pid(&running(&cli, 1)[0]);
+    let upload = |name: &str, version: &str, key: &str| {
+        let sign = ["cluster", "sign", name, version, "--key", key];
+        offline.ok(&sign).unwrap();
+        let file = on_desk(name);
+        let upload = ["cluster", "upload", file.to_str().unwrap()];
+        cli.run(&upload).unwrap()
+    };
+    let commit = |program: &str, soak: &str| {
+        let manifest = format!(
+            "apiVersion: kelson/v1\nkind: Cluster\nmetadata: {{name: main}}\nspec:\n  minHealthyTime: 1s\n  soak: {soak}\n  kernel: {program}"
+        );
+        repo.commit_file(&file("main"), manifest, "main").unwrap()
+    };
+    let wait = |revision: String| {
+        let healthy = ["wait", "Cluster/main", "--for", "healthy"];
+        let of = ["--revision", &revision, "--timeout", "5m"];
+        cli.run(&[&healthy[..], &of].concat()).unwrap()
+    };
+    let succeeds = |revision| {
+        let waited = wait(revision);
+        assert_eq!(waited.code, Some(0), "{waited}");
+    };
+    let fails = |revision, words: &str| {
+        let waited = wait(revision);
+        assert_eq!(waited.code, Some(1), "{waited}");
+        assert!(waited.to_string().contains(words), "{waited}");
+    };
+
+    let refused = upload("foreign", "7.0.0", "theirs");
+    let code = Code::UpgradeRefused.id();
+    assert!(refused.stderr.contains(code), "{refused}");
+    let before = upload("old", env!("CARGO_PKG_VERSION"), "ours").stdout;
+    succeeds(commit(&before, "0s"));
+
+    // What does not start here takes nobody's place.
+    let foreign = upload("foreign", "7.0.0", "ours").stdout;
+    fails(commit(&foreign, "1h"), "does not start on this machine");
+
+    // What dies has cost one member, until that is started again.
+    let revision = commit(&upload("dying", "7.0.0", "ours").stdout, "1h");
+    let is_dead = |member: &usize| !is_alive(members.pid(*member).unwrap());
+    until("a member has died", || (0..3).any(|it| is_dead(&it)));
+    let dead = (0..3).find(is_dead).unwrap();
+    members.wait_ended(dead).unwrap();
+    members.run(dead).unwrap();
+    fails(revision, "has ended before its turn was over");
+
+    let processes = |members: &Members| {
+        let all = (0..3).map(|member| members.pid(member));
+        let all = all.chain([members.agent_pid(machine)]);
+        all.map(file_of).collect::<Vec<_>>()
+    };
+    let all_run = |members: &Members, program: &str| {
+        let files = processes(members);
+        let is_named = |file: &PathBuf| {
+            let digest = file.parent().unwrap().file_name().unwrap();
+            program.contains(&format!("sha256:{}", digest.display()))
+        };
+        assert!(files.iter().all(is_named), "{files:?} {program}");
+    };
+    let after = upload("new", "1000.0.0", "ours").stdout;
+    succeeds(commit(&after, "1h"));
+    all_run(&members, &after);
+    assert_eq!(events(&cli, "MemberUpgraded").len(), 3);
+    let too_early = note(&members, 0, "too early");
+    assert_eq!(too_early.as_deref(), Some(Code::NotKnownYet.id()));
+
+    // The way back is open.
+    succeeds(commit(&before, "1h"));
+    all_run(&members, &before);
+
+    // After the soak it is not.
+    succeeds(commit(&after, "0s"));
+    assert_eq!(note(&members, 1, "in time"), None);
+    fails(commit(&before, "0s"), "is older than 1000.0.0");
+    succeeds(commit(&after, "0s"));
+
+    // A service manager starts the old file, which would be too old by now.
+    members.kill(2).unwrap();
+    members.run(2).unwrap();
+    all_run(&members, &after);
+
+    // An agent that has lost its program is drift, and is given it again.
+    members.kill_agent(machine).unwrap();
+    let programs = members.agent_dir(machine).unwrap().join("programs");
+    std::fs::remove_dir_all(&programs).unwrap();
+    members.run_agent(machine).unwrap();
+    until("the agent has its program", || {
+        file_of(members.agent_pid(machine)).starts_with(&programs)
+    });
+    assert_eq!(events(&cli, "ProgramDrift").len(), 1);
+    assert_eq!(pid(&running(&cli, 1)[0]), task);
+    assert!(is_alive(task));
+}
