@@ -446,6 +446,36 @@ fn drift_in(namespace: &str) -> DriftItem {
 }
 
 #[tokio::test]
+async fn the_faults_and_holds_of_a_shared_source_show_nothing_of_other_namespaces() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    let vault = json!({"kind": "Service", "namespace": "bank", "name": "vault"});
+    let report = json!({"source": "dev", "branch": "main", "observed": null, "sync": "OutOfSync",
+        "held": {"reason": "PruneConfirm", "confirm": null, "message": "it waits", "objects": [vault]},
+        "kept": [{"object": vault, "reason": "BadFile", "message": "it stays"}],
+        "errors": [kelson_model::source::Fault::of_file(Told::Syntax, "bank/vault.yaml", "a tab", "")]});
+    let told = Submission {
+        client: "test".to_owned(),
+        sequence: 1,
+        since: ClusterTime(0),
+        principal: Principal::new("reconciler", "test"),
+        request: Request::ReportSource(serde_json::from_value(report).unwrap()),
+    };
+    let reply = stage.kernel.submit(told).await.unwrap();
+    assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
+    for (namespace, is_told) in [(json!("shop"), false), (Value::Null, true)] {
+        let asked =
+            json!({"role": "reader", "namespace": namespace, "name": "", "ttl": "60s", "uses": 0});
+        let (_, token) = stage.token(asked).await;
+        let (_, status) = stage
+            .get_by_token(&token, "/v1/status?namespace=shop")
+            .await;
+        assert_eq!(status.to_string().contains("vault"), is_told, "{status}");
+        assert_eq!(status["source"]["errors"][0]["code"], Told::Syntax.id());
+    }
+}
+
+#[tokio::test]
 async fn whoever_reads_in_one_namespace_is_told_of_that_one_and_of_no_other() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;

@@ -8,10 +8,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use futures_util::StreamExt;
-use kelson_kernel_core::access::Who;
+use kelson_kernel_core::access::{Place, Who};
 use kelson_kernel_core::object::Object;
 use kelson_kernel_core::rebalance::{Wish, plan_moves};
 use kelson_kernel_core::{Explanation, State, explain_absent, explain_object, report};
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::object::{Namespace, ObjectKey};
@@ -281,9 +282,22 @@ impl<S: Send + Sync> FromRequestParts<S> for Asked {
     }
 }
 
-async fn status(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
+async fn status(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    asked: Asked,
+) -> Answered {
     let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
     let mut status = report::status_report(&state, namespace.as_ref(), kernel.wall());
+    if let Some(namespace) = &namespace
+        && kernel
+            .allow(&who, &[Role::Reader], &Place::Everywhere)
+            .is_err()
+    {
+        for source in status.source.iter_mut().chain(&mut status.sources) {
+            super::discretion::narrow(&state, namespace, source);
+        }
+    }
     status.late = kernel.hearts().late();
     status.members = members::of_several(&kernel).await;
     reply(status)

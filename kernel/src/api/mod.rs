@@ -20,6 +20,7 @@ mod audit;
 mod authorities;
 mod clients;
 mod cluster;
+mod discretion;
 mod doors;
 mod enrolment;
 mod forward;

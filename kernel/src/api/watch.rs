@@ -398,8 +398,11 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>) -> Line {
             (format!("{}/{}", name.namespace, name.name), json)
         }
         RowKey::Source(name) => {
-            let source = state.sources.get(&**name);
-            (name.to_string(), source.map(|source| text(&**source)))
+            let mut source = state.sources.get(&**name).cloned();
+            if let (Some(source), Some(namespace)) = (&mut source, namespace) {
+                super::discretion::narrow(state, namespace, Arc::make_mut(source));
+            }
+            (name.to_string(), source.map(|source| text(&*source)))
         }
         RowKey::Drift => {
             let items = state.drift.iter().map(|item| &**item);
