@@ -282,6 +282,7 @@ async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOr
     if let Some(renewing) = renewing {
         renewing.abort();
     }
+    let next = next.filter(|_| !endings.has_come());
     ended.map(|()| next).map_err(failure)
 }
 

@@ -55,6 +55,11 @@ impl Endings {
         })
     }
 
+    /// Whether one has come that nobody has taken: another program would never hear of it.
+    pub(crate) fn has_come(&mut self) -> bool {
+        futures_util::FutureExt::now_or_never(self.next()).is_some()
+    }
+
     /// Waits for the next ending.
     pub(crate) async fn next(&mut self) -> Ending {
         let orphaned = async {

@@ -299,7 +299,7 @@ async fn serve_as(
     .await;
     parts.shutdown().await;
     member.member().shutdown().await;
-    ended
+    ended.map(|next| next.filter(|_| !endings.has_come()))
 }
 
 /// A path that means the same to every client on this machine.

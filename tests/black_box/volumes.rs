@@ -88,3 +88,24 @@ fn what_a_task_has_written_is_there_after_its_end_an_update_a_restart_and_a_remo
     dev.wait_for("the slot begins anew", DEADLINE, is_gone)
         .unwrap();
 }
+
+#[test]
+fn a_renamed_service_runs_on_and_its_next_task_has_the_same_volume() {
+    let (cluster, _) = Cluster::with(&[("db", db("db 1"))]);
+    let before = cluster.pids("Service/db");
+    let renamed = "name: store, lifecycle: {movedFrom: {name: db}},";
+    let manifest = db("db 1").yaml().replacen("name: db,", renamed, 1);
+    cluster.repo.write("kelson/db.yaml", manifest).unwrap();
+    let plan = cluster.dev.cli().ok(&["plan"]).unwrap();
+    assert!(plan.contains("metadata.name db → store"), "{plan}");
+    let commit = cluster.repo.commit("db is called store").unwrap();
+    let status = cluster.dev.settle(&commit).unwrap();
+    assert_eq!(
+        status["objects"].as_array().map(Vec::len),
+        Some(1),
+        "{status}"
+    );
+    assert_eq!(cluster.pids("Service/store"), before);
+    assert!(processes::signal(before[0], Signal::KILL));
+    cluster.wait_starts(2);
+}

@@ -13,6 +13,7 @@ use kelson_kernel_core::access::Who;
 use kelson_kernel_core::command::{ChangeUpgrade, Command};
 use kelson_model::cluster::{ClusterChange, ClusterRequest, Machine, ProgramNews};
 use kelson_model::code::Code;
+use kelson_model::quantity::Millis;
 use kelson_model::text;
 use kelson_proto::BLOB_CHUNK;
 use tokio::fs::File;
@@ -22,6 +23,9 @@ use super::http::{Answered, Failure, reply};
 use super::reads::{self, Freshness};
 use super::tokens::{Trusted, done, parse};
 use crate::kernel::Kernel;
+
+/// By how much the clock of a signer may be ahead.
+const SKEW: Millis = Millis(600_000);
 
 fn refused(message: impl Into<String>) -> Failure {
     let hint = "see docs/gitops/upgrades.md";
@@ -64,6 +68,13 @@ pub(super) async fn change(
         let name = &program.signed.name;
         let checked = signer.check(&program.signed);
         checked.map_err(|why| refused(text::message(&format!("{name} is not taken: {why}"))))?;
+        // It would count as newer than all that soaks until then.
+        let at = program.signed.signed_at;
+        if at.0 > kernel.wall().0.saturating_add(SKEW.0) {
+            return Err(refused(format!(
+                "it is signed at {at}, which is still to come"
+            )));
+        }
     }
     let asked = Command::ChangeUpgrade(Box::new(ChangeUpgrade::Asked(change.clone())));
     done(kernel.propose_for(&who, principal, asked).await)?;

@@ -35,6 +35,7 @@ pub(crate) async fn run_upgrade(tenure: Tenure) -> DutyEnd {
         let sight = sight(tenure.member().id(), &tenure.member().members());
         let state = tenure.state();
         let outlook = plan_upgrade(&state, &sight, tenure.now());
+        let is_at_rest = state.is_upgrade_at_rest();
         if outlook.changes(&state) {
             match tenure.propose(Command::AdvanceUpgrade(sight)).await {
                 Ok(_) => {}
@@ -45,6 +46,13 @@ pub(crate) async fn run_upgrade(tenure: Tenure) -> DutyEnd {
             info!(%successor, "this member is the last to be replaced, and hands over");
             if let Err(error) = tenure.member().transfer(successor.0).await {
                 warn!(%error, "it leads on for now");
+            }
+        } else if is_at_rest {
+            let seen = state.index;
+            drop(state);
+            heart.waits("for an entry", None);
+            if view.wait_for(|state| state.index > seen).await.is_err() {
+                return Ok(());
             }
         }
     }

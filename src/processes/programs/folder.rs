@@ -78,6 +78,14 @@ impl Folder {
         })
     }
 
+    /// Forgets which one is installed.
+    pub(super) fn clear(&self) -> Result<()> {
+        match self.0.join(RECORD).exists() {
+            true => self.write(&Record::default()),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn write(&self, record: &Record) -> Result<()> {
         files::replace(&self.0.join(RECORD), &serde_json::to_vec(record)?)
     }

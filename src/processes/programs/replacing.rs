@@ -172,6 +172,12 @@ impl Replacing {
             .as_ref()
             .is_some_and(|it| it.given == order.given)
         {
+            if order.may_go
+                && let Err(error) = self.running.announce(&order)
+            {
+                tell(ProgramNews::Failed(order.given, format!("{error:#}"))).await?;
+                return Ok(None);
+            }
             return Ok(order.may_go.then_some(order));
         }
         match self.prepare(&client, &order).await {

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use kelson_model::cluster::ReplacementOrder;
 use kelson_model::text;
 use kelson_model::time::ClusterTime;
+use kelson_trust::TrustFolder;
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tracing::{info, warn};
 
@@ -44,9 +45,15 @@ impl Running {
             trial: Arc::default(),
         };
         let folder = &running.folder;
+        // Without a signer, it is replaced by hand.
+        let is_followed = !matches!(TrustFolder::of(data_dir).signer(), Ok(None));
         let Record {
             installed, trial, ..
-        } = folder.read();
+        } = if is_followed {
+            folder.read()
+        } else {
+            Record::default()
+        };
         match trial {
             Some(trial) if is_own(&folder.file(&trial.digest)) => running.stand_trial(trial)?,
             trial => {
@@ -64,6 +71,14 @@ impl Running {
         }
         reap_children()?;
         Ok(running)
+    }
+
+    /// Has a data directory run whichever program is started: it is of another cluster now.
+    ///
+    /// # Errors
+    /// That cannot be written.
+    pub(crate) fn forget(data_dir: &Path) -> Result<()> {
+        Folder::of(data_dir).clear()
     }
 
     /// Ends the process: as the program of an order where there is one, and as the one before where
@@ -113,22 +128,27 @@ impl Running {
         })
     }
 
-    /// Returns only where neither that program nor this one can be started.
-    fn go_over(&self, order: &ReplacementOrder) -> anyhow::Error {
-        let trial = Trial {
+    /// Writes down that the program of an order is on trial, before anything ends for it.
+    pub(super) fn announce(&self, order: &ReplacementOrder) -> Result<()> {
+        self.folder.write(&Record {
+            trial: Some(self.trial_of(order)),
+            ..self.folder.read()
+        })
+    }
+
+    fn trial_of(&self, order: &ReplacementOrder) -> Trial {
+        Trial {
             digest: order.program.name.digest.clone(),
             given: order.given,
             patience: order.patience,
             former: self.path.clone(),
-        };
-        let record = Record {
-            trial: Some(trial.clone()),
-            ..self.folder.read()
-        };
-        let why = match self.folder.write(&record) {
-            Ok(()) => exec(&self.folder.file(&trial.digest)),
-            Err(error) => error,
-        };
+        }
+    }
+
+    /// Returns only where neither that program nor this one can be started.
+    fn go_over(&self, order: &ReplacementOrder) -> anyhow::Error {
+        let trial = self.trial_of(order);
+        let why = exec(&self.folder.file(&trial.digest));
         self.note_failure(&trial, &format!("{why:#}"));
         exec(&trial.former)
     }

@@ -14,9 +14,6 @@ use crate::reply::{Reply, refusal};
 use crate::state::State;
 use crate::upgrade::{Step, Upgrade};
 
-/// The hex digits of a signature.
-const SIGNATURE_BYTES: usize = 128;
-
 /// Changes what an upgrade goes by. Signatures are for the machines to check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeUpgrade {
@@ -38,7 +35,8 @@ pub(super) fn apply(
             keep(&mut upgrade, program);
         }
         ChangeUpgrade::Asked(ClusterChange::Retry) => {
-            if state.the_cluster().is_err() {
+            // Without one, an upgrade that was left is given up, and holds the version no more.
+            if state.the_cluster().is_err() && upgrade.open.take().is_none() {
                 let message = "no one Cluster says what is to run";
                 return Err(refusal(
                     Code::UpgradeRefused,
@@ -68,8 +66,7 @@ fn check(state: &State, program: &Program) -> Result<(), Refusal> {
     let parts = u64::try_from(program.parts.len()).unwrap_or(u64::MAX);
     let sizes = program.parts.iter().map(|part| state.blobs.get(part));
     let size: Option<u64> = sizes.map(|part| Some(part?.size)).sum();
-    if signed.signature.len() != SIGNATURE_BYTES
-        || signed.size > Program::MOST_BYTES
+    if signed.size > Program::MOST_BYTES
         || parts != signed.size.div_ceil(Program::PART_BYTES)
         || size != Some(signed.size)
     {

@@ -37,6 +37,7 @@ impl State {
         if let Some(upgrade) = records.upgrade.as_mut().map(Arc::make_mut) {
             upgrade.members.clear();
             upgrade.replacements.clear();
+            upgrade.open = None;
         }
         records.clients = OrdMap::new();
         records.forgotten = Some(records.time);

@@ -17,10 +17,12 @@ pub(super) struct Census {
     pub(super) members: Vec<MemberId>,
     /// Agents that do not, and are there.
     pub(super) agents: Vec<AgentId>,
-    /// Whether one of these runs a newer version than is named for the kernel.
-    pub(super) is_agent_ahead: bool,
-    /// How many agents do.
+    /// Those of them that run a newer version than is named for the kernel.
+    pub(super) ahead: Vec<AgentId>,
+    /// How many agents do, and are there.
     pub(super) done: u64,
+    /// How many do, and cannot be reached.
+    pub(super) lost: u64,
     /// How many do not, and cannot be reached.
     pub(super) away: u64,
     /// How many have no signer pinned.
@@ -36,14 +38,17 @@ impl Census {
         let (wanted, digest) = (&programs.agents, programs.agents.digest.to_string());
         for agent in state.agents.values() {
             let version = &agent.description.version;
+            let is_it = |own: &String| *own == digest && *version == wanted.version;
             match (agent.description.attributes.get(PROGRAM), agent.state) {
                 (_, AgentState::Gone) => {}
                 (None, _) => census.by_hand += 1,
-                (Some(own), _) if *own == digest && *version == wanted.version => census.done += 1,
+                (Some(own), AgentState::Ready) if is_it(own) => census.done += 1,
+                (Some(own), AgentState::Unreachable) if is_it(own) => census.lost += 1,
                 (Some(_), AgentState::Unreachable) => census.away += 1,
                 (Some(_), AgentState::Ready) => {
                     census.agents.push(agent.id);
-                    census.is_agent_ahead |= is_older(&programs.kernel.version, version);
+                    let is_ahead = is_older(&programs.kernel.version, version);
+                    census.ahead.extend(is_ahead.then_some(agent.id));
                 }
             }
         }

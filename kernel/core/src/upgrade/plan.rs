@@ -15,12 +15,14 @@ use kelson_model::time::ClusterTime;
 
 use super::fleet::Census;
 use super::record::{Open, Phase, Replacement, Said, Settled, Step, Upgrade};
-use super::target::Target;
+use super::target::{Target, is_older};
 use crate::command::AdvanceUpgrade;
 use crate::state::State;
 
 /// How many machines or workloads a sentence names.
 const NAMED: usize = 3;
+/// For how many milliseconds one member is asked to take over, before the next one is.
+const ASKED_FOR: u64 = 30_000;
 
 /// What comes next.
 #[derive(Debug, Default)]
@@ -113,6 +115,7 @@ impl Plan<'_> {
             self.next.events.push(("UpgradeLeft", message.to_owned()));
         }
         (upgrade.spec, upgrade.halt) = (spec, None);
+        upgrade.replacements.retain(|it| !it.is_overdue(self.now));
     }
 
     fn follow_replacements(&mut self, target: Option<&Target>) {
@@ -123,6 +126,11 @@ impl Plan<'_> {
             let (machine, program) = (turn.machine, &turn.program);
             let is_wanted = target.is_some_and(|it| it.programs.of(machine) == program);
             let is_back = self.is_there(machine) && self.state.runs(machine, program);
+            if turn.is_overdue(self.now) && self.next.upgrade.halt.is_some() {
+                // It stands until somebody has looked: whose turn is gone keeps what it runs.
+                self.next.upgrade.replacements.push(turn);
+                continue;
+            }
             if turn.has_gone() {
                 let since = match turn.step {
                     Step::Back(since) => since,
@@ -153,7 +161,10 @@ impl Plan<'_> {
                 Step::Prepared => None,
             };
             match late.filter(|_| self.now >= turn.until) {
-                Some(late) if is_wanted => self.halt(format!("{called} {late} {program} in time")),
+                Some(late) if is_wanted => {
+                    self.halt(format!("{called} {late} {program} in time"));
+                    self.next.upgrade.replacements.push(turn);
+                }
                 Some(_) => {}
                 None => self.next.upgrade.replacements.push(turn),
             }
@@ -190,7 +201,7 @@ impl Plan<'_> {
             self.let_nobody_go();
             return Phase::Drift.because(self.drift(&census));
         }
-        if let Some(why) = self.hindrance(is_new) {
+        if let Some(why) = self.hindrance(is_new, &census) {
             return Phase::Waiting.because(why);
         }
         self.let_go(&target.spec);
@@ -232,7 +243,7 @@ impl Plan<'_> {
 
     /// Why nobody is let go, and no soak ends. What is not well holds up what is new, and never the
     /// way back.
-    fn hindrance(&self, is_new: bool) -> Option<String> {
+    fn hindrance(&self, is_new: bool, census: &Census) -> Option<String> {
         let upgrade = &self.next.upgrade;
         for id in self.state.come_members().map(|member| member.id) {
             let member = Machine::Member(id);
@@ -254,7 +265,12 @@ impl Plan<'_> {
             let some = list(self.state.degraded().map(ToString::to_string));
             format!("more workloads are degraded than the {before} at its beginning: {some}")
         });
-        worse.or_else(|| self.state.losses().held())
+        // A program may hang only after its turn. One machine in ten may be away for other reasons.
+        let lost = (census.lost.saturating_mul(10) > census.done).then(|| {
+            let lost = number(census.lost, "agent");
+            format!("{lost} with the new program cannot be reached; see `kelson agents`")
+        });
+        worse.or(lost).or_else(|| self.state.losses().held())
     }
 
     fn let_go(&mut self, spec: &ClusterSpec) {
@@ -278,23 +294,34 @@ impl Plan<'_> {
             return;
         }
         // An agent may be behind its kernel, and never ahead: on the way back agents go first.
-        let chosen: Vec<Machine> = if census.members.is_empty() || census.is_agent_ahead {
+        let mut versions = self.state.come_members().map(|it| &it.description.version);
+        let agents = match versions.any(|it| is_older(it, &target.programs.agents.version)) {
+            _ if census.members.is_empty() => census.agents.as_slice(),
+            true => &[],
+            false => &census.ahead,
+        };
+        let chosen: Vec<Machine> = if !agents.is_empty() {
             // The first one goes alone, and shows that it can be done.
-            let mut ahead = turns.iter().filter(|it| matches!(it.step, Step::Back(_)));
-            let is_shown = census.done > 1 || census.done == 1 && ahead.next().is_none();
-            let at_once = match is_shown {
+            let on_trial = turns.iter().filter(|it| matches!(it.step, Step::Back(_)));
+            let at_once = match u64::try_from(on_trial.count()).is_ok_and(|it| census.done > it) {
                 true => target.spec.agents_at_once.min(ClusterSpec::MOST_AT_ONCE),
                 false => 1,
             };
-            let agents = census.agents.iter().copied().map(Machine::Agent);
+            let agents = agents.iter().copied().map(Machine::Agent);
             let waiting = agents.filter(|agent| turns.iter().all(|it| it.machine != *agent));
             waiting.take(at_once.saturating_sub(turns.len())).collect()
         } else if turns.is_empty() {
             let mut members = census.members.iter().copied().map(Machine::Member);
             let follower = members.find(|member| !self.leads_others(*member));
-            if follower.is_none() {
-                let mut present = self.sight.present.iter().copied();
-                self.next.successor = present.find(|id| *id != self.sight.leader);
+            if follower.is_none() && !census.members.is_empty() {
+                // One that cannot take over is not the only one to be asked.
+                let others = self
+                    .sight
+                    .present
+                    .iter()
+                    .filter(|id| **id != self.sight.leader);
+                let turn = usize::try_from(self.now.0 / ASKED_FOR % 12).unwrap_or_default();
+                self.next.successor = others.cycle().nth(turn).copied();
             }
             follower.into_iter().collect()
         } else {
@@ -339,7 +366,7 @@ impl Plan<'_> {
                 let end = self.state.wall_at(end);
                 return Phase::Soaking.because(format!("{run}; the way back is open until {end}"));
             }
-            if let Some(why) = self.hindrance(is_new) {
+            if let Some(why) = self.hindrance(is_new, census) {
                 return Phase::Waiting.because(format!("the soak does not end: {why}"));
             }
             self.next.upgrade.open = None;

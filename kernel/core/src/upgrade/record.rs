@@ -166,6 +166,11 @@ impl Replacement {
     pub(super) fn has_gone(&self) -> bool {
         matches!(self.step, Step::Going | Step::Back(_))
     }
+
+    /// Whether it was let go, and its time is up.
+    pub(super) fn is_overdue(&self, now: ClusterTime) -> bool {
+        self.has_gone() && now >= self.until
+    }
 }
 
 impl Upgrade {
@@ -195,13 +200,16 @@ impl State {
     /// What a machine is to know.
     pub fn told_to(&self, machine: Machine) -> ReplacementAnswer {
         let order = self.replacement_of(machine).and_then(|turn| {
-            let program = self.upgrade.as_ref()?.program(&turn.program.digest)?;
+            let upgrade = self.upgrade.as_ref()?;
+            let program = upgrade.program(&turn.program.digest)?;
+            // Since it was let go, another member may have gone away.
+            let goes_on = matches!(upgrade.said.phase, Phase::Replacing | Phase::Drift);
             Some(ReplacementOrder {
                 given: turn.given,
                 program: program.signed.clone(),
                 cluster_version: matches!(machine, Machine::Member(_))
                     .then_some(self.cluster_version),
-                may_go: turn.has_gone(),
+                may_go: turn.has_gone() && goes_on,
                 patience: turn.until.since(self.time),
             })
         });
@@ -222,6 +230,19 @@ impl State {
             let is_declared = self.objects_of_kind(CLUSTER).next().is_some();
             upgrade.open.as_ref().is_some_and(|open| open.has_begun)
                 || is_declared && !upgrade.members.is_empty()
+        })
+    }
+
+    /// Whether nothing about upgrades becomes due by time, or by whom the leader sees.
+    pub fn is_upgrade_at_rest(&self) -> bool {
+        self.upgrade.as_ref().is_none_or(|it| {
+            let rests = [
+                Phase::Settled,
+                Phase::NoSigner,
+                Phase::Refused,
+                Phase::Halted,
+            ];
+            it.replacements.is_empty() && rests.contains(&it.said.phase)
         })
     }
 

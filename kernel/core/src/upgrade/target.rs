@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use kelson_model::cluster::{CLUSTER, ClusterSpec, ProgramName};
+use kelson_model::cluster::{CLUSTER, ClusterSpec, Program, ProgramName};
 use kelson_model::object::DriftPolicy;
 use semver::Version;
 
@@ -86,16 +86,20 @@ fn check(
         let message = format!("{name} is signed as version {}", signed.name.version);
         return Err(Phase::Refused.because(message));
     }
-    match &upgrade.settled {
-        Some(settled)
-            if is_older(&name.version, &before(&settled.programs).version)
-                && signed.signed_at <= settled.at =>
-        {
-            Err(Phase::Refused.because(format!(
-                "{name} is older than {}, which has soaked; it counts only if it is signed and uploaded again",
-                before(&settled.programs)
-            )))
-        }
-        Some(_) | None => Ok(()),
-    }
+    let Some(settled) = &upgrade.settled else {
+        return Ok(());
+    };
+    let soaked = before(&settled.programs);
+    let is_signed_later = |it: &Program| it.signed.signed_at > signed.signed_at;
+    let how = if is_older(&name.version, &soaked.version) && signed.signed_at <= settled.at {
+        "is older than"
+    } else if upgrade.program(&soaked.digest).is_some_and(is_signed_later) {
+        // That is how a release is taken back.
+        "was signed before"
+    } else {
+        return Ok(());
+    };
+    Err(Phase::Refused.because(format!(
+        "{name} {how} {soaked}, which has soaked; it counts only if it is signed and uploaded again"
+    )))
 }

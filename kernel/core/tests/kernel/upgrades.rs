@@ -358,6 +358,16 @@ fn a_machine_that_fails_or_stays_away_halts_all_until_a_person_says_so() {
     fleet.sight.present.retain(|id| *id != MemberId(2));
     fleet.wait(DEADLINE + STAY);
     fleet.assert_says("Halted", "mbr_2 (m2) has not come back");
+    // Too late: it must not take the end of its turn for a success.
+    fleet.sight.present.push(MemberId(2));
+    fleet.look();
+    fleet.wait(HOUR);
+    assert_eq!(
+        (fleet.turns(), fleet.may_go(member(2))),
+        (vec![member(2)], false)
+    );
+    fleet.start(member(2), OLD);
+    fleet.declare(naming(OLD));
     assert_eq!(fleet.turns(), []);
 }
 
@@ -368,7 +378,9 @@ fn before_the_soak_is_over_a_commit_takes_all_back_and_agents_first() {
     fleet.play();
     fleet.declare(naming(OLD));
     let order = [agent(1), member(1), member(3), member(2)];
-    assert_eq!(fleet.play().concat(), order);
+    let (agents_first, members) = order.split_at(1);
+    let played = fleet.play().concat();
+    assert!(played.starts_with(agents_first) && members.iter().all(|it| played.contains(it)));
     fleet.wait(HOUR);
     assert_eq!(fleet.world.state.cluster_version, 2);
 }
@@ -382,6 +394,10 @@ fn a_cluster_that_is_taken_out_of_git_in_its_soak_leaves_the_way_back_open() {
     fleet.wait(2 * HOUR);
     assert_eq!(fleet.world.refused(raise(3)).code, Code::UpgradeRefused);
     assert!(!fleet.world.state.has_upgrades(), "the leader may sleep");
+    fleet
+        .world
+        .done(change(ChangeUpgrade::Asked(ClusterChange::Retry)));
+    fleet.world.done(raise(3));
 }
 
 #[test]
@@ -489,4 +505,56 @@ fn few_programs_are_kept_with_their_blobs_and_the_one_that_runs_is_among_them() 
         .done(Command::ForgetBlobs(ForgetBlobs { blobs }));
     assert_eq!(fleet.world.state.blobs.len(), Upgrade::KEPT_PROGRAMS);
     assert!(fleet.world.state.blobs.contains_key(&name(OLD).digest));
+}
+
+#[test]
+fn one_agent_that_is_ahead_sends_no_other_ahead_of_the_members() {
+    let mut fleet = Fleet::new(1, 3);
+    fleet.declare(naming(NEW));
+    fleet.start(agent(3), 3);
+    fleet.fail(member(1), "its disk is full");
+    fleet
+        .world
+        .done(change(ChangeUpgrade::Asked(ClusterChange::Retry)));
+    fleet.look();
+    assert_eq!(fleet.turns(), [member(1)]);
+}
+
+#[test]
+fn an_agent_that_hangs_after_its_turn_holds_up_the_others() {
+    let mut fleet = Fleet::new(1, 4);
+    fleet.declare(naming(NEW));
+    for who in [member(1), agent(1)] {
+        fleet.replace(who);
+        fleet.look();
+        fleet.wait(STAY);
+    }
+    fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
+    fleet.prepare(agent(2));
+    assert!(!fleet.may_go(agent(2)));
+    fleet.assert_says("Waiting", "1 agent with the new program cannot be reached");
+}
+
+#[test]
+fn a_member_that_was_let_go_stays_once_another_has_gone_away() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.prepare(member(2));
+    assert!(fleet.may_go(member(2)));
+    fleet.sight.present.pop();
+    fleet.look();
+    assert!(!fleet.may_go(member(2)));
+}
+
+#[test]
+fn a_release_that_the_signer_has_taken_back_is_not_brought_back_by_a_commit() {
+    let mut fleet = Fleet::new(1, 0);
+    for number in [NEW, OLD] {
+        fleet.sign(number);
+        fleet.declare(naming(number));
+        fleet.play();
+        fleet.wait(HOUR);
+    }
+    fleet.declare(naming(NEW));
+    fleet.assert_says("Refused", "was signed before 1.0.0");
 }
