@@ -25,12 +25,18 @@ pub(crate) async fn missing_files(
         .to_stage(&desired.loaded)
         .filter_map(|object| desired.loaded.object(&object.key))
         .collect::<Vec<&LoadedObject>>();
-    let needed: BTreeSet<Digest> = desired.needed_by(staged);
+    let needed: BTreeSet<Digest> = needed_by(staged);
     if needed.is_empty() {
         return Ok(Vec::new());
     }
     let needed = needed.into_iter().collect();
     Ok(submitter.port().missing_blobs(needed).await?)
+}
+
+/// The digests of the files that these objects name.
+fn needed_by<'a>(objects: impl IntoIterator<Item = &'a LoadedObject>) -> BTreeSet<Digest> {
+    let pinned = objects.into_iter().flat_map(LoadedObject::pinned);
+    pinned.map(|(_, digest)| digest).collect()
 }
 
 /// Gives the kernel again what it has lost of the files of a revision that is applied.
@@ -41,7 +47,7 @@ pub(crate) async fn restock(
     submitter: &Submitter,
     lookout: &mut Lookout,
 ) -> Result<(), Trouble> {
-    let needed = desired.needed_by(desired.loaded.objects.iter().map(AsRef::as_ref));
+    let needed = needed_by(desired.loaded.objects.iter().map(AsRef::as_ref));
     if needed.is_empty() {
         return Ok(());
     }
@@ -61,7 +67,7 @@ pub(crate) async fn upload(
 ) -> Result<(), Trouble> {
     for digest in missing {
         lookout.ensure_newest(revision).await?;
-        let Some(path) = desired.files.get(&digest).cloned() else {
+        let Some(path) = desired.loaded.named.path(&digest).map(str::to_owned) else {
             continue;
         };
         let files = git.at(revision.clone());

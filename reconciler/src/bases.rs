@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kelson_reconciler_core::manifest::{Folder, MAX_FILE_BYTES, ManifestFile, Tree, Unreadable};
 
-use crate::desired::tree_fault;
+use crate::desired::{manifest, tree_fault};
 use crate::source::{Listing, ManifestSource, SourceError, TreeFile};
 
 /// Finds and reads bases for one load. What the listing has is taken from there.
@@ -90,12 +90,8 @@ fn is_within(path: &str, place: &str) -> bool {
 /// The manifests of a listing at a path, and all its faults.
 fn part(listing: &Listing, path: &str) -> Folder {
     let files = listing.files.iter().filter(|it| is_within(&it.path, path));
-    let files = files.map(|file| ManifestFile {
-        path: Arc::clone(&file.path),
-        blob: file.blob.to_string().into(),
-    });
     Folder {
-        files: files.collect(),
+        files: files.map(manifest).collect(),
         faults: listing.faults.iter().map(tree_fault).collect(),
     }
 }

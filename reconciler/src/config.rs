@@ -25,7 +25,7 @@ pub struct Config {
     pub source: String,
     /// How often references are looked at beside notifications.
     pub poll: Duration,
-    /// How often everything is looked at although nothing seems to have changed.
+    /// How often what has failed, or waits, is looked at although nothing has changed.
     pub interval: Duration,
     /// Over which time the prune guard counts deletions together.
     pub prune_window: Millis,

@@ -6,23 +6,21 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::id::{Digest, Revision};
-use kelson_model::object::{DesiredObject, ObjectKey};
+use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
-    Checker, FRAMEWORK, Files, Kinds, Loaded, LoadedObject, ManifestFile, Outcome, Overlays,
-    ParseCache, Policies, Unreadable, check_declarations, check_frameworks, check_namespaces,
-    check_priorities, check_release, check_rights, fault_at, load_with, rejected, resolve, tidy,
+    Checker, Kinds, Loaded, ManifestFile, Outcome, Overlays, Policies, Shelf, Unreadable,
+    check_declarations, check_frameworks, check_namespaces, check_priorities, check_release,
+    check_rights, fault_at, resolve, tidy,
 };
 
 use crate::bases::Bases;
-use crate::secrets::Secrets;
+use crate::judging::Judging;
+use crate::secrets::check_secrets;
 use crate::side_by_side::side_by_side;
-use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault};
-use crate::validator::{Problem, Validator};
-
-/// The largest object, as JSON.
-pub const MAX_OBJECT_BYTES: usize = DesiredObject::MAX_BYTES;
+use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault, TreeFile};
+use crate::validator::Validator;
 
 /// What a revision, or a folder, asks for.
 #[derive(Debug, Clone, Default)]
@@ -31,8 +29,6 @@ pub struct Desired {
     pub revision: Option<Revision>,
     /// Its objects and faults.
     pub loaded: Loaded,
-    /// Where the files that objects name stand, by their digest.
-    pub files: BTreeMap<Digest, String>,
     /// Whether something could not be read that may be readable the next time.
     pub is_unsure: bool,
     /// What is wrong with components that its frameworks name, where they were asked here. Their
@@ -55,37 +51,49 @@ pub struct Reading {
     pub own_policies: Vec<(ObjectKey, Spec)>,
 }
 
-#[derive(Debug)]
-struct Judged {
-    object: Arc<LoadedObject>,
-    /// The component whose verdict it is.
-    by: Option<Digest>,
-    problems: Vec<Problem>,
-    is_too_big: Option<usize>,
-    is_too_deep: Option<usize>,
+/// What the verdict about any file may depend on, beside the file itself and the kinds.
+#[derive(Debug, Default, PartialEq)]
+struct Terms {
+    tenancy: Tenancy,
+    /// The objects of Kelson's own kinds, as they were read and as they were pinned.
+    own: [Vec<(ObjectKey, Spec)>; 2],
+    policies: u64,
+    judges: u64,
+    is_plain: bool,
 }
 
-impl Judged {
-    fn key(&self) -> &ObjectKey {
-        &self.object.desired.key
-    }
+/// What the files on the desk came to.
+struct Checked {
+    loaded: Loaded,
+    warnings: Vec<Fault>,
+    /// The digests of the files that they name, by path.
+    pinned: BTreeMap<String, Digest>,
+    terms: Terms,
 }
 
 /// Loads revisions one after another, at the cost of what has changed between them.
 ///
+/// *Flow*: git says which files have changed, and these come from the [`Shelf`] to the desk. All
+/// checks are made of what lies there. Where that shows other [`Terms`] than the shelved files have
+/// passed under, they are made again, of all files.
+///
+/// *Guarantees*: a load comes to what the first load of a new one would.
+///
 /// *Assumes*: called where blocking is allowed.
+///
+/// *Caveats*: of a commit with overlays nothing is shelved.
 pub struct Loader {
-    validator: Arc<dyn Validator>,
-    cache: ParseCache,
+    shelf: Shelf,
+    /// What was loaded last.
+    listing: Arc<Listing>,
+    revision: Option<Revision>,
+    terms: Terms,
     tenancy: Tenancy,
     overlays: Overlays,
+    judging: Judging,
     policies: Policies,
-    secrets: Secrets,
-    names: BTreeMap<BlobId, Arc<str>>,
     digests: BTreeMap<BlobId, Digest>,
-    /// What was judged the last time, in the order of its keys.
-    judged: Vec<Judged>,
-    kinds: Option<Digest>,
+    checked: u64,
     /// Whether something could not be read in this load that may be readable the next time.
     is_unsure: bool,
 }
@@ -94,16 +102,16 @@ impl Loader {
     /// Makes one that remembers nothing yet.
     pub fn new(validator: Arc<dyn Validator>) -> Self {
         Self {
-            validator,
-            cache: ParseCache::default(),
+            shelf: Shelf::default(),
+            listing: Arc::default(),
+            revision: None,
+            terms: Terms::default(),
             tenancy: Tenancy::default(),
             overlays: Overlays::default(),
+            judging: Judging::new(validator),
             policies: Policies::default(),
-            secrets: Secrets::default(),
-            names: BTreeMap::new(),
             digests: BTreeMap::new(),
-            judged: Vec::new(),
-            kinds: None,
+            checked: 0,
             is_unsure: false,
         }
     }
@@ -139,20 +147,23 @@ impl Loader {
 
     /// How many files were parsed so far.
     pub fn parsed(&self) -> u64 {
-        self.cache.parsed()
+        self.shelf.cache.parsed()
     }
 
-    /// Forgets what frameworks have said; they are others now.
-    pub fn forget_judgements(&mut self) {
-        self.judged.clear();
+    /// How often a file went through the checks so far, parsed anew or not.
+    pub fn checked(&self) -> u64 {
+        self.checked
+    }
+
+    /// Forgets what frameworks have said of these kinds; they are others now.
+    pub fn forget_judgements(&mut self, kinds: &BTreeSet<String>) {
+        self.judging.forget(|kind, _| kinds.contains(kind));
     }
 
     /// Forgets what these components have said, or could not say.
     pub(crate) fn forget_judgements_of(&mut self, components: &BTreeSet<Digest>) {
-        self.judged.retain(|judged| {
-            let by = judged.by.as_ref();
-            by.is_none_or(|by| !components.contains(by))
-        });
+        self.judging
+            .forget(|_, by| by.is_some_and(|by| components.contains(by)));
     }
 
     /// Loads everything; what is wrong with files and objects is in the answer.
@@ -164,68 +175,98 @@ impl Loader {
         source: &dyn ManifestSource,
         kinds: &Kinds,
     ) -> Result<Desired, SourceError> {
-        if self.kinds.as_ref() != Some(kinds.fingerprint()) {
-            self.kinds = Some(kinds.fingerprint().clone());
-            self.judged.retain(|judged| judged.by.is_some());
-        }
         let listing = source.files()?;
-        let files = self.manifests(&listing);
+        self.take_in(source, &listing);
+        self.judging.go_by(kinds);
+        let mut checked = self.check(source, &listing, kinds)?;
+        if checked.terms != self.terms && !self.shelf.is_empty() {
+            self.shelf.take_down_all();
+            checked = self.check(source, &listing, kinds)?;
+        }
+        self.terms = checked.terms;
+        let may_rest = |key: &ObjectKey| !self.policies.has_objected(key);
+        let may_rest = self.terms.is_plain.then_some(may_rest);
+        let is_there = |path: &str| checked.pinned.contains_key(path);
+        let loaded = self
+            .shelf
+            .complete(checked.loaded, kinds, may_rest, is_there);
+        self.judging.passed = loaded.objects.clone();
+        Ok(Desired {
+            revision: source.revision(),
+            loaded,
+            is_unsure: self.is_unsure,
+            components: Vec::new(),
+            warnings: checked.warnings,
+        })
+    }
+
+    /// Puts on the desk the manifests that have changed, and those that name a file that has.
+    fn take_in(&mut self, source: &dyn ManifestSource, listing: &Arc<Listing>) {
+        let before = std::mem::replace(&mut self.listing, Arc::clone(listing));
+        let (gone, come) = listing.changes_since(&before);
+        let manifests = |files: Vec<&TreeFile>| files.into_iter().map(manifest).collect();
+        self.shelf.change(manifests(gone), manifests(come));
+        for fault in &listing.faults {
+            self.shelf.take_down(&fault.path);
+        }
+        let before = std::mem::replace(&mut self.revision, source.revision());
+        if self.shelf.needed() > 0 {
+            let matters = |place: &str| self.shelf.needs(place);
+            let places = before.and_then(|before| source.changed_since(&before, &matters));
+            for place in places.unwrap_or_else(|| vec![String::new()]) {
+                self.shelf.take_down_needing(&place);
+            }
+        }
+    }
+
+    /// Makes all checks of the files on the desk.
+    fn check(
+        &mut self,
+        source: &dyn ManifestSource,
+        listing: &Listing,
+        kinds: &Kinds,
+    ) -> Result<Checked, SourceError> {
         let mut errors = Vec::new();
-        let check_all = |unknown: &[&ManifestFile], checker: Checker<'_>| {
-            let check = |file: &&ManifestFile| check(source, &listing, file, checker);
+        let files = self.shelf.read(kinds, |unknown, checker| {
+            let check = |file: &&ManifestFile| check(source, listing, file, checker);
             let checked = side_by_side(unknown, check).into_iter();
             let (outcomes, failed): (Vec<Outcome>, Vec<Option<SourceError>>) = checked.unzip();
             errors.extend(failed.into_iter().flatten());
             outcomes
-        };
-        let mut bases = Bases::new(source, &listing);
+        });
+        let mut bases = Bases::new(source, listing);
         let unlisted = listing.faults.iter().map(tree_fault).collect();
-        let gather = |files: Files<'_>| self.overlays.gather(files, unlisted, &mut bases);
-        let mut loaded = load_with(&files, kinds, &mut self.cache, check_all, gather);
+        let mut loaded = self.overlays.gather(files, unlisted, &mut bases);
+        self.checked += loaded.files as u64;
         errors.append(&mut bases.errors);
         self.is_unsure = errors.iter().any(SourceError::may_pass);
         let is_gone = |error: &SourceError| matches!(error, SourceError::Gone { .. });
         if let Some(error) = errors.into_iter().find(is_gone) {
             return Err(error);
         }
+        let as_read = of_own_kinds(&loaded, kinds);
         let pinned = self.pin(source, &mut loaded)?;
-        let loaded = resolve(loaded, &mut self.cache, |path| pinned.get(path).cloned());
+        let loaded = resolve(loaded, &mut self.shelf.cache, |it| pinned.get(it).cloned());
+        let own = [as_read, of_own_kinds(&loaded, kinds)];
         let loaded = check_namespaces(check_frameworks(loaded, kinds));
         let loaded = check_declarations(check_priorities(loaded, kinds));
         let mut loaded = check_release(loaded);
         check_rights(&mut loaded, &self.tenancy);
-        self.judge(&mut loaded, kinds);
+        self.judging.judge(&mut loaded, kinds);
         let warnings = self.policies.judge(&mut loaded);
-        let files = pinned
-            .into_iter()
-            .map(|(path, digest)| (digest, path))
-            .collect();
-        Ok(Desired {
-            revision: source.revision(),
+        let terms = Terms {
+            tenancy: self.tenancy.clone(),
+            own,
+            policies: self.policies.version(),
+            judges: self.judging.version,
+            is_plain: self.overlays.is_plain(),
+        };
+        Ok(Checked {
             loaded,
-            files,
-            is_unsure: self.is_unsure,
-            components: Vec::new(),
             warnings,
+            pinned,
+            terms,
         })
-    }
-
-    fn manifests(&mut self, listing: &Listing) -> Vec<ManifestFile> {
-        let mut names = BTreeMap::new();
-        let mut files = Vec::with_capacity(listing.files.len());
-        for file in &listing.files {
-            let name = match self.names.get(&file.blob) {
-                Some(name) => Arc::clone(name),
-                None => Arc::from(file.blob.to_string()),
-            };
-            names.insert(file.blob, Arc::clone(&name));
-            files.push(ManifestFile {
-                path: Arc::clone(&file.path),
-                blob: name,
-            });
-        }
-        self.names = names;
-        files
     }
 
     /// Finds the digests of the files that objects name; a file that is there and cannot be used is
@@ -237,7 +278,6 @@ impl Loader {
     ) -> Result<BTreeMap<String, Digest>, SourceError> {
         let paths: Vec<&str> = loaded.needed_paths().into_iter().collect();
         if paths.is_empty() {
-            self.digests.clear();
             return Ok(BTreeMap::new());
         }
         let ids = source.blob_ids(&paths)?;
@@ -265,9 +305,9 @@ impl Loader {
             }
         }
         let mut faults = Vec::new();
-        for object in &loaded.objects {
-            let find = |path: &str| pinned.get(path).cloned();
-            for (fault, may_pass) in self.secrets.check(object, find, source, &*self.validator) {
+        for object in loaded.objects.iter() {
+            let is_there = |path: &str| pinned.contains_key(path);
+            for (fault, may_pass) in check_secrets(object, is_there, source, &*self.judging.validator) {
                 self.is_unsure |= may_pass;
                 faults.push(fault);
             }
@@ -288,103 +328,27 @@ impl Loader {
                 }
             }
         }
-        self.digests = known;
+        // Those of shelved files are kept too, and with them some that nobody names any more.
+        if self.digests.len() > 4 * (known.len() + self.shelf.needed()) + 256 {
+            self.digests.clear();
+        }
+        self.digests.extend(known);
         loaded.refuse(faults);
         Ok(pinned)
     }
+}
 
-    /// Asks about every object that is not the one it was the last time, or that another component
-    /// judges now. What a framework says is no last word where another component is to take its
-    /// place.
-    fn judge(&mut self, loaded: &mut Loaded, kinds: &Kinds) {
-        let mut verdicts = self.verdicts(&loaded.objects).into_iter();
-        let mut judged = Vec::with_capacity(loaded.objects.len());
-        let mut faults = Vec::new();
-        let mut waiting: BTreeMap<&str, BTreeMap<ObjectKey, String>> = BTreeMap::new();
-        for object in &loaded.objects {
-            let key = &object.desired.key;
-            let Some(verdict) = verdicts.next() else {
-                break;
-            };
-            let framework = kinds.framework_of(&key.kind);
-            let awaited = framework.filter(|name| loaded.awaited.contains(*name));
-            if let (Some(framework), Some(first)) = (awaited, verdict.problems.first()) {
-                let waits = waiting.entry(framework).or_default();
-                waits.insert(key.clone(), first.message.clone());
-                judged.push(verdict);
-                continue;
-            }
-            for problem in &verdict.problems {
-                faults.push(rejected(object, &problem.pointer, &problem.message));
-            }
-            if let Some(size) = verdict.is_too_big {
-                faults.push(fault_at(
-                    object,
-                    "",
-                    Code::TooBig,
-                    format!("{key} has {size} bytes with its defaults; at most {MAX_OBJECT_BYTES} are kept of one object"),
-                    "name large contents as files of the commit with `source:`".to_owned(),
-                ));
-            }
-            if let Some(depth) = verdict.is_too_deep {
-                faults.push(fault_at(
-                    object,
-                    "",
-                    Code::TooBig,
-                    format!(
-                        "{key} is nested {depth} deep with its defaults; at most {} are taken",
-                        Spec::MAX_DEPTH
-                    ),
-                    "nest it less deep".to_owned(),
-                ));
-            }
-            judged.push(verdict);
-        }
-        self.judged = judged;
-        for (framework, objects) in &waiting {
-            loaded.defer(framework, objects);
-        }
-        loaded.refuse(faults);
+pub(crate) fn manifest(file: &TreeFile) -> ManifestFile {
+    ManifestFile {
+        path: Arc::clone(&file.path),
+        blob: file.blob.to_string().into(),
     }
+}
 
-    /// The verdicts about all objects, in their order; those that are not known are asked for on
-    /// all processors.
-    fn verdicts(&mut self, objects: &[Arc<LoadedObject>]) -> Vec<Judged> {
-        let mut unknown: Vec<(&Arc<LoadedObject>, Option<Digest>)> = Vec::new();
-        let mut by_kind: BTreeMap<&str, Option<Digest>> = BTreeMap::new();
-        let mut known = Vec::with_capacity(objects.len());
-        // Both are in the order of their keys: nothing has to be searched for.
-        let mut judged = std::mem::take(&mut self.judged).into_iter().peekable();
-        for object in objects {
-            let key = &object.desired.key;
-            let by = by_kind
-                .entry(&key.kind)
-                .or_insert_with(|| self.validator.component(&key.kind));
-            while judged.next_if(|before| before.key() < key).is_some() {}
-            let before = judged.next_if(|before| before.key() == key);
-            let before = before.filter(|before| {
-                let is_same =
-                    Arc::ptr_eq(&before.object, object) || before.object.desired == object.desired;
-                is_same && before.by == *by
-            });
-            if before.is_none() {
-                unknown.push((object, by.clone()));
-            }
-            known.push(before.map(|before| Judged {
-                object: Arc::clone(object),
-                ..before
-            }));
-        }
-        let validator = &*self.validator;
-        let asked = side_by_side(&unknown, |(object, by)| {
-            verdict(validator, object, by.clone())
-        });
-        let mut asked = asked.into_iter();
-        let verdicts = known
-            .into_iter()
-            .map(|known| known.or_else(|| asked.next()));
-        verdicts.flatten().collect()
-    }
+fn of_own_kinds(loaded: &Loaded, kinds: &Kinds) -> Vec<(ObjectKey, Spec)> {
+    let objects = loaded.objects.iter().map(|it| &it.desired);
+    let own = objects.filter(|it| kinds.framework_of(&it.key.kind).is_none());
+    own.map(|it| (it.key.clone(), it.spec.clone())).collect()
 }
 
 /// Reads and checks one manifest; with the error, where its source does not give its bytes.
@@ -407,29 +371,11 @@ fn check(
     (checker.check(file, Err(unreadable)), error)
 }
 
-fn verdict(validator: &dyn Validator, object: &Arc<LoadedObject>, by: Option<Digest>) -> Judged {
-    let desired = &object.desired;
-    let problems = if desired.key.kind == FRAMEWORK {
-        Vec::new()
-    } else {
-        validator.validate(&desired.key, &desired.spec)
-    };
-    let size = desired.size();
-    let depth = desired.spec.depth();
-    Judged {
-        object: Arc::clone(object),
-        by,
-        problems,
-        is_too_big: (size > MAX_OBJECT_BYTES).then_some(size),
-        is_too_deep: (depth > Spec::MAX_DEPTH).then_some(depth),
-    }
-}
-
 impl std::fmt::Debug for Loader {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Loader")
-            .field("parsed", &self.cache.parsed())
-            .field("judged", &self.judged.len())
+            .field("parsed", &self.parsed())
+            .field("checked", &self.checked)
             .finish()
     }
 }
@@ -439,23 +385,6 @@ impl Desired {
     pub fn errors(&self) -> Vec<Fault> {
         let faults = self.loaded.faults.iter().chain(&self.components);
         tidy(faults.cloned().collect())
-    }
-
-    /// The digests of the files that these objects name.
-    pub(crate) fn needed_by<'a>(
-        &self,
-        objects: impl IntoIterator<Item = &'a LoadedObject>,
-    ) -> BTreeSet<Digest> {
-        let needs = objects.into_iter().flat_map(|object| {
-            let spec = &object.desired.spec;
-            object
-                .needs
-                .iter()
-                .filter_map(move |need| spec.pointer(&need.digest_at))
-        });
-        needs
-            .filter_map(|digest| digest.as_str()?.parse().ok())
-            .collect()
     }
 }
 

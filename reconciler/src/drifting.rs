@@ -59,6 +59,7 @@ impl Drifting {
             places,
             kinds: Some(kinds),
             observed: mirror.objects(),
+            by_hand: mirror.by_hand(),
             tasks: &tasks,
             agents: &[],
             ledger: &ledger,
@@ -141,14 +142,13 @@ fn to_put_back(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> Vec<Des
         return Vec::new();
     };
     let is_enforced = |live: &&ObservedObject| {
-        live.by_hand.is_some()
-            && !live.is_word_unknown
+        !live.is_word_unknown
             && live.lifecycle.drift == DriftPolicy::Enforce
             && is_ours(live, &record.name)
             && record.suspension(Some(&live.key), now).is_none()
             && tenancy.objection(&live.key, live.accepted_spec()).is_none()
     };
-    let objects = mirror.objects().values().filter(is_enforced);
+    let objects = mirror.by_hand().values().filter(is_enforced);
     objects.map(ObservedObject::as_accepted).collect()
 }
 

@@ -55,7 +55,7 @@ impl Fates {
             self.progress = Some((applied.clone(), Progress::Released));
         }
         let progress = self.progress.as_ref().map(|(_, progress)| *progress);
-        let (health, message) = match (progress, mirror.worst()) {
+        let (health, message) = match (progress, mirror.worst(source)) {
             (_, Some(worst)) if worst.health == Health::Degraded => {
                 (Health::Degraded, format!("{} is Degraded", worst.key))
             }

@@ -1,7 +1,8 @@
 //! A mirror of the kernel's rows, as much of them as plan and drift look at.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 
+use imbl::{OrdMap, OrdSet};
 use kelson_model::declared::{self, POLICY, SourceSpec, Tenancy, is_for_reconciler};
 use kelson_model::drift::{self, DriftItem, DriftState, Plane};
 use kelson_model::id::{Digest, Index, TaskId};
@@ -9,15 +10,16 @@ use kelson_model::lifecycle::Hook;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::source::SourceRecord;
-use kelson_model::spec::Spec;
 use kelson_model::task::is_ended_by_hand;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
-use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
+use kelson_reconciler_core::manifest::Kinds;
+use kelson_reconciler_core::observed::{Observed, ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::is_ours;
 
 use crate::client::{Batch, Row, RowKind};
 use crate::desired::Reading;
+use crate::kinds;
 use crate::rows::{self, RowError};
 
 /// The rows that the mirror needs.
@@ -47,88 +49,88 @@ impl Changes {
     pub fn is_none(self) -> bool {
         !(self.objects || self.frameworks || self.drift)
     }
+}
 
-    fn add(&mut self, other: Self) {
-        self.objects |= other.objects;
-        self.frameworks |= other.frameworks;
-        self.drift |= other.drift;
-        self.health |= other.health;
+/// How often there were [`Changes`] of each sort.
+#[derive(Debug, Clone, Copy, Default)]
+struct Counts {
+    objects: u64,
+    frameworks: u64,
+    drift: u64,
+    health: u64,
+}
+
+impl Counts {
+    fn add(&mut self, changes: Changes) {
+        self.objects += u64::from(changes.objects);
+        self.frameworks += u64::from(changes.frameworks);
+        self.drift += u64::from(changes.drift);
+        self.health += u64::from(changes.health);
+    }
+
+    fn since(self, before: Self) -> Changes {
+        Changes {
+            objects: self.objects != before.objects,
+            frameworks: self.frameworks != before.frameworks,
+            drift: self.drift != before.drift,
+            health: self.health != before.health,
+        }
     }
 }
 
-/// The kernel's rows as of [`index`](Self::index).
+/// The frameworks, by their row's key.
+pub(crate) type Frameworks = OrdMap<String, Arc<FrameworkRow>>;
+
+/// The kernel's rows as of [`index`](Self::index). A clone costs nothing.
 ///
 /// *Guarantees*: holds nothing of before a restart of the watch. While
 /// [`is_current`](Self::is_current) is false it is not the whole, and nothing may be decided by it.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Mirror {
-    /// The source that it is for; absent: for all.
-    source: Option<String>,
+    /// How often its watch was begun again at a reader's wish.
+    watch: u64,
     index: Index,
     is_current: bool,
     /// Whether it was the whole once, so that what comes now comes as it happens.
     has_begun: bool,
-    /// Grows with every change that plan or drift may look at.
-    version: u64,
-    objects: BTreeMap<ObjectKey, ObservedObject>,
+    counts: Counts,
+    objects: Observed,
+    /// Those of them that are changed by hand.
+    by_hand: Observed,
     /// Those on their way out.
-    leaving: BTreeMap<ObjectKey, ObservedObject>,
-    /// The objects of the source that do not do well, the worst last.
-    unwell: BTreeSet<(u8, ObjectKey)>,
+    leaving: Observed,
+    /// The objects that do not do well, by their source; the worst of each last.
+    unwell: OrdMap<Option<String>, OrdSet<(u8, ObjectKey)>>,
     /// The row's key of each object.
-    object_keys: BTreeMap<String, ObjectKey>,
+    object_keys: OrdMap<String, ObjectKey>,
     /// Those of slots in which somebody has ended one: the kernel tells of no others. When one has
     /// ended is not known where that was before this mirror began.
-    tasks: BTreeMap<TaskId, ObservedTask>,
+    tasks: OrdMap<TaskId, ObservedTask>,
     /// When tasks ended whose rows a restart has taken; they come again.
-    seen_to_end: BTreeMap<TaskId, Option<WallTime>>,
-    sources: BTreeMap<String, SourceRecord>,
-    frameworks: BTreeMap<String, FrameworkRow>,
-    ledger: Vec<DriftItem>,
+    seen_to_end: OrdMap<TaskId, Option<WallTime>>,
+    sources: OrdMap<String, Arc<SourceRecord>>,
+    frameworks: Frameworks,
+    /// The kinds of those, compiled by whoever needs them first.
+    kinds: Arc<OnceLock<Arc<Kinds>>>,
+    ledger: Arc<Vec<DriftItem>>,
 }
 
 impl Mirror {
-    /// Makes one for the loop of a source: of the objects of others it keeps little.
-    pub(crate) fn of_source(source: &str) -> Self {
-        Self {
-            source: Some(source.to_owned()),
-            ..Self::default()
-        }
-    }
-
     /// Takes in a batch; `now` is for tasks that end with it.
     pub fn take_in(&mut self, batch: Batch, now: WallTime) -> Changes {
-        let mut changes = Changes::default();
+        let before = self.counts;
         if batch.is_restart {
-            let mut seen_to_end = std::mem::take(&mut self.seen_to_end);
-            let ended = std::mem::take(&mut self.tasks).into_values();
-            let ended = ended.filter(has_ended_by_hand);
-            seen_to_end.extend(ended.map(|task| (task.id, task.ended_at)));
-            *self = Self {
-                source: self.source.take(),
-                seen_to_end,
-                version: self.version,
-                ..Self::default()
-            };
-            changes = Changes {
-                objects: true,
-                frameworks: true,
-                drift: true,
-                health: true,
-            };
+            self.drop_rows();
         }
         // What has ended before anybody looked has ended at a time that nobody knows.
         let seen = self.has_begun.then_some(now);
         for row in &batch.rows {
             match self.put(row, seen) {
-                Ok(change) => changes.add(change),
+                Ok(changes) => self.counts.add(changes),
                 Err(error) => {
                     tracing::warn!(kind = row.kind.name(), key = row.key, %error, "a row of the kernel cannot be read");
                 }
             }
-        }
-        if !changes.is_none() {
-            self.version += 1;
         }
         self.index = batch.index;
         self.is_current = batch.is_current;
@@ -136,7 +138,41 @@ impl Mirror {
         if batch.is_current {
             self.seen_to_end.clear();
         }
-        changes
+        self.counts.since(before)
+    }
+
+    /// Drops all rows: they come from another watch from now on.
+    pub(crate) fn begin_again(&mut self) {
+        self.drop_rows();
+        self.watch += 1;
+    }
+
+    fn drop_rows(&mut self) {
+        let mut seen_to_end = std::mem::take(&mut self.seen_to_end);
+        let ended = self.tasks.values().filter(|task| has_ended_by_hand(task));
+        seen_to_end.extend(ended.map(|task| (task.id, task.ended_at)));
+        *self = Self {
+            watch: self.watch,
+            counts: self.counts,
+            seen_to_end,
+            ..Self::default()
+        };
+        self.counts.add(Changes {
+            objects: true,
+            frameworks: true,
+            drift: true,
+            health: true,
+        });
+    }
+
+    /// How often its watch was begun again at a reader's wish.
+    pub(crate) fn watch(&self) -> u64 {
+        self.watch
+    }
+
+    /// What has changed since it was that one.
+    pub(crate) fn changes_since(&self, before: &Self) -> Changes {
+        self.counts.since(before.counts)
     }
 
     fn put(&mut self, row: &Row, now: Option<WallTime>) -> Result<Changes, RowError> {
@@ -148,14 +184,11 @@ impl Mirror {
                 let record = json.map(serde_json::from_str::<SourceRecord>).transpose()?;
                 let before = self.sources.get(&row.key).zip(record.as_ref());
                 let is_changed = before.is_none_or(|(before, record)| {
-                    let is_own = self.source.as_ref() == Some(&row.key);
-                    let fate = if is_own { record.fate } else { before.fate };
-                    let asked = record.asked;
-                    *record
+                    let asked = before.asked;
+                    **before
                         != SourceRecord {
-                            fate,
                             asked,
-                            ..before.clone()
+                            ..record.clone()
                         }
                 });
                 replace(&mut self.sources, row.key.clone(), record);
@@ -166,8 +199,12 @@ impl Mirror {
             }
             RowKind::Framework => {
                 let framework = json.map(serde_json::from_str::<FrameworkRow>).transpose()?;
-                let is_changed = self.frameworks.get(&row.key) != framework.as_ref();
-                replace(&mut self.frameworks, row.key.clone(), framework);
+                let is_changed =
+                    self.frameworks.get(&row.key).map(Arc::as_ref) != framework.as_ref();
+                if is_changed {
+                    replace(&mut self.frameworks, row.key.clone(), framework);
+                    self.kinds = Arc::default();
+                }
                 Ok(Changes {
                     frameworks: is_changed,
                     ..Changes::default()
@@ -178,8 +215,8 @@ impl Mirror {
                     .map(serde_json::from_str)
                     .transpose()?
                     .unwrap_or_default();
-                let is_changed = self.ledger != ledger;
-                self.ledger = ledger;
+                let is_changed = *self.ledger != ledger;
+                self.ledger = Arc::new(ledger);
                 Ok(Changes {
                     drift: is_changed,
                     ..Changes::default()
@@ -191,41 +228,31 @@ impl Mirror {
 
     fn put_object(&mut self, row: &str, json: Option<&str>) -> Result<Changes, RowError> {
         let object = json.map(rows::object).transpose()?;
-        let key = self.object_keys.remove(row);
-        let was_leaving = key
-            .as_ref()
-            .and_then(|key| self.leaving.remove(key))
-            .is_some();
-        let mut before = key.and_then(|key| self.objects.remove(&key));
-        if let Some(before) = &before {
-            self.unwell
-                .remove(&(before.health.badness(), before.key.clone()));
-        }
+        let key = match &object {
+            Some((object, _)) => self.object_keys.insert(row.to_owned(), object.key.clone()),
+            None => self.object_keys.remove(row),
+        };
+        let was_leaving = key.as_ref().and_then(|key| self.leaving.remove(key));
+        let mut before = key.and_then(|key| self.remove_object(&key));
         let mut changes = Changes {
             objects: before.is_some(),
-            health: was_leaving,
+            health: was_leaving.is_some(),
             ..Changes::default()
         };
-        let Some((mut object, is_leaving)) = object else {
+        let Some((object, is_leaving)) = object else {
             return Ok(changes);
         };
         let key = object.key.clone();
-        self.object_keys.insert(row.to_owned(), key.clone());
         if is_leaving {
             self.leaving.insert(key, object);
             return Ok(changes);
         }
-        if self
-            .source
-            .as_ref()
-            .is_some_and(|own| !is_ours(&object, own))
-        {
-            // One that is changed by hand is kept whole, for whoever takes it over.
-            if !is_for_reconciler(&key.kind) && object.by_hand.is_none() {
-                (object.spec, object.generation) = (Spec::default(), 0);
-            }
-        } else if is_unwell(&object) {
-            self.unwell.insert((object.health.badness(), key.clone()));
+        if is_unwell(&object) {
+            let unwell = self.unwell.entry(object.source.clone()).or_default();
+            unwell.insert((object.health.badness(), key.clone()));
+        }
+        if object.by_hand.is_some() {
+            self.by_hand.insert(key.clone(), object.clone());
         }
         if let Some(before) = &mut before {
             changes.health = std::mem::replace(&mut before.health, object.health) != object.health;
@@ -233,6 +260,18 @@ impl Mirror {
         changes.objects = before.as_ref() != Some(&object);
         self.objects.insert(key, object);
         Ok(changes)
+    }
+
+    fn remove_object(&mut self, key: &ObjectKey) -> Option<ObservedObject> {
+        let object = self.objects.remove(key)?;
+        self.by_hand.remove(key);
+        if let Some(unwell) = self.unwell.get_mut(&object.source) {
+            unwell.remove(&(object.health.badness(), key.clone()));
+            if unwell.is_empty() {
+                self.unwell.remove(&object.source);
+            }
+        }
+        Some(object)
     }
 
     fn put_task(
@@ -273,7 +312,7 @@ impl Mirror {
     /// Grows with every change that plan or drift may look at; what was found for a version holds
     /// for as long as it stays.
     pub fn version(&self) -> u64 {
-        self.version
+        self.counts.objects + self.counts.frameworks + self.counts.drift
     }
 
     /// Whether the rows are the whole.
@@ -282,8 +321,13 @@ impl Mirror {
     }
 
     /// The objects, without those on their way out.
-    pub fn objects(&self) -> &BTreeMap<ObjectKey, ObservedObject> {
+    pub fn objects(&self) -> &Observed {
         &self.objects
+    }
+
+    /// Those of them that are changed by hand.
+    pub fn by_hand(&self) -> &Observed {
+        &self.by_hand
     }
 
     /// The objects whose tasks are ending.
@@ -291,9 +335,15 @@ impl Mirror {
         self.leaving.values()
     }
 
-    /// The object of the source that does worst, where one does not do well.
-    pub(crate) fn worst(&self) -> Option<&ObservedObject> {
-        self.objects.get(&self.unwell.last()?.1)
+    /// The object of a source that does worst, where one does not do well.
+    pub(crate) fn worst(&self, source: &str) -> Option<&ObservedObject> {
+        // What names no source may be this one's.
+        let owners = [Some(source.to_owned()), None];
+        let worst = owners.iter().filter_map(|owner| {
+            let (_, key) = self.unwell.get(owner)?.get_max()?;
+            self.objects.get(key).filter(|it| is_ours(it, source))
+        });
+        worst.max_by_key(|it| it.health.badness())
     }
 
     /// What the object says that declares a source; of one that none declares, the defaults.
@@ -337,8 +387,9 @@ impl Mirror {
             None => declared::key_of(source).is_none(),
         };
         let policies = policies.filter(|it| is_ours(it, source) || !is_below(it));
+        let policies: Vec<&ObservedObject> = policies.collect();
         let whose = |is_own: bool| {
-            let some = policies.clone().filter(|it| is_ours(it, source) == is_own);
+            let some = policies.iter().filter(|it| is_ours(it, source) == is_own);
             some.map(|it| (it.key.clone(), it.spec.clone())).collect()
         };
         Some(Reading {
@@ -351,24 +402,33 @@ impl Mirror {
 
     /// Names what of these objects is changed by hand, as far as these rows know.
     pub fn hands<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) -> Digest {
-        let known = keys.into_iter().filter_map(|key| self.objects.get(key));
-        let changed = known.filter(|object| object.by_hand.is_some());
+        let changed = keys.into_iter().filter_map(|key| self.by_hand.get(key));
         drift::hands(changed.map(|object| (&object.key, object.generation)))
     }
 
     /// What the kernel keeps of a source.
     pub fn source(&self, name: &str) -> Option<&SourceRecord> {
-        self.sources.get(name)
+        self.sources.get(name).map(Arc::as_ref)
     }
 
     /// What the kernel keeps of all sources.
     pub fn sources(&self) -> impl Iterator<Item = &SourceRecord> {
-        self.sources.values()
+        self.sources.values().map(Arc::as_ref)
     }
 
     /// The frameworks, by their row's key.
     pub fn frameworks(&self) -> impl Iterator<Item = &FrameworkRow> {
-        self.frameworks.values()
+        self.frameworks.values().map(Arc::as_ref)
+    }
+
+    pub(crate) fn framework_rows(&self) -> &Frameworks {
+        &self.frameworks
+    }
+
+    /// The kinds that manifests may have.
+    pub(crate) fn kinds(&self) -> &Arc<Kinds> {
+        self.kinds
+            .get_or_init(|| Arc::new(kinds::of_frameworks(self.frameworks())))
     }
 
     /// The ledger without what agents found, which is the kernel's to keep.
@@ -418,10 +478,10 @@ fn has_ended_by_hand(task: &ObservedTask) -> bool {
     task.state.is_terminal() && is_ended_by_hand(task.stop_reason, task.exit.as_ref())
 }
 
-fn replace<V>(map: &mut BTreeMap<String, V>, key: String, value: Option<V>) {
+fn replace<V>(map: &mut OrdMap<String, Arc<V>>, key: String, value: Option<V>) {
     match value {
         Some(value) => {
-            map.insert(key, value);
+            map.insert(key, Arc::new(value));
         }
         None => {
             map.remove(&key);

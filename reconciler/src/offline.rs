@@ -6,7 +6,7 @@ use kelson_model::report::{API_VERSION, Validation};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{Kinds, advice, tidy};
-use kelson_reconciler_core::plan::Plan;
+use kelson_reconciler_core::plan::{Comparison, Plan};
 
 use crate::desired::Desired;
 use crate::observed::Mirror;
@@ -50,9 +50,10 @@ pub fn plan_source(
         record,
         kinds,
         lineage,
+        earlier: &[],
         prune_window: record.prune_window.unwrap_or(guard::WINDOW),
         now,
         is_unread: false,
     };
-    plan_revision(desired, mirror, circumstances)
+    plan_revision(desired, mirror, &mut Comparison::default(), circumstances)
 }

@@ -8,7 +8,7 @@ use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, Terms, consent, plan, release};
+use kelson_reconciler_core::plan::{Comparison, Context, Plan, Terms, consent, plan, release};
 use kelson_reconciler_core::window::closed;
 
 use crate::desired::Desired;
@@ -35,6 +35,8 @@ pub struct Circumstances<'a> {
     pub kinds: Option<&'a Kinds>,
     /// How the revision stands to the applied one.
     pub lineage: Lineage,
+    /// The other sources whose newest revision comes before it.
+    pub earlier: &'a [String],
     /// Over which time the prune guard counts.
     pub prune_window: Millis,
     /// For that window, those of the source, and overrides.
@@ -44,8 +46,13 @@ pub struct Circumstances<'a> {
 }
 
 /// Plans what a revision, or a folder, would change: what differs, whether that may be done now,
-/// and what of it comes first.
-pub fn plan_revision(desired: &Desired, mirror: &Mirror, circumstances: Circumstances<'_>) -> Plan {
+/// and what of it comes first. It costs what has changed since `compared` was last used.
+pub fn plan_revision(
+    desired: &Desired,
+    mirror: &Mirror,
+    compared: &mut Comparison,
+    circumstances: Circumstances<'_>,
+) -> Plan {
     let Circumstances { record, now, .. } = circumstances;
     let (loaded, revision) = (&desired.loaded, desired.revision.as_ref());
     let spec = mirror.declaration(&record.name);
@@ -73,6 +80,7 @@ pub fn plan_revision(desired: &Desired, mirror: &Mirror, circumstances: Circumst
         terms: Terms {
             overrides: &overrides,
             others: &others,
+            earlier: circumstances.earlier,
             is_atomic: spec.apply == Applying::Atomic,
             is_gated: spec.approve == Approving::Manual || !spec.windows.is_empty(),
             consent: record.consent.as_ref(),
@@ -81,8 +89,8 @@ pub fn plan_revision(desired: &Desired, mirror: &Mirror, circumstances: Circumst
             is_behind: circumstances.lineage == Lineage::Behind,
         },
     };
-    let observed = mirror.objects();
-    let mut plan = consent(plan(loaded, observed, context), loaded, observed, context);
+    compared.update(loaded, mirror.objects(), context);
+    let mut plan = consent(plan(loaded, compared, context), loaded, compared, context);
     // The kernel takes no object with a new revision of a source that has never had approval. What
     // needs none follows once that revision is applied.
     let is_first = plan.consent.is_none() && revision != record.applied.as_ref();
@@ -90,5 +98,5 @@ pub fn plan_revision(desired: &Desired, mirror: &Mirror, circumstances: Circumst
         plan.steps.clear();
         return plan;
     }
-    release(plan, loaded, observed, context)
+    release(plan, loaded, compared, context)
 }

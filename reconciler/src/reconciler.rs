@@ -5,37 +5,33 @@ use std::sync::Arc;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
 use kelson_model::overrides::Order;
-use kelson_model::quantity::Millis;
 use kelson_model::reason::{HoldReason, KeptReason};
-use kelson_model::request::{AskFetch, Request};
+use kelson_model::request::Request;
 use kelson_model::source::{Kept, SourceRecord};
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind, Why};
+use kelson_reconciler_core::plan::{Comparison, Plan, ReportLine, Step, Why};
 use kelson_reconciler_core::window::closed;
-use tokio::sync::watch;
 
 use crate::aim::{Aim, Aiming, Target, Upstream};
 use crate::apply;
 use crate::authors::Authors;
 use crate::bound;
-use crate::client::{Batch, KernelPort};
+use crate::client::KernelPort;
 use crate::config::Config;
 use crate::desired::Desired;
 use crate::drifting::Drifting;
 use crate::fate::{Fates, Progress};
 use crate::hold;
 use crate::observed::Mirror;
+use crate::others::Others;
 use crate::planning::{Circumstances, Lineage, plan_revision};
 use crate::revisions::{Revisions, loaded};
-use crate::source::{Beat, GitSource, SourceError};
+use crate::source::{GitSource, SourceError};
 use crate::submit::Submitter;
-use crate::tip::{Look, Lookout};
+use crate::tip::{Beats, Look, Lookout};
 use crate::trouble::Trouble;
 use crate::validator::Validator;
-use crate::verdict::{Makers, Verdict, Voice, source_fault};
-
-/// How long deletions wait for other sources of the same repository.
-const PATIENCE: Millis = Millis(10_000);
+use crate::verdict::{Makers, Verdict, Voice, source_fault, told_of};
 
 /// Everything that the sync loop knows.
 pub(crate) struct Reconciler {
@@ -49,10 +45,12 @@ pub(crate) struct Reconciler {
     awaits_health: bool,
     /// Whether that of the applied revision had.
     is_releasing: bool,
-    /// Until when deletions wait that lead away from a revision.
-    patience: Option<(Revision, WallTime)>,
+    others: Others,
     revisions: Revisions,
     mirror: Mirror,
+    /// The first watch whose rows count.
+    watch: u64,
+    compared: Comparison,
     submitter: Submitter,
     drifting: Drifting,
     voice: Voice,
@@ -63,6 +61,8 @@ pub(crate) struct Reconciler {
     /// has stirred.
     settled: Option<Look>,
     is_stirred: bool,
+    /// Whether the last pass found all as git says, and known to be: time alone changes none of it.
+    is_at_rest: bool,
     /// Whether the kernel was asked for all files of a revision that is applied.
     has_restocked: bool,
 }
@@ -73,7 +73,7 @@ impl Reconciler {
         (git, upstream): (Arc<GitSource>, Option<Upstream>),
         port: Arc<dyn KernelPort>,
         validator: Arc<dyn Validator>,
-        beats: watch::Receiver<Beat>,
+        beats: Beats,
     ) -> Self {
         Self {
             lookout: Lookout::new(Arc::clone(&git), beats),
@@ -82,9 +82,11 @@ impl Reconciler {
             fates: Fates::default(),
             awaits_health: false,
             is_releasing: false,
-            patience: None,
+            others: Others::default(),
             revisions: Revisions::new(Arc::clone(&git), validator),
-            mirror: Mirror::of_source(&config.source),
+            mirror: Mirror::default(),
+            watch: 0,
+            compared: Comparison::default(),
             submitter: Submitter::new(&config.source, port),
             drifting: Drifting::default(),
             voice: Voice::new(&config.source, config.prune_window),
@@ -93,30 +95,32 @@ impl Reconciler {
             git,
             settled: None,
             is_stirred: true,
+            is_at_rest: false,
             has_restocked: false,
         }
     }
 
     /// Takes in rows; says whether they are a reason for a pass.
-    pub(crate) fn take_in(&mut self, batch: Batch, now: WallTime) -> bool {
-        let was_ready = self.is_ready();
-        let worst = |mirror: &Mirror| mirror.worst().map(|it| it.health);
-        let was_worst = worst(&self.mirror);
-        let changes = self.mirror.take_in(batch, now);
-        if changes.frameworks {
-            self.revisions.forget_kinds();
+    pub(crate) fn take_in(&mut self, mirror: Mirror) -> bool {
+        if mirror.watch() < self.watch {
+            return false;
         }
+        let was_ready = self.is_ready();
+        let before = std::mem::replace(&mut self.mirror, mirror);
+        let changes = self.mirror.changes_since(&before);
         let stirs = !changes.is_none() || changes.health && self.awaits_health;
         self.is_stirred |= stirs;
-        stirs || was_worst != worst(&self.mirror) || !was_ready && self.is_ready()
+        let worst = |mirror: &Mirror| mirror.worst(&self.voice.source).map(|it| it.health);
+        stirs || worst(&before) != worst(&self.mirror) || !was_ready && self.is_ready()
     }
 
-    /// Drops all rows: the watch begins again.
-    pub(crate) fn forget_rows(&mut self) {
-        self.mirror = Mirror::of_source(&self.voice.source);
+    /// Drops all rows; says from which watch on it takes any again.
+    pub(crate) fn forget_rows(&mut self) -> u64 {
+        self.watch = self.watch.max(std::mem::take(&mut self.mirror).watch() + 1);
         self.drifting.forget();
         self.submitter.forget_written();
         self.is_stirred = true;
+        self.watch
     }
 
     /// The next pass looks at everything, whatever seems to have changed.
@@ -134,7 +138,14 @@ impl Reconciler {
         self.mirror.index() < self.submitter.written()
     }
 
-    /// Something is known of the repository elsewhere that was not, or time has gone by.
+    /// Time has gone by: what has failed, or waits, is looked at again.
+    pub(crate) fn tick(&mut self) {
+        if !self.is_at_rest {
+            self.try_again();
+        }
+    }
+
+    /// Something is known of the repository elsewhere that was not.
     pub(crate) fn try_again(&mut self) {
         self.aiming.forget_failures();
         self.stir();
@@ -151,7 +162,7 @@ impl Reconciler {
         let look = self.lookout.look().await?;
         if self.is_stirred || self.settled.as_ref() != Some(&look) {
             // Whatever stirs from here on is for the next pass.
-            (self.is_stirred, self.aiming.wake) = (false, None);
+            (self.is_stirred, self.is_at_rest, self.aiming.wake) = (false, false, None);
             self.decide(&look, now).await?;
             // What could not be read is read again at the next look at the references.
             self.settled = Some(look).filter(|_| !self.is_unsure);
@@ -172,6 +183,7 @@ impl Reconciler {
         let Some(reading) = reading.filter(|it| it.overlay == self.overlay) else {
             return Ok(());
         };
+        self.revisions.read_with(&self.mirror);
         if self.revisions.read_by(reading) {
             self.voice.forget_refusal();
         }
@@ -239,18 +251,11 @@ impl Reconciler {
     /// Nothing new is applied: what is accepted is enforced, and why is said.
     async fn stand_still(
         &mut self,
-        mut verdict: Verdict,
+        verdict: Verdict,
         record: &SourceRecord,
         now: WallTime,
     ) -> Result<(), Trouble> {
-        // It wants what it wanted: another source that lets go of that is not to delete it.
-        verdict.kept.clone_from(&record.kept);
-        verdict
-            .kept
-            .retain(|it| it.reason == KeptReason::OtherSource);
-        if !verdict.kept.is_empty() {
-            verdict.waiting_more = record.waiting_more;
-        }
+        let verdict = verdict.still_wanting(record);
         self.look_for_drift(record, now).await?;
         self.enforce_or_say(verdict, record, now).await
     }
@@ -282,7 +287,7 @@ impl Reconciler {
                         .await?
                 }
             };
-        let mut plan = self.plan(&desired, record, lineage, now);
+        let (mut plan, waits) = self.plan(revision, &desired, record, lineage, now).await?;
         self.awaits_health = !plan.later.is_empty();
         let is_applied = record.applied.as_ref() == Some(revision);
         if is_applied {
@@ -290,7 +295,7 @@ impl Reconciler {
         } else if plan.is_blocked && self.go_on(record, now).await? {
             return Ok(());
         }
-        if self.waits_for_others(revision, &plan, record, now).await? {
+        if waits {
             // Nobody is asked to confirm what may not go at all.
             plan.holds
                 .retain(|held| held.reason != HoldReason::PruneGuard);
@@ -314,6 +319,10 @@ impl Reconciler {
             holds: plan.holds.into_iter().chain(target.held).collect(),
             errors: faults.cloned().chain(target.warning).collect(),
         };
+        self.is_at_rest = [sync, record.sync] == [Sync::Synced; 2]
+            && verdict.errors.is_empty()
+            && record.errors.is_empty()
+            && record.observed == record.applied;
         self.enforce_or_say(verdict, record, now).await?;
         if !self.has_restocked && is_applied {
             let (submitter, lookout) = (&self.submitter, &mut self.lookout);
@@ -323,23 +332,48 @@ impl Reconciler {
         Ok(())
     }
 
-    fn plan(
+    /// The plan of a revision, and whether all of it waits a moment for other sources to look.
+    async fn plan(
         &mut self,
+        revision: &Revision,
         desired: &Desired,
         record: &SourceRecord,
         lineage: Lineage,
         now: WallTime,
-    ) -> Plan {
-        let kinds = self.revisions.kinds(&self.mirror);
+    ) -> Result<(Plan, bool), Trouble> {
+        let (mirror, others) = (&self.mirror, &mut self.others);
         let circumstances = Circumstances {
             record,
-            kinds: Some(&*kinds),
+            kinds: Some(mirror.kinds()),
             lineage,
+            earlier: &[],
             prune_window: self.voice.prune_window,
             now,
             is_unread: true,
         };
-        plan_revision(desired, &self.mirror, circumstances)
+        let plan = plan_revision(desired, mirror, &mut self.compared, circumstances);
+        let earlier = others.earlier((revision, &plan), record, mirror, &self.git);
+        let earlier = &earlier.await?;
+        if earlier.is_empty() {
+            return Ok((plan, false));
+        }
+        let asking = others.ask(
+            (revision, earlier),
+            record,
+            mirror,
+            &mut self.submitter,
+            now,
+        );
+        if let Some(until) = asking.await?.filter(|_| !self.lookout.is_elsewhere) {
+            self.aiming.wake_at(until);
+            return Ok((plan, true));
+        }
+        let circumstances = Circumstances {
+            earlier,
+            ..circumstances
+        };
+        let plan = plan_revision(desired, mirror, &mut self.compared, circumstances);
+        Ok((plan, false))
     }
 
     /// Goes on with a release that is under way, while a newer revision is held; says whether
@@ -363,7 +397,9 @@ impl Reconciler {
         let Some(desired) = self.revisions.places(applied, &self.mirror).await? else {
             return Ok(false);
         };
-        let plan = self.plan(&desired, record, Lineage::GoesOn, now);
+        let (plan, _) = self
+            .plan(applied, &desired, record, Lineage::GoesOn, now)
+            .await?;
         self.note_progress(applied, &desired, &plan);
         self.awaits_health |= self.is_releasing;
         if !self.has_work(applied, &desired, &plan, record) {
@@ -417,54 +453,6 @@ impl Reconciler {
         self.fates.progress = Some((applied.clone(), progress));
     }
 
-    /// Whether deletions wait for sources that stand at the commit which this one leaves: the same
-    /// new commit may give the objects to them. They are asked to look, and have a moment for it.
-    async fn waits_for_others(
-        &mut self,
-        revision: &Revision,
-        plan: &Plan,
-        record: &SourceRecord,
-        now: WallTime,
-    ) -> Result<bool, Trouble> {
-        let left = record
-            .applied
-            .as_ref()
-            .filter(|applied| *applied != revision);
-        let mut steps = plan.steps.iter().chain(&plan.later);
-        if left.is_none()
-            || self.lookout.is_elsewhere
-            || !steps.any(|it| it.kind == StepKind::Delete)
-        {
-            return Ok(false);
-        }
-        let others = self.mirror.sources().filter(|other| {
-            let looks = other.held.as_ref().is_none_or(|it| it.reason.is_planned());
-            let is_free = looks && other.pin(now).is_none();
-            other.name != record.name && other.observed.as_ref() == left && is_free
-        });
-        let others: Vec<String> = others.map(|other| other.name.clone()).collect();
-        if others.is_empty() {
-            return Ok(false);
-        }
-        // From the first revision that waited, so that steady commits do not prolong it.
-        let known = self.patience.take().filter(|(from, _)| Some(from) == left);
-        let until = known
-            .as_ref()
-            .map_or(WallTime(now.0.saturating_add(PATIENCE.0)), |it| it.1);
-        self.patience = left.cloned().map(|left| (left, until));
-        for source in others.into_iter().filter(|_| known.is_none()) {
-            // One that cannot be asked is waited for no longer than the others.
-            let _ = self
-                .submitter
-                .change(Request::AskFetch(AskFetch { source }))
-                .await?;
-        }
-        if now < until {
-            self.aiming.wake_at(until);
-        }
-        Ok(now < until)
-    }
-
     /// Whether a plan has to be carried out: nothing blocks it, and it has steps, or the applied
     /// revision moves on without any. One with faults counts as applied where something of it is
     /// accepted, and not where nothing is to be accepted of it.
@@ -501,13 +489,16 @@ impl Reconciler {
             // for done because its revision is applied.
             let verdict = Verdict {
                 observed: Some(revision.clone()),
-                sync: Sync::OutOfSync,
+                // Errors are told once the good files have gone ahead: with them, a revision is
+                // done with. Until then, no other source is to take it for one without any.
+                sync: match desired.loaded.faults.is_empty() {
+                    true => Sync::OutOfSync,
+                    false => Sync::Unknown,
+                },
+                errors: told_of(Some(revision), record),
                 holds: plan.holds.clone(),
                 kept,
                 waiting_more,
-                // Errors are told once the good files have gone ahead: with them, a revision is
-                // done with.
-                ..Verdict::default()
             };
             if is_told {
                 self.say(verdict, record).await?;
@@ -545,18 +536,13 @@ impl Reconciler {
         if self.drifting.has_scanned(&self.mirror) {
             return Ok(());
         }
-        let has_changes = self
-            .mirror
-            .objects()
-            .values()
-            .any(|it| it.by_hand.is_some());
+        let has_changes = !self.mirror.by_hand().is_empty();
         let places = match &record.applied {
             Some(applied) if has_changes => self.revisions.places(applied, &self.mirror).await?,
             Some(_) | None => None,
         };
-        let kinds = self.revisions.kinds(&self.mirror);
         let source = &self.voice.source;
-        let known = (loaded(places.as_ref()), &*kinds);
+        let known = (loaded(places.as_ref()), &**self.mirror.kinds());
         self.voice.standing = self
             .drifting
             .record(source, &self.mirror, known, &mut self.submitter, now)

@@ -1,14 +1,14 @@
 //! Revisions as git has them: loaded with the kinds that there are, and how they follow each other.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::id::Revision;
 use kelson_model::source::SourceRecord;
-use kelson_reconciler_core::manifest::{Kinds, Loaded};
+use kelson_reconciler_core::manifest::Loaded;
 
 use crate::desired::{Desired, Loader, Reading};
-use crate::kinds;
-use crate::observed::Mirror;
+use crate::observed::{Frameworks, Mirror};
 use crate::planning::Lineage;
 use crate::source::{GitSource, SourceError};
 use crate::trouble::{Trouble, blocking};
@@ -19,7 +19,8 @@ pub(crate) struct Revisions {
     git: Arc<GitSource>,
     validator: Arc<dyn Validator>,
     loader: Option<Loader>,
-    kinds: Option<Arc<Kinds>>,
+    /// The frameworks that what is remembered was read with.
+    frameworks: Frameworks,
     desired: Option<Arc<Desired>>,
     /// The applied revision, where it is not the newest; `None` where git cannot show it.
     places: Option<(Revision, Option<Arc<Desired>>)>,
@@ -37,7 +38,7 @@ impl Revisions {
             git,
             validator,
             loader: None,
-            kinds: None,
+            frameworks: Frameworks::default(),
             desired: None,
             places: None,
             switched_from: None,
@@ -46,13 +47,28 @@ impl Revisions {
         }
     }
 
-    /// Forgets what frameworks have said; they are others now.
-    pub(crate) fn forget_kinds(&mut self) {
-        self.kinds = None;
-        self.desired = None;
-        self.places = None;
+    /// Reads with the frameworks of a mirror from now on, and forgets what those have said that are
+    /// others now.
+    pub(crate) fn read_with(&mut self, mirror: &Mirror) {
+        let now = mirror.framework_rows();
+        if self.frameworks.ptr_eq(now) {
+            return;
+        }
+        let before = std::mem::replace(&mut self.frameworks, now.clone());
+        let gone = before
+            .iter()
+            .filter(|(key, row)| now.get(*key) != Some(row));
+        let come = now
+            .iter()
+            .filter(|(key, row)| before.get(*key) != Some(row));
+        let mut kinds = BTreeSet::new();
+        for (_, row) in gone.chain(come) {
+            (self.desired, self.places) = (None, None);
+            let described = row.description.iter().flat_map(|it| &it.kinds);
+            kinds.extend(described.map(|it| it.kind.clone()));
+        }
         if let Some(loader) = &mut self.loader {
-            loader.forget_judgements();
+            loader.forget_judgements(&kinds);
         }
     }
 
@@ -65,14 +81,6 @@ impl Revisions {
         is_other
     }
 
-    /// The kinds that manifests may have.
-    pub(crate) fn kinds(&mut self, mirror: &Mirror) -> Arc<Kinds> {
-        let kinds = self
-            .kinds
-            .get_or_insert_with(|| Arc::new(kinds::of_frameworks(mirror.frameworks())));
-        Arc::clone(kinds)
-    }
-
     /// Loads a revision, or gives what was loaded of it.
     pub(crate) async fn desired(
         &mut self,
@@ -82,7 +90,6 @@ impl Revisions {
         if let Some(desired) = &self.desired
             && desired.revision.as_ref() == Some(revision)
             && !desired.is_unsure
-            && self.kinds.is_some()
         {
             return Ok(Ok(Arc::clone(desired)));
         }
@@ -124,7 +131,7 @@ impl Revisions {
         revision: &Revision,
         mirror: &Mirror,
     ) -> Result<Result<Desired, SourceError>, Trouble> {
-        let kinds = self.kinds(mirror);
+        let kinds = Arc::clone(mirror.kinds());
         let mut loader = self
             .loader
             .take()

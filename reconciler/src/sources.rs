@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use kelson_model::declared::{self, Git, SourceSpec, Verify};
 use kelson_model::id::Index;
+use kelson_model::object;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{Request, SourceReport};
-use kelson_model::source::Held;
+use kelson_model::source::{Held, SourceRecord};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
@@ -18,8 +19,10 @@ use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
 use crate::fetching::{News, run_fetches};
 use crate::hold::{self, held};
+use crate::mirroring::Mirroring;
 use crate::remote::{Home, Remote, sweep};
 use crate::sync::run_loop;
+use crate::verdict::Verdict;
 
 /// How often it is looked whether all loops go on, and how long after its end one begins again.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -92,14 +95,16 @@ struct Follower {
 ///
 /// *Flow*: a loop begins with its declaration, begins anew when that names another repository or
 /// overlay, and ends with it. *Guarantees*: no source waits for another's repository; a loop that
-/// cannot begin says why, and is tried again. *Caveats*: each loop has its own copy of the kernel's
-/// rows.
+/// cannot begin says why, and is tried again. All loops share one copy of the kernel's rows, and
+/// of its kinds.
 pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declarations>) {
     let mut fetchers: BTreeMap<String, Fetcher> = BTreeMap::new();
     let mut followers: BTreeMap<String, Follower> = BTreeMap::new();
     let mut swept = None;
+    let mut rows: Option<Mirroring> = None;
     loop {
         let all = declarations.borrow_and_update().clone();
+        rows.take_if(|rows| all.is_empty() || rows.has_ended());
         let git_of = |name: &str| all.get(name)?.spec.git.as_ref();
         fetchers.retain(|name, it| git_of(name) == Some(&it.git) && !it.task.0.is_finished());
         followers.retain(|name, follower| {
@@ -134,7 +139,14 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
             };
             let follower = followers.entry(name.clone()).or_insert_with(|| {
                 let news = fetcher.map(|fetcher| fetcher.news.clone());
-                let following = follow(means.clone(), name.clone(), reads.clone(), news);
+                let rows = rows.get_or_insert_with(|| Mirroring::begin((means.port)()));
+                let following = follow(
+                    means.clone(),
+                    name.clone(),
+                    reads.clone(),
+                    news,
+                    rows.clone(),
+                );
                 let task = Owned(tokio::spawn(following));
                 Follower {
                     reads,
@@ -194,6 +206,7 @@ async fn follow(
     source: String,
     (repository, overlay): (Repository, Option<String>),
     news: Option<watch::Receiver<News>>,
+    mut rows: Mirroring,
 ) {
     let (port, hooks) = ((means.port)(), (means.hooks)(&source));
     let missing = |message: String| held(HoldReason::RepositoryMissing, message);
@@ -209,22 +222,43 @@ async fn follow(
                     ..config
                 };
                 let never = std::future::pending();
-                match run_loop(config, upstream, Arc::clone(&port), hooks.clone(), never).await {
+                let kernel = (Arc::clone(&port), rows.clone());
+                match run_loop(config, upstream, kernel, hooks.clone(), never).await {
                     Ok(()) => return,
                     Err(error) => missing(error.to_string()),
                 }
             }
             Err(held) => held,
         };
-        let report = Request::ReportSource(SourceReport {
-            source: source.clone(),
-            holds: vec![held.clone()],
-            ..SourceReport::default()
-        });
+        let Some(mirror) = rows.whole().await else {
+            return;
+        };
+        let record = mirror.source(&source).cloned().unwrap_or_default();
+        drop(mirror);
+        let report = Request::ReportSource(failure(&source, record, held.clone()));
         if told.as_ref() != Some(&held) && port.submit(report).await.is_ok() {
             told = Some(held);
         }
         tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// What is said of a source whose loop cannot begin: why, and what was known of it.
+pub(crate) fn failure(source: &str, record: SourceRecord, held: Held) -> SourceReport {
+    let verdict = Verdict::held(record.observed.clone(), object::Sync::Unknown, held);
+    let verdict = verdict.still_wanting(&record);
+    SourceReport {
+        source: source.to_owned(),
+        branch: record.branch,
+        observed: verdict.observed,
+        sync: verdict.sync,
+        holds: verdict.holds,
+        errors: verdict.errors,
+        kept: verdict.kept,
+        waiting_more: verdict.waiting_more,
+        observed_by: record.observed_by,
+        applied_by: record.applied_by,
+        ..SourceReport::default()
     }
 }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use kelson_model::time::WallTime;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -12,10 +11,11 @@ use crate::aim::Upstream;
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
 use crate::fetching::News;
+use crate::mirroring::Mirroring;
 use crate::notes::Notes;
-use crate::observed::MIRRORED;
 use crate::reconciler::Reconciler;
-use crate::source::{RefWatcher, SourceError};
+use crate::source::{BeatCause, RefWatcher, SourceError};
+use crate::tip::Beats;
 use crate::trouble::Trouble;
 
 /// What the kernel has done is known so soon after it was done, or the watch is begun again.
@@ -25,9 +25,10 @@ const PASS: Duration = Duration::from_secs(120);
 
 /// Keeps the kernel at what the branch says, until `shutdown`.
 ///
-/// *Flow*: it wakes when a reference, a row of the kernel or nothing but time has moved, and then
-/// looks at the whole: the tip of the branch, its manifests, what the kernel has. What differs is
-/// staged and accepted; what is wrong, held or drifted is reported.
+/// *Flow*: it wakes when a reference or a row of the kernel has moved, and then holds the tip of
+/// the branch against what the kernel has, at the cost of what has changed in either. What differs
+/// is staged and accepted; what is wrong, held or drifted is reported. While all is as git says,
+/// time alone has it look at the reference and at nothing else.
 ///
 /// *Guarantees*: level-based, so that a lost wake-up costs time and nothing else; a pass that finds
 /// nothing to do writes nothing. The newest revision wins, also while an older one is being staged.
@@ -46,14 +47,15 @@ pub async fn run_reconciler(
     hooks: Hooks,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), SourceError> {
-    run_loop(config, None, port, hooks, shutdown).await
+    let rows = Mirroring::begin(Arc::clone(&port));
+    run_loop(config, None, (port, rows), hooks, shutdown).await
 }
 
 /// The same for a repository that may be the mirror of one elsewhere.
 pub(crate) async fn run_loop(
     config: Config,
     upstream: Option<Upstream>,
-    port: Arc<dyn KernelPort>,
+    (port, mut rows): (Arc<dyn KernelPort>, Mirroring),
     hooks: Hooks,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), SourceError> {
@@ -64,21 +66,27 @@ pub(crate) async fn run_loop(
         // The runtime is going down.
         Err(_) => return Ok(()),
     };
-    let mut refs = RefWatcher::spawn(git.watch_paths(), config.poll)?;
+    let (mut refs, beats) = match &news {
+        Some(news) => (None, Beats::Fetches(news.clone())),
+        None => {
+            let refs = RefWatcher::spawn(git.watch_paths(), config.poll)?;
+            let beats = Beats::Refs(refs.subscribe());
+            (Some(refs), beats)
+        }
+    };
     let mut reconciler = Reconciler::new(
         &config,
         (Arc::clone(&git), upstream),
-        Arc::clone(&port),
+        port,
         Arc::clone(&hooks.validator),
-        refs.subscribe(),
+        beats,
     );
-    let mut rows = port.watch(&MIRRORED);
     let mut timer = tokio::time::interval(config.interval);
     let mut notes = Notes::default();
     let mut is_due = true;
     let mut not_before: Option<Instant> = None;
     let mut catch_up: Option<Instant> = None;
-    // While references cannot be watched, the timer looks at the whole.
+    // While references cannot be watched, the timer looks at them.
     let mut watch_again: Option<Instant> = None;
     tokio::pin!(shutdown);
     loop {
@@ -92,23 +100,25 @@ pub(crate) async fn run_loop(
             .map(|left| Instant::now() + left);
         tokio::select! {
             () = &mut shutdown => return Ok(()),
-            batch = rows.next() => match batch {
-                Some(batch) => is_due |= reconciler.take_in(batch, now()),
-                None => rows = port.watch(&MIRRORED),
+            mirror = rows.next() => match mirror {
+                Some(mirror) => is_due |= reconciler.take_in(mirror),
+                None => return Ok(()),
             },
-            is_alive = refs.look_again(), if watch_again.is_none() => {
-                if !is_alive {
+            cause = beat(refs.as_mut()), if watch_again.is_none() => {
+                if cause.is_none() {
                     tracing::error!("references are not watched any more; they are watched again");
                     match RefWatcher::spawn(git.watch_paths(), config.poll) {
-                        Ok(again) => refs = again,
+                        Ok(again) => refs = Some(again),
                         Err(error) => {
                             tracing::error!(%error, "references cannot be watched; later again");
                             watch_again = Some(Instant::now() + config.interval);
                         }
                     }
                 }
-                // Of one repository it is said once.
-                if config.overlay.is_none() { notes.look(&git); }
+                // Of one repository it is said once, and not while a commit is on its way.
+                if config.overlay.is_none() && cause != Some(BeatCause::Change) {
+                    notes.look(&git);
+                }
                 is_due = true;
             }
             note = notes.looked() => if let Some(note) = note {
@@ -116,7 +126,7 @@ pub(crate) async fn run_loop(
                 (hooks.on_note)(note);
             },
             _ = timer.tick() => {
-                reconciler.try_again();
+                reconciler.tick();
                 is_due = true;
             }
             () = changed(news.as_mut()) => {
@@ -131,8 +141,7 @@ pub(crate) async fn run_loop(
             () = at(not_before) => not_before = None,
             () = at(catch_up) => {
                 tracing::info!("the watch is behind what was done; it is begun again");
-                reconciler.forget_rows();
-                rows = port.watch(&MIRRORED);
+                rows.begin_again(reconciler.forget_rows());
                 catch_up = None;
             }
         }
@@ -168,6 +177,15 @@ pub(crate) async fn run_loop(
             is_due = true;
         }
     }
+}
+
+/// Waits for the next beat, and says why it came; `None`: the watcher has stopped.
+async fn beat(refs: Option<&mut RefWatcher>) -> Option<BeatCause> {
+    let Some(refs) = refs else {
+        return std::future::pending().await;
+    };
+    let is_alive = refs.look_again().await;
+    is_alive.then(|| refs.subscribe().borrow().cause)
 }
 
 async fn changed(news: Option<&mut watch::Receiver<News>>) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kelson_model::id::Revision;
 use tokio::sync::watch;
 
+use crate::fetching::News;
 use crate::source::{Beat, GitSource, SourceError, Tip};
 use crate::trouble::{Trouble, blocking};
 
@@ -23,16 +24,24 @@ pub(crate) enum Look {
     Broken(String),
 }
 
+/// Who says that the tip may have moved.
+pub(crate) enum Beats {
+    /// The watcher of a repository that people commit to.
+    Refs(watch::Receiver<Beat>),
+    /// The fetcher of a mirror, which nobody else moves.
+    Fetches(watch::Receiver<News>),
+}
+
 /// Looks at the tip, and hears when it may have moved.
 pub(crate) struct Lookout {
     git: Arc<GitSource>,
-    beats: watch::Receiver<Beat>,
+    beats: Beats,
     /// Whether another revision is followed than the tip.
     pub(crate) is_elsewhere: bool,
 }
 
 impl Lookout {
-    pub(crate) fn new(git: Arc<GitSource>, beats: watch::Receiver<Beat>) -> Self {
+    pub(crate) fn new(git: Arc<GitSource>, beats: Beats) -> Self {
         Self {
             git,
             beats,
@@ -42,7 +51,10 @@ impl Lookout {
 
     /// What the source shows now.
     pub(crate) async fn look(&mut self) -> Result<Look, Trouble> {
-        self.beats.mark_unchanged();
+        match &mut self.beats {
+            Beats::Refs(beats) => beats.mark_unchanged(),
+            Beats::Fetches(news) => news.mark_unchanged(),
+        }
         let git = Arc::clone(&self.git);
         let tip = blocking(move || git.tip()).await?;
         Ok(match tip {
@@ -56,8 +68,12 @@ impl Lookout {
 
     /// Fails where the branch has moved on from `revision`.
     pub(crate) async fn ensure_newest(&mut self, revision: &Revision) -> Result<(), Trouble> {
+        let may_have_moved = match &self.beats {
+            Beats::Refs(beats) => beats.has_changed(),
+            Beats::Fetches(news) => news.has_changed(),
+        };
         // A watcher that is gone says nothing, so that one looks.
-        if self.is_elsewhere || !self.beats.has_changed().unwrap_or(true) {
+        if self.is_elsewhere || !may_have_moved.unwrap_or(true) {
             return Ok(());
         }
         match self.look().await? {

@@ -33,7 +33,7 @@ pub trait Validator: Send + Sync + 'static {
     fn validate(&self, key: &ObjectKey, spec: &Spec) -> Vec<Problem>;
 
     /// The component that judges objects of a kind, where its verdict stands for as long as it is
-    /// the same one; `None`: for as long as all kinds are the same.
+    /// the same one; `None`: for as long as the kind is the same.
     fn component(&self, _kind: &str) -> Option<Digest> {
         None
     }

@@ -4,6 +4,7 @@ use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
 use kelson_model::quantity::Millis;
+use kelson_model::reason::KeptReason;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 
@@ -31,6 +32,29 @@ impl Verdict {
             ..Self::default()
         }
     }
+
+    /// Goes on saying what the source wants of others, and what is wrong with its files, although
+    /// it cannot read them now: whoever lets go of an object goes by both.
+    pub(crate) fn still_wanting(mut self, record: &SourceRecord) -> Self {
+        let kept = record.kept.iter();
+        let claims = kept.filter(|it| it.reason == KeptReason::OtherSource);
+        self.kept = claims.cloned().collect();
+        if !self.kept.is_empty() {
+            self.waiting_more = record.waiting_more;
+        }
+        if self.errors.is_empty() {
+            self.errors = told_of(self.observed.as_ref(), record);
+        }
+        self
+    }
+}
+
+/// What was said to be wrong with the files of a revision, where it is the one that was told of.
+pub(crate) fn told_of(revision: Option<&Revision>, record: &SourceRecord) -> Vec<Fault> {
+    let is_told = record.observed.as_ref() == revision;
+    let errors = record.errors.iter();
+    let errors = errors.filter(|it| is_told && !it.file.is_empty());
+    errors.cloned().collect()
 }
 
 /// Who made the commits that are told, as git says.

@@ -211,7 +211,7 @@ async fn store_components(
     for object in request.objects.iter().filter(|it| it.key.kind == FRAMEWORK) {
         let digest = object.spec.pointer("/digest");
         let digest = digest.and_then(|it| it.as_str()?.parse::<Digest>().ok());
-        let path = digest.and_then(|digest| desired.files.get(&digest));
+        let path = digest.and_then(|digest| desired.loaded.named.path(&digest));
         if let Some(component) = path.and_then(|path| source.read_at(path).ok())
             && let Err(failure) = client.store(component.bytes).await
         {
@@ -307,7 +307,7 @@ fn texts(
     let mut texts = Texts::new();
     let mut applied = None;
     for (before, after) in changes {
-        let Some(path) = desired.files.get(&after) else {
+        let Some(path) = desired.loaded.named.path(&after) else {
             continue;
         };
         let applied = applied.get_or_insert_with(|| {

@@ -234,6 +234,47 @@ fn one_commit_moves_hundreds_of_objects_between_two_sources_of_a_repository() {
 }
 
 #[test]
+fn what_a_commit_moves_to_a_source_that_cannot_fetch_stays_until_it_can() {
+    let cluster = Cluster::empty();
+    let repo = &cluster.repo;
+    for path in ["kelson/moved", "kelson/keep", "shop/own"] {
+        let (_, name) = path.split_once('/').unwrap();
+        repo.write(&format!("{path}.yaml"), service(name).instances(0).yaml())
+            .unwrap();
+    }
+    let first = repo.commit("first").unwrap();
+    // The same repository by another way, which can be cut.
+    let folder = tempfile::tempdir().unwrap();
+    let way = folder.path().join("way");
+    let connect = || std::os::unix::fs::symlink(repo.path(), &way).unwrap();
+    connect();
+    let (cli, url) = (cluster.dev.cli(), format!("file://{}", way.display()));
+    let add = ["source", "add", "shop", &url, "--path", "shop"];
+    cli.ok(&[&add[..], &["--interval", "1h"]].concat()).unwrap();
+    for source in ["shop", "dev"] {
+        cli.ok(&["wait", "--source", source, "--revision", &first])
+            .unwrap();
+    }
+    std::fs::remove_file(&way).unwrap();
+    repo.rename("kelson/moved.yaml", "shop/moved.yaml").unwrap();
+    repo.commit("it is the shop's").unwrap();
+    let stays = |status: &Value| status["source"]["kept"][0]["reason"] == "Transferring";
+    cluster.dev.wait_until("it stays", DEADLINE, stays).unwrap();
+    connect();
+    cli.ok(&["source", "fetch", "shop"]).unwrap();
+    let is_theirs = |status: &Value| {
+        let mut objects = kelson_testkit::status::objects(status).iter();
+        objects.any(|it| it["name"] == "moved" && it["source"] == SHOP)
+    };
+    cluster
+        .dev
+        .wait_until("it has gone over", DEADLINE, is_theirs)
+        .unwrap();
+    let history = cli.ok(&["history", "--last", "0", "-o", "json"]).unwrap();
+    assert!(!history.contains("\"removed\""), "{history}");
+}
+
+#[test]
 fn a_rollback_is_a_pin_that_outlasts_commits_and_a_restart_and_a_suspension_leaves_a_hand_alone() {
     let mut two = Two::new("");
     let good = two.push("good");

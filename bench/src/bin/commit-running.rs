@@ -73,7 +73,7 @@ fn main() -> Result<()> {
     let total: Series = legs.iter().map(|leg| leg.running).collect();
     report.measures = vec![
         Measure::of("commit to running", &total)
-            .p50_at_most(60.0)
+            .p50_at_most(25.0)
             .p99_at_most(250.0)
             .against(&reference),
     ];
@@ -123,7 +123,7 @@ fn main() -> Result<()> {
     let marks = [
         ("p50", total.p50()),
         ("p99", total.percentile(99)),
-        ("goal of p50", 60.0),
+        ("goal of p50", 25.0),
     ];
     let plot = Plot::new(
         &format!("commit-running: one file of {services} changed"),

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 /// How long anything may take until this gives up.
 const PATIENCE: Duration = Duration::from_secs(180);
-const MIB: f64 = 1_048_576.0;
+const MEGABYTE: f64 = 1e6;
 
 fn main() -> Result<()> {
     let options = Options::from_arguments()?;
@@ -52,6 +52,7 @@ fn main() -> Result<()> {
 
     let status = Series::take(samples, |_| took(|| dev.cli().ok(&["status", "-A"])))?;
     let plan = Series::take(samples / 4, |_| took(|| dev.cli().ok(&["plan"])))?;
+    let validate = Series::take(samples / 4, |_| took(|| dev.cli().ok(&["validate"])))?;
     let nothing = Series::take(samples, |_| took(|| dev.cli().ok(&["version"])))?;
     let kernel = dev
         .processes()
@@ -72,15 +73,20 @@ fn main() -> Result<()> {
     );
     let mut report = Report::new("objects", what, options);
     let mut memory = Series::default();
-    memory.push_value(kernel as f64 / MIB);
+    memory.push_value(kernel as f64 / MEGABYTE);
     report.measures = vec![
         Measure::of("status -A", &status)
             .p50_at_most(300.0)
             .against(&reference),
-        Measure::of_unit("most memory of the kernel", "MiB", &memory).p50_at_most(250.0),
+        Measure::of_unit("most memory of the kernel", "MB", &memory).p50_at_most(150.0),
+        Measure::of("plan, nothing to change", &plan)
+            .p50_at_most(1_500.0)
+            .against(&reference),
+        Measure::of("validate", &validate)
+            .p50_at_most(2_000.0)
+            .against(&reference),
     ];
     report.breakdown = vec![
-        Measure::of("plan, nothing to change", &plan).against(&reference),
         once("plan, at once after all were accepted", first_plan),
         once("commit of all -> accepted", accepted),
         once(

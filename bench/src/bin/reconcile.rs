@@ -6,7 +6,9 @@
 //! commit to a plan. Drift scan: all objects against what is. The reference is serde reading the
 //! same YAML from memory into typed structs.
 
-use std::collections::BTreeMap;
+use std::io::{BufWriter, Seek as _, Write as _};
+use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -15,7 +17,7 @@ use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::drift::ByHand;
 use kelson_model::framework::Limits;
 use kelson_model::id::{Digest, Revision};
-use kelson_model::object::{Health, ObjectKey};
+use kelson_model::object::{DesiredObject, Health, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::time::WallTime;
 use kelson_plugin_host::{HostConfig, WasmHost};
@@ -23,42 +25,53 @@ use kelson_reconciler::source::{GitSource, ManifestSource, Tip};
 use kelson_reconciler::{Desired, Loader, Problem, SchemaOnly, Validator};
 use kelson_reconciler_core::drift::{Sight, scan};
 use kelson_reconciler_core::manifest::Kinds;
-use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan as SyncPlan, plan};
+use kelson_reconciler_core::observed::{Observed, ObservedObject};
+use kelson_reconciler_core::plan::{
+    Comparison, Context, Plan as SyncPlan, Terms, consent, plan, release,
+};
 use kelson_testkit::TestRepo;
 use kelson_testkit::manifest::service;
 use serde::Deserialize;
 use serde_json::json;
 
 const SOURCE: &str = "dev";
-const FOLDERS: usize = 100;
+const PER_FOLDER: usize = 100;
+const MEGABYTE: f64 = 1e6;
+
+/// That of `kelson`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> Result<()> {
-    let options = Options::from_arguments()?;
-    let size = options.pick(10_000, 1_000);
+    let (options, [size]) = Options::with_sizes([("manifests", 10_000, 1_000)])?;
     let bench = Bench::prepare(options, size)?;
-    let reference = bench.reference(options.pick(5, 3))?;
+    // First: what others have given back would be used again, and not be counted.
+    let held = bench.memory()?;
+    let samples = options.pick(5, 2);
+    let reference = bench.reference(samples)?;
+    let foreign = foreign(size, samples, &bench.kinds)?;
 
-    let cold = bench.cold(options.pick(5, 2), &bench.asked)?;
+    let cold = bench.cold(samples, &bench.asked)?;
     let schema_only: Arc<dyn Validator> = Arc::new(SchemaOnly);
-    let unasked = bench.cold(options.pick(5, 2), &schema_only)?;
+    let unasked = bench.cold(samples, &schema_only)?;
     let (beat, beat_cpu) = bench.nothing_changed(options.pick(200, 50))?;
     let warm = bench.warm(options.pick(50, 20))?;
 
     let what = format!(
-        "{size} Services in {FOLDERS} folders of a git repository, all in the process of the bench; peak memory is its own, samples and reference included"
+        "{size} Services in folders of {PER_FOLDER} of a packed git repository, all in the process of the bench; peak memory is its own, samples and reference included"
     );
     let mut report = Report::new("reconcile", what, options);
     let reference = Measure::of("serde_yaml into typed structs, from memory", &reference);
     report.measures = vec![
         Measure::of("cold load", &cold.wall)
-            .p50_at_most(2_000.0)
+            .p50_at_most(size as f64 * 0.12)
             .against(&reference),
+        Measure::of_unit("cold load, memory", "MB", &held).p50_at_most(size as f64 * 0.01),
         Measure::of("nothing changed, processor time", &beat_cpu)
-            .p50_at_most(2.0)
+            .p50_at_most(0.1)
             .against(&reference),
         Measure::of("one file changed, to a plan", &warm.total)
-            .p50_at_most(20.0)
+            .p50_at_most(5.0)
             .against(&reference),
         Measure::of("drift scan, processor time", &warm.scan_cpu)
             .p50_at_most(100.0)
@@ -68,6 +81,15 @@ fn main() -> Result<()> {
         Measure::of("cold load, processor time", &cold.cpu),
         Measure::of("cold load: listing the tree", &cold.listing),
         Measure::of("cold load without asking the framework", &unasked.wall),
+        Measure::of(
+            "cold load without asking the framework, processor time",
+            &unasked.cpu,
+        ),
+        Measure::of("as many files of Flux and Argo", &foreign.wall),
+        Measure::of(
+            "as many files of Flux and Argo, processor time",
+            &foreign.cpu,
+        ),
         Measure::of("nothing changed, wall", &beat),
         Measure::of("one file changed, processor time", &warm.total_cpu),
         Measure::of("one file changed: tip and history", &warm.tip),
@@ -80,6 +102,8 @@ fn main() -> Result<()> {
     report.details =
         json!({"objects": size, "yamlBytes": bench.texts.iter().map(String::len).sum::<usize>()});
     report.note("cold: a new source and loader each time; the files of the repository are in the system's cache");
+    report.note("memory: the most that the process has held during its first load, less what it held before");
+    report.note("one file changed: with approval asked for, so that the digest of consent is made too; the rows that the change before has caused are compared as well");
     report.note("nothing changed: what the loop does at a beat that brings no commit, which is to look at the tip of the branch; no request is made, so no log entry is written");
     report.note("drift scan: one object of all differs, and the scan must find it");
     report.reference = vec![reference];
@@ -88,6 +112,7 @@ fn main() -> Result<()> {
         .measures
         .iter()
         .chain(&report.breakdown)
+        .filter(|measure| measure.unit == "ms")
         .map(Bar::from)
         .collect();
     bars.extend(report.reference.iter().map(|measure| Bar {
@@ -114,6 +139,7 @@ struct Bench {
     _cache: tempfile::TempDir,
 }
 
+#[derive(Default)]
 struct Cold {
     wall: Series,
     cpu: Series,
@@ -142,15 +168,16 @@ impl Bench {
         let description = host.load(&digest, component, &Limits::default())?;
         let (kinds, _) = Kinds::new([(description.name.as_str(), &description)]);
         let repo = TestRepo::init()?;
-        let mut texts = Vec::with_capacity(size);
-        for place in 0..size {
-            let text = service(&format!("s{place:05}")).yaml();
-            repo.write(&file(place), &text)?;
-            texts.push(text);
-        }
-        let first = repo.commit("all of them")?;
-        let second =
-            repo.commit_edit(&file(size / 2), "instances: 1", "instances: 2", "one more")?;
+        let texts = (0..size).map(|place| service(&format!("s{place:05}")).yaml());
+        let texts: Vec<String> = texts.collect();
+        let files = texts.iter().enumerate();
+        let first = import(
+            repo.path(),
+            files.map(|(place, it)| (file(place), it.clone())),
+        )?;
+        let edited = texts.get(size / 2).context("there are no manifests")?;
+        let edited = edited.replace("instances: 1", "instances: 2");
+        let second = import(repo.path(), [(file(size / 2), edited)].into_iter())?;
         let parse = |text: &str| {
             text.parse::<Revision>()
                 .context("git names a commit otherwise")
@@ -167,6 +194,19 @@ impl Bench {
 
     fn open(&self) -> Result<Arc<GitSource>> {
         Ok(Arc::new(GitSource::open(self.repo.path(), None, None)?))
+    }
+
+    /// What a load from nothing takes at the most, in megabytes.
+    fn memory(&self) -> Result<Series> {
+        let unknown = "the system does not say how much memory is held";
+        // Has the system count the most from here on.
+        std::fs::write("/proc/self/clear_refs", "5").context(unknown)?;
+        let before = peak_memory(std::process::id()).context(unknown)?;
+        self.cold(1, &self.asked)?;
+        let most = peak_memory(std::process::id()).context(unknown)?;
+        let mut held = Series::default();
+        held.push_value(most.saturating_sub(before) as f64 / MEGABYTE);
+        Ok(held)
     }
 
     /// Reads all texts into structs.
@@ -189,22 +229,20 @@ impl Bench {
 
     /// From opening the repository to all objects.
     fn cold(&self, samples: usize, validator: &Arc<dyn Validator>) -> Result<Cold> {
-        let mut cold = Cold {
-            wall: Series::default(),
-            cpu: Series::default(),
-            listing: Series::default(),
-        };
+        let mut cold = Cold::default();
         for _ in 0..samples {
-            let (desired, wall, cpu) = timed(|| -> Result<Desired> {
+            let (desired, wall, cpu) = timed(|| -> Result<_> {
                 let source = self.open()?;
                 let revision = tip(&source)?;
                 let files = source.at(revision);
                 let (listing, took, _) = timed(|| files.files());
                 cold.listing.push(took);
                 drop(listing?);
-                Ok(Loader::new(Arc::clone(validator)).load(&files, &self.kinds)?)
+                let mut loader = Loader::new(Arc::clone(validator));
+                // A loop keeps both, so that their end is not on the clock.
+                Ok((loader.load(&files, &self.kinds)?, loader, source))
             });
-            self.check(&desired?)?;
+            self.check(&desired?.0)?;
             cold.wall.push(wall);
             cold.cpu.push(cpu);
         }
@@ -230,10 +268,15 @@ impl Bench {
         let source = self.open()?;
         let mut loader = Loader::new(Arc::clone(&self.asked));
         let [first, second] = &self.revisions;
-        let mut applied = (
-            first,
-            self.check(&loader.load(&source.at(first.clone()), &self.kinds)?)?,
-        );
+        let desired = loader.load(&source.at(first.clone()), &self.kinds)?;
+        let all = desired
+            .loaded
+            .objects
+            .iter()
+            .map(|it| accepted(&it.desired));
+        let observed: Observed = all.map(|live| (live.key.clone(), live)).collect();
+        let mut compared = Comparison::of(&desired.loaded, &observed, context(first, first));
+        let mut applied = (first, observed);
         let mut warm = Warm::default();
         for sample in 0..samples {
             let next = if sample % 2 == 0 { second } else { first };
@@ -253,7 +296,13 @@ impl Bench {
                 let desired = desired?;
                 warm.loading.push(took);
                 let context = context(next, applied.0);
-                let (made, took, _) = timed(|| plan(&desired.loaded, &applied.1, context));
+                let (made, took, _) = timed(|| {
+                    let loaded = &desired.loaded;
+                    compared.update(loaded, &applied.1, context);
+                    let made =
+                        consent(plan(loaded, &compared, context), loaded, &compared, context);
+                    release(made, loaded, &compared, context)
+                });
                 warm.planning.push(took);
                 Ok((desired, made))
             });
@@ -270,7 +319,11 @@ impl Bench {
             );
             warm.total.push(total);
             warm.total_cpu.push(total_cpu);
-            applied = (next, self.check(&desired)?);
+            self.check(&desired)?;
+            applied.0 = next;
+            for object in made.to_stage(&desired.loaded) {
+                applied.1.insert(object.key.clone(), accepted(object));
+            }
             self.scan(&desired, &applied, &mut warm)?;
         }
         Ok(warm)
@@ -280,14 +333,11 @@ impl Bench {
     fn scan(
         &self,
         desired: &Desired,
-        applied: &(&Revision, BTreeMap<ObjectKey, ObservedObject>),
+        applied: &(&Revision, Observed),
         warm: &mut Warm,
     ) -> Result<()> {
         let mut observed = applied.1.clone();
-        let live = observed
-            .values_mut()
-            .next()
-            .context("nothing is observed")?;
+        let (key, mut live) = observed.get_min().context("nothing is observed")?.clone();
         live.by_hand = Some(Arc::new(ByHand {
             accepted: live.spec.clone(),
             fields: Vec::new(),
@@ -297,12 +347,15 @@ impl Bench {
             *instances = json!(9);
         }
         live.spec = spec.into();
+        let by_hand = Observed::unit(key.clone(), live.clone());
+        observed.insert(key, live);
         let (found, wall, cpu) = timed(|| {
             scan(Sight {
                 source: SOURCE,
                 places: Some(&desired.loaded),
                 kinds: None,
                 observed: &observed,
+                by_hand: &by_hand,
                 tasks: &[],
                 agents: &[],
                 ledger: &[],
@@ -319,8 +372,8 @@ impl Bench {
         Ok(())
     }
 
-    /// What a kernel would have once all of it is accepted; fails where not all of it is good.
-    fn check(&self, desired: &Desired) -> Result<BTreeMap<ObjectKey, ObservedObject>> {
+    /// Fails where not all of it is good.
+    fn check(&self, desired: &Desired) -> Result<()> {
         let loaded = &desired.loaded;
         if let Some(fault) = loaded.faults.first() {
             bail!("{}:{}: {}", fault.file, fault.line, fault.message);
@@ -330,32 +383,106 @@ impl Bench {
             "{} objects were loaded",
             loaded.objects.len()
         );
-        let observed = loaded.objects.iter().map(|object| {
-            let wish = &object.desired;
-            let live = ObservedObject {
-                key: wish.key.clone(),
-                labels: wish.labels.clone(),
-                lifecycle: wish.lifecycle.clone(),
-                spec: wish.spec.clone(),
-                generation: 1,
-                origin: Some(wish.origin.clone()),
-                revision: desired.revision.clone(),
-                source: Some(SOURCE.to_owned()),
-                by_hand: None,
-                written: wish.written.clone(),
-                changed_by: Some(Principal::new("reconciler", "git")),
-                quarantined: false,
-                is_word_unknown: false,
-                health: Health::Healthy,
-            };
-            (wish.key.clone(), live)
-        });
-        Ok(observed.collect())
+        Ok(())
+    }
+}
+
+/// What a kernel has once an object is accepted, and does well.
+fn accepted(wish: &DesiredObject) -> ObservedObject {
+    ObservedObject {
+        key: wish.key.clone(),
+        labels: wish.labels.clone(),
+        lifecycle: wish.lifecycle.clone(),
+        // A row has a text of its own.
+        spec: wish.spec.value().into(),
+        generation: 1,
+        origin: Some(wish.origin.clone()),
+        revision: None,
+        source: Some(SOURCE.to_owned()),
+        by_hand: None,
+        written: wish.written.clone(),
+        changed_by: Some(Principal::new("reconciler", "git")),
+        quarantined: false,
+        is_word_unknown: false,
+        health: Health::Healthy,
     }
 }
 
 fn file(place: usize) -> String {
-    format!("kelson/team-{:02}/s{place:05}.yaml", place % FOLDERS)
+    format!("kelson/team-{:03}/s{place:05}.yaml", place / PER_FOLDER)
+}
+
+/// Commits files on top of what the branch has, into a pack as a fetch leaves them; the commit.
+fn import(repo: &Path, files: impl Iterator<Item = (String, String)>) -> Result<String> {
+    let git = |arguments: &[&str]| {
+        let mut git = Command::new("git");
+        git.arg("-C").arg(repo).args(arguments);
+        git
+    };
+    let ask = |arguments: &[&str]| -> Result<String> {
+        let said = git(arguments).output()?.stdout;
+        Ok(String::from_utf8(said)?.trim().to_owned())
+    };
+    let newest = || ask(&["rev-parse", "--quiet", "--verify", "HEAD"]);
+    let mut stream = BufWriter::new(tempfile::tempfile()?);
+    writeln!(stream, "commit {}", ask(&["symbolic-ref", "HEAD"])?)?;
+    writeln!(stream, "committer a <a@example.org> 0 +0000\ndata 0")?;
+    if let Some(parent) = Some(newest()?).filter(|it| !it.is_empty()) {
+        writeln!(stream, "from {parent}")?;
+    }
+    for (path, text) in files {
+        writeln!(
+            stream,
+            "M 100644 inline {path}\ndata {}\n{text}",
+            text.len()
+        )?;
+    }
+    let mut stream = stream.into_inner()?;
+    stream.rewind()?;
+    let done = git(&["fast-import", "--quiet"]).stdin(stream).status()?;
+    ensure!(done.success(), "git fast-import has failed");
+    newest()
+}
+
+/// Loads a repository that was made for other programs, from nothing.
+fn foreign(size: usize, samples: usize, kinds: &Kinds) -> Result<Cold> {
+    const SORTS: [(&str, &str); 4] = [
+        ("app", "argoproj.io/v1alpha1\nkind: Application"),
+        ("deploy", "apps/v1\nkind: Deployment"),
+        ("release", "helm.toolkit.fluxcd.io/v2\nkind: HelmRelease"),
+        (
+            "kustomization",
+            "kustomize.config.k8s.io/v1beta1\nkind: Kustomization",
+        ),
+    ];
+    let repo = TestRepo::init()?;
+    let files = (0..size)
+        .zip(SORTS.iter().cycle())
+        .map(|(place, (name, head))| {
+            let app = place / SORTS.len();
+            let values = (0..12).map(|n| format!("    value{n}: app-{app}\n"));
+            let values: String = values.collect();
+            (
+                format!("apps/team-{}/app-{app}/{name}.yaml", app / PER_FOLDER),
+                format!(
+                    "apiVersion: {head}\nmetadata:\n  name: app-{app}\nspec:\n  values:\n{values}"
+                ),
+            )
+        });
+    import(repo.path(), files)?;
+    let mut cold = Cold::default();
+    for _ in 0..samples {
+        let (desired, wall, cpu) = timed(|| -> Result<Desired> {
+            let source = Arc::new(GitSource::open(repo.path(), None, None)?);
+            let files = source.at(tip(&source)?);
+            Ok(Loader::new(Arc::new(SchemaOnly)).load(&files, kinds)?)
+        });
+        let lines = desired?.loaded.faults.len();
+        ensure!(lines == SORTS.len(), "it is explained in {lines} lines");
+        cold.wall.push(wall);
+        cold.cpu.push(cpu);
+    }
+    Ok(cold)
 }
 
 fn tip(source: &GitSource) -> Result<Revision> {
@@ -370,6 +497,11 @@ fn context<'a>(revision: &'a Revision, applied: &'a Revision) -> Context<'a> {
         source: SOURCE,
         revision: Some(revision),
         applied: Some(applied),
+        terms: Terms {
+            is_gated: true,
+            is_manual: true,
+            ..Terms::default()
+        },
         ..Context::default()
     }
 }

@@ -12,6 +12,10 @@ use kelson_model::task::{CheckState, Exit, StopReason, TaskState};
 use kelson_model::time::WallTime;
 use serde::Deserialize;
 
+/// The kernel's objects. A clone costs nothing, and what has changed since is found at the cost of
+/// that.
+pub type Observed = imbl::OrdMap<ObjectKey, ObservedObject>;
+
 /// One object as the kernel keeps it. Read from the kernel's rows; fields that are not known here
 /// are left aside.
 #[derive(Debug, Clone, PartialEq, Deserialize)]

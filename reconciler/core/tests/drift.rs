@@ -3,12 +3,11 @@
 
 mod support;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::drift::{ByHand, DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::id::TaskId;
-use kelson_model::object::{DriftPolicy, ObjectKey};
+use kelson_model::object::DriftPolicy;
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Bytes;
 use kelson_model::spec::Spec;
@@ -17,14 +16,15 @@ use kelson_model::time::WallTime;
 use kelson_reconciler_core::drift::{Scan, Sight, scan};
 use kelson_reconciler_core::manifest::Loaded;
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
-use kelson_reconciler_core::plan::{Context, StepKind, plan};
+use kelson_reconciler_core::plan::{Context, StepKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use support::plans::{Observed, change_all, plan};
 use support::*;
 
 struct World {
     loaded: Option<Loaded>,
-    observed: BTreeMap<ObjectKey, ObservedObject>,
+    observed: Observed,
     tasks: Vec<ObservedTask>,
     agents: Vec<DriftItem>,
     ledger: Vec<DriftItem>,
@@ -66,6 +66,7 @@ impl World {
             places: self.loaded.as_ref(),
             kinds: Some(&kinds),
             observed: &self.observed,
+            by_hand: &self.observed,
             tasks: &self.tasks,
             agents: &self.agents,
             ledger: &self.ledger,
@@ -308,14 +309,14 @@ fn of_drift_beyond_what_a_ledger_keeps_the_rest_is_counted_and_comes_in_when_the
             (live.key.clone(), live)
         })
         .collect();
-    for live in world.observed.values_mut() {
+    change_all(&mut world.observed, |live| {
         live.by_hand = Some(Arc::new(ByHand {
             accepted: json!({"instances": 1}).into(),
             fields: Vec::new(),
         }));
         live.spec = json!({"instances": 2}).into();
         live.origin = None;
-    }
+    });
     let first = world.scan();
     assert_eq!(
         first.items.len() + first.unlisted.count(),
@@ -495,7 +496,7 @@ fn what_git_asks_is_accepted_anew_where_the_kernel_does_not_know_it() {
         source: "dev",
         ..Context::default()
     };
-    let steps = |observed: &BTreeMap<ObjectKey, ObservedObject>| -> Vec<StepKind> {
+    let steps = |observed: &Observed| -> Vec<StepKind> {
         let plan = plan(&loaded, observed, context);
         plan.steps.iter().map(|step| step.kind).collect()
     };

@@ -3,8 +3,6 @@
 
 mod support;
 
-use std::collections::BTreeMap;
-
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Release;
@@ -78,6 +76,6 @@ fn what_is_new_beside_a_fault_in_its_file_is_named() {
     };
     let both = format!("{}---\n{}", service("new"), "kind: Service\n");
     let faulty = load_commit(&[("both.yaml", both.as_bytes())]);
-    let plan = plan_in(&faulty, &BTreeMap::new(), &[], false);
+    let plan = plan_in(&faulty, &Observed::new(), &[], false);
     assert_eq!(whys(&plan), [("new".to_owned(), Why::BadFile)]);
 }

@@ -22,7 +22,7 @@ fn defaults_and_quantities_have_one_form() {
     let written = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: web}\nspec:\n  run: {command: web}\n  resources: {cpus: 0.50, memory: 1024Mi}\n  stop: {grace: 60s}\n  health: {tcp: {port: http}}\n";
     let loaded = load_commit(&[("web.yaml", written.as_bytes())]);
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
-    let spec = &loaded.objects[0].desired.spec.value();
+    let spec = &first_of(&loaded).desired.spec.value();
     assert_eq!(
         spec["resources"],
         json!({"cpus": "0.5", "memory": "1Gi", "disk": "0"})
@@ -32,14 +32,14 @@ fn defaults_and_quantities_have_one_form() {
     assert_eq!(spec["health"]["interval"], json!("10s"));
     assert_eq!(spec["restart"]["backoff"]["max"], json!("5m"));
     assert_eq!(spec["update"]["maxSurge"], json!(1));
-    assert_eq!(loaded.objects[0].desired.key.namespace.as_str(), "default");
+    assert_eq!(first_of(&loaded).desired.key.namespace.as_str(), "default");
 }
 
 #[test]
 fn a_normalised_service_is_a_task_template() {
     let text = service("web");
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
-    let spec = &loaded.objects[0].desired.spec.value();
+    let spec = &first_of(&loaded).desired.spec.value();
     let template = kelson_model::template::TaskTemplate::from_spec(spec, "").unwrap();
     assert_eq!(template.run.command, "web");
     assert_eq!(
@@ -104,9 +104,9 @@ fn positions_are_right_in_a_later_document_and_with_crlf() {
 fn a_field_knows_where_it_stands() {
     let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: web}\nspec:\n  instances: 3\n  run: {command: web}\n";
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
-    let origin = loaded.objects[0].origin_of("/spec/instances");
+    let origin = first_of(&loaded).origin_of("/spec/instances");
     assert_eq!((origin.line, origin.column), (5, Some(14)));
-    let nearest = loaded.objects[0].origin_of("/spec/resources/memory");
+    let nearest = first_of(&loaded).origin_of("/spec/resources/memory");
     assert_eq!(
         (nearest.line, nearest.column),
         (5, Some(3)),
@@ -150,11 +150,7 @@ fn what_was_parsed_once_is_not_parsed_again() {
     assert_eq!(third.objects.len(), 1000);
     assert!(third.object(&key("changed")).is_some() && third.object(&key("s7")).is_none());
     let find = |loaded: &kelson_reconciler_core::manifest::Loaded| {
-        let at = loaded
-            .objects
-            .iter()
-            .position(|object| object.desired.key == key("s8"));
-        Arc::clone(&loaded.objects[at.unwrap()])
+        Arc::clone(loaded.objects.get(&key("s8")).unwrap())
     };
     assert!(Arc::ptr_eq(&find(&first), &find(&third)));
 }
@@ -236,7 +232,7 @@ fn what_comes_through_an_alias_is_told_at_both_places_by_a_framework_too() {
     let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: &name web}\nspec:\n  \
                 run: {command: *name}\n";
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
-    let object = &loaded.objects[0];
+    let object = first_of(&loaded);
     let (message, hint) = (String::new(), String::new());
     let fault = fault_at(object, "/spec/run/command", Code::Rejected, message, hint);
     assert_eq!((fault.line, fault.column), (5, 18));
@@ -339,7 +335,7 @@ fn files_of_the_commit_are_pinned_by_digest() {
     assert_eq!(needed, ["site/index.html", "site/site/index.html"]);
     let loaded = resolved(loaded);
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
-    let spec = loaded.objects[0].desired.spec.value();
+    let spec = first_of(&loaded).desired.spec.value();
     let files = &spec["run"]["files"];
     let digest = json!(Digest::of(b"<h1>hello</h1>\n").to_string());
     assert_eq!(
@@ -359,8 +355,8 @@ fn an_object_with_files_is_the_same_in_memory_until_it_or_they_change() {
         resolve(loaded, &mut cache, |_| Some(Digest::of(content)))
     };
     let (first, same, other) = (again(b"1"), again(b"1"), again(b"2"));
-    assert!(Arc::ptr_eq(&first.objects[0], &same.objects[0]));
-    assert_ne!(first.objects[0].desired.spec, other.objects[0].desired.spec);
+    assert!(Arc::ptr_eq(first_of(&first), first_of(&same)));
+    assert_ne!(first_of(&first).desired.spec, first_of(&other).desired.spec);
 }
 
 #[test]
@@ -410,7 +406,7 @@ fn blocks_of_text_are_read_however_the_file_ends() {
         ] {
             let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
             assert_eq!(places(&loaded.faults), Vec::<String>::new(), "{text:?}");
-            let spec = loaded.objects[0].desired.spec.value();
+            let spec = first_of(&loaded).desired.spec.value();
             let found = &spec["run"]["files"][0]["content"];
             assert_eq!(found, content, "{text:?}");
         }
@@ -441,10 +437,10 @@ fn a_number_has_one_form_and_one_beyond_64_bits_is_refused() {
     let (whole, decimal) = (with("3"), with("3.0"));
     let one = load_commit(&[("web.yaml", whole.as_bytes())]);
     let other = load_commit(&[("web.yaml", decimal.as_bytes())]);
-    assert_eq!(other.objects[0].desired.spec.value()["instances"], json!(3));
+    assert_eq!(first_of(&other).desired.spec.value()["instances"], json!(3));
     assert_eq!(
-        one.objects[0].desired.spec.to_string(),
-        other.objects[0].desired.spec.to_string()
+        first_of(&one).desired.spec.to_string(),
+        first_of(&other).desired.spec.to_string()
     );
     for bad in ["3.5", "99999999999999999999", "-1", "true", "\"3\""] {
         let text = with(bad);
@@ -470,7 +466,7 @@ fn the_service_in_the_box_takes_the_manifest_of_the_contract() {
         &mut ParseCache::default(),
     ));
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
-    let spec = &loaded.objects[0].desired.spec.value();
+    let spec = &first_of(&loaded).desired.spec.value();
     assert!(kelson_model::template::TaskTemplate::from_spec(spec, "").is_ok());
     assert_eq!(&kinds.normalise("Service", spec).unwrap(), spec);
     let slip = String::from_utf8_lossy(FULL).replace("failures: 3", "failure: 3");
@@ -650,7 +646,7 @@ fn a_line_where_a_program_belongs_is_advice_and_no_fault() {
         let text = service("web").replace("{command: web}", run);
         let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
         assert_eq!(places(&loaded.faults), Vec::<String>::new(), "{text}");
-        advice(&loaded.objects[0])
+        advice(first_of(&loaded))
     };
     let told = run("{command: sleep 100 && echo hi}");
     assert_eq!(told.len(), 1, "{told:?}");

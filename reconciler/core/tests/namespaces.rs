@@ -50,7 +50,7 @@ fn guarantees_that_fit_what_stands_around_them_are_good() {
     ]);
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
     assert_eq!(loaded.objects.len(), 4);
-    let spec = loaded.objects[1].desired.spec.value();
+    let spec = loaded.objects.iter().nth(1).unwrap().desired.spec.value();
     assert_eq!(spec["limit"]["cpus"], "50", "{spec}");
 }
 
@@ -99,7 +99,7 @@ fn a_namespace_that_has_something_reserved_goes_only_once_a_person_has_confirmed
         ("default", "shop", reserving),
     ]);
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
-    let spec = loaded.objects[2].desired.spec.value();
+    let spec = loaded.objects.iter().nth(2).unwrap().desired.spec.value();
     assert_eq!(spec["reservations"][0]["resources"]["cpus"], "4", "{spec}");
     let left = checked(&[("default", "lake", "{}")]);
     let plan = plan_in(&left, &accepted_all(&loaded), &[], false);

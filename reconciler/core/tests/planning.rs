@@ -9,7 +9,7 @@ use kelson_model::source::Release;
 use kelson_reconciler_core::diff::diff;
 use kelson_reconciler_core::manifest::Loaded;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, StepKind, Why, plan};
+use kelson_reconciler_core::plan::{Context, Plan, StepKind, Why};
 use kelson_reconciler_core::render::{Texts, plan_lines, summary};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -440,10 +440,10 @@ fn prune_never_keeps_and_prune_confirm_asks_while_the_rest_goes_ahead() {
 #[test]
 fn objects_of_another_source_are_left_alone() {
     let mut observed = accepted_all(&services(&["theirs", "contested"]));
-    for live in observed.values_mut() {
+    change_all(&mut observed, |live| {
         live.source = Some("prod".to_owned());
         with_instances(live, 9);
-    }
+    });
     let plan = plan_of(&services(&["contested"]), &observed);
     assert!(plan.is_empty());
     assert_eq!(whys(&plan), [("contested".to_owned(), Why::OtherSource)]);
@@ -488,7 +488,7 @@ fn a_change_by_hand_is_undone_or_reported_as_the_object_says() {
     );
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
     assert_eq!(
-        loaded.objects[0].desired.lifecycle.drift,
+        first_of(&loaded).desired.lifecycle.drift,
         DriftPolicy::Report
     );
     let mut observed = accepted_all(&loaded);
@@ -558,7 +558,7 @@ fn git_saying_what_was_set_by_hand_settles_it() {
 #[test]
 fn another_default_of_a_kind_changes_what_is_asked_and_not_what_was_written() {
     let texts = |manifest: &str| load_commit(&[("web.yaml", manifest.as_bytes())]);
-    let written = |loaded: &Loaded| loaded.objects[0].desired.written.clone().unwrap();
+    let written = |loaded: &Loaded| first_of(loaded).desired.written.clone().unwrap();
     let plain = service("web");
     let first = texts(&plain);
     let commented = plain.replace("spec:\n", "# what runs\nspec:\n");
@@ -566,8 +566,8 @@ fn another_default_of_a_kind_changes_what_is_asked_and_not_what_was_written() {
     let default = plain.replace("spec:\n", "spec:\n  instances: 1\n");
     let explicit = texts(&default);
     assert_eq!(
-        explicit.objects[0].desired.spec,
-        first.objects[0].desired.spec
+        first_of(&explicit).desired.spec,
+        first_of(&first).desired.spec
     );
     assert_ne!(written(&explicit), written(&first));
 }
@@ -629,7 +629,7 @@ proptest! {
     #[test]
     fn any_owned_field_that_changes_is_found_and_no_other(pick in 0usize..10_000, way in 0u8..3) {
         let loaded = resolved(load_commit(&[("web.yaml", FULL.as_bytes())]));
-        let desired = &loaded.objects[0].desired;
+        let desired = &first_of(&loaded).desired;
         let mut live = accepted(desired);
         prop_assert!(diff(desired, &live, None).is_empty(), "no drift where nothing differs");
         let mut paths = Vec::new();
@@ -666,7 +666,7 @@ proptest! {
         );
         let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
         prop_assert_eq!(places(&loaded.faults), Vec::<String>::new());
-        let spec = &loaded.objects[0].desired.spec.value();
+        let spec = &first_of(&loaded).desired.spec.value();
         prop_assert_eq!(&kinds().normalise("Service", spec).unwrap(), spec);
         prop_assert!(plan_of(&loaded, &accepted_all(&loaded)).is_empty());
     }

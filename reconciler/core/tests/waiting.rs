@@ -7,9 +7,10 @@ mod support;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_reconciler_core::manifest::{Kinds, Loaded, ParseCache, Standing, check_frameworks};
-use kelson_reconciler_core::plan::{Context, Why, plan};
+use kelson_reconciler_core::plan::{Context, Why};
 use serde_json::{Value, json};
 
+use support::plans::{Observed, plan};
 use support::{load_with, places, resolved};
 
 const FRAMEWORK: &str = "apiVersion: kelson/v1\nkind: Framework\nmetadata: {name: birds}\nspec: {component: {path: site/index.html}}\n";
@@ -69,7 +70,7 @@ fn a_framework_and_an_object_of_its_kind_stand_in_one_file() {
     let loaded = checked(&[("birds.yaml", &both)], &nobody());
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
     assert_eq!(waiting(&loaded), ["geese"]);
-    assert_eq!(loaded.objects[0].desired.key.name, "birds");
+    assert_eq!(loaded.objects.first().unwrap().desired.key.name, "birds");
     // The bad file says what is wrong with it, and nobody else's kind is made a fault by that.
     let slip = both.replace("{name: geese}", "{nmae: geese}");
     let duck = GEESE.replace("geese", "ducks");
@@ -86,7 +87,7 @@ fn a_field_that_an_upgrade_of_the_same_commit_may_bring_waits_for_it() {
     let loaded = checked(&files, &before);
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
     assert_eq!(waiting(&loaded), ["geese"]);
-    let plan = plan(&loaded, &[].into(), Context::default());
+    let plan = plan(&loaded, &Observed::new(), Context::default());
     let waits = plan.report.iter().find(|it| it.object.name == "geese");
     let waits = waits.unwrap();
     assert_eq!(waits.why, Why::WaitsForFramework);
@@ -122,7 +123,7 @@ fn what_waits_for_a_component_that_is_held_says_so() {
     for before in [birds(b"another", silent()), nobody()] {
         let loaded = checked(&files, &before.holding(held.clone().into()));
         assert_eq!(waiting(&loaded), ["geese"]);
-        let plan = plan(&loaded, &[].into(), Context::default());
+        let plan = plan(&loaded, &Observed::new(), Context::default());
         let geese = plan.report.iter().find(|it| it.object.name == "geese");
         let geese = geese.unwrap();
         assert_eq!(geese.why, Why::FrameworkHeld);
@@ -133,7 +134,7 @@ fn what_waits_for_a_component_that_is_held_says_so() {
     // Another component of it is not the one that is held.
     let other = [(("birds".to_owned(), Digest::of(b"third")), String::new())];
     let loaded = checked(&files, &birds(b"another", silent()).holding(other.into()));
-    let plan = plan(&loaded, &[].into(), Context::default());
+    let plan = plan(&loaded, &Observed::new(), Context::default());
     let mut told = plan.report.iter();
     assert!(told.any(|it| it.why == Why::WaitsForFramework));
 }

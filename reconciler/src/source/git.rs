@@ -233,6 +233,14 @@ impl GitSource {
         self.with(&mut state, |repository, _| ask(repository))
     }
 
+    /// The same for a reader that takes long: it has a handle of its own, and nobody waits for it.
+    pub(super) fn read_aside<T>(
+        &self,
+        ask: impl FnOnce(&Repository) -> Result<T, SourceError>,
+    ) -> Result<T, SourceError> {
+        ask(&reopen(&self.git_dir)?)
+    }
+
     /// Tells whether the branch that is followed is the one that is checked out.
     pub(super) fn is_checked_out(&self, repository: &Repository) -> bool {
         checked_out(repository).is_ok_and(|head| head == self.reference)
@@ -357,6 +365,15 @@ impl ManifestSource for CommitFiles {
 
     fn blob_ids(&self, paths: &[&str]) -> Result<Vec<Option<BlobId>>, SourceError> {
         self.source.blob_ids(&self.revision, paths)
+    }
+
+    fn changed_since(
+        &self,
+        other: &Revision,
+        matters: &dyn Fn(&str) -> bool,
+    ) -> Option<Vec<String>> {
+        let commits = (other, &self.revision);
+        self.source.differences(commits, matters).ok()
     }
 }
 

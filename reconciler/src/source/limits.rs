@@ -9,7 +9,7 @@
 pub struct Limits {
     /// The largest manifest, in bytes: 1 MiB.
     pub manifest_bytes: u64,
-    /// The manifests of one commit: 50,000.
+    /// The manifests of one commit: 100,000.
     pub files: usize,
     /// All manifests of one commit together, in bytes: 512 MiB.
     pub total_bytes: u64,
@@ -33,7 +33,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             manifest_bytes: 1 << 20,
-            files: 50_000,
+            files: 100_000,
             total_bytes: 512 << 20,
             artifact_bytes: 64 << 20,
             depth: 64,

@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use imbl::OrdSet;
+use imbl::ordset::DiffItem;
 use kelson_model::id::Revision;
 
 use super::error::SourceError;
@@ -58,6 +60,9 @@ pub enum FaultCause {
     /// A name that is not text.
     #[error("its name is not UTF-8")]
     NameNotUtf8,
+    /// A name that git itself never writes.
+    #[error("its name has a slash in it, or stands twice in its folder")]
+    NameNotOfGit,
     /// A manifest that is larger than its limit.
     #[error("it has {size} bytes; a manifest has at most {limit}")]
     TooLarge {
@@ -124,6 +129,7 @@ impl FaultCause {
             | Self::OtherRepository
             | Self::NotAFile
             | Self::NameNotUtf8
+            | Self::NameNotOfGit
             | Self::TooLarge { .. }
             | Self::TooManyFiles { .. }
             | Self::TooManyBytes { .. }
@@ -143,6 +149,7 @@ impl FaultCause {
             }
             Self::NotAFile => "remove it, or name it in .kelsonignore",
             Self::NameNotUtf8 => "rename it with UTF-8 text",
+            Self::NameNotOfGit => "commit its folder anew; `git fsck` says more",
             Self::TooLarge { .. } => "split it, or name it in .kelsonignore if it is no manifest",
             Self::TooManyFiles { .. } | Self::TooManyBytes { .. } | Self::TooManyEntries { .. } => {
                 "keep manifests in a folder of their own: kelson/, or the one that --path names"
@@ -164,8 +171,8 @@ pub struct Listing {
     /// The folder that holds the manifests, from the top of the repository; empty for the top
     /// itself.
     pub folder: Arc<str>,
-    /// The manifests, ordered by path, each path once.
-    pub files: Vec<TreeFile>,
+    /// The manifests, ordered by path, each path once. Those of two commits share what is the same.
+    pub files: OrdSet<TreeFile>,
     /// What cannot be read, ordered by path.
     pub faults: Vec<TreeFault>,
 }
@@ -173,25 +180,40 @@ pub struct Listing {
 impl Listing {
     /// Finds a manifest by its path.
     pub fn file(&self, path: &str) -> Option<&TreeFile> {
-        let at = self
-            .files
-            .binary_search_by(|file| (*file.path).cmp(path))
-            .ok()?;
-        self.files.get(at)
+        let first = TreeFile {
+            path: path.into(),
+            blob: BlobId::from_bytes([0; 20]),
+            size: 0,
+            mode: FileMode::Plain,
+        };
+        let found = self.files.range(first..).next();
+        found.filter(|file| *file.path == *path)
     }
 
-    /// Orders a listing and cuts it at the limits that are about the whole, with a fault for each
-    /// that was passed.
+    /// The manifests that another listing has and this one has not, and the other way round. What
+    /// the two share is not looked at.
+    pub fn changes_since<'a>(&'a self, before: &'a Self) -> (Vec<&'a TreeFile>, Vec<&'a TreeFile>) {
+        let (mut gone, mut come) = (Vec::new(), Vec::new());
+        for item in before.files.diff(&self.files) {
+            match item {
+                DiffItem::Remove(file) => gone.push(file),
+                DiffItem::Add(file) => come.push(file),
+            }
+        }
+        (gone, come)
+    }
+
+    /// Cuts a listing at the limits that are about the whole, with a fault for each that was
+    /// passed. `bytes` is what its files have together.
     pub(super) fn bounded(
         folder: &str,
-        mut files: Vec<TreeFile>,
+        (mut files, bytes): (OrdSet<TreeFile>, u64),
         mut faults: Vec<TreeFault>,
         limits: &Limits,
     ) -> Self {
         let place: Arc<str> = Arc::from(folder);
-        files.sort_unstable();
         if files.len() > limits.files {
-            files.truncate(limits.files);
+            files = files.iter().take(limits.files).cloned().collect();
             faults.push(TreeFault {
                 path: Arc::clone(&place),
                 cause: FaultCause::TooManyFiles {
@@ -199,23 +221,19 @@ impl Listing {
                 },
             });
         }
-        let mut total = 0_u64;
-        let fitting = files
-            .iter()
-            .take_while(|file| {
+        if bytes > limits.total_bytes {
+            let mut total = 0_u64;
+            let fitting = files.iter().take_while(|file| {
                 total = total.saturating_add(file.size);
                 total <= limits.total_bytes
-            })
-            .count();
-        if fitting < files.len() {
-            files.truncate(fitting);
-            let cause = FaultCause::TooManyBytes {
-                limit: limits.total_bytes,
-            };
-            faults.push(TreeFault {
-                path: Arc::clone(&place),
-                cause,
             });
+            files = fitting.cloned().collect();
+            faults.extend((total > limits.total_bytes).then(|| TreeFault {
+                path: Arc::clone(&place),
+                cause: FaultCause::TooManyBytes {
+                    limit: limits.total_bytes,
+                },
+            }));
         }
         faults.sort_by(|a, b| a.path.cmp(&b.path));
         if faults.len() > limits.faults {
@@ -308,6 +326,16 @@ pub trait ManifestSource: Send + Sync {
     /// When the source as a whole cannot be read.
     fn blob_ids(&self, paths: &[&str]) -> Result<Vec<Option<BlobId>>, SourceError> {
         Ok(vec![None; paths.len()])
+    }
+
+    /// Finds the files and folders that are not as in another commit, of those that `matters`;
+    /// `None` where that cannot be told, so that any may have changed.
+    fn changed_since(
+        &self,
+        _other: &Revision,
+        _matters: &dyn Fn(&str) -> bool,
+    ) -> Option<Vec<String>> {
+        None
     }
 }
 

@@ -23,6 +23,7 @@
 
 mod commits;
 mod contents;
+mod delta;
 mod error;
 mod git;
 mod history;

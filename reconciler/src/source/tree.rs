@@ -1,9 +1,10 @@
 //! The manifests of one commit, at the cost of what has changed since the last one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use git2::{ObjectType, Odb, Oid, Repository, Tree};
+use imbl::OrdSet;
 
 use super::error::SourceError;
 use super::ignore::{BadIgnore, FILE_NAME, IgnoreFile, IgnoreStack};
@@ -31,11 +32,30 @@ struct FolderKey {
 #[derive(Debug)]
 struct Folder {
     key: FolderKey,
+    /// In order.
     files: Vec<TreeFile>,
     faults: Vec<TreeFault>,
+    /// In the order of their paths.
     folders: Vec<Arc<Folder>>,
     /// Files and folders of any kind, here and below.
     entries: usize,
+    /// Folders below it, at any depth.
+    below: usize,
+    /// The bytes of the manifests, here and below.
+    bytes: u64,
+    /// Whether there is a fault below it.
+    has_faults_below: bool,
+}
+
+impl Folder {
+    fn child(&self, path: &str) -> Option<&Arc<Folder>> {
+        let at = self.folders.binary_search_by(|it| (*it.key.path).cmp(path));
+        self.folders.get(at.ok()?)
+    }
+
+    fn has_faults(&self) -> bool {
+        self.has_faults_below || !self.faults.is_empty()
+    }
 }
 
 /// Remembers folders and sizes, so that a listing reads what is new.
@@ -47,6 +67,9 @@ pub(super) struct TreeCache {
     folders: HashMap<FolderKey, Arc<Folder>>,
     sizes: HashMap<Oid, u64>,
     last: Option<(FolderKey, Arc<Listing>)>,
+    /// The folder that was listed last, and all manifests in and below it.
+    root: Option<Arc<Folder>>,
+    files: OrdSet<TreeFile>,
     /// Trees read so far: what a test looks at.
     pub(super) trees_read: u64,
 }
@@ -83,7 +106,7 @@ pub(super) fn list(
                 None => {
                     return Ok(Arc::new(Listing::bounded(
                         folder,
-                        Vec::new(),
+                        (OrdSet::new(), 0),
                         faults,
                         limits,
                     )));
@@ -112,8 +135,17 @@ pub(super) fn list(
             cause,
         });
     }
-    let listing = Arc::new(collect(&root, folder, limits, faults));
     drop(walk);
+    let before = cache.root.replace(Arc::clone(&root));
+    // Where the folder is another one, so are the paths of all that is in it.
+    let before = before.filter(|before| before.key.path == root.key.path);
+    if before.is_none() {
+        cache.files.clear();
+    }
+    follow(&mut cache.files, before.as_ref(), Some(&root));
+    add_faults(&root, &mut faults);
+    let files = (cache.files.clone(), root.bytes);
+    let listing = Arc::new(Listing::bounded(folder, files, faults, limits));
     cache.sweep(&root, &listing);
     cache.last = Some((key, Arc::clone(&listing)));
     Ok(listing)
@@ -126,17 +158,13 @@ impl TreeCache {
     }
 
     fn sweep(&mut self, root: &Arc<Folder>, listing: &Listing) {
-        let mut live = Vec::new();
-        let mut waiting = vec![root];
-        while let Some(folder) = waiting.pop() {
-            live.push(folder);
-            waiting.extend(&folder.folders);
-        }
-        if self.folders.len() > 4 * live.len() + 256 {
-            self.folders = live
-                .into_iter()
-                .map(|folder| (folder.key.clone(), Arc::clone(folder)))
-                .collect();
+        if self.folders.len() > 4 * root.below + 256 {
+            self.folders.clear();
+            let mut waiting = vec![root];
+            while let Some(folder) = waiting.pop() {
+                self.folders.insert(folder.key.clone(), Arc::clone(folder));
+                waiting.extend(&folder.folders);
+            }
         }
         if self.sizes.len() > 4 * listing.files.len() + 256 {
             let oids = listing
@@ -246,12 +274,16 @@ impl<'r> Walk<'r, '_> {
             faults: Vec::new(),
             folders: Vec::new(),
             entries: tree.len(),
+            below: 0,
+            bytes: 0,
+            has_faults_below: false,
         };
         self.entries += tree.len();
         let Some(stack) = self.stack_of(tree, path, above, &mut folder.faults)? else {
             // What it would have left out is not known: nothing in here is read.
             return Ok(Arc::new(folder));
         };
+        let mut names = HashSet::new();
         for entry in tree {
             if self.entries > self.limits.entries {
                 break;
@@ -278,12 +310,19 @@ impl<'r> Walk<'r, '_> {
                 continue;
             }
             let fault = match mode {
+                // So each path leads to one thing, for whoever reads the commit.
+                _ if name.contains('/') || !names.insert(name.to_owned()) => {
+                    Some(FaultCause::NameNotOfGit)
+                }
                 FOLDER if depth >= self.limits.depth => Some(FaultCause::TooDeep {
                     limit: self.limits.depth,
                 }),
                 FOLDER => {
                     let child = self.child(entry.id(), &inner, &stack, depth + 1)?;
                     folder.entries = folder.entries.saturating_add(child.entries);
+                    folder.below += child.below + 1;
+                    folder.bytes = folder.bytes.saturating_add(child.bytes);
+                    folder.has_faults_below |= child.has_faults();
                     folder.folders.push(child);
                     None
                 }
@@ -297,6 +336,7 @@ impl<'r> Walk<'r, '_> {
                             limit: self.limits.manifest_bytes,
                         })
                     } else {
+                        folder.bytes = folder.bytes.saturating_add(size);
                         folder.files.push(TreeFile {
                             path: Arc::from(inner.as_str()),
                             blob: BlobId::from_oid(entry.id()),
@@ -314,6 +354,8 @@ impl<'r> Walk<'r, '_> {
                 });
             }
         }
+        folder.files.sort_unstable();
+        folder.folders.sort_by(|a, b| a.key.path.cmp(&b.key.path));
         let folder = Arc::new(folder);
         if self.entries <= self.limits.entries {
             self.cache
@@ -364,19 +406,37 @@ pub(super) fn not_a_file(mode: i32) -> Option<&'static str> {
     }
 }
 
-/// Flattens folders into a listing and holds it to the limits that are about the whole.
-fn collect(
-    root: &Arc<Folder>,
-    folder: &str,
-    limits: &Limits,
-    mut faults: Vec<TreeFault>,
-) -> Listing {
-    let mut files = Vec::new();
-    let mut waiting = vec![root];
-    while let Some(next) = waiting.pop() {
-        files.extend_from_slice(&next.files);
-        faults.extend_from_slice(&next.faults);
-        waiting.extend(&next.folders);
+/// Turns the manifests of one folder into those of another at the same path. It goes only where the
+/// two differ, and no deeper than folders are listed.
+fn follow(files: &mut OrdSet<TreeFile>, from: Option<&Arc<Folder>>, to: Option<&Arc<Folder>>) {
+    if from.zip(to).is_some_and(|(from, to)| Arc::ptr_eq(from, to)) {
+        return;
     }
-    Listing::bounded(folder, files, faults, limits)
+    let has = |side: Option<&Arc<Folder>>, file| {
+        side.is_some_and(|folder| folder.files.binary_search(file).is_ok())
+    };
+    if let Some(from) = from {
+        for file in from.files.iter().filter(|file| !has(to, file)) {
+            files.remove(file);
+        }
+        for folder in &from.folders {
+            let other = to.and_then(|to| to.child(&folder.key.path));
+            follow(files, Some(folder), other);
+        }
+    }
+    if let Some(to) = to {
+        files.extend(to.files.iter().filter(|file| !has(from, file)).cloned());
+        for folder in &to.folders {
+            if from.is_none_or(|from| from.child(&folder.key.path).is_none()) {
+                follow(files, None, Some(folder));
+            }
+        }
+    }
+}
+
+fn add_faults(folder: &Folder, faults: &mut Vec<TreeFault>) {
+    faults.extend_from_slice(&folder.faults);
+    for folder in folder.folders.iter().filter(|it| it.has_faults()) {
+        add_faults(folder, faults);
+    }
 }

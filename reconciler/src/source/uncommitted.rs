@@ -46,7 +46,7 @@ impl GitSource {
         let Some(top) = self.work_dir() else {
             return Ok(Vec::new());
         };
-        let changed = self.read(|repository| {
+        let changed = self.read_aside(|repository| {
             if !self.is_checked_out(repository) {
                 return Ok(Vec::new());
             }

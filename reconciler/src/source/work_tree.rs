@@ -175,7 +175,8 @@ impl WorkTree {
         if let Some(above) = above {
             walk.folder(&folder, &above, 0);
         }
-        let listing = Listing::bounded(&folder, walk.files, walk.faults, &self.limits);
+        let files = (walk.files.into_iter().collect(), walk.total);
+        let listing = Listing::bounded(&folder, files, walk.faults, &self.limits);
         Ok((Arc::new(listing), walk.contents))
     }
 

@@ -16,5 +16,6 @@ mod guarding;
 mod incremental;
 mod kernel;
 mod loops;
+mod others;
 mod stand;
 mod wire;

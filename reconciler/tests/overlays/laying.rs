@@ -151,7 +151,7 @@ fn each_field_leads_to_the_file_that_has_set_it_and_names_files_from_there() {
     ]);
     for desired in [repo.load(Some("prod")), repo.commit(Some("prod"))] {
         assert_eq!(good(&desired), ["default/web"]);
-        let object = &desired.loaded.objects[0];
+        let object = desired.loaded.objects.first().unwrap();
         let at = |pointer| {
             (
                 object.origin_of(pointer).file,
@@ -217,7 +217,10 @@ fn a_base_that_has_not_changed_is_not_checked_again() {
     repo.write("base/b.yaml", &service("c"));
     let after = repo.commit(Some("prod"));
     assert_eq!(good(&after), ["default/a", "default/c"]);
-    assert!(Arc::ptr_eq(&before[0], &after.loaded.objects[0]));
+    assert!(Arc::ptr_eq(
+        before.first().unwrap(),
+        after.loaded.objects.first().unwrap()
+    ));
     repo.write("prod.yaml", &overlay("prod", "bases: [base]\nnamespace: x"));
     assert_eq!(good(&repo.commit(Some("prod"))), ["x/a", "x/c"]);
 }

@@ -145,7 +145,7 @@ pub(crate) fn good(desired: &Desired) -> Vec<String> {
 #[track_caller]
 pub(crate) fn manifest(desired: &Desired) -> Value {
     good(desired);
-    desired.loaded.objects[0].manifest()
+    desired.loaded.objects.first().unwrap().manifest()
 }
 
 #[track_caller]

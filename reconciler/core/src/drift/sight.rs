@@ -1,13 +1,10 @@
 //! What a scan looks at, and the shape of what it found.
 
-use std::collections::BTreeMap;
-
 use kelson_model::drift::DriftItem;
-use kelson_model::object::ObjectKey;
 use kelson_model::time::WallTime;
 
 use crate::manifest::{Kinds, Loaded};
-use crate::observed::{ObservedObject, ObservedTask};
+use crate::observed::{Observed, ObservedTask};
 
 /// What a scan looks at.
 #[derive(Debug, Clone, Copy)]
@@ -19,7 +16,9 @@ pub struct Sight<'a> {
     /// The kinds, to bring specifications into normal form.
     pub kinds: Option<&'a Kinds>,
     /// The kernel's objects.
-    pub observed: &'a BTreeMap<ObjectKey, ObservedObject>,
+    pub observed: &'a Observed,
+    /// Those of them that are changed by hand; others may be among them.
+    pub by_hand: &'a Observed,
     /// The kernel's tasks, terminal ones included.
     pub tasks: &'a [ObservedTask],
     /// What agents have found, as the kernel has it now: it opens and heals these itself, and they

@@ -13,7 +13,7 @@ use crate::plan::is_ours;
 
 pub(super) fn find(sight: Sight<'_>) -> Vec<Finding> {
     let by_hand = sight
-        .observed
+        .by_hand
         .values()
         .filter(|live| live.by_hand.is_some() && is_ours(live, sight.source));
     by_hand.filter_map(|live| found(live, sight)).collect()

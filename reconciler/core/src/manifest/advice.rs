@@ -17,6 +17,15 @@ const MAX_ADVICE: usize = 20;
 /// What to look at in an object that has no fault: a program whose name is a whole line. Every
 /// mapping with a `command` and `args` is looked at, whatever its kind calls it.
 pub fn advice(object: &LoadedObject) -> Vec<Fault> {
+    // Few have a command with more than a word, and only of those is a tree made.
+    let mut commands = object.desired.spec.text().split(r#""command":""#).skip(1);
+    let is_word = |rest: &str| {
+        let end = rest.find(|c: char| c == '"' || c == '\\' || c.is_whitespace());
+        end.is_some_and(|end| rest.as_bytes().get(end) == Some(&b'"'))
+    };
+    if commands.all(is_word) {
+        return Vec::new();
+    }
     let mut found = Vec::new();
     let spec = object.desired.spec.value();
     lines(&spec, "/spec", MAX_DEPTH, &mut found);

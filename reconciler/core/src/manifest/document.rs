@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::load::LoadedObject;
 use super::pointer;
-use super::tree::Spans;
+use super::spans::Spans;
 
 impl LoadedObject {
     /// The whole document in its normal form, with all defaults: what a Policy sees.

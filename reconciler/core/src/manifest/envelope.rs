@@ -174,7 +174,7 @@ pub(crate) fn open(schema: &Schema, document: &Node, around: Around<'_>) -> Open
             ..Opened::default()
         };
     }
-    let metadata = schema.json.pointer("/properties/metadata");
+    let metadata = super::pointer::find(&schema.json, "/properties/metadata");
     let mut emptied = BTreeSet::new();
     for flaw in &mut checked.flaws {
         if flaw.code == Code::UnknownField && flaw.replacement.is_none() {

@@ -21,7 +21,8 @@ use super::overlay::{Layers, OVERLAY, Overlay};
 use super::policy::wrong_rule;
 use super::resolve;
 use super::schema::{Place, Schema};
-use super::tree::{Node, Position, Spans};
+use super::spans::Spans;
+use super::tree::{Node, Position};
 use super::waiting::Unjudged;
 use super::{secrets, written, yaml};
 
@@ -43,6 +44,11 @@ impl Outcome {
     pub(crate) fn all_faults(&self) -> Vec<Fault> {
         let unjudged = self.unjudged.iter().flat_map(|it| &it.faults);
         self.faults.iter().chain(unjudged).cloned().collect()
+    }
+
+    /// Whether it is objects, and nothing else.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.faults.is_empty() && self.unjudged.is_empty() && self.overlay.is_none()
     }
 
     fn of_overlay(overlay: Overlay) -> Self {

@@ -138,7 +138,7 @@ pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
     let mut faults: Vec<Fault> = Vec::new();
     // What this commit says of a framework wins over how it stands.
     let mut roots: BTreeMap<&str, Standing> = BTreeMap::new();
-    for object in &loaded.objects {
+    for object in loaded.objects.iter() {
         let key = &object.desired.key;
         if key.kind != FRAMEWORK {
             continue;
@@ -181,7 +181,7 @@ pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
             },
         );
     }
-    for object in &loaded.objects {
+    for object in loaded.objects.iter() {
         let key = &object.desired.key;
         let Some(framework) = kinds.framework_of(&key.kind) else {
             continue;

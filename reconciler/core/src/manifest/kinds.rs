@@ -269,8 +269,13 @@ impl Kinds {
         &self.fingerprint
     }
 
+    /// Whether an object that these take is taken by the others too.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        self.fingerprint == other.fingerprint && self.standings == other.standings
+    }
+
     /// Whether this kind is, here and there, the same.
-    pub(crate) fn is_same(&self, other: &Self, kind: &str) -> bool {
+    pub fn is_same(&self, other: &Self, kind: &str) -> bool {
         let fingerprint = |kinds: &Self| kinds.get(kind).map(|kind| kind.fingerprint.clone());
         let here = fingerprint(self);
         here.is_some() && here == fingerprint(other)

@@ -14,10 +14,13 @@ use super::foreign;
 use super::framework::FRAMEWORK;
 use super::kinds::Kinds;
 use super::lines::Lines;
+use super::named::Named;
+use super::objects::Objects;
 use super::overlay::Layers;
 use super::resolve::{BlobNeed, Pinned};
 use super::schema::Schema;
-use super::tree::{Position, Spans};
+use super::spans::Spans;
+use super::tree::Position;
 use super::waiting::{Unjudged, Waiting};
 
 /// A manifest file of a commit: its path from the repository's root, and what names its content.
@@ -55,6 +58,9 @@ pub struct LoadedObject {
     pub(crate) layers: Option<Arc<Layers>>,
 }
 
+// With this, an `Arc` is equal to itself without a look inside.
+impl Eq for LoadedObject {}
+
 impl LoadedObject {
     /// Where the value of a field stands.
     pub fn origin_of(&self, pointer: &str) -> Origin {
@@ -82,10 +88,12 @@ impl LoadedObject {
 /// What a commit asks for.
 #[derive(Debug, Clone, Default)]
 pub struct Loaded {
-    /// The objects of good files, ordered by key; no two have the same.
-    pub objects: Vec<Arc<LoadedObject>>,
+    /// The objects of good files.
+    pub objects: Objects,
+    /// Where the files stand that they name; [`super::Shelf::complete`] says it.
+    pub named: Named,
     /// Objects that no framework takes as things stand, and that one of this commit may take; they
-    /// are wanted, and not judged yet.
+    /// are wanted, and not judged yet. Ordered by key.
     pub waiting: Vec<Waiting>,
     /// The frameworks that they wait for: those of this commit that are still to say what they
     /// handle.
@@ -119,13 +127,19 @@ impl Loaded {
             .collect()
     }
 
+    /// Whether the commit wants an object, judged or not.
+    pub(crate) fn wants(&self, key: &ObjectKey) -> bool {
+        self.objects.get(key).is_some() || self.waits(key)
+    }
+
+    /// Whether an object is among those that wait.
+    pub(crate) fn waits(&self, key: &ObjectKey) -> bool {
+        self.waiting.binary_search_by(|it| it.key.cmp(key)).is_ok()
+    }
+
     /// The object of this key.
     pub fn object(&self, key: &ObjectKey) -> Option<&LoadedObject> {
-        let at = self
-            .objects
-            .binary_search_by(|object| object.desired.key.cmp(key))
-            .ok()?;
-        self.objects.get(at).map(Arc::as_ref)
+        self.objects.get(key).map(Arc::as_ref)
     }
 
     /// Takes faults that were found later, by a framework or by the source: their files become bad,
@@ -156,8 +170,8 @@ impl Loaded {
 /// other kinds, a file without fault stays known while the kinds of its own objects are the same.
 #[derive(Debug)]
 pub struct ParseCache {
-    outcomes: BTreeMap<ManifestFile, Arc<Outcome>>,
-    kinds: Option<Kinds>,
+    pub(super) outcomes: BTreeMap<ManifestFile, Arc<Outcome>>,
+    pub(super) kinds: Option<Kinds>,
     envelope: Option<Schema>,
     parsed: u64,
     pub(crate) pinned: Pinned,
@@ -180,6 +194,45 @@ impl ParseCache {
     /// How many files were parsed so far, that is, were not found in here.
     pub fn parsed(&self) -> u64 {
         self.parsed
+    }
+
+    /// Knows these files afterwards, and no others.
+    pub(super) fn read<'a>(
+        &mut self,
+        files: impl Iterator<Item = &'a ManifestFile> + Clone,
+        kinds: &Kinds,
+        check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
+    ) {
+        // What could not be read may be readable now.
+        self.outcomes.retain(|_, outcome| !outcome.is_unreadable());
+        let before = self.kinds.replace(kinds.clone());
+        if let Some(before) = before.filter(|before| before.fingerprint() != kinds.fingerprint()) {
+            let is_same = |kind: &str| kinds.is_same(&before, kind);
+            self.outcomes.retain(|_, outcome| outcome.stands(is_same));
+        }
+        let known = files.clone().map(|file| self.outcomes.get(file).cloned());
+        let known: Vec<Option<Arc<Outcome>>> = known.collect();
+        let unknown = files.clone().zip(&known);
+        let unknown = unknown.filter_map(|(file, known)| known.is_none().then_some(file));
+        let unknown: Vec<&ManifestFile> = unknown.collect();
+        let checker = self.files(kinds).checker;
+        let checked = checker.map_or_else(Vec::new, |checker| check(&unknown, checker));
+        self.parsed += u64::try_from(checked.len()).unwrap_or(u64::MAX);
+        let mut checked = checked.into_iter().map(Arc::new);
+        // To make a map of all that is in order costs little; to let one grow does not.
+        let outcomes = files.zip(known).filter_map(|(file, known)| {
+            let outcome = known.or_else(|| checked.next())?;
+            Some((file.clone(), outcome))
+        });
+        self.outcomes = outcomes.collect();
+    }
+
+    pub(super) fn files<'a>(&'a self, kinds: &'a Kinds) -> Files<'a> {
+        let envelope = self.envelope.as_ref();
+        Files {
+            outcomes: &self.outcomes,
+            checker: envelope.map(|envelope| Checker { envelope, kinds }),
+        }
     }
 }
 
@@ -228,47 +281,8 @@ pub fn load(
     cache: &mut ParseCache,
     check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
 ) -> Loaded {
-    load_with(files, kinds, cache, check, |files| files.gather())
-}
-
-/// As [`load`], with `gather` to say what the files ask for together: [`super::Overlays::gather`].
-pub fn load_with(
-    files: &[ManifestFile],
-    kinds: &Kinds,
-    cache: &mut ParseCache,
-    check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
-    gather: impl FnOnce(Files<'_>) -> Loaded,
-) -> Loaded {
-    let before = cache.kinds.replace(kinds.clone());
-    if let Some(before) = before.filter(|before| before.fingerprint() != kinds.fingerprint()) {
-        let is_same = |kind: &str| kinds.is_same(&before, kind);
-        cache.outcomes.retain(|_, outcome| outcome.stands(is_same));
-    }
-    let known = files.iter().map(|file| cache.outcomes.get(file).cloned());
-    let known: Vec<Option<Arc<Outcome>>> = known.collect();
-    let unknown = files.iter().zip(&known);
-    let unknown = unknown.filter_map(|(file, known)| known.is_none().then_some(file));
-    let unknown: Vec<&ManifestFile> = unknown.collect();
-    let checker = cache.envelope.as_ref();
-    let checker = checker.map(|envelope| Checker { envelope, kinds });
-    let checked = checker.map_or_else(Vec::new, |checker| check(&unknown, checker));
-    cache.parsed += u64::try_from(checked.len()).unwrap_or(u64::MAX);
-    let mut checked = checked.into_iter().map(Arc::new);
-    // To make a map of all that is in order costs little; to let one grow does not.
-    let outcomes = files.iter().zip(known);
-    let outcomes = outcomes.filter_map(|(file, known)| {
-        let outcome = known.or_else(|| checked.next())?;
-        Some((file.clone(), outcome))
-    });
-    let mut outcomes = outcomes.collect::<BTreeMap<_, _>>();
-    let loaded = gather(Files {
-        outcomes: &outcomes,
-        checker,
-    });
-    // What could not be read is not remembered: it may be readable the next time.
-    outcomes.retain(|_, outcome| !outcome.is_unreadable());
-    cache.outcomes = outcomes;
-    loaded
+    cache.read(files.iter(), kinds, check);
+    cache.files(kinds).gather()
 }
 
 impl Outcome {

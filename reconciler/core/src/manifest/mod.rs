@@ -4,7 +4,7 @@
 //! `schema` and `normal` (the kind's schema, in our words; defaults and quantities) → [`load`] (all
 //! files of a commit) → [`resolve`] (pins files of the commit by digest). [`fix`] writes what is
 //! known beyond doubt. `overlay` changes documents before they are checked, and `policy` judges
-//! objects after that.
+//! objects after that. `shelf` keeps from all this the files of which nothing new can be said.
 
 mod advice;
 mod below;
@@ -25,9 +25,11 @@ mod indent;
 mod kinds;
 mod lines;
 mod load;
+mod named;
 mod namespace;
 mod nearest;
 mod normal;
+mod objects;
 mod other_words;
 mod overlay;
 mod patch;
@@ -45,7 +47,9 @@ mod resource;
 mod schema;
 mod secrets;
 mod sentence;
+mod shelf;
 mod signed;
+mod spans;
 mod surprise;
 mod syntax;
 mod template;
@@ -67,10 +71,12 @@ pub use git::{Location, Objection, Selector, VersionRange, check_git, is_held_na
 pub use kinds::{Kinds, KindsError, Standing};
 pub use load::{
     Checker, Files, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load,
-    load_with,
 };
+pub use named::Named;
 pub use namespace::check_namespaces;
 pub use nearest::{Meant, nearest};
+pub use objects::Objects;
+pub(crate) use objects::changed_keys;
 pub use overlay::{Folder, OVERLAY, Overlays, Tree};
 pub use patch::patch_of;
 pub use pointer::join as pointer_join;
@@ -82,7 +88,9 @@ pub use release::check_release;
 pub use resolve::{BlobNeed, resolve};
 pub use resource::check_resource;
 pub use schema::{Changed, Unfit};
+pub use shelf::Shelf;
 pub use signed::{PublicKey, SignedCommit, check_verify};
-pub use tree::{Position, Spans};
+pub use spans::Spans;
+pub use tree::Position;
 pub use waiting::Waiting;
 pub use yaml::{MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, read_document, read_value};

@@ -153,7 +153,7 @@ pub fn check_namespaces(mut loaded: Loaded) -> Loaded {
 fn faults_of(loaded: &Loaded) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut all = Declared::new();
-    for object in &loaded.objects {
+    for object in loaded.objects.iter() {
         let object: &LoadedObject = object;
         let key = &object.desired.key;
         if key.kind != NAMESPACE {

@@ -109,7 +109,7 @@ pub(crate) fn resolve<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
             .get("$ref")
             .and_then(Value::as_str)
             .and_then(|reference| reference.strip_prefix('#'))
-            .and_then(|path| root.pointer(path));
+            .and_then(|path| pointer::find(root, path));
         match target {
             Some(next) => schema = next,
             None => break,
@@ -183,7 +183,7 @@ fn field<'a>(facets: &[&'a Value], name: &str) -> Option<&'a Value> {
 /// takes no slips.
 fn takes_name(facets: &[&Value], name: &str) -> bool {
     let is_of_resources = |schema: &&Value| {
-        let format = schema.pointer("/propertyNames/format");
+        let format = schema.get("propertyNames").and_then(|it| it.get("format"));
         format.is_some_and(|format| format == "resource")
     };
     !facets.iter().any(is_of_resources) || is_resource(name)
@@ -383,13 +383,13 @@ impl<'a> Filler<'a> {
         for schema in facets {
             let properties = schema.get("properties").and_then(Value::as_object);
             for (name, below) in properties.into_iter().flatten() {
+                if map.contains_key(name) || self.left == 0 {
+                    continue;
+                }
                 let default = below
                     .get("default")
                     .or_else(|| resolve(self.root, below).get("default"));
                 let Some(default) = default else { continue };
-                if map.contains_key(name) || self.left == 0 {
-                    continue;
-                }
                 self.left -= 1;
                 let mut value = default.clone();
                 plain_numbers(&mut value);

@@ -10,7 +10,7 @@ use kelson_model::source::Fault;
 use kelson_model::template::places;
 
 use super::kinds::Kinds;
-use super::load::{Loaded, fault_at};
+use super::load::{Loaded, LoadedObject, fault_at};
 
 /// Refuses objects that ask for a higher priority than their namespace may use. Where a file has a
 /// fault, nobody knows what the commit says of all namespaces, and the kernel alone keeps to it.
@@ -22,6 +22,11 @@ pub fn check_priorities(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
     loaded
 }
 
+/// Tells at a glance the many objects that ask for none.
+pub(super) fn may_ask_for_priority(object: &LoadedObject) -> bool {
+    object.desired.spec.text().contains("\"priority\"")
+}
+
 fn faults_of(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
     let manifests = loaded.objects.iter().filter_map(|object| {
         let namespace = declared(&object.desired.key)?;
@@ -30,11 +35,10 @@ fn faults_of(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
     });
     let manifests: BTreeMap<Namespace, NamespaceSpec> = manifests.collect();
     let mut faults = Vec::new();
-    for object in &loaded.objects {
+    for object in loaded.objects.iter() {
         let key = &object.desired.key;
         let templates = kinds.get(&key.kind).map(|kind| kind.templates.as_slice());
-        // Few ask for one, and only theirs is a tree made of.
-        if !object.desired.spec.text().contains("\"priority\"") {
+        if !may_ask_for_priority(object) {
             continue;
         }
         let spec = object.desired.spec.value();

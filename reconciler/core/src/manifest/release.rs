@@ -20,7 +20,7 @@ const MAX_NAMED: usize = 8;
 /// field of the specification.
 pub fn check_release(mut loaded: Loaded) -> Loaded {
     let mut faults = Faults::default();
-    for object in &loaded.objects {
+    for object in loaded.objects.iter() {
         check_hook(object, &mut faults);
         check_ignore(object, &mut faults);
         check_ranks(object, &loaded, &mut faults);

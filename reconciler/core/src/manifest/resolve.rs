@@ -191,7 +191,7 @@ fn pin(
 ) -> Loaded {
     let mut faults: Vec<Fault> = Vec::new();
     let mut kept = Pinned::new();
-    for slot in &mut loaded.objects {
+    for slot in loaded.objects.clone().iter() {
         if slot.needs.is_empty() {
             continue;
         }
@@ -218,7 +218,7 @@ fn pin(
             }
         };
         kept.insert(key, (Arc::clone(slot), digests, Arc::clone(&pinned)));
-        *slot = pinned;
+        loaded.objects.insert(pinned);
     }
     *known = kept;
     loaded.refuse(faults);

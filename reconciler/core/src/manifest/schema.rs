@@ -119,7 +119,9 @@ impl Schema {
             base,
             spec,
         };
-        for error in self.validator.iter_errors(&value) {
+        // To ask whether there are errors costs far less than to ask which.
+        let errors = (!self.validator.is_valid(&value)).then(|| self.validator.iter_errors(&value));
+        for error in errors.into_iter().flatten() {
             if flaws.len() >= MAX_FLAWS {
                 break;
             }

@@ -103,7 +103,7 @@ impl Loaded {
             return;
         }
         let waits = |object: &LoadedObject| objects.get(&object.desired.key);
-        for object in &self.objects {
+        for object in self.objects.iter() {
             if let Some(says) = waits(object) {
                 self.waiting.push(Waiting {
                     key: object.desired.key.clone(),

@@ -1,6 +1,8 @@
 //! What names a specification as it was written: keys in order, scalars as they are spelt, without
 //! defaults. A kind whose schema gets another default has not been written anew.
 
+use std::fmt::Write as _;
+
 use kelson_model::id::Digest;
 
 use super::tree::{Content, Meaning, Node};
@@ -58,6 +60,6 @@ fn write(node: &Node, text: &mut String) {
 
 /// A text with its length, so that no two values read alike.
 fn counted(value: &str, text: &mut String) {
-    text.push_str(&format!("{}:", value.len()));
+    let _ = write!(text, "{}:", value.len());
     text.push_str(value);
 }

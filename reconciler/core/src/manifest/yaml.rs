@@ -13,9 +13,10 @@ use serde_yaml::Value as Yaml;
 use super::builder::{Builder, Document};
 use super::flaw::Flaw;
 use super::lines::Lines;
+use super::spans::Spans;
 use super::surprise;
 use super::syntax;
-use super::tree::{Content, Meaning, Node, Position, Spans, cut};
+use super::tree::{Content, Meaning, Node, Position, cut};
 
 /// Largest file, in bytes.
 pub const MAX_FILE_BYTES: usize = 1 << 20;

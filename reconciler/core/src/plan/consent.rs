@@ -1,19 +1,21 @@
 //! Consent: what the terms of a source keep of a plan from being carried out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use kelson_model::id::{Digest, Digester};
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Held;
 
+use super::comparison::Comparison;
 use super::holds::name_releases;
 use super::release::release;
 use super::shape::{Context, Plan, ReportLine, Step, StepKind, Why, is_ours, line};
+use super::sum::Sum;
 use crate::manifest::Loaded;
-use crate::observed::ObservedObject;
+use crate::observed::{Observed, ObservedObject};
 use crate::render::summary;
 
 /// Holds a plan where its source takes all or nothing, waits for a person or for a window; and
@@ -24,15 +26,16 @@ use crate::render::summary;
 pub fn consent(
     mut plan: Plan,
     loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    compared: &Comparison,
     context: Context<'_>,
 ) -> Plan {
     let terms = context.terms;
-    let content = terms.is_gated.then(|| content(loaded));
+    let content = compared.for_consent.as_ref().map(|it| content(it, loaded));
     let is_asking = content.is_some() && content.as_ref() != terms.consent && {
         // A hook may be due where nothing else is.
-        let ordered = || release(plan.clone(), loaded, observed, context);
-        plan.steps.iter().any(is_asked_for) || ordered().all_steps().any(is_asked_for)
+        let ordered = || release(plan.clone(), loaded, compared, context);
+        plan.steps.iter().any(is_asked_for)
+            || !compared.hooks.is_empty() && ordered().all_steps().any(is_asked_for)
     };
     plan.consent = match is_asking {
         true => content,
@@ -42,7 +45,7 @@ pub fn consent(
         let message = "it has errors, and the source takes all of a revision or nothing";
         hold(&mut plan, HoldReason::Atomic, message.to_owned(), None);
     } else if is_asking && terms.is_manual {
-        plan.approving = changes(&plan, loaded, observed, context.source);
+        plan.approving = changes(&plan, loaded, &compared.observed, context.source);
         let digest = Digest::of(plan.approving.as_bytes());
         let is_it = |it: &Override| matches!(&it.order, Order::Approve(of) if *of == digest);
         let is_released = context.released.iter().any(|it| it.digest == digest);
@@ -88,14 +91,19 @@ fn hold(plan: &mut Plan, reason: HoldReason, message: String, digest: Option<Dig
     });
 }
 
-/// Names all that is asked for.
-fn content(loaded: &Loaded) -> Digest {
+/// Names what one object adds to all that is asked for.
+pub(super) fn part(object: &DesiredObject) -> Option<Digest> {
     let mut digester = Digester::default();
-    for it in loaded.objects.iter().map(|object| &object.desired) {
-        let around = serde_json::to_vec(&(&it.key, &it.labels, &it.lifecycle));
-        digester.update(&around.unwrap_or_default());
-        digester.update(it.spec.text().as_bytes());
-    }
+    let around = serde_json::to_vec(&(&object.key, &object.labels, &object.lifecycle));
+    digester.update(&around.unwrap_or_default());
+    digester.update(object.spec.text().as_bytes());
+    Some(digester.finish())
+}
+
+/// Names all that is asked for.
+fn content(objects: &Sum, loaded: &Loaded) -> Digest {
+    let mut digester = Digester::default();
+    digester.update(&objects.digest().to_bytes());
     // Nothing goes while there is a fault, and what waits for a framework is not taken away.
     let waiting: Vec<&ObjectKey> = loaded.waiting.iter().map(|it| &it.key).collect();
     digester.update(&serde_json::to_vec(&(loaded.faults.is_empty(), waiting)).unwrap_or_default());
@@ -105,12 +113,7 @@ fn content(loaded: &Loaded) -> Digest {
 /// What a plan changes, from what to what, and what it puts off for other sources: a line for each
 /// object, with a tab behind its name. Which commit asks for it, where it stands there and what
 /// else has changed meanwhile is not in it: a squash merge comes to the same.
-fn changes(
-    plan: &Plan,
-    loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
-    source: &str,
-) -> String {
+fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, source: &str) -> String {
     let steps = plan.steps.iter().filter(|step| is_asked_for(step));
     let is_put_off = |line: &&ReportLine| matches!(line.why, Why::OtherSource | Why::Transferring);
     let put_off = plan

@@ -1,29 +1,28 @@
 //! Making a plan: object by object what git asks, then what no manifest wants any more.
 
-use std::collections::BTreeMap;
-
 use kelson_model::id::Revision;
-use kelson_model::object::{DesiredObject, DriftPolicy, ObjectKey};
+use kelson_model::object::{DesiredObject, DriftPolicy};
 use kelson_model::reason::HoldReason;
 
+use super::comparison::Comparison;
 use super::holds::Holds;
 use super::prune::{leaving, prune};
 use super::shape::{Context, FieldChange, Plan, Step, StepKind, Why, is_ours, line};
 use super::transfer::is_orphan;
 use crate::diff::{Difference, as_kept, diff, normal, written};
 use crate::manifest::{FRAMEWORK, Kinds, Loaded, LoadedObject};
-use crate::observed::ObservedObject;
+use crate::observed::{Observed, ObservedObject};
 
-/// Makes the plan that turns `observed` into what `loaded` asks for.
-pub fn plan(
-    loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
-    context: Context<'_>,
-) -> Plan {
+/// Makes the plan that turns what is into what `loaded` asks for; `compared` is of the two.
+pub fn plan(loaded: &Loaded, compared: &Comparison, context: Context<'_>) -> Plan {
+    let observed = &compared.observed;
     let mut plan = Plan::default();
-    for object in &loaded.objects {
+    let mut settled = loaded.objects.len();
+    for object in compared.open.iter().filter_map(|key| loaded.object(key)) {
         want(object, observed, context, &mut plan);
+        settled -= 1;
     }
+    plan.unchanged += settled;
     for waiting in &loaded.waiting {
         plan.report.push(match loaded.held_for(waiting) {
             Some((framework, held)) => line(
@@ -38,11 +37,11 @@ pub fn plan(
     let is_history_held = context.is_rewritten
         && holds.is_held(
             history_reason(context),
-            &leaving(loaded, observed, context),
+            &leaving(loaded, compared),
             rewritten(context),
         );
     plan.is_blocked |= is_history_held;
-    prune(loaded, observed, context, &mut holds, &mut plan);
+    prune(loaded, compared, context, &mut holds, &mut plan);
     if is_history_held {
         wait_for_history(&mut plan, &history_reason(context));
     }
@@ -63,12 +62,19 @@ pub fn plan(
     plan
 }
 
-fn want(
-    object: &LoadedObject,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
-    context: Context<'_>,
-    plan: &mut Plan,
-) {
+/// Whether a plan has neither a step nor a line for an object that its source has. That depends on
+/// the manifest and the row alone: what the kinds or other objects decide is only which it has.
+pub(super) fn is_settled(object: &LoadedObject, observed: &Observed, source: &str) -> bool {
+    let context = Context {
+        source,
+        ..Context::default()
+    };
+    let mut plan = Plan::default();
+    want(object, observed, context, &mut plan);
+    plan.steps.is_empty() && plan.report.is_empty()
+}
+
+fn want(object: &LoadedObject, observed: &Observed, context: Context<'_>, plan: &mut Plan) {
     let desired = &object.desired;
     let is_framework = desired.key.kind == FRAMEWORK;
     let step = |kind, fields, is_drift| Step {

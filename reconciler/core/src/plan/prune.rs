@@ -1,12 +1,11 @@
 //! Pruning: what no manifest wants goes, stays, or waits for a person.
 
-use std::collections::BTreeMap;
-
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::reason::HoldReason;
 
+use super::comparison::Comparison;
 use super::holds::Holds;
-use super::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
+use super::shape::{Context, Plan, Step, StepKind, Why, line};
 use super::transfer::hand_over;
 use crate::manifest::{FRAMEWORK, Kinds, Loaded};
 use crate::observed::ObservedObject;
@@ -14,39 +13,29 @@ use kelson_model::guard::{self, Toll};
 
 /// The objects that the revision takes away, whatever else they wait for: what a person is shown
 /// who is asked about the revision as a whole. None while any file of the source has a fault.
-pub(super) fn leaving<'a>(
-    loaded: &Loaded,
-    observed: &'a BTreeMap<ObjectKey, ObservedObject>,
-    context: Context<'_>,
-) -> Vec<&'a ObservedObject> {
+pub(super) fn leaving<'a>(loaded: &Loaded, compared: &'a Comparison) -> Vec<&'a ObservedObject> {
     if !loaded.faults.is_empty() {
         return Vec::new();
     }
-    let wanted = loaded.wanted();
-    observed
-        .values()
-        .filter(|live| is_ours(live, context.source) && !wanted.contains(&live.key))
-        .filter(|live| live.lifecycle.prune != PrunePolicy::Never)
-        .collect()
+    let mut leaving = unwanted(loaded, compared);
+    leaving.retain(|live| live.lifecycle.prune != PrunePolicy::Never);
+    leaving
+}
+
+/// What the source has, and no manifest wants.
+fn unwanted<'a>(loaded: &Loaded, compared: &'a Comparison) -> Vec<&'a ObservedObject> {
+    let ours = compared.open_ours();
+    ours.filter(|live| !loaded.wants(&live.key)).collect()
 }
 
 pub(super) fn prune(
     loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    compared: &Comparison,
     context: Context<'_>,
     holds: &mut Holds<'_>,
     plan: &mut Plan,
 ) {
-    let wanted = loaded.wanted();
-    let ours: Vec<&ObservedObject> = observed
-        .values()
-        .filter(|live| is_ours(live, context.source))
-        .collect();
-    let mut unwanted: Vec<&ObservedObject> = ours
-        .iter()
-        .copied()
-        .filter(|live| !wanted.contains(&live.key))
-        .collect();
+    let mut unwanted = unwanted(loaded, compared);
     if unwanted.is_empty() {
         return;
     }
@@ -54,7 +43,7 @@ pub(super) fn prune(
         keep_all(loaded, &unwanted, plan);
         return;
     }
-    hand_over(&mut unwanted, loaded, observed, context, plan);
+    hand_over(&mut unwanted, loaded, &compared.observed, context, plan);
     let mut going: Vec<&ObservedObject> = Vec::new();
     let mut asking: Vec<&ObservedObject> = Vec::new();
     for live in &unwanted {
@@ -68,12 +57,12 @@ pub(super) fn prune(
             PrunePolicy::Auto => going.push(live),
         }
     }
-    for live in &going {
+    for live in going.iter().filter(|live| live.key.kind == FRAMEWORK) {
         let stays = unwanted
             .iter()
             .filter(|other| other.lifecycle.prune == PrunePolicy::Never)
             .map(|other| &other.key);
-        let mut staying = wanted.iter().copied().chain(stays);
+        let mut staying = loaded.wanted().into_iter().chain(stays);
         if let Some(object) = staying.find(|key| is_handled_by(key, &live.key, context.kinds)) {
             plan.report.push(line(
                 &live.key,
@@ -85,12 +74,9 @@ pub(super) fn prune(
         }
     }
     let toll = Toll {
-        existing: ours.len(),
-        wanted: ours.len() - unwanted.len(),
-        free: ours
-            .iter()
-            .filter(|live| live.lifecycle.prune == PrunePolicy::Auto)
-            .count(),
+        existing: compared.ours,
+        wanted: compared.ours - unwanted.len(),
+        free: compared.free,
         going: going.len(),
         recent: context.recently_pruned,
     };
@@ -98,7 +84,7 @@ pub(super) fn prune(
         && holds.is_held(
             HoldReason::PruneGuard,
             &going,
-            takes_away(toll, wanted.is_empty()),
+            takes_away(toll, loaded.objects.is_empty() && loaded.waiting.is_empty()),
         );
     plan.is_blocked |= is_guarded;
     let is_asking =
@@ -129,7 +115,7 @@ fn is_handled_by(object: &ObjectKey, framework: &ObjectKey, kinds: Option<&Kinds
         let is_built_in = kinds.standing_of(name).is_some_and(|it| it.is_built_in);
         (!is_built_in).then_some(name)
     });
-    framework.kind == FRAMEWORK && handles == Some(framework.name.as_str())
+    handles == Some(framework.name.as_str())
 }
 
 /// Nothing goes while any file of the source has a fault.

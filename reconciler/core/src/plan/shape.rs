@@ -46,6 +46,8 @@ pub struct Terms<'a> {
     pub overrides: &'a [Override],
     /// The other sources.
     pub others: &'a [&'a SourceRecord],
+    /// The names of those of them whose newest revision comes before this one.
+    pub earlier: &'a [String],
     /// Whether a fault keeps the whole revision back.
     pub is_atomic: bool,
     /// Whether it has approval or windows, which hold what it has no consent for.

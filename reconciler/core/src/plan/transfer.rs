@@ -1,18 +1,23 @@
 //! Transfers: what one source wants no more and another one does changes hands, and runs on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use kelson_model::declared::{self, Git, SourceSpec, Tenancy, declares};
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{ObjectKey, Sync};
 use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, SourceRecord};
 
 use super::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
 use crate::manifest::Loaded;
-use crate::observed::ObservedObject;
+use crate::observed::{Observed, ObservedObject};
 
-type Observed = BTreeMap<ObjectKey, ObservedObject>;
+/// The holds of a source that does not see what its branch has.
+const CUT_OFF: [HoldReason; 3] = [
+    HoldReason::Unreachable,
+    HoldReason::RepositoryMissing,
+    HoldReason::BranchMissing,
+];
 
 /// Another source, with its rights now and once the plan is carried out.
 struct Other<'a> {
@@ -64,23 +69,30 @@ impl<'a> Other<'a> {
         if record.waiting_more > 0 && record.claims().any(|it| going.contains(it) || has(it)) {
             return Some("has taken all that it wants");
         }
-        let awaited = if record.errors.iter().any(Fault::keeps_back) {
-            "has no errors: a file that it cannot read may ask for it"
-        } else if record
-            .holds
-            .iter()
-            .any(|it| it.reason == HoldReason::Suspended)
-        {
-            "is resumed: a commit may give it to that one"
-        } else {
-            return None;
-        };
         let mut orders = record.overrides.iter().map(|it| &it.order);
         let follows = !orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_)));
         let is_here = record.observed.is_some() && record.observed.as_ref() == context.revision;
+        let is_earlier = follows && context.terms.earlier.contains(&record.name);
         let is_beside =
             follows && branch(&record.name, observed) == branch(context.source, observed);
-        (is_here || is_beside).then_some(awaited)
+        let is_held = |reason| record.holds.iter().any(|it| it.reason == reason);
+        // One repository may have two addresses: who cannot look may be on the same branch.
+        if (is_here || is_beside || is_earlier) && CUT_OFF.into_iter().any(is_held) {
+            return Some("can read its repository: a commit may give it to that one");
+        }
+        if !is_here && !is_beside {
+            None
+        } else if record.errors.iter().any(Fault::keeps_back) {
+            Some("has no errors: a file that it cannot read may ask for it")
+        } else if is_held(HoldReason::Suspended) {
+            Some("is resumed: a commit may give it to that one")
+        } else if is_held(HoldReason::Unverified) || is_held(HoldReason::EmptyTree) {
+            Some("can read its revision, which may give it to that one")
+        } else if record.sync == Sync::Unknown && record.holds.is_empty() {
+            Some("has told its errors: a file that it cannot read may ask for it")
+        } else {
+            is_earlier.then_some("has read this revision, which may give it to that one")
+        }
     }
 }
 

@@ -74,5 +74,8 @@ fn a_lifecycle_is_taken_or_has_a_fault_and_what_says_nothing_is_the_default() {
         assert_ne!(loaded.objects.is_empty(), loaded.faults.is_empty(), "{odd}");
     }
     let loaded = load(&[("a", "wave: 0, dependsOn: [], ignore: []", 1)]);
-    assert_eq!(loaded.objects[0].desired.lifecycle, Lifecycle::default());
+    assert_eq!(
+        loaded.objects.first().unwrap().desired.lifecycle,
+        Lifecycle::default()
+    );
 }

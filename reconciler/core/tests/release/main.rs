@@ -8,5 +8,6 @@ mod order;
 mod removal;
 #[path = "../support/mod.rs"]
 mod support;
+mod transfers;
 mod windows;
 mod world;

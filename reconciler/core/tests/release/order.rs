@@ -138,13 +138,13 @@ fn drift_is_undone_and_a_move_recorded_while_a_lower_wave_is_sick() {
 /// Each depends on the next, and the last on this one.
 fn chain(length: usize, last: usize) -> Loaded {
     let mut loaded = load(&[("a", &on("b"), 1)]);
-    let first = loaded.objects.remove(0);
+    let first = std::mem::take(&mut loaded.objects).first().unwrap().clone();
     for n in 0..length {
         let mut object = (*first).clone();
         let next = if n + 1 == length { last } else { n + 1 };
         object.desired.key.name = format!("s{n:05}");
         object.desired.lifecycle.depends_on[0].name = format!("s{next:05}");
-        loaded.objects.push(Arc::new(object));
+        loaded.objects.insert(Arc::new(object));
     }
     check_release(loaded)
 }

@@ -78,6 +78,6 @@ fn a_confirmation_of_other_objects_begins_no_removal() {
     let mut world = World::of(&[("a", "", 1), ("b", "wave: 1", 1), ("c", "wave: 2", 1)]);
     world.commit(&[]);
     world.released = world.plan().holds.iter().map(release).collect();
-    world.observed.pop_first();
+    world.observed = world.observed.without_min().1;
     assert!(world.plan().is_blocked);
 }

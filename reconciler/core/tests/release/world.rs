@@ -1,5 +1,6 @@
 //! A source and what the kernel makes of its plans.
 
+use std::cell::RefCell;
 use std::sync::LazyLock;
 
 use kelson_model::framework::{Description, KindDescription};
@@ -9,9 +10,9 @@ use kelson_model::overrides::Override;
 use kelson_model::source::Release;
 use kelson_reconciler_core::manifest::{Kinds, Loaded, ParseCache, check_release};
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, Terms, Why, consent, plan, release};
+use kelson_reconciler_core::plan::{Comparison, Context, Plan, Terms, Why, consent, plan, release};
 
-use crate::support::plans::Observed;
+use crate::support::plans::{Observed, change_all};
 use crate::support::{accepted, load_with};
 
 /// Service, and a Job that says the same of its tasks.
@@ -67,6 +68,7 @@ pub(crate) struct World {
     pub(crate) overrides: Vec<Override>,
     pub(crate) revision: Option<Revision>,
     pub(crate) terms: Terms<'static>,
+    compared: RefCell<Comparison>,
     consent: Option<Digest>,
     applied: Option<Revision>,
     commits: usize,
@@ -110,9 +112,11 @@ impl World {
             },
             ..Context::default()
         };
-        let plan = plan(&self.loaded, &self.observed, context);
-        let plan = consent(plan, &self.loaded, &self.observed, context);
-        release(plan, &self.loaded, &self.observed, context)
+        let mut compared = self.compared.borrow_mut();
+        compared.update(&self.loaded, &self.observed, context);
+        let plan = plan(&self.loaded, &compared, context);
+        let plan = consent(plan, &self.loaded, &compared, context);
+        release(plan, &self.loaded, &compared, context)
     }
 
     /// Carries out one plan; what has begun to change, and with `-` what has begun to go.
@@ -149,11 +153,11 @@ impl World {
     /// What was on its way is healthy, or gone.
     pub(crate) fn settle(&mut self) {
         self.leaving.clear();
-        for live in self.observed.values_mut() {
+        change_all(&mut self.observed, |live| {
             if live.health == Health::Progressing {
                 live.health = Health::Healthy;
             }
-        }
+        });
     }
 
     /// Lets all go well until nothing happens any more; what began with each pass.
@@ -171,8 +175,8 @@ impl World {
     }
 
     pub(crate) fn live(&mut self, name: &str) -> &mut ObservedObject {
-        let mut all = self.observed.values_mut();
-        all.find(|live| live.key.name == name).unwrap()
+        let key = self.observed.keys().find(|key| key.name == name).cloned();
+        self.observed.get_mut(&key.unwrap()).unwrap()
     }
 
     /// What an object waits for.

@@ -15,8 +15,10 @@ use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::source::Fault;
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::manifest::{Kinds, Loaded, ManifestFile, ParseCache, load, resolve};
-use kelson_reconciler_core::observed::ObservedObject;
+use kelson_reconciler_core::manifest::{
+    Kinds, Loaded, LoadedObject, ManifestFile, ParseCache, load, resolve,
+};
+use kelson_reconciler_core::observed::{Observed, ObservedObject};
 use serde_json::Value;
 
 pub(crate) fn kinds() -> Kinds {
@@ -77,6 +79,10 @@ pub(crate) fn resolved(loaded: Loaded) -> Loaded {
     resolve(loaded, &mut ParseCache::default(), |path| {
         (path == "site/index.html").then(|| Digest::of(b"<h1>hello</h1>\n"))
     })
+}
+
+pub(crate) fn first_of(loaded: &Loaded) -> &Arc<LoadedObject> {
+    loaded.objects.first().unwrap()
 }
 
 pub(crate) fn service(name: &str) -> String {
@@ -143,7 +149,7 @@ pub(crate) fn set_by_hand(live: &mut ObservedObject, path: &str, value: Value, b
     live.by_hand = (accepted != live.spec).then(|| Arc::new(ByHand { accepted, fields }));
 }
 
-pub(crate) fn accepted_all(loaded: &Loaded) -> BTreeMap<ObjectKey, ObservedObject> {
+pub(crate) fn accepted_all(loaded: &Loaded) -> Observed {
     loaded
         .objects
         .iter()

@@ -1,19 +1,27 @@
 //! Plans of small commits, and what tests read of them.
 
-use std::collections::BTreeMap;
-
 use kelson_model::id::Revision;
-use kelson_model::object::ObjectKey;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Held, Release};
 use kelson_reconciler_core::manifest::Loaded;
+pub(crate) use kelson_reconciler_core::observed::Observed;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, StepKind, plan};
+use kelson_reconciler_core::plan::{Comparison, Context, Plan, StepKind};
 use kelson_reconciler_core::render::{Texts, plan_lines};
 
 use super::{load_commit, service};
 
-pub(crate) type Observed = BTreeMap<ObjectKey, ObservedObject>;
+/// The plan of one who remembers nothing.
+pub(crate) fn plan(loaded: &Loaded, observed: &Observed, context: Context<'_>) -> Plan {
+    let compared = Comparison::of(loaded, observed, context);
+    kelson_reconciler_core::plan::plan(loaded, &compared, context)
+}
+
+pub(crate) fn change_all(observed: &mut Observed, change: impl Fn(&mut ObservedObject)) {
+    for key in observed.clone().keys() {
+        change(observed.get_mut(key).unwrap());
+    }
+}
 
 /// One Service of each name, in a file of its own.
 pub(crate) fn services(names: &[&str]) -> Loaded {

@@ -113,7 +113,13 @@ fn what_cannot_be_read_says_why() {
 fn contents_are_read_by_name() {
     let repository = Repository::with(&[("a.yaml", "one")]);
     let source = repository.open();
-    let file = source.tree(&repository.head()).unwrap().files[0].clone();
+    let file = source
+        .tree(&repository.head())
+        .unwrap()
+        .files
+        .get_min()
+        .unwrap()
+        .clone();
     assert_eq!(&source.blob(&file).unwrap()[..], b"one");
     let named = |blob| TreeFile {
         blob,

@@ -431,10 +431,13 @@ fn one_commit_is_a_source_of_manifests() {
     let source: Box<dyn ManifestSource> = Box::new(repository.open().at(revision.clone()));
     repository.commit(&[("a.yaml", "two")]);
     let listing = source.files().unwrap();
-    assert_eq!(&source.read(&listing.files[0]).unwrap()[..], b"one");
+    assert_eq!(
+        &source.read(listing.files.get_min().unwrap()).unwrap()[..],
+        b"one"
+    );
     assert_eq!(&source.read_at("run.sh").unwrap().bytes[..], b"#!/bin/sh\n");
     assert_eq!(source.revision(), Some(revision));
-    assert_eq!(listing.files[0].mode, FileMode::Plain);
+    assert_eq!(listing.files.get_min().unwrap().mode, FileMode::Plain);
 }
 
 #[test]
@@ -455,10 +458,10 @@ fn a_link_in_the_place_of_the_kelson_folder_is_a_fault() {
 #[test]
 fn a_renamed_file_keeps_its_content_name() {
     let repository = Repository::with(&[("a.yaml", "one")]);
-    let before = at_tip(&repository.open()).files[0].clone();
+    let before = at_tip(&repository.open()).files.get_min().unwrap().clone();
     repository.git(["mv", "a.yaml", "b.yaml"]);
     repository.commit(&[]);
-    let after = at_tip(&repository.open()).files[0].clone();
+    let after = at_tip(&repository.open()).files.get_min().unwrap().clone();
     assert_eq!((&*after.path, after.blob), ("b.yaml", before.blob));
 }
 
@@ -473,9 +476,30 @@ fn many_may_ask_one_source_at_once() {
                 for _ in 0..50 {
                     let listing = source.tree(&revision).unwrap();
                     assert_eq!(paths(&listing), ["a.yaml", "b/c.yaml"]);
-                    assert_eq!(&source.blob(&listing.files[1]).unwrap()[..], b"two");
+                    assert_eq!(
+                        &source.blob(listing.files.get_max().unwrap()).unwrap()[..],
+                        b"two"
+                    );
                 }
             });
         }
     });
+}
+
+#[test]
+fn a_tree_that_git_would_not_write_gives_no_path_two_meanings() {
+    let repository = Repository::with(&[("a.yaml", "one"), ("b.yaml", "two")]);
+    let mut tree = Vec::new();
+    for (name, like) in [("a.yaml", "a"), ("a.yaml", "b"), ("c/d.yaml", "a")] {
+        let blob = repository.git(["rev-parse", &format!("HEAD:{like}.yaml")]);
+        tree.extend(format!("100644 {name}\0").bytes());
+        tree.extend(blob.parse::<crate::source::BlobId>().unwrap().as_bytes());
+    }
+    repository.write("tree", tree);
+    let tree = repository.git(["hash-object", "-t", "tree", "--literally", "-w", "tree"]);
+    let commit = repository.git(["commit-tree", "-m", "odd", &tree]);
+    let listing = repository.open().tree(&commit.parse().unwrap()).unwrap();
+    assert_eq!(paths(&listing), ["a.yaml"]);
+    let faulty: Vec<&str> = listing.faults.iter().map(|it| &*it.path).collect();
+    assert_eq!(faulty, ["a.yaml", "c/d.yaml"]);
 }

@@ -24,7 +24,10 @@ fn a_clean_work_tree_lists_what_its_commit_lists() {
     let listing = tree.files().unwrap();
     assert_eq!(paths(&commit), ["kelson/a.yaml", "kelson/team/b.yml"]);
     assert_eq!(commit, listing);
-    assert_eq!(&tree.read(&listing.files[1]).unwrap()[..], b"two");
+    assert_eq!(
+        &tree.read(listing.files.get_max().unwrap()).unwrap()[..],
+        b"two"
+    );
     assert_eq!(
         (tree.revision(), tree.top()),
         (None, repository.path.as_path())
@@ -41,7 +44,7 @@ fn what_is_not_committed_is_listed_too() {
     assert_eq!(paths(&listing), ["a.yaml", "new.yaml"]);
     repository.write("a.yaml", "changed again");
     assert_eq!(
-        &tree.read(&listing.files[0]).unwrap()[..],
+        &tree.read(listing.files.get_min().unwrap()).unwrap()[..],
         b"changed",
         "a listing and its contents belong together"
     );

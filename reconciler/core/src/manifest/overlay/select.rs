@@ -34,6 +34,7 @@ pub struct Overlays {
     kinds: Option<Digest>,
     /// The files that were overlays when they could last be read.
     known: BTreeSet<Arc<str>>,
+    is_plain: bool,
 }
 
 /// Which files are bases.
@@ -48,6 +49,11 @@ impl Overlays {
     /// Asks for the objects of one overlay from now on; `None`: for the plain ones.
     pub fn select(&mut self, overlay: Option<String>) {
         self.selected = overlay;
+    }
+
+    /// Whether overlays had no say in what was gathered last: each file asked for its own objects.
+    pub fn is_plain(&self) -> bool {
+        self.is_plain
     }
 
     /// What the files of a commit ask for. `unlisted`: what stands where a manifest could stand,
@@ -65,8 +71,8 @@ impl Overlays {
         let overlays = outcomes.values().filter_map(|it| it.overlay.as_ref());
         let overlays: Vec<&Arc<Overlay>> = overlays.collect();
         let hidden = self.hidden(files, &overlays, &unlisted);
-        let is_plain = overlays.is_empty() && hidden.is_empty() && self.selected.is_none();
-        let Some(checker) = checker.filter(|_| !is_plain) else {
+        self.is_plain = overlays.is_empty() && hidden.is_empty() && self.selected.is_none();
+        let Some(checker) = checker.filter(|_| !self.is_plain) else {
             (self.read, self.checked) = Default::default();
             let mut loaded = files.gather();
             loaded.refuse(unlisted);

@@ -39,6 +39,7 @@ pub struct Policies {
     /// What was found the last time, in the order of the keys.
     found: Vec<(Arc<LoadedObject>, Vec<Fault>)>,
     evaluated: u64,
+    version: u64,
 }
 
 #[derive(Debug)]
@@ -68,6 +69,18 @@ impl Policies {
         self.evaluated
     }
 
+    /// Grows whenever other policies count than the time before.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Whether an object was denied the last time, or warned of.
+    pub fn has_objected(&self, key: &ObjectKey) -> bool {
+        let at = self.found.binary_search_by(|it| it.0.desired.key.cmp(key));
+        let found = at.ok().and_then(|at| self.found.get(at));
+        found.is_some_and(|(_, faults)| !faults.is_empty())
+    }
+
     /// Refuses what is denied, and returns the warnings. It comes after all other checks.
     pub fn judge(&mut self, loaded: &mut Loaded) -> Vec<Fault> {
         let known = self.counting(loaded);
@@ -75,12 +88,13 @@ impl Policies {
             self.policies = known.iter().map(Policy::new).collect();
             self.known = known;
             self.found.clear();
+            self.version += 1;
         }
         if self.policies.is_empty() {
             return Vec::new();
         }
         let mut before = std::mem::take(&mut self.found).into_iter().peekable();
-        for object in &loaded.objects {
+        for object in loaded.objects.iter() {
             let key = &object.desired.key;
             while before.next_if(|(it, _)| it.desired.key < *key).is_some() {}
             let found = match before.next_if(|(it, _)| Arc::ptr_eq(it, object)) {

@@ -12,7 +12,9 @@ use super::members::{is_change, is_in_bad_file, is_left};
 use crate::diff::as_kept;
 use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
+use crate::plan::comparison::Comparison;
 use crate::plan::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
+use crate::plan::sum::Sum;
 use crate::plan::transfer::is_orphan;
 use crate::stamp;
 
@@ -36,18 +38,19 @@ pub(super) struct Due<'a> {
 pub(super) fn add_steps<'a>(
     plan: &mut Plan,
     loaded: &'a Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    compared: &Comparison,
     context: Context<'_>,
 ) -> Option<Due<'a>> {
-    hooks(loaded).next()?;
-    let content = content(loaded, observed, context.source);
+    let observed = &compared.observed;
+    let wanted = compared.for_hooks.clone()?;
+    let content = content(wanted, loaded, compared, context.source);
     let steps = std::mem::take(&mut plan.steps).into_iter();
     let mut steps: BTreeMap<ObjectKey, Step> = steps.map(|it| (it.object.clone(), it)).collect();
     let is_not_ours = |why| is_left(why) || why == Why::OtherSource;
     let left = plan.report.iter().filter(|line| is_not_ours(line.why));
     let left: BTreeSet<&ObjectKey> = left.map(|line| &line.object).collect();
     let (mut due, mut suspended) = (BTreeSet::new(), Vec::new());
-    for hook in hooks(loaded).filter(|hook| !left.contains(&hook.key)) {
+    for hook in hooks(loaded, compared).filter(|hook| !left.contains(&hook.key)) {
         let key = &hook.key;
         let has_run = (observed.get(key)).is_some_and(|live| stamp::is_for(live, &content));
         let is_changed = steps.get(key).is_some_and(is_change);
@@ -82,15 +85,15 @@ pub(super) fn stamp(
     plan: &mut Plan,
     due: Option<&Due<'_>>,
     loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    compared: &Comparison,
     context: Context<'_>,
 ) {
     let Some(due) = due else {
         return;
     };
     let now: BTreeSet<&ObjectKey> = plan.steps.iter().map(|step| &step.object).collect();
-    for hook in hooks(loaded) {
-        let live = observed.get(&hook.key);
+    for hook in hooks(loaded, compared) {
+        let live = compared.observed.get(&hook.key);
         let staged = match (now.contains(&hook.key), due.hooks.contains(&hook.key), live) {
             (true, false, Some(live)) => as_kept(hook, live).into_owned(),
             (true, ..) => {
@@ -108,9 +111,9 @@ pub(super) fn stamp(
     }
 }
 
-fn hooks(loaded: &Loaded) -> impl Iterator<Item = &DesiredObject> {
-    let all = loaded.objects.iter().map(|object| &object.desired);
-    all.filter(|object| object.lifecycle.hook.is_some())
+fn hooks<'a>(loaded: &'a Loaded, compared: &Comparison) -> impl Iterator<Item = &'a DesiredObject> {
+    let hooks = compared.hooks.iter().filter_map(|key| loaded.object(key));
+    hooks.map(|object| &object.desired)
 }
 
 /// The step of a hook whose manifest has not changed.
@@ -126,38 +129,35 @@ fn run(hook: &DesiredObject) -> Step {
     }
 }
 
+/// Names what one object adds to all that hooks run for; a hook adds nothing.
+pub(in crate::plan) fn part(object: &DesiredObject) -> Option<Digest> {
+    object.lifecycle.hook.is_none().then(|| {
+        let mut digester = Digester::default();
+        digester.update(&serde_json::to_vec(&(&object.key, &object.labels)).unwrap_or_default());
+        let spec = without_ignored(&object.spec, &object.lifecycle);
+        digester.update(spec.text().as_bytes());
+        digester.finish()
+    })
+}
+
 /// Names what is in force once the revision is released, hooks aside. What a fault keeps as it is
 /// counts as it is, so that neither a typo nor its repair runs a hook.
-fn content(
-    loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
-    source: &str,
-) -> Digest {
-    let waiting: BTreeSet<&ObjectKey> = loaded.waiting.iter().map(|it| &it.key).collect();
+fn content(mut wanted: Sum, loaded: &Loaded, compared: &Comparison, source: &str) -> Digest {
+    let observed = &compared.observed;
     let is_kept = |live: &&ObservedObject| {
         let would_go = live.lifecycle.prune != PrunePolicy::Never;
         let is_by_fault = !loaded.faults.is_empty() && (would_go || is_in_bad_file(live, loaded));
-        is_ours(live, source) && (is_by_fault || waiting.contains(&live.key))
+        loaded.object(&live.key).is_none() && (is_by_fault || loaded.waits(&live.key))
     };
-    let kept = observed.values().filter(is_kept);
-    let kept = kept.map(|it| (&it.key, (&it.labels, &it.lifecycle, it.accepted_spec())));
-    let wanted = loaded.objects.iter().map(|object| &object.desired);
+    let kept = compared.open_ours().filter(is_kept);
     let is_others = |live: &ObservedObject| !is_ours(live, source) && !is_orphan(live, observed);
-    let wanted = wanted.filter(|it| !observed.get(&it.key).is_some_and(is_others));
-    let wanted = wanted.map(|it| (&it.key, (&it.labels, &it.lifecycle, &it.spec)));
-    let mut all: BTreeMap<_, _> = wanted.collect();
-    for (key, object) in kept {
-        all.entry(key).or_insert(object);
-    }
-    let mut digester = Digester::default();
-    for (key, (labels, lifecycle, spec)) in all {
-        if lifecycle.hook.is_some() {
-            continue;
-        }
-        digester.update(&serde_json::to_vec(&(key, labels)).unwrap_or_default());
-        digester.update(without_ignored(spec, lifecycle).text().as_bytes());
-    }
-    digester.finish()
+    let open = compared.open.iter();
+    let others = open.filter(|key| observed.get(*key).is_some_and(is_others));
+    wanted.change(
+        others.filter_map(|key| part(&loaded.object(key)?.desired)),
+        kept.filter_map(|live| part(&live.as_accepted())),
+    );
+    wanted.digest()
 }
 
 fn without_ignored(spec: &Spec, lifecycle: &Lifecycle) -> Spec {

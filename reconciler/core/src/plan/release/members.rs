@@ -1,4 +1,6 @@
 //! The members of a release: the objects of a source and those that they name, and how each stands.
+//!
+//! One that is settled, does well and depends on nothing keeps nobody waiting, and is left out.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -7,8 +9,9 @@ use kelson_model::lifecycle::{Condition, Lifecycle};
 use kelson_model::object::{Health, ObjectKey};
 
 use crate::manifest::{FRAMEWORK, Loaded};
-use crate::observed::ObservedObject;
+use crate::observed::{Observed, ObservedObject};
 use crate::order::{Part, Rank};
+use crate::plan::comparison::Comparison;
 use crate::plan::shape::{Context, ReportLine, Step, StepKind, Why, is_ours};
 
 /// How an object stands.
@@ -117,13 +120,13 @@ impl<'a> Members<'a> {
         steps: &[Step],
         report: &'a [ReportLine],
         loaded: &'a Loaded,
-        observed: &'a BTreeMap<ObjectKey, ObservedObject>,
+        compared: &'a Comparison,
         context: Context<'a>,
     ) -> Self {
         let mut members = Self::default();
-        members.add_wanted(loaded, observed);
+        members.add_wanted(loaded, compared);
         let is_own = |live: &&ObservedObject| is_ours(live, context.source);
-        for live in observed.values().filter(is_own) {
+        for live in compared.open_ours() {
             let key = Cow::Borrowed(&live.key);
             match is_in_bad_file(live, loaded) {
                 true => {
@@ -142,7 +145,7 @@ impl<'a> Members<'a> {
             members.add(Cow::Borrowed(&live.key), State::Ends, None, Some(live));
         }
         members.take_in(steps, report);
-        members.link(loaded, observed);
+        members.link(loaded, &compared.observed);
         members
     }
 
@@ -184,12 +187,10 @@ impl<'a> Members<'a> {
         })
     }
 
-    fn add_wanted(
-        &mut self,
-        loaded: &'a Loaded,
-        observed: &'a BTreeMap<ObjectKey, ObservedObject>,
-    ) {
-        let judged = loaded.objects.iter().map(|object| &object.desired);
+    fn add_wanted(&mut self, loaded: &'a Loaded, compared: &'a Comparison) {
+        let observed = &compared.observed;
+        let keys = compared.open.union(&compared.involved);
+        let judged = keys.filter_map(|key| Some(&loaded.object(key)?.desired));
         let judged = judged.map(|object| (&object.key, Rank::of(&object.lifecycle)));
         // The wave of what is not judged yet is not known. It cannot come before its framework,
         // and must not keep that one waiting.
@@ -229,7 +230,7 @@ impl<'a> Members<'a> {
     }
 
     /// Finds what each depends on, and adds those that are of other sources or not there.
-    fn link(&mut self, loaded: &'a Loaded, observed: &'a BTreeMap<ObjectKey, ObservedObject>) {
+    fn link(&mut self, loaded: &'a Loaded, observed: &'a Observed) {
         for at in 0..self.all.len() {
             let Some(member) = self.all.get(at) else {
                 break;
@@ -250,7 +251,7 @@ impl<'a> Members<'a> {
         &mut self,
         by: &ObjectKey,
         lifecycle: &Lifecycle,
-        observed: &'a BTreeMap<ObjectKey, ObservedObject>,
+        observed: &'a Observed,
     ) -> Vec<(usize, Condition)> {
         let named = lifecycle.depends_on.iter().map(|dependency| {
             let key = dependency.key(by);

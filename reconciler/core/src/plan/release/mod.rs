@@ -18,4 +18,5 @@ mod turn;
 mod waits;
 
 pub use hooks::Stamps;
+pub(super) use hooks::part;
 pub use turn::release;

@@ -1,16 +1,12 @@
 //! Taking a plan apart: the steps whose turn it is, and those that come later.
 
-use std::collections::BTreeMap;
-
-use kelson_model::object::ObjectKey;
-
 use super::chain::Chains;
 use super::members::Members;
 use super::waits::{Wait, Waits};
 use super::{confirmation, hooks};
 use crate::manifest::Loaded;
-use crate::observed::ObservedObject;
 use crate::order::is_ordered;
+use crate::plan::comparison::Comparison;
 use crate::plan::shape::{Context, Plan, Why, is_ours, line};
 
 /// Leaves in a plan the steps whose turn it is. The others move to [`Plan::later`], each with a
@@ -19,36 +15,30 @@ use crate::plan::shape::{Context, Plan, Why, is_ours, line};
 pub fn release(
     mut plan: Plan,
     loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
+    compared: &Comparison,
     context: Context<'_>,
 ) -> Plan {
     // The last objects of an ordered removal may say nothing about order.
     confirmation::go_on(&mut plan, context);
-    let mut there = observed.values().chain(context.leaving);
-    let mut wanted = loaded.objects.iter();
-    if !wanted.any(|object| is_ordered(&object.desired.lifecycle))
-        && !there.any(|live| is_ordered(&live.lifecycle) && is_ours(live, context.source))
+    let mut leaving = context.leaving.iter();
+    if compared.ordered.is_empty()
+        && !leaving.any(|live| is_ordered(&live.lifecycle) && is_ours(live, context.source))
     {
         return plan;
     }
-    let due = hooks::add_steps(&mut plan, loaded, observed, context);
+    let due = hooks::add_steps(&mut plan, loaded, compared, context);
     if plan.has_changes() {
-        put_off(&mut plan, loaded, observed, context);
+        put_off(&mut plan, loaded, compared, context);
     }
-    hooks::stamp(&mut plan, due.as_ref(), loaded, observed, context);
+    hooks::stamp(&mut plan, due.as_ref(), loaded, compared, context);
     confirmation::keep_for_later(&mut plan, context);
     plan
 }
 
-fn put_off(
-    plan: &mut Plan,
-    loaded: &Loaded,
-    observed: &BTreeMap<ObjectKey, ObservedObject>,
-    context: Context<'_>,
-) {
+fn put_off(plan: &mut Plan, loaded: &Loaded, compared: &Comparison, context: Context<'_>) {
     let steps = std::mem::take(&mut plan.steps);
     let mut wave = steps.iter().map(|step| step.wave).max().unwrap_or(0);
-    let members = Members::new(&steps, &plan.report, loaded, observed, context);
+    let members = Members::new(&steps, &plan.report, loaded, compared, context);
     let waits = Waits::new(&members);
     let chains = Chains::new(&members, &waits);
     let mut later = Vec::new();

@@ -1,0 +1,83 @@
+//! What a source lets go of stays while another one may be about to want it.
+
+use kelson_model::object::{Namespace, ObjectKey, Sync};
+use kelson_model::reason::HoldReason;
+use kelson_model::source::{Held, SourceRecord};
+use kelson_reconciler_core::plan::{Context, Terms, Why};
+use serde_json::json;
+
+use crate::support::plans::{deletions, plan, revision, services};
+use crate::support::{accepted_all, key};
+
+/// Where the other source reads, seen from this one.
+#[derive(Clone, Copy)]
+enum Reads {
+    TheSameBranch,
+    AnotherAddress,
+}
+
+/// Whether an object that revision b takes from `dev` stays for the other source. That one has
+/// seen the revision of this digit, of which a comes before b.
+fn stays(reads: Reads, seen: char, sync: Sync, held: Option<HoldReason>) -> bool {
+    let mut observed = accepted_all(&services(&["a", "b", "c", "moved"]));
+    let (kind, spec) = match reads {
+        Reads::TheSameBranch => ("Environment", json!({"overlay": "shop"})),
+        Reads::AnotherAddress => ("Source", json!({"git": {"url": "file:///shop"}})),
+    };
+    let mut declaring = observed[&key("a")].clone();
+    declaring.key = ObjectKey::new(kind, Namespace::default_namespace(), "shop");
+    declaring.spec = spec.into();
+    declaring.lifecycle.prune = kelson_model::object::PrunePolicy::Never;
+    observed.insert(declaring.key.clone(), declaring);
+    let hold = |reason| Held {
+        reason,
+        ..Held::default()
+    };
+    let other = SourceRecord {
+        name: format!("{kind}/shop"),
+        observed: Some(revision(seen)),
+        sync,
+        holds: held.map(hold).into_iter().collect(),
+        ..SourceRecord::default()
+    };
+    let earlier = Vec::from_iter((seen == 'a').then(|| other.name.clone()));
+    let context = Context {
+        source: "dev",
+        revision: Some(&revision('b')),
+        terms: Terms {
+            others: &[&other],
+            earlier: &earlier,
+            ..Terms::default()
+        },
+        ..Context::default()
+    };
+    let plan = plan(&services(&["a", "b", "c"]), &observed, context);
+    let stays = plan.report.iter().any(|it| it.why == Why::Transferring);
+    assert_eq!(stays, deletions(&plan).is_empty());
+    stays
+}
+
+#[test]
+fn nothing_goes_while_a_source_of_the_same_repository_cannot_fetch() {
+    for reason in [HoldReason::Unreachable, HoldReason::RepositoryMissing] {
+        let stays = |reads, seen| stays(reads, seen, Sync::Unknown, Some(reason.clone()));
+        assert!(stays(Reads::TheSameBranch, 'a') && stays(Reads::AnotherAddress, 'a'));
+        assert!(!stays(Reads::AnotherAddress, 'f'), "it is another one");
+    }
+}
+
+#[test]
+fn nothing_goes_before_a_source_of_the_same_branch_has_read_the_revision() {
+    assert!(stays(Reads::TheSameBranch, 'a', Sync::Synced, None));
+    assert!(!stays(Reads::TheSameBranch, 'b', Sync::Synced, None));
+    let on_another_branch = stays(Reads::AnotherAddress, 'a', Sync::Synced, None);
+    assert!(!on_another_branch, "it may never come there");
+    let unsigned = Some(HoldReason::Unverified);
+    assert!(stays(Reads::AnotherAddress, 'b', Sync::OutOfSync, unsigned));
+}
+
+#[test]
+fn nothing_goes_before_a_source_with_errors_has_told_them() {
+    assert!(stays(Reads::AnotherAddress, 'b', Sync::Unknown, None));
+    assert!(!stays(Reads::AnotherAddress, 'b', Sync::OutOfSync, None));
+}

@@ -1,0 +1,71 @@
+//! Where two commits differ: tree against tree, by object id.
+
+use std::collections::BTreeMap;
+
+use git2::{ObjectType, Oid, Repository};
+use kelson_model::id::Revision;
+
+use super::commits::tree_of;
+use super::error::SourceError;
+use super::git::GitSource;
+use super::path::joined;
+
+/// What stands under a name: an object, with its kind and mode.
+type Entry = (Oid, Option<ObjectType>, i32);
+
+impl GitSource {
+    /// Finds the places at which two commits differ: files, and folders that only one of them has.
+    /// Only places that `matters` are told, or looked into.
+    ///
+    /// # Errors
+    /// `NoSuchRevision`, `Damaged`, `Gone`.
+    pub fn differences(
+        &self,
+        (one, other): (&Revision, &Revision),
+        matters: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<String>, SourceError> {
+        self.read(|repository| {
+            let top = |revision| tree_of(repository, revision).map(|tree| tree.id());
+            let mut waiting = vec![(String::new(), top(one)?, top(other)?)];
+            let mut places = Vec::new();
+            while let Some((folder, one, other)) = waiting.pop() {
+                let (one, other) = (entries(repository, one)?, entries(repository, other)?);
+                let (Some(one), Some(other)) = (one, other) else {
+                    places.push(folder);
+                    continue;
+                };
+                let come = other.keys().filter(|name| !one.contains_key(*name));
+                for name in one.keys().chain(come) {
+                    let sides = (one.get(name), other.get(name));
+                    let place = (sides.0 != sides.1).then(|| joined(&folder, name));
+                    let Some(place) = place.filter(|place| matters(place)) else {
+                        continue;
+                    };
+                    match sides {
+                        (
+                            Some((one, Some(ObjectType::Tree), _)),
+                            Some((other, Some(ObjectType::Tree), _)),
+                        ) => waiting.push((place, *one, *other)),
+                        _ => places.push(place),
+                    }
+                }
+            }
+            Ok(places)
+        })
+    }
+}
+
+/// What a folder has, by name; `None` where one name stands for several things.
+fn entries(
+    repository: &Repository,
+    id: Oid,
+) -> Result<Option<BTreeMap<String, Entry>>, SourceError> {
+    let tree = repository.find_tree(id);
+    let tree = tree.map_err(SourceError::damaged(format!("the folder {id}")))?;
+    let entries = tree.iter().map(|entry| {
+        let name = String::from_utf8_lossy(entry.name_bytes()).into_owned();
+        (name, (entry.id(), entry.kind(), entry.filemode()))
+    });
+    let entries: BTreeMap<String, Entry> = entries.collect();
+    Ok(Some(entries).filter(|it| it.len() == tree.len()))
+}

@@ -1,0 +1,91 @@
+//! What other sources go by: what a loop says meanwhile, and the rows that all loops share.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::object::Sync;
+use kelson_model::reason::KeptReason;
+use kelson_model::source::{Fault, Kept, SourceRecord};
+
+use super::kernel::{Kernel, framework, service_key};
+use super::stand::{Stand, service};
+use crate::hold;
+use crate::mirroring::Mirroring;
+use crate::sources::failure;
+
+#[tokio::test]
+async fn a_revision_with_a_typo_never_looks_like_one_without() {
+    let stand = Stand::with(&["web"]).await;
+    let (kernel, (told, meanwhile)) = (stand.kernel.clone(), std::sync::mpsc::channel());
+    stand.kernel.on("stage", move || {
+        told.send(kernel.look(|state| state.source.clone()))
+            .unwrap();
+    });
+    // A file to store is a reason to say something before the revision is accepted.
+    let with_file = "command: web, files: [{path: a, source: a.txt}]";
+    let revision = stand.commit(&[
+        (
+            "web.yaml",
+            &*service("web", 1).replace("command: web", with_file),
+        ),
+        ("a.txt", "a"),
+        ("typo.yaml", "kind: ["),
+    ]);
+    stand.reported(&revision).await;
+    let meanwhile = meanwhile.try_recv().unwrap();
+    assert_eq!(meanwhile.observed, Some(revision));
+    assert_eq!(meanwhile.sync, Sync::Unknown);
+}
+
+#[tokio::test]
+async fn a_source_that_loses_its_branch_keeps_its_errors() {
+    let stand = Stand::with(&["web"]).await;
+    let revision = stand.commit(&[("typo.yaml", "kind: [")]);
+    stand.reported(&revision).await;
+    stand
+        .repository
+        .git(["update-ref", "-d", "refs/heads/main"]);
+    stand.held("BranchMissing").await;
+    assert_eq!(stand.kernel.look(|state| state.source.errors.len()), 1);
+}
+
+#[test]
+fn a_loop_that_cannot_begin_leaves_its_source_its_claims_and_its_errors() {
+    let record = SourceRecord {
+        observed: "a".repeat(40).parse().ok(),
+        errors: vec![Fault::of_file(Code::Syntax, "typo.yaml", "no", "")],
+        kept: vec![Kept {
+            object: service_key("web"),
+            reason: KeptReason::OtherSource,
+            message: String::new(),
+        }],
+        waiting_more: 7,
+        ..SourceRecord::default()
+    };
+    let report = failure("Source/shop", record.clone(), hold::branch_missing("main"));
+    assert_eq!((report.errors, report.kept), (record.errors, record.kept));
+    assert_eq!((report.observed, report.waiting_more), (record.observed, 7));
+}
+
+#[tokio::test]
+async fn loops_share_rows_and_kinds_also_after_one_has_had_the_watch_begun_again() {
+    let kernel = Kernel::new();
+    let mut first = Mirroring::begin(Arc::new(kernel.clone()));
+    let known = first.whole().await.unwrap();
+    let mut late = first.clone();
+    assert!(Arc::ptr_eq(
+        late.next().await.unwrap().kinds(),
+        known.kinds()
+    ));
+    first.begin_again(1);
+    late.begin_again(1);
+    kernel.put_framework("birds", framework("birds", &["Bird"]));
+    let mirror = loop {
+        let mirror = late.next().await.unwrap();
+        if mirror.is_current() && mirror.watch() > 0 {
+            break mirror;
+        }
+    };
+    assert_eq!(mirror.watch(), 1);
+    assert_eq!(mirror.kinds().framework_of("Bird"), Some("birds"));
+}

@@ -1,0 +1,190 @@
+//! Random histories of commits, rows, kinds and rights.
+
+use std::sync::atomic::Ordering;
+
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+use serde_json::{Value, json};
+
+use crate::world::{Follower, World, document};
+
+const PATHS: [&str; 6] = [
+    "0.yaml",
+    "a/1.yaml",
+    "a/2.yaml",
+    "a/b/3.yaml",
+    "c/4.yaml",
+    "c/5.yaml",
+];
+
+#[derive(Debug, Clone)]
+enum Event {
+    Write(&'static str, Option<String>),
+    Rename(&'static str, &'static str),
+    /// Back to the files of an earlier commit.
+    Revert(Index),
+    Kinds(usize),
+    Refuses(u64),
+    Declare(Value),
+    /// Fields of a row are others.
+    Row(Index, Value),
+    RowGoes(Index),
+}
+
+/// An object, mostly of the name that belongs to its file.
+fn object(file: usize) -> impl Strategy<Value = String> {
+    let name = prop_oneof![12 => Just(file), 1 => 0..PATHS.len()];
+    let on = (0..PATHS.len()).prop_map(|n| format!("dependsOn: [{{kind: Service, name: s{n}}}]"));
+    let alone = select(vec!["", "", "wave: 1", "prune: never", "prune: confirm"]);
+    let lifecycle = prop_oneof![2 => alone.prop_map(str::to_owned), 1 => on];
+    let kind = prop_oneof![8 => Just("Service"), 1 => Just("Bird"), 1 => Just("Job")];
+    let more = prop_oneof![
+        20 => select(vec!["", "", "instances: 2", "instances: 3", "priority: 5"]),
+        1 => Just("typo: 1"),
+    ];
+    let files = select(vec!["", "", "files: [{path: f, source: site/f.txt}]"]);
+    (name, kind, lifecycle, more, files).prop_map(|(name, kind, lifecycle, more, files)| {
+        let lifecycle = if kind == "Job" {
+            "hook: before"
+        } else {
+            &lifecycle
+        };
+        let metadata = format!("s{name}, namespace: shop, lifecycle: {{{lifecycle}}}");
+        document(
+            kind,
+            &metadata,
+            &format!("run: {{command: a, {files}}}, {more}"),
+        )
+    })
+}
+
+fn manifest(file: usize) -> impl Strategy<Value = Event> {
+    let two = (object(file), object(file + PATHS.len())).prop_map(|(a, b)| format!("{a}---\n{b}"));
+    let text = prop_oneof![4 => object(file), 1 => two];
+    text.prop_map(move |text| Event::Write(PATHS[file], Some(text)))
+}
+
+/// A file that says something about others.
+fn around() -> impl Strategy<Value = Event> {
+    let policy = |action| {
+        let rule = "rule: 'object.spec.instances < 3', message: few, match: {kinds: [Service]}";
+        document("Policy", "few", &format!("{rule}, action: {action}"))
+    };
+    let birds = |more| {
+        let spec = format!("component: {{path: site/f.txt}}, {more}");
+        document("Framework", "birds", &spec)
+    };
+    let texts = vec![
+        ("site/f.txt", "one".to_owned()),
+        ("site/f.txt", "two".to_owned()),
+        ("a/site/f.txt", "beside".to_owned()),
+        ("a/.kelsonignore", "b".to_owned()),
+        ("shop.yaml", document("Namespace", "shop", "maxPriority: 1")),
+        ("shop.yaml", document("Namespace", "shop", "maxPriority: 9")),
+        ("policy.yaml", policy("deny")),
+        ("policy.yaml", policy("warn")),
+        ("birds.yaml", birds("")),
+        ("birds.yaml", birds("namespaces: [default/in]")),
+        (
+            "prod.yaml",
+            document("Overlay", "prod", "bases: [a], labels: {a: b}"),
+        ),
+        ("0.yaml", "kind: [".to_owned()),
+    ];
+    let written = (select(texts), proptest::bool::weighted(0.6));
+    written.prop_map(|((path, text), is_there)| Event::Write(path, is_there.then_some(text)))
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    let path = || select(&PATHS[..]);
+    let declarations = vec![
+        json!({}),
+        json!({"approve": "manual"}),
+        json!({"approve": "manual", "apply": "atomic"}),
+        json!({"may": {"namespaces": ["other"]}}),
+        json!({"overlay": "prod"}),
+    ];
+    let fields = vec![
+        json!({"health": "Degraded"}),
+        json!({"health": "Progressing"}),
+        json!({"health": "Healthy"}),
+        json!({"source": "dev"}),
+        json!({"source": "Source/gone"}),
+        json!({"isRemoved": true}),
+        json!({"quarantine": {"generation": 1, "reason": "it failed"}}),
+        json!({"byHand": {"accepted": {"instances": 9}, "fields": []}}),
+    ];
+    prop_oneof![
+        10 => (0..PATHS.len()).prop_flat_map(manifest),
+        8 => around(),
+        2 => path().prop_map(|path| Event::Write(path, None)),
+        1 => (path(), path()).prop_map(|(from, to)| Event::Rename(from, to)),
+        3 => any::<Index>().prop_map(Event::Revert),
+        1 => (0..3_usize).prop_map(Event::Kinds),
+        1 => (2..5_u64).prop_map(Event::Refuses),
+        2 => select(declarations).prop_map(Event::Declare),
+        3 => (any::<Index>(), select(fields)).prop_map(|(which, it)| Event::Row(which, it)),
+        1 => any::<Index>().prop_map(Event::RowGoes),
+    ]
+}
+
+fn happen(event: Event, world: &mut World, commits: &[Vec<(String, String)>]) {
+    let rows = world.rows.keys().filter(|key| !key.starts_with("Source"));
+    let rows: Vec<String> = rows.cloned().collect();
+    match event {
+        Event::Write(path, Some(text)) => drop(world.files.insert(path.to_owned(), text)),
+        Event::Write(path, None) => drop(world.files.remove(path)),
+        Event::Rename(from, to) => {
+            let text = world.files.remove(from);
+            world.files.extend(text.map(|text| (to.to_owned(), text)));
+        }
+        Event::Revert(to) => world.files = to.get(commits).iter().cloned().collect(),
+        Event::Kinds(kinds) => world.kinds = kinds,
+        Event::Refuses(count) => world.judge.refuses.store(count, Ordering::Relaxed),
+        Event::Declare(spec) => world.declare(spec),
+        Event::Row(..) | Event::RowGoes(_) if rows.is_empty() => {}
+        Event::Row(which, fields) => {
+            let row = world.rows.get_mut(which.get(&rows)).unwrap();
+            for (name, value) in fields.as_object().unwrap() {
+                row[name] = value.clone();
+            }
+        }
+        Event::RowGoes(which) => drop(world.rows.remove(which.get(&rows))),
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { max_shrink_iters: 100, ..ProptestConfig::with_cases(32) })]
+
+    #[test]
+    fn after_any_history_what_is_kept_is_what_is_made_from_nothing(
+        first in (0..PATHS.len()).map(manifest).collect::<Vec<_>>(),
+        history in proptest::collection::vec((event(), any::<bool>()), 24),
+    ) {
+        let mut world = World::new();
+        world.files.insert("site/f.txt".to_owned(), "one".to_owned());
+        world.files.insert("shop.yaml".to_owned(), document("Namespace", "shop", "maxPriority: 9"));
+        first.into_iter().for_each(|event| happen(event, &mut world, &[]));
+        let mut follower = Follower::of(&world);
+        let mut commits = Vec::new();
+        for (event, is_carried_out) in history {
+            commits.push(world.files.clone().into_iter().collect());
+            happen(event, &mut world, &commits);
+            let revision = world.commit();
+            let (kept, plan) = follower.plan(&world, &revision);
+            let mut new = Follower::of(&world);
+            let (made, new_plan) = new.plan(&world, &revision);
+            let (a, b) = (&kept.loaded, &made.loaded);
+            prop_assert_eq!((&a.faults, &kept.warnings), (&b.faults, &made.warnings));
+            prop_assert_eq!((&a.bad_files, &a.in_bad_files), (&b.bad_files, &b.in_bad_files));
+            prop_assert_eq!((&a.waiting, &a.awaited), (&b.waiting, &b.awaited));
+            prop_assert_eq!((a.files, &a.named, &a.overlays), (b.files, &b.named, &b.overlays));
+            prop_assert!(a.objects.iter().eq(b.objects.iter()) && a.frameworks == b.frameworks);
+            prop_assert_eq!(follower.mirror.by_hand(), new.mirror.by_hand());
+            prop_assert_eq!(&plan, &new_plan);
+            if is_carried_out {
+                world.carry_out(&kept, &plan);
+            }
+        }
+    }
+}
