@@ -307,7 +307,9 @@ impl Loader {
         let mut faults = Vec::new();
         for object in loaded.objects.iter() {
             let is_there = |path: &str| pinned.contains_key(path);
-            for (fault, may_pass) in check_secrets(object, is_there, source, &*self.judging.validator) {
+            for (fault, may_pass) in
+                check_secrets(object, is_there, source, &*self.judging.validator)
+            {
                 self.is_unsure |= may_pass;
                 faults.push(fault);
             }

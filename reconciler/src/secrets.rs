@@ -32,7 +32,10 @@ pub(crate) fn check_secrets(
             "`kelson secret encrypt {name} -n {namespace}` makes it anew; docs/errors/{}.md has other cures",
             code.id()
         );
-        Some((fault_at(object, &need.pointer, code, message, hint), may_pass))
+        Some((
+            fault_at(object, &need.pointer, code, message, hint),
+            may_pass,
+        ))
     };
     object.needs.iter().filter_map(check).collect()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
+use kelson_model::declared::RESERVED_KINDS;
 use kelson_model::lifecycle::Dependency;
 use kelson_model::source::{Fault, Related};
 
@@ -23,6 +24,7 @@ pub fn check_release(mut loaded: Loaded) -> Loaded {
     for object in loaded.objects.iter() {
         check_hook(object, &mut faults);
         check_ignore(object, &mut faults);
+        check_move(object, &loaded, &mut faults);
         check_ranks(object, &loaded, &mut faults);
     }
     check_circles(&loaded, &mut faults);
@@ -63,6 +65,21 @@ fn check_hook<'a>(object: &'a LoadedObject, faults: &mut Faults<'a>) {
     } else if !lifecycle.ignore.is_empty() {
         let message = format!("{key} is a hook, and no field of a hook can be somebody else's");
         faults.bad_value(object, "ignore", message, "take `ignore` out");
+    }
+}
+
+fn check_move<'a>(object: &'a LoadedObject, loaded: &Loaded, faults: &mut Faults<'a>) {
+    let key = &object.desired.key;
+    let Some(former) = object.desired.lifecycle.former(key) else {
+        return;
+    };
+    if RESERVED_KINDS.contains(&&*key.kind) {
+        let message = format!("only a workload can be moved, and {key} is none");
+        faults.bad_value(object, "movedFrom", message, "take `movedFrom` out");
+    } else if loaded.wants(&former) {
+        let message = format!("{key} says that it was {former}, which is there too");
+        let hint = "take the old manifest out; or `movedFrom`, where both are meant";
+        faults.bad_value(object, "movedFrom", message, hint);
     }
 }
 

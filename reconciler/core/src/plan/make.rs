@@ -138,7 +138,7 @@ fn want(object: &LoadedObject, observed: &Observed, context: Context<'_>, plan: 
     plan.steps.push(step(StepKind::Update, fields, is_drift));
 }
 
-fn changes(object: &LoadedObject, differences: Vec<Difference>) -> Vec<FieldChange> {
+pub(super) fn changes(object: &LoadedObject, differences: Vec<Difference>) -> Vec<FieldChange> {
     let change = |difference: Difference| FieldChange {
         origin: difference
             .desired

@@ -12,6 +12,7 @@ mod comparison;
 mod consent;
 mod holds;
 mod make;
+mod moves;
 mod prune;
 mod release;
 mod shape;

@@ -5,6 +5,7 @@ use kelson_model::reason::HoldReason;
 
 use super::comparison::Comparison;
 use super::holds::Holds;
+use super::moves::follow_moves;
 use super::shape::{Context, Plan, Step, StepKind, Why, line};
 use super::transfer::hand_over;
 use crate::manifest::{FRAMEWORK, Kinds, Loaded};
@@ -39,6 +40,7 @@ pub(super) fn prune(
     if unwanted.is_empty() {
         return;
     }
+    let replaced = follow_moves(&mut unwanted, loaded, &compared.observed, context, plan);
     if !loaded.faults.is_empty() {
         keep_all(loaded, &unwanted, plan);
         return;
@@ -73,11 +75,12 @@ pub(super) fn prune(
             ));
         }
     }
+    let is_lost = |live: &&&ObservedObject| replaced.binary_search(&live.key).is_err();
     let toll = Toll {
         existing: compared.ours,
         wanted: compared.ours - unwanted.len(),
         free: compared.free,
-        going: going.len(),
+        going: going.iter().filter(is_lost).count(),
         recent: context.recently_pruned,
     };
     let is_guarded = guard::holds(toll)

@@ -4,6 +4,7 @@
 mod checks;
 mod consent;
 mod hooks;
+mod moves;
 mod order;
 mod removal;
 #[path = "../support/mod.rs"]

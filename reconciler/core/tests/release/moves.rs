@@ -1,0 +1,56 @@
+//! `movedFrom`.
+
+use kelson_model::object::Health;
+use kelson_reconciler_core::render::Texts;
+
+use crate::support::plans::told;
+use crate::world::*;
+
+#[test]
+fn a_rename_is_a_change_and_nothing_goes_whatever_guards_it() {
+    let mut world = World::of(&[("web", "prune: never", 1)]);
+    world.commit(&[("www", "prune: never, movedFrom: {name: web}", 1)]);
+    let plan = world.plan();
+    assert_eq!(
+        (plan.steps.len(), plan.holds.len(), plan.report.len()),
+        (1, 0, 0)
+    );
+    let line = "~ Service default/www  metadata.name web → www  (www.yaml:4)";
+    assert_eq!(told(&plan, &Texts::new())[0], line);
+
+    world.commit(&[("web", "", 1), ("www", "movedFrom: {name: web}", 1)]);
+    assert!(
+        world.loaded.faults[0]
+            .message
+            .ends_with("which is there too")
+    );
+}
+
+#[test]
+fn what_moves_to_another_namespace_goes_once_it_is_healthy_there_and_needs_no_confirmation() {
+    let names = ["a", "b", "c", "d", "e", "f"];
+    let mut world = World::of(&names.map(|name| (name, "", 1)));
+    let moved = names.map(|name| {
+        let text = manifest((name, "movedFrom: {namespace: default}", 1));
+        (
+            format!("{name}.yaml"),
+            text.replace("metadata:\n", "metadata:\n  namespace: shop\n"),
+        )
+    });
+    world.commit_loaded(load_texts(&moved));
+    assert_eq!(world.pass(), names);
+    assert!(world.pass().is_empty());
+    assert!(world.why("a").ends_with("once Service shop/a is healthy"));
+    world.settle();
+    let new = world
+        .loaded
+        .objects
+        .iter()
+        .next()
+        .unwrap()
+        .desired
+        .key
+        .clone();
+    world.observed.get_mut(&new).unwrap().health = Health::Degraded;
+    assert_eq!(world.pass(), ["-b", "-c", "-d", "-e", "-f"]);
+}
