@@ -155,7 +155,7 @@ impl Launcher {
                 }
                 FileContent::Secret(name) => {
                     let value = self.secrets.get(order, name).await?;
-                    secrets.files.insert(path, value.expose().to_vec());
+                    secrets.add_file(path, value.expose().to_vec())?;
                     continue;
                 }
             };
@@ -165,7 +165,7 @@ impl Launcher {
                 let is_secret =
                     |it| matches!(it, Ok(Piece::Name(it)) if plan.secrets.contains_key(it));
                 if pieces(&text).any(is_secret) {
-                    secrets.files.insert(path, done.into_bytes());
+                    secrets.add_file(path, done.into_bytes())?;
                     continue;
                 }
                 content = Content::Text(Cursor::new(done.into_bytes()));

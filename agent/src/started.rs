@@ -12,6 +12,7 @@ use kelson_agent_core::{FileContent, LaunchPlan};
 use kelson_model::drift::OF_PROGRAM;
 use kelson_model::id::{Digest, Digester};
 use kelson_model::text;
+use rustix::fs::{Mode, OFlags, open};
 use serde_json::Value;
 
 use crate::isolation::Difference;
@@ -110,11 +111,11 @@ fn stamp(path: &Path) -> Option<Stamp> {
 
 /// `None`: it is no file that can be read.
 fn digest_of(path: &Path) -> Option<Digest> {
-    // A pipe in its place would be waited for.
-    let flags =
-        rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::CLOEXEC;
-    let file = rustix::fs::open(path, flags, rustix::fs::Mode::empty()).ok()?;
-    let mut file = fs::File::from(file).take(MAX_PROGRAM);
+    // A pipe in its place would be waited for, and a link does not change with what it leads to.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = fs::File::from(open(path, flags, Mode::empty()).ok()?);
+    file.metadata().ok().filter(fs::Metadata::is_file)?;
+    let mut file = file.take(MAX_PROGRAM);
     let (mut digester, mut piece) = (Digester::default(), vec![0; 64 << 10]);
     loop {
         match file.read(&mut piece).ok()? {

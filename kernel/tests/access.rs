@@ -472,6 +472,10 @@ async fn the_faults_and_holds_of_a_shared_source_show_nothing_of_other_namespace
             .await;
         assert_eq!(status.to_string().contains("vault"), is_told, "{status}");
         assert_eq!(status["source"]["errors"][0]["code"], Told::Syntax.id());
+        let (_, why) = stage
+            .get_by_token(&token, "/v1/why?namespace=shop&name=web")
+            .await;
+        assert_eq!(why.to_string().contains("vault"), is_told, "{why}");
     }
 }
 

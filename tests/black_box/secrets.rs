@@ -204,6 +204,16 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
         let refused = shop.cli_of(own.clone()).run(&edit).unwrap();
         assert!(refused.stderr.contains(code.id()), "{refused}");
     }
+    // Nor does a rotation encrypt it for a key that somebody has written beside it.
+    shop.repo
+        .write("secrets/shop/recipients", "age1pq1mine\n")
+        .unwrap();
+    let asked = shop.cli().run(&words("secret rotate")).unwrap();
+    assert!(
+        asked.code == Some(1) && asked.stderr.contains("--yes"),
+        "{asked}"
+    );
+    shop.repo.remove("secrets/shop/recipients").unwrap();
     shop.repo.remove(&file("thief")).unwrap();
     fs::remove_dir_all(shop.repo.path().join("secrets/blog")).unwrap();
 

@@ -233,7 +233,7 @@ impl TaskOrder {
         let (mut own, mut secrets) = (self.environment.clone(), BTreeMap::new());
         for (name, variable) in &run.env {
             match variable {
-                _ if own.contains_key(name) => None,
+                Variable::Text(_) if own.contains_key(name) => None,
                 Variable::Text(text) => own.insert(name.clone(), text.clone()),
                 Variable::Secret(it) => secrets.insert(name.clone(), it.secret_ref.clone()),
             };

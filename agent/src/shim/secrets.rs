@@ -17,8 +17,10 @@ use serde::{Deserialize, Serialize};
 use crate::files::{lay_link, mode_of};
 use crate::record::{SECRETS, WORK};
 
-/// Largest bundle as JSON, in bytes.
-const MAX_BUNDLE: usize = 32 << 20;
+/// Most bytes of the files of one bundle together.
+const MAX_FILES: usize = 4 << 20;
+/// More bytes than a bundle has as JSON.
+const MAX_BUNDLE: u64 = 64 << 20;
 
 /// All of a task that is secret.
 #[derive(Default, Serialize, Deserialize)]
@@ -26,7 +28,7 @@ pub(crate) struct Bundle {
     /// Variables.
     pub(crate) environment: Environment,
     /// Files by their paths in the work directory.
-    pub(crate) files: BTreeMap<String, Vec<u8>>,
+    files: BTreeMap<String, Vec<u8>>,
 }
 
 impl std::fmt::Debug for Bundle {
@@ -42,19 +44,28 @@ impl Bundle {
 
     /// It as the standard input of a shim.
     pub(crate) fn into_input(self) -> std::io::Result<File> {
-        let json = serde_json::to_vec(&self)?;
-        if json.len() > MAX_BUNDLE {
-            let message = "its files with secrets in them are too large together";
-            return Err(std::io::Error::other(message));
+        in_memory(&serde_json::to_vec(&self)?)
+    }
+
+    /// Takes a file.
+    ///
+    /// # Errors
+    /// There is no room for it.
+    pub(crate) fn add_file(&mut self, path: String, content: Vec<u8>) -> Result<(), String> {
+        if self.files.values().map(Vec::len).sum::<usize>() + content.len() > MAX_FILES {
+            return Err(format!(
+                "files with secrets in them have at most {MAX_FILES} bytes together"
+            ));
         }
-        in_memory(&json)
+        self.files.insert(path, content);
+        Ok(())
     }
 
     /// That of the task with this directory, whose shim has done [`hold`].
     pub(super) fn of(directory: &Path) -> Result<Self, String> {
         let mut json = Vec::new();
         let file = File::open(directory.join(SECRETS));
-        let read = file.and_then(|file| file.take(MAX_BUNDLE as u64).read_to_end(&mut json));
+        let read = file.and_then(|file| file.take(MAX_BUNDLE).read_to_end(&mut json));
         read.map_err(|error| format!("its secrets cannot be read: {error}"))?;
         // What the reader of JSON says would quote them.
         serde_json::from_slice(&json).map_err(|_| "its shim was not given its secrets".to_owned())

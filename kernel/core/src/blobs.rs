@@ -65,7 +65,10 @@ impl State {
             if !(object.history.iter()).any(|it| it.templates.iter().any(has_any)) {
                 continue;
             }
-            let newest = object.history.iter().next_back().into_iter();
+            // It goes back by itself to what was good, and from what was set by hand.
+            let may_come = |number| [object.generation, object.good_generation].contains(&number);
+            let newest = object.history.iter();
+            let newest = newest.filter(|it| may_come(it.number) || object.by_hand.is_some());
             let newest = newest.flat_map(|generation| generation.templates.iter().cloned());
             let living = object.workload.into_iter().flat_map(|it| self.tasks_of(it));
             let living = living.filter(|task| !task.state().is_terminal());

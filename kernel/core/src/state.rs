@@ -17,6 +17,7 @@ mod claims;
 mod clients;
 mod clock;
 mod directory;
+mod discretion;
 mod drift;
 mod fleet;
 mod journal;

@@ -8,11 +8,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use futures_util::StreamExt;
-use kelson_kernel_core::access::{Place, Who};
+use kelson_kernel_core::access::Who;
 use kelson_kernel_core::object::Object;
 use kelson_kernel_core::rebalance::{Wish, plan_moves};
 use kelson_kernel_core::{Explanation, State, explain_absent, explain_object, report};
-use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::object::{Namespace, ObjectKey};
@@ -288,16 +287,8 @@ async fn status(
     asked: Asked,
 ) -> Answered {
     let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
+    let state = reads::as_seen_by(&kernel, &who, state, namespace.as_ref());
     let mut status = report::status_report(&state, namespace.as_ref(), kernel.wall());
-    if let Some(namespace) = &namespace
-        && kernel
-            .allow(&who, &[Role::Reader], &Place::Everywhere)
-            .is_err()
-    {
-        for source in status.source.iter_mut().chain(&mut status.sources) {
-            super::discretion::narrow(&state, namespace, source);
-        }
-    }
     status.late = kernel.hearts().late();
     status.members = members::of_several(&kernel).await;
     reply(status)
@@ -460,8 +451,16 @@ fn blocked(kernel: &Kernel) -> impl Iterator<Item = Explanation> {
     })
 }
 
-async fn why(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
+async fn why(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    asked: Asked,
+) -> Answered {
     let state = asked.state(&kernel).await?;
+    let namespace = asked
+        .namespace()?
+        .unwrap_or_else(Namespace::default_namespace);
+    let state = reads::as_seen_by(&kernel, &who, state, Some(&namespace));
     let missing = match asked.object(&state) {
         Ok(object) => {
             let key = object.key.clone();
@@ -478,9 +477,6 @@ async fn why(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
     let Some(name) = &asked.name else {
         return Err(missing);
     };
-    let namespace = asked
-        .namespace()?
-        .unwrap_or_else(Namespace::default_namespace);
     match explain_absent(&state, asked.kind.as_deref(), &namespace, name) {
         Some(absent) => reply(WhyReport {
             object: absent.key,

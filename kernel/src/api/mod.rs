@@ -20,7 +20,6 @@ mod audit;
 mod authorities;
 mod clients;
 mod cluster;
-mod discretion;
 mod doors;
 mod enrolment;
 mod forward;

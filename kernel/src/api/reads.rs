@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use kelson_kernel_core::State;
+use kelson_kernel_core::access::{Place, Who};
+use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::id::Index;
+use kelson_model::object::Namespace;
 use tokio::time::timeout;
 
 use super::http::Failure;
@@ -63,4 +66,18 @@ pub(super) async fn state(kernel: &Kernel, freshness: Freshness) -> Result<State
         }
     }
     Ok(kernel.state())
+}
+
+/// A state as somebody is told of it who asks about a namespace, and may not read all others.
+pub(super) fn as_seen_by(
+    kernel: &Kernel,
+    who: &Who,
+    state: State,
+    namespace: Option<&Namespace>,
+) -> State {
+    let reads_all = kernel.allow(who, &[Role::Reader], &Place::Everywhere);
+    match namespace.filter(|_| reads_all.is_err()) {
+        Some(namespace) => state.narrowed_to(namespace),
+        None => state,
+    }
 }

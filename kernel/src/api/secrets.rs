@@ -113,13 +113,18 @@ pub(super) async fn show(
 
 /// Says which keys there are, once most members hold them. The first one is made for this.
 pub(super) async fn keys(Shared(kernel): Shared<Kernel>) -> Answered {
-    let first = |ring: &mut Keyring| {
-        if ring.keys().is_empty() {
-            ring.add(AgeKey::generate());
-        }
-    };
-    let made = kernel.change_keys(first).await;
-    made.map_err(Failure::unavailable)?;
+    if kernel.keys().ring().keys().is_empty() {
+        let key = AgeKey::generate();
+        let deed = RecordDeed::MakeKey(key_id(&key.public()));
+        done(kernel.propose(Command::RecordDeed(deed)).await)?;
+        let first = |ring: &mut Keyring| {
+            if ring.keys().is_empty() {
+                ring.add(key);
+            }
+        };
+        let made = kernel.change_keys(first).await;
+        made.map_err(Failure::unavailable)?;
+    }
     let ring = kernel.keys().ring();
     let (items, recipient) = (ring.keys(), ring.recipient().unwrap_or_default());
     let lacking = kernel.ensure_keys_held(None).await;

@@ -398,11 +398,11 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>) -> Line {
             (format!("{}/{}", name.namespace, name.name), json)
         }
         RowKey::Source(name) => {
-            let mut source = state.sources.get(&**name).cloned();
-            if let (Some(source), Some(namespace)) = (&mut source, namespace) {
-                super::discretion::narrow(state, namespace, Arc::make_mut(source));
-            }
-            (name.to_string(), source.map(|source| text(&*source)))
+            let source = state.sources.get(&**name).map(|source| match namespace {
+                Some(namespace) => text(&state.source_for(source, namespace)),
+                None => text(&**source),
+            });
+            (name.to_string(), source)
         }
         RowKey::Drift => {
             let items = state.drift.iter().map(|item| &**item);

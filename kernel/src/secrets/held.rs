@@ -1,9 +1,11 @@
 //! Values that a member holds: `secrets/shop/db.value` in its data folder, or what the program
 //! `secrets/shop/db.command` prints. Both are the operator's, and are read at each use.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 use kelson_model::object::is_valid_name;
 use kelson_model::secret::{FOLDER, MAX_VALUE, SecretName};
@@ -19,7 +21,7 @@ use super::open::Unopened;
 /// How long a program may take, and a file that is a pipe or on another machine.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Most values that are read at a time.
-const AT_ONCE: usize = 8;
+const AT_ONCE: usize = 32;
 /// All of a program's environment, beside the secret's name.
 const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
@@ -28,7 +30,12 @@ const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 pub(crate) struct Held {
     folder: PathBuf,
     turns: Semaphore,
+    /// Of each secret that somebody waits for.
+    readings: Mutex<BTreeMap<SecretName, Weak<Reading>>>,
 }
+
+/// Held while a value is read; has when that began last, and what came of it.
+type Reading = tokio::sync::Mutex<Option<(Instant, Result<Plaintext, Unopened>)>>;
 
 /// Where one comes from.
 pub(super) enum Origin {
@@ -55,6 +62,7 @@ impl Held {
         Self {
             folder: std::path::absolute(&folder).unwrap_or(folder),
             turns: Semaphore::new(AT_ONCE),
+            readings: Mutex::default(),
         }
     }
 
@@ -69,10 +77,32 @@ impl Held {
         origin.ok_or_else(|| Unopened::NotHeld(secret.clone()))
     }
 
+    /// The value, by a reading that has begun after this call. One secret is read once at a time,
+    /// so that a program that hangs keeps no other waiting.
     pub(super) async fn read(&self, secret: &SecretName) -> Result<Plaintext, Unopened> {
+        let (asked, reading) = (Instant::now(), self.reading(secret));
+        let mut last = reading.lock().await;
+        match &*last {
+            Some((begun, read)) if *begun >= asked => read.clone(),
+            Some(_) | None => last
+                .insert((Instant::now(), self.read_now(secret).await))
+                .1
+                .clone(),
+        }
+    }
+
+    fn reading(&self, secret: &SecretName) -> Arc<Reading> {
+        let mut all = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, reading| reading.strong_count() > 0);
+        let reading = all.get(secret).and_then(Weak::upgrade).unwrap_or_default();
+        all.insert(secret.clone(), Arc::downgrade(&reading));
+        reading
+    }
+
+    async fn read_now(&self, secret: &SecretName) -> Result<Plaintext, Unopened> {
         let origin = self.origin(secret)?;
-        let _turn = self.turns.acquire().await;
         let reading = async {
+            let _turn = self.turns.acquire().await;
             match origin {
                 Origin::File(path) => all_of(tokio::fs::File::open(path).await?).await,
                 Origin::Program(path) => run(&path, secret).await,

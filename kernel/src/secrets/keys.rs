@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kelson_model::id::MemberId;
-use kelson_model::secret::KeyView;
-use kelson_trust::{Keyring, KeyringFile, TrustError};
+use kelson_model::id::{Digest, MemberId};
+use kelson_model::secret::{KeyView, SecretName};
+use kelson_trust::{Keyring, KeyringFile, SecretError, TrustError};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -24,6 +24,11 @@ use crate::raft::Role;
 /// Between two looks for members that lack keys.
 const AGAIN: Duration = Duration::from_secs(1);
 
+/// Most files of which it is remembered whether they open.
+const REMEMBERED: usize = 10_000;
+
+type Tried = BTreeMap<(SecretName, Digest), Result<(), SecretError>>;
+
 /// This member's keys, and what it knows of those of the others.
 #[derive(Debug)]
 pub(crate) struct Keys {
@@ -31,6 +36,8 @@ pub(crate) struct Keys {
     ring: watch::Sender<Arc<Keyring>>,
     /// Held while the ring is changed.
     changing: Mutex<()>,
+    /// Whether files open under this ring.
+    tried: Mutex<Tried>,
     /// What each member has acknowledged last.
     given: Mutex<BTreeMap<MemberId, Vec<KeyView>>>,
 }
@@ -42,6 +49,7 @@ impl Keys {
             ring: watch::Sender::new(Arc::new(file.load()?)),
             file,
             changing: Mutex::default(),
+            tried: Mutex::default(),
             given: Mutex::default(),
         })
     }
@@ -49,6 +57,19 @@ impl Keys {
     /// The ring as it is now.
     pub(crate) fn ring(&self) -> Arc<Keyring> {
         Arc::clone(&self.ring.borrow())
+    }
+
+    /// Whether the file of a secret opens; a commit with a fault is asked about again and again.
+    /// Blocks.
+    pub(super) fn try_on(&self, secret: &SecretName, file: &[u8]) -> Result<(), SecretError> {
+        let mut tried = self.tried.lock().unwrap_or_else(PoisonError::into_inner);
+        if tried.len() >= REMEMBERED {
+            tried.clear();
+        }
+        let known = tried.entry((secret.clone(), Digest::of(file)));
+        known
+            .or_insert_with(|| self.ring().open(secret, file).map(drop))
+            .clone()
     }
 
     /// Blocks on the disk, where anything changes.
@@ -63,6 +84,10 @@ impl Keys {
                 tracing::warn!("without --seal, the keys for secrets lie unencrypted on this disk");
             }
             self.ring.send_replace(Arc::new(ring));
+            self.tried
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clear();
         }
         Ok(())
     }
@@ -129,13 +154,16 @@ impl Kernel {
         &self,
         going: Option<MemberId>,
     ) -> Result<BTreeSet<MemberId>, String> {
-        if self.keys().ring().keys().is_empty() {
+        let living: BTreeSet<MemberId> = self.state().living_members().map(|it| it.id).collect();
+        // Nobody takes the keys of one that is dismissed; it has given them before.
+        let is_dismissed = !living.contains(&MemberId(self.member().id())) && going.is_some();
+        if is_dismissed || self.keys().ring().keys().is_empty() {
             return Ok(BTreeSet::new());
         }
         let (lacking, members) = (self.give_keys().await, self.member().members());
         let voters = members.iter().filter(|one| one.role == Role::Voter);
         let voters = voters.map(|one| MemberId(one.id));
-        let voters = voters.filter(|id| Some(*id) != going);
+        let voters = voters.filter(|id| Some(*id) != going && living.contains(id));
         let (without, with): (Vec<_>, Vec<_>) = voters.partition(|id| lacking.contains(id));
         match without.first().filter(|_| without.len() >= with.len()) {
             Some(first) => Err(format!("{first} has not taken the keys for secrets")),

@@ -41,7 +41,7 @@ impl Kernel {
     /// Why not.
     pub fn check_secret(&self, secret: &SecretName, file: &[u8]) -> Result<(), Unopened> {
         match kept_in(file)? {
-            Kept::Encrypted => Ok(self.keys().ring().open(secret, file).map(drop)?),
+            Kept::Encrypted => Ok(self.keys().try_on(secret, file)?),
             Kept::OnMembers => self.held().origin(secret).map(drop),
         }
     }

@@ -1,5 +1,6 @@
 //! Namespaces that are declared: what is guaranteed in one fits it.
 #![expect(clippy::indexing_slicing, reason = "tests")]
+#![expect(clippy::unwrap_used, reason = "tests")]
 
 mod support;
 

@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use kelson_model::secret::{MAX_VALUE, SecretName};
 use kelson_trust::Plaintext;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::exit::Failure;
@@ -15,6 +16,12 @@ use crate::output::say;
 
 /// A folder that is in memory on every Linux.
 const IN_MEMORY: &str = "/dev/shm";
+
+/// Within this time the next line comes of what is pasted.
+const PASTING: Timespec = Timespec {
+    tv_sec: 0,
+    tv_nsec: 200_000_000,
+};
 
 /// All of the standard input; of a terminal one line, which is not shown.
 pub(super) fn typed(secret: &SecretName) -> Result<Plaintext> {
@@ -32,9 +39,16 @@ pub(super) fn typed(secret: &SecretName) -> Result<Plaintext> {
         "type the value of {secret}, in one line; it is not shown"
     ));
     let read = bounded.read_until(b'\n', &mut bytes);
+    let mut input = [PollFd::new(&stdin, PollFlags::IN)];
+    let has_more = poll(&mut input, Some(&PASTING)).is_ok_and(|ready| ready > 0);
     // What was pasted behind the line is not left for the shell.
     tcsetattr(&stdin, OptionalActions::Flush, &before)?;
     read?;
+    if has_more {
+        let hint = "give it as a file: kelson secret encrypt NAME < FILE";
+        let failure = Failure::usage("more than one line was pasted; nothing has changed");
+        return Err(failure.with_hint(hint).into());
+    }
     bytes.pop_if(|last| *last == b'\n');
     value(bytes)
 }

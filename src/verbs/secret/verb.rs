@@ -1,5 +1,6 @@
 //! What may be typed behind `kelson secret`, and what each of it does.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -9,6 +10,7 @@ use kelson_model::object::is_valid_name;
 use kelson_model::principal::Principal;
 use kelson_model::secret::{
     Kept, KeysChange, KeysReport, KeysRequest, MAX_FILE, SecretName, ShowAnswer, ShowRequest,
+    key_id,
 };
 use kelson_trust::{AgeKey, Plaintext, encrypt, on_members};
 use serde_json::json;
@@ -57,6 +59,9 @@ enum SecretVerb {
         /// Let the cluster make a new key first
         #[arg(long)]
         new_key: bool,
+        /// Also for recipients that are no keys of the cluster
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         opener: Opener,
     },
@@ -113,8 +118,9 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
         SecretVerb::Rotate {
             names,
             new_key,
+            yes,
             opener,
-        } => rotate(names, *new_key, opener, context).await,
+        } => rotate(names, *new_key, *yes, opener, context).await,
         SecretVerb::Keys { public: false } => show(&keys(None, context).await?, context),
         SecretVerb::Keys { public: true } => {
             emit(&(keys(None, context).await?.recipient + "\n"))?;
@@ -221,6 +227,7 @@ fn key_in(path: &Path) -> Result<AgeKey> {
 async fn rotate(
     names: &[String],
     new_key: bool,
+    is_sure: bool,
     opener: &Opener,
     context: &Context,
 ) -> Result<Exit> {
@@ -235,6 +242,10 @@ async fn rotate(
     let files = secrets.iter().map(|secret| folder.read(secret));
     let files = files.collect::<Result<Vec<_>>>()?;
     let is_asked = opener.identity.is_none() && files.iter().any(|it| it.0 == Kept::Encrypted);
+    if is_asked && !is_sure && tell_strangers(&folder, &secrets, &keys(None, context).await?)? {
+        say("nothing has changed; if these are to have the values, say it again with --yes");
+        return Ok(Exit::No);
+    }
     let keys = match new_key || is_asked {
         true => Some(keys(new_key.then_some(KeysChange::New), context).await?),
         false => None,
@@ -258,7 +269,34 @@ async fn rotate(
             }
         }
     }
+    if new_key {
+        say("a copy of a member's `secret-keys` that you keep lacks the new key: copy it again");
+    }
     written(&paths, context).map(|_| exit)
+}
+
+/// Says who beside the cluster would get values, and whether anybody would: whoever can commit can
+/// copy in the file of another namespace, and write their own key beside it.
+fn tell_strangers(folder: &Folder, secrets: &[SecretName], cluster: &KeysReport) -> Result<bool> {
+    let mut has_any = false;
+    for namespace in secrets
+        .iter()
+        .map(|it| &it.namespace)
+        .collect::<BTreeSet<_>>()
+    {
+        let Some(recipients) = folder.recipients(namespace)? else {
+            continue;
+        };
+        let ids = recipients.keys().into_iter().map(|key| key_id(&key));
+        for id in ids.filter(|id| cluster.items.iter().all(|it| it.key != *id)) {
+            let file = recipients.path.display();
+            say(&format!(
+                "the secrets of {namespace} would be encrypted for the key {id} too, by {file}"
+            ));
+            has_any = true;
+        }
+    }
+    Ok(has_any)
 }
 
 fn written(paths: &[PathBuf], context: &Context) -> Result<Exit> {

@@ -45,7 +45,7 @@ pub enum SecretError {
     #[error("a key is not as `age-keygen -pq` makes them: age1pq1…, or AGE-SECRET-KEY-PQ-1…")]
     BadKey,
     /// There is nobody to encrypt it for, or there are too many.
-    #[error("it is encrypted for 1 to {MOST_RECIPIENTS} keys")]
+    #[error("a secret is encrypted for 1 to {MOST_RECIPIENTS} keys")]
     Recipients,
 }
 
@@ -147,8 +147,18 @@ pub fn kept_in(file: &[u8]) -> Result<Kept, SecretError> {
     if !file.starts_with(ARMOUR.as_bytes()) {
         return Err(SecretError::NotEncrypted);
     }
-    let header = Decryptor::new_buffered(ArmoredReader::new(file));
-    header.map_err(|_| SecretError::Damaged)?;
+    let mut binary = Vec::new();
+    let read = ArmoredReader::new(file).read_to_end(&mut binary);
+    let header = read
+        .ok()
+        .and_then(|_| Decryptor::new_buffered(&*binary).ok());
+    header.ok_or(SecretError::Damaged)?;
+    // Each is tried with each key. age adds one that is for nobody.
+    let lines = binary.split(|byte| *byte == b'\n');
+    let lines = lines.take_while(|line| !line.starts_with(b"--- "));
+    if lines.filter(|line| line.starts_with(b"-> ")).count() > MOST_RECIPIENTS + 1 {
+        return Err(SecretError::Recipients);
+    }
     Ok(Kept::Encrypted)
 }
 
@@ -287,5 +297,11 @@ mod tests {
         assert_eq!(twice, Err(SecretError::TooLarge));
         let many = encrypt(&db, &value, &vec![key.public(); 2 * MOST_RECIPIENTS]);
         assert_eq!(many, Err(SecretError::Recipients));
+        let public = key.0.to_public();
+        let crowded = armoured(std::iter::repeat_n(&public as _, 2 * MOST_RECIPIENTS), &[]);
+        assert_eq!(
+            kept_in(crowded.unwrap().as_bytes()),
+            Err(SecretError::Recipients)
+        );
     }
 }

@@ -124,8 +124,10 @@ pub(super) fn apply(
     };
     let mut changes = Vec::new();
     for desired in &staged.objects {
-        state.check_blobs(&desired.key, &desired.spec)?;
         changes.extend(rename(state, context, &command.source, desired)?);
+    }
+    for desired in &staged.objects {
+        state.check_blobs(&desired.key, &desired.spec)?;
         let from = (command.source.as_str(), Some(&command.revision));
         changes.extend(set_object(state, context, from, desired));
     }

@@ -66,6 +66,13 @@ pub(crate) fn rename(
         task.set_shape(state.share_shape(shape));
         state.put_task(task);
     }
+    // What agents have found stays open for as long as its task lives.
+    if state.drift.iter().any(|item| item.object == *former) {
+        let mut items: Vec<_> = state.drift.iter().cloned().collect();
+        let own = items.iter_mut().filter(|it| it.object == *former);
+        own.for_each(|item| Arc::make_mut(item).object = key.clone());
+        state.put_drift(items);
+    }
     // A scheduler reads a name once. Numbers that are passed over void a turn that is under way,
     // and have the next one begin with a restore.
     if let Some(seat) = state
