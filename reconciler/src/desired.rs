@@ -7,6 +7,7 @@ use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::ObjectKey;
+use kelson_model::secret::KeyView;
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
@@ -59,6 +60,7 @@ struct Terms {
     own: [Vec<(ObjectKey, Spec)>; 2],
     policies: u64,
     judges: u64,
+    keys: Vec<KeyView>,
     is_plain: bool,
 }
 
@@ -77,7 +79,8 @@ struct Checked {
 /// checks are made of what lies there. Where that shows other [`Terms`] than the shelved files have
 /// passed under, they are made again, of all files.
 ///
-/// *Guarantees*: a load comes to what the first load of a new one would.
+/// *Guarantees*: a load comes to what the first load of a new one would; but it remembers the bases
+/// of an overlay whose file cannot be read any more.
 ///
 /// *Assumes*: called where blocking is allowed.
 ///
@@ -226,6 +229,7 @@ impl Loader {
         listing: &Listing,
         kinds: &Kinds,
     ) -> Result<Checked, SourceError> {
+        let keys = self.judging.validator.keys();
         let mut errors = Vec::new();
         let files = self.shelf.read(kinds, |unknown, checker| {
             let check = |file: &&ManifestFile| check(source, listing, file, checker);
@@ -259,6 +263,7 @@ impl Loader {
             own,
             policies: self.policies.version(),
             judges: self.judging.version,
+            keys,
             is_plain: self.overlays.is_plain(),
         };
         Ok(Checked {

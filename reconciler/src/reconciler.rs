@@ -288,7 +288,7 @@ impl Reconciler {
                 }
             };
         let (mut plan, waits) = self.plan(revision, &desired, record, lineage, now).await?;
-        self.awaits_health = !plan.later.is_empty();
+        self.awaits_health = plan.waits_for_others();
         let is_applied = record.applied.as_ref() == Some(revision);
         if is_applied {
             self.note_progress(revision, &desired, &plan);
@@ -446,10 +446,10 @@ impl Reconciler {
         } else {
             Progress::Released
         };
-        if plan.later.is_empty() {
+        if !plan.waits_for_others() {
             self.aiming.note_release();
         }
-        self.is_releasing = !plan.later.is_empty();
+        self.is_releasing = plan.waits_for_others();
         self.fates.progress = Some((applied.clone(), progress));
     }
 
@@ -516,7 +516,7 @@ impl Reconciler {
             // The next pass says so.
             Err(refusal) => self.voice.note_refusal(revision, refusal),
             Ok(()) if previous != Some(revision) => {
-                if std::mem::replace(&mut self.is_releasing, !plan.later.is_empty()) {
+                if std::mem::replace(&mut self.is_releasing, plan.waits_for_others()) {
                     self.aiming.note_preemption();
                 }
                 self.aiming.keep(revision).await;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::id::Revision;
+use kelson_model::secret::KeyView;
 use kelson_model::source::SourceRecord;
 use kelson_reconciler_core::manifest::Loaded;
 
@@ -30,6 +31,8 @@ pub(crate) struct Revisions {
     /// The last answer of git about two revisions.
     lineage: Option<(Revision, Revision, Lineage)>,
     reading: Reading,
+    /// The keys that the secrets of `desired` were tried with.
+    keys: Vec<KeyView>,
 }
 
 impl Revisions {
@@ -44,6 +47,7 @@ impl Revisions {
             switched_from: None,
             lineage: None,
             reading: Reading::default(),
+            keys: Vec::new(),
         }
     }
 
@@ -87,6 +91,10 @@ impl Revisions {
         revision: &Revision,
         mirror: &Mirror,
     ) -> Result<Result<Arc<Desired>, SourceError>, Trouble> {
+        let keys = self.validator.keys();
+        if self.keys != keys {
+            (self.keys, self.desired) = (keys, None);
+        }
         if let Some(desired) = &self.desired
             && desired.revision.as_ref() == Some(revision)
             && !desired.is_unsure

@@ -2,7 +2,7 @@
 
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
-use kelson_model::secret::SecretName;
+use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
 
 /// Something that a framework does not accept.
@@ -36,6 +36,11 @@ pub trait Validator: Send + Sync + 'static {
     /// the same one; `None`: for as long as the kind is the same.
     fn component(&self, _kind: &str) -> Option<Digest> {
         None
+    }
+
+    /// The keys that secrets are opened with: what was said of a secret stands as long as they do.
+    fn keys(&self) -> Vec<KeyView> {
+        Vec::new()
     }
 
     /// Checks the file of a secret; where there are no keys, its form alone.

@@ -26,7 +26,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::report::LoopReport;
-use kelson_model::secret::SecretName;
+use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_reconciler::client::GrpcKernel;
@@ -559,6 +559,10 @@ async fn comes_in_time(
 }
 
 impl Validator for Frameworks {
+    fn keys(&self) -> Vec<KeyView> {
+        self.member.secret_keys()
+    }
+
     fn check_secret(&self, secret: &SecretName, file: &[u8]) -> Result<(), Unusable> {
         let checked = self.member.check_secret(secret, file);
         checked.map_err(|error| Unusable {

@@ -3,7 +3,7 @@
 use std::io::Read as _;
 
 use kelson_model::id::Digest;
-use kelson_model::secret::{FOLDER, Kept, MAX_FILE, SecretName};
+use kelson_model::secret::{FOLDER, Kept, KeyView, MAX_FILE, SecretName};
 use kelson_trust::{Plaintext, SecretError, kept_in};
 
 use crate::blocking::blocking;
@@ -34,6 +34,11 @@ impl Unopened {
 }
 
 impl Kernel {
+    /// The keys that this member opens secrets with.
+    pub fn secret_keys(&self) -> Vec<KeyView> {
+        self.keys().ring().keys()
+    }
+
     /// Whether this member could give the value of a secret with this file; no program is run for
     /// that. Blocks.
     ///

@@ -104,6 +104,26 @@ fn a_field_that_an_upgrade_of_the_same_commit_may_bring_waits_for_it() {
 }
 
 #[test]
+fn what_is_to_be_renamed_stays_while_its_new_manifest_waits() {
+    let before = birds(b"another", silent());
+    let old = GEESE.replace("  song: honk\n", "");
+    let old = checked(&[("geese.yaml", &old)], &before);
+    let mut observed = Observed::new();
+    for it in old.objects.iter() {
+        observed.insert(it.desired.key.clone(), support::accepted(&it.desired));
+    }
+    let renamed = "{name: swans, lifecycle: {movedFrom: {name: geese}}}";
+    let new = GEESE.replace("{name: geese}", renamed);
+    let loaded = checked(&[("birds.yaml", FRAMEWORK), ("geese.yaml", &new)], &before);
+    assert_eq!((waiting(&loaded), observed.len()), (vec!["swans"], 1));
+    let context = Context {
+        source: "dev",
+        ..Context::default()
+    };
+    assert_eq!(plan(&loaded, &observed, context).to_prune().count(), 0);
+}
+
+#[test]
 fn nothing_waits_for_a_component_that_does_not_come_into_force() {
     let files = [("birds.yaml", FRAMEWORK), ("geese.yaml", GEESE)];
     let refused = [("birds".to_owned(), Digest::of(COMPONENT))];

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared::POLICY;
-use kelson_model::object::{DesiredObject, ObjectKey, Origin};
+use kelson_model::object::{DesiredObject, Origin};
 use kelson_model::source::Fault;
 
 use super::below;
@@ -234,7 +234,7 @@ impl File<'_> {
             column: None,
         };
         let Some(known) = known else {
-            let object = opened.envelope.map(|envelope| (envelope.key, origin));
+            let object = opened.envelope.map(|envelope| (envelope, origin));
             let flaw = unknown_kind(&kind, document, self.kinds);
             self.leave_unjudged(document, object, None, vec![flaw], gathered);
             return;
@@ -264,7 +264,7 @@ impl File<'_> {
                 gathered.flaws.extend(checked.flaws);
                 return;
             }
-            let object = opened.envelope.map(|envelope| (envelope.key, origin));
+            let object = opened.envelope.map(|envelope| (envelope, origin));
             let framework = known.framework.clone();
             self.leave_unjudged(document, object, framework, checked.flaws, gathered);
             return;
@@ -308,7 +308,7 @@ impl File<'_> {
     fn leave_unjudged(
         &self,
         document: &Node,
-        object: Option<(ObjectKey, Origin)>,
+        object: Option<(envelope::Envelope, Origin)>,
         framework: Option<String>,
         flaws: Vec<Flaw>,
         gathered: &mut Gathered,

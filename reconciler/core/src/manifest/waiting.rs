@@ -11,6 +11,7 @@ use kelson_model::object::{ObjectKey, Origin};
 use kelson_model::source::Fault;
 use serde_json::Value;
 
+use super::envelope::Envelope;
 use super::framework::FRAMEWORK;
 use super::kinds::Kinds;
 use super::load::{Loaded, LoadedObject};
@@ -19,7 +20,7 @@ use super::load::{Loaded, LoadedObject};
 #[derive(Debug)]
 pub(crate) struct Unjudged {
     /// What it names, where its envelope is good.
-    pub(crate) object: Option<(ObjectKey, Origin)>,
+    pub(crate) object: Option<(Envelope, Origin)>,
     /// The framework that does not take it; absent: none brings its kind.
     pub(crate) framework: Option<String>,
     /// What is wrong with it if nothing is waited for.
@@ -32,6 +33,8 @@ pub(crate) struct Unjudged {
 pub struct Waiting {
     /// What its envelope names.
     pub key: ObjectKey,
+    /// What it says it was, by `movedFrom`.
+    pub former: Option<ObjectKey>,
     /// Where its document begins.
     pub origin: Origin,
     /// The framework that has its kind and does not take it as it is now; absent: none has it.
@@ -78,9 +81,10 @@ impl Loaded {
         let mut faults: Vec<Fault> = Vec::new();
         for document in std::mem::take(&mut self.unjudged) {
             match &document.object {
-                Some((key, origin)) if document.may_wait_for(&self.awaited) => {
+                Some((envelope, origin)) if document.may_wait_for(&self.awaited) => {
                     self.waiting.push(Waiting {
-                        key: key.clone(),
+                        key: envelope.key.clone(),
+                        former: envelope.lifecycle.former(&envelope.key),
                         origin: origin.clone(),
                         framework: document.framework.clone(),
                         says: document.faults.first().map(|fault| fault.message.clone()),
@@ -107,6 +111,7 @@ impl Loaded {
             if let Some(says) = waits(object) {
                 self.waiting.push(Waiting {
                     key: object.desired.key.clone(),
+                    former: object.desired.lifecycle.former(&object.desired.key),
                     origin: object.desired.origin.clone(),
                     framework: Some(framework.to_owned()),
                     says: Some(says.clone()),

@@ -1,8 +1,9 @@
 //! `movedFrom`: an object that no manifest wants under its name, since one has it under another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::object::{Health, ObjectKey};
+use kelson_model::lifecycle::MovedFrom;
+use kelson_model::object::{DesiredObject, Health, ObjectKey};
 use kelson_model::overrides::Order;
 
 use super::make::changes;
@@ -20,11 +21,7 @@ pub(super) fn follow_moves(
     context: Context<'_>,
     plan: &mut Plan,
 ) -> Vec<ObjectKey> {
-    let moved = loaded.objects.iter().filter_map(|object| {
-        let desired = &object.desired;
-        Some((desired.lifecycle.former(&desired.key)?, &**object))
-    });
-    let moved: BTreeMap<ObjectKey, &LoadedObject> = moved.collect();
+    let moved = successors(unwanted, loaded, observed);
     if moved.is_empty() {
         return Vec::new();
     }
@@ -32,22 +29,24 @@ pub(super) fn follow_moves(
     let mut steps: BTreeMap<ObjectKey, Step> = steps.map(|it| (it.object.clone(), it)).collect();
     let mut replaced = Vec::new();
     unwanted.retain(|old| {
-        let Some(object) = moved.get(&old.key) else {
+        let Some(keys @ [key, ..]) = moved.get(&old.key).map(Vec::as_slice) else {
             return true;
         };
-        let key = &object.desired.key;
-        let new = observed.get(key);
-        let is_suspended = Order::Suspend(Some(old.key.clone()));
-        let mut overrides = context.terms.overrides.iter();
-        if let Some(suspension) = overrides.find(|it| it.order == is_suspended) {
-            steps.remove(key);
-            let message = suspension.to_string();
-            plan.report.push(line(key, Why::Suspended, message));
+        if let Some((why, message)) = obstacle(old, keys, loaded, context) {
+            for key in keys {
+                steps.remove(key);
+                plan.report.push(line(key, why, message.clone()));
+            }
             return false;
         }
+        let new = observed.get(key);
         if new.is_none() && key.namespace == old.key.namespace {
-            if let Some(step) = steps.get_mut(key) {
+            if let (Some(step), Some(object)) = (steps.get_mut(key), loaded.object(key)) {
                 rename(step, object, old, context);
+                if object.desired.lifecycle.former(key).as_ref() != Some(&old.key) {
+                    let staged = saying_that_it_was(old, object);
+                    plan.stamps.of_steps.insert(key.clone(), staged);
+                }
             }
             return false;
         }
@@ -65,6 +64,73 @@ pub(super) fn follow_moves(
     });
     plan.steps = steps.into_values().collect();
     replaced
+}
+
+/// What objects are to become, by their keys. One that was renamed, and whose old name is wanted in
+/// place of the new one, gets that back: the commit before a rename cannot say `movedFrom`.
+fn successors(
+    unwanted: &[&ObservedObject],
+    loaded: &Loaded,
+    observed: &Observed,
+) -> BTreeMap<ObjectKey, Vec<ObjectKey>> {
+    let judged = loaded.objects.iter().map(|object| &object.desired);
+    let judged = judged.filter_map(|it| Some((it.lifecycle.former(&it.key)?, &it.key)));
+    let waiting = loaded.waiting.iter();
+    let waiting = waiting.filter_map(|it| Some((it.former.clone()?, &it.key)));
+    let mut moved: BTreeMap<ObjectKey, Vec<ObjectKey>> = BTreeMap::new();
+    for (former, key) in judged.chain(waiting) {
+        moved.entry(former).or_default().push(key.clone());
+    }
+    let mut taken: BTreeSet<ObjectKey> = (unwanted.iter())
+        .flat_map(|live| moved.get(&live.key).into_iter().flatten().cloned())
+        .collect();
+    for live in unwanted {
+        if let Some(former) = live.lifecycle.former(&live.key)
+            && former.namespace == live.key.namespace
+            && loaded.wants(&former)
+            && !observed.contains_key(&former)
+            && !moved.contains_key(&live.key)
+            && taken.insert(former.clone())
+        {
+            moved.insert(live.key.clone(), vec![former]);
+        }
+    }
+    moved
+}
+
+/// Why none of those that say they were `old` is set for now.
+fn obstacle(
+    old: &ObservedObject,
+    keys: &[ObjectKey],
+    loaded: &Loaded,
+    context: Context<'_>,
+) -> Option<(Why, String)> {
+    let former = &old.key;
+    let is_suspended = Order::Suspend(Some(former.clone()));
+    let mut overrides = context.terms.overrides.iter();
+    if let Some(suspension) = overrides.find(|it| it.order == is_suspended) {
+        return Some((Why::Suspended, suspension.to_string()));
+    }
+    if let [one, other, ..] = keys {
+        let message = format!(
+            "{one} and {other} both say that they were {former}; leave `movedFrom` in one manifest"
+        );
+        return Some((Why::BadFile, message));
+    }
+    let file = old.origin.as_ref().map(|origin| &origin.file);
+    let file = file.filter(|file| loaded.bad_files.contains(*file))?;
+    let message = format!("{file} has a fault, and may still want {former}");
+    Some((Why::FaultsElsewhere, message))
+}
+
+/// The kernel renames what says `movedFrom`. The next plan takes that out again.
+fn saying_that_it_was(old: &ObservedObject, object: &LoadedObject) -> DesiredObject {
+    let mut staged = object.desired.clone();
+    staged.lifecycle.moved_from = Some(MovedFrom {
+        name: Some(old.key.name.clone()),
+        namespace: None,
+    });
+    staged
 }
 
 /// The kernel gives the old object the new name when it is set; so it is changed, and not made.

@@ -249,6 +249,12 @@ impl Plan {
         self.all_steps().any(|step| step.kind != StepKind::Move)
     }
 
+    /// Whether something of it waits for objects to do well, or to go.
+    pub fn waits_for_others(&self) -> bool {
+        let waits = |line: &ReportLine| line.why == Why::WaitsForOthers;
+        !self.later.is_empty() || self.report.iter().any(waits)
+    }
+
     /// The steps of now, then those of later.
     pub fn all_steps(&self) -> impl Iterator<Item = &Step> {
         self.steps.iter().chain(&self.later)

@@ -54,3 +54,29 @@ fn what_moves_to_another_namespace_goes_once_it_is_healthy_there_and_needs_no_co
     world.observed.get_mut(&new).unwrap().health = Health::Degraded;
     assert_eq!(world.pass(), ["-b", "-c", "-d", "-e", "-f"]);
 }
+
+#[test]
+fn a_rename_that_is_taken_back_gives_the_old_name_back() {
+    let mut world = World::of(&[("www", "movedFrom: {name: web}", 1)]);
+    world.commit(&[("web", "", 1)]);
+    let plan = world.plan();
+    let staged: Vec<_> = plan.to_stage(&world.loaded).collect();
+    let formers = staged.iter().map(|it| it.lifecycle.former(&it.key));
+    assert!(formers.eq([Some(world.observed.keys().next().unwrap().clone())]));
+    assert_eq!(plan.all_steps().count(), 1);
+}
+
+#[test]
+fn nothing_is_renamed_where_it_is_not_clear_who_is_to_have_the_tasks() {
+    let mut world = World::of(&[("web", "", 1)]);
+    let was_web = "movedFrom: {name: web}";
+    world.commit(&[("a", was_web, 1), ("b", was_web, 1)]);
+    let plan = world.plan();
+    assert_eq!(plan.all_steps().count(), 0);
+    assert!(plan.report[0].message.contains("both say that they were"));
+
+    world.commit(&[("web", "{", 1), ("www", was_web, 1)]);
+    let plan = world.plan();
+    assert_eq!(plan.all_steps().count(), 0);
+    assert!(plan.report[0].message.contains("web.yaml has a fault"));
+}

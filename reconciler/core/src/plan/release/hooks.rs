@@ -18,7 +18,7 @@ use crate::plan::sum::Sum;
 use crate::plan::transfer::is_orphan;
 use crate::stamp;
 
-/// The hooks of a plan as they are staged.
+/// What a plan stages otherwise than it is written: hooks, and what gets its old name back.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stamps {
     /// What is staged for a step in place of its manifest.
