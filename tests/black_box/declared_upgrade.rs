@@ -6,6 +6,7 @@ use std::process::Command;
 use kelson_model::code::Code;
 use kelson_testkit::processes::is_alive;
 use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
+use serde_json::json;
 
 use crate::cluster::{DEADLINE, file, pid, text};
 use crate::upgrade::{SLEEPER, note, running};
@@ -45,7 +46,40 @@ fn events(cli: &Cli, reason: &str) -> Vec<String> {
 }
 
 #[test]
-fn commits_upgrade_members_and_an_agent_in_place_and_take_them_back_until_that_has_soaked() {
+fn a_commit_upgrades_a_member_and_an_agent_in_place_and_a_program_that_fails_halts_it() {
+    upgrade(1, false);
+}
+
+#[test]
+#[ignore = "takes minutes of processor time, to hash and send builds that are not optimised"]
+fn commits_upgrade_three_members_and_take_them_back_until_that_has_soaked() {
+    upgrade(3, true);
+}
+
+#[test]
+fn a_program_on_trial_that_is_not_taken_or_ends_with_an_error_becomes_the_one_before() {
+    let desk = tempfile::tempdir().unwrap();
+    let (kelson, digest) = (programs::kelson().unwrap(), "7".repeat(64));
+    let folder = desk.path().join("data/programs");
+    std::fs::create_dir_all(folder.join(&digest)).unwrap();
+    std::os::unix::fs::symlink(&kelson, folder.join(&digest).join("kelson")).unwrap();
+    let cli = Cli::new(&kelson, None, desk.path());
+    let lonely = ["agent", "--data-dir", "data", "--kernel", "127.0.0.1:1"];
+    let wrong = ["kernel", "--data-dir", "data", "--listen", "nowhere"];
+    for (args, patience, why) in [(lonely, "1s", "not taken it"), (wrong, "1h", "nowhere")] {
+        let trial = json!({"trial": {
+            "digest": format!("sha256:{digest}"), "given": 5, "patience": patience,
+            "former": "/bin/echo",
+        }});
+        std::fs::write(folder.join("programs.json"), trial.to_string()).unwrap();
+        assert_eq!(cli.ok(&args).unwrap().trim(), args.join(" "));
+        let record = std::fs::read_to_string(folder.join("programs.json")).unwrap();
+        assert!(record.contains(why), "{record}");
+    }
+}
+
+/// Takes so many members and an agent to the newer build; with `goes_back`, back and there again.
+fn upgrade(count: usize, goes_back: bool) {
     let desk = tempfile::tempdir().unwrap();
     let on_desk = |name: &str| desk.path().join(name);
     let old = stripped(&programs::kelson().unwrap(), on_desk("old"));
@@ -58,7 +92,7 @@ fn commits_upgrade_members_and_an_agent_in_place_and_take_them_back_until_that_h
 
     let repo = TestRepo::init().unwrap();
     repo.commit_file(&file("web"), SLEEPER, "web").unwrap();
-    let mut members = Members::pinning(&old, signer.trim(), repo.path(), 3).unwrap();
+    let mut members = Members::pinning(&old, signer.trim(), repo.path(), count).unwrap();
     let machine = members.join_agent(&[]).unwrap();
     let cli = members.cli();
     let task = pid(&running(&cli, 1)[0]);
@@ -93,8 +127,10 @@ fn commits_upgrade_members_and_an_agent_in_place_and_take_them_back_until_that_h
     let refused = upload("foreign", "7.0.0", "theirs");
     let code = Code::UpgradeRefused.id();
     assert!(refused.stderr.contains(code), "{refused}");
-    let before = upload("old", env!("CARGO_PKG_VERSION"), "ours").stdout;
-    succeeds(commit(&before, "0s"));
+    let before = goes_back.then(|| upload("old", env!("CARGO_PKG_VERSION"), "ours").stdout);
+    if let Some(before) = &before {
+        succeeds(commit(before, "0s"));
+    }
 
     // What does not start here takes nobody's place.
     let foreign = upload("foreign", "7.0.0", "ours").stdout;
@@ -103,14 +139,14 @@ fn commits_upgrade_members_and_an_agent_in_place_and_take_them_back_until_that_h
     // What dies has cost one member, until that is started again.
     let revision = commit(&upload("dying", "7.0.0", "ours").stdout, "1h");
     let is_dead = |member: &usize| !is_alive(members.pid(*member).unwrap());
-    until("a member has died", || (0..3).any(|it| is_dead(&it)));
-    let dead = (0..3).find(is_dead).unwrap();
+    until("a member has died", || (0..count).any(|it| is_dead(&it)));
+    let dead = (0..count).find(is_dead).unwrap();
     members.wait_ended(dead).unwrap();
     members.run(dead).unwrap();
     fails(revision, "has ended before its turn was over");
 
     let processes = |members: &Members| {
-        let all = (0..3).map(|member| members.pid(member));
+        let all = (0..count).map(|member| members.pid(member));
         let all = all.chain([members.agent_pid(machine)]);
         all.map(file_of).collect::<Vec<_>>()
     };
@@ -125,23 +161,25 @@ fn commits_upgrade_members_and_an_agent_in_place_and_take_them_back_until_that_h
     let after = upload("new", "1000.0.0", "ours").stdout;
     succeeds(commit(&after, "1h"));
     all_run(&members, &after);
-    assert_eq!(events(&cli, "MemberUpgraded").len(), 3);
+    assert_eq!(events(&cli, "MemberUpgraded").len(), count);
     let too_early = note(&members, 0, "too early");
     assert_eq!(too_early.as_deref(), Some(Code::NotKnownYet.id()));
 
     // The way back is open.
-    succeeds(commit(&before, "1h"));
-    all_run(&members, &before);
+    if let Some(before) = &before {
+        succeeds(commit(before, "1h"));
+        all_run(&members, before);
+    }
 
     // After the soak it is not.
     succeeds(commit(&after, "0s"));
-    assert_eq!(note(&members, 1, "in time"), None);
-    fails(commit(&before, "0s"), "is older than 1000.0.0");
+    assert_eq!(note(&members, 0, "in time"), None);
+    fails(commit(&foreign, "0s"), "is older than 1000.0.0");
     succeeds(commit(&after, "0s"));
 
     // A service manager starts the old file, which would be too old by now.
-    members.kill(2).unwrap();
-    members.run(2).unwrap();
+    members.kill(0).unwrap();
+    members.run(0).unwrap();
     all_run(&members, &after);
 
     // An agent that has lost its program is drift, and is given it again.

@@ -667,3 +667,11 @@ fn a_line_where_a_program_belongs_is_advice_and_no_fault() {
         []
     );
 }
+
+#[test]
+fn a_long_text_that_is_named_often_is_a_bomb_too() {
+    let (long, aliases) = ("x".repeat(256_000), "*a, ".repeat(100));
+    let text = service("web") + &format!("a: &a {long}\nb: [{aliases}]\n");
+    let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
+    assert_eq!(loaded.faults[0].code, Code::Expansion.id());
+}

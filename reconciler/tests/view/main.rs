@@ -1,4 +1,4 @@
-//! The plan as a view that is kept: it is what one made from nothing is, and costs what has changed.
+//! The plan that is kept is the one that is made from nothing, and costs what has changed.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 mod costs;

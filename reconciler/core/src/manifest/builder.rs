@@ -10,7 +10,7 @@ use super::lines::Lines;
 use super::surprise;
 use super::syntax::{self, Bracket};
 use super::tree::{Content, Entry, Meaning, Node, Position, Range, Scalar, cut};
-use super::yaml::{MAX_DEPTH, MAX_FLAWS, MAX_NODES};
+use super::yaml::{BYTES_OF_A_VALUE, MAX_DEPTH, MAX_FLAWS, MAX_NODES};
 
 /// A collection that is not closed yet.
 #[derive(Debug)]
@@ -189,7 +189,7 @@ impl<'a> Builder<'a> {
                     position: range.start,
                     end: range.end,
                     through: None,
-                    size: 1,
+                    size: 1 + value.len() / BYTES_OF_A_VALUE,
                     content: Content::Scalar(Scalar {
                         meaning: if is_plain {
                             guess(&value)

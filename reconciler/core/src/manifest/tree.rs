@@ -45,7 +45,7 @@ pub(crate) struct Node {
     pub(crate) end: Position,
     /// The outermost alias that this value comes through.
     pub(crate) through: Option<Range>,
-    /// How many nodes this is, itself included, aliases unfolded.
+    /// How many nodes this is, itself included, aliases unfolded; a long text counts as several.
     pub(crate) size: usize,
     pub(crate) content: Content,
 }

@@ -24,6 +24,8 @@ pub const MAX_FILE_BYTES: usize = 1 << 20;
 pub const MAX_DEPTH: usize = 64;
 /// Most values of one document, aliases unfolded; and most that the aliases of one file bring.
 pub const MAX_NODES: usize = 50_000;
+/// Where it is copied, a text counts as one value more for each so many bytes.
+pub(crate) const BYTES_OF_A_VALUE: usize = 256;
 /// Most flaws that are collected of one file.
 pub(crate) const MAX_FLAWS: usize = 1000;
 
