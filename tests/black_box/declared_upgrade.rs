@@ -63,6 +63,9 @@ fn a_program_on_trial_that_is_not_taken_or_ends_with_an_error_becomes_the_one_be
     let folder = desk.path().join("data/programs");
     std::fs::create_dir_all(folder.join(&digest)).unwrap();
     std::os::unix::fs::symlink(&kelson, folder.join(&digest).join("kelson")).unwrap();
+    let trust = desk.path().join("data/trust");
+    std::fs::create_dir(&trust).unwrap();
+    std::fs::write(trust.join("signer"), format!("ed25519:{digest}")).unwrap();
     let cli = Cli::new(&kelson, None, desk.path());
     let lonely = ["agent", "--data-dir", "data", "--kernel", "127.0.0.1:1"];
     let wrong = ["kernel", "--data-dir", "data", "--listen", "nowhere"];

@@ -673,5 +673,5 @@ fn a_long_text_that_is_named_often_is_a_bomb_too() {
     let (long, aliases) = ("x".repeat(256_000), "*a, ".repeat(100));
     let text = service("web") + &format!("a: &a {long}\nb: [{aliases}]\n");
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
-    assert_eq!(loaded.faults[0].code, Code::Expansion.id());
+    assert_eq!(loaded.faults[0].code, Code::Expansion);
 }

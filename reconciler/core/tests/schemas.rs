@@ -89,6 +89,7 @@ fn a_kind_that_cannot_be_used_is_told_and_leaves_the_others() {
     assert_eq!(
         kinds.names().collect::<Vec<_>>(),
         [
+            "AgentPool",
             "Cluster",
             "Environment",
             "Framework",
