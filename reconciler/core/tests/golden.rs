@@ -174,6 +174,8 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         // In tests/black_box/sources.rs.
         Code::BeyondRights,
         Code::Unsigned,
+        // In tests/black_box/secrets.rs.
+        Code::BadSecret,
     ];
     let mut met: BTreeSet<ToldCode> = elsewhere.into_iter().map(ToldCode::from).collect();
     for path in cases() {

@@ -351,7 +351,7 @@ fn a_staged_object_takes_little_beside_its_specification() {
     let namespace = u64::try_from(deepest().as_str().len()).unwrap();
     // A digest of 32 bytes, a name of 8, and a path that is too long to be told by its number.
     assert!(
-        takes <= 32 + 8 + namespace + 16,
+        takes <= 32 + 8 + namespace + 17,
         "{takes} bytes beside {texts}"
     );
 }

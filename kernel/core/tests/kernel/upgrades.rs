@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::world::{World, desired, machine, ns, service, spec, through_snapshot};
 
-/// Version 1.0.0 knows cluster version 2, and each after it one more.
+/// Version 1.0.0 knows cluster version 2, and each after it one more, up to 8.0.0.
 const OLD: u32 = 1;
 const NEW: u32 = 2;
 const HOUR: u64 = 3_600_000;
@@ -268,7 +268,7 @@ impl Fleet {
 }
 
 fn describe(id: u64, number: u32) -> MemberDescription {
-    let (oldest, newest) = (0, number + 1);
+    let (oldest, newest) = (0, number.min(8) + 1);
     MemberDescription {
         name: format!("m{id}"),
         address: format!("10.0.0.{id}:7460"),
@@ -549,12 +549,12 @@ fn a_member_that_was_let_go_stays_once_another_has_gone_away() {
 #[test]
 fn a_release_that_the_signer_has_taken_back_is_not_brought_back_by_a_commit() {
     let mut fleet = Fleet::new(1, 0);
-    for number in [NEW, OLD] {
+    for number in [9, 8] {
         fleet.sign(number);
         fleet.declare(naming(number));
         fleet.play();
         fleet.wait(HOUR);
     }
-    fleet.declare(naming(NEW));
-    fleet.assert_says("Refused", "was signed before 1.0.0");
+    fleet.declare(naming(9));
+    fleet.assert_says("Refused", "was signed before 8.0.0");
 }
