@@ -221,11 +221,11 @@ mod tests {
         let mut ring = plain.load().unwrap();
         ring.add(AgeKey::generate());
         plain.save(&ring).unwrap();
-        assert!(on_disk().contains("AGE-SECRET-KEY-1"));
+        assert!(on_disk().contains("AGE-SECRET-KEY-"));
 
         let sealed = sealed_by(&"a".repeat(LEAST_SEAL)).unwrap();
         assert_eq!(sealed.load().unwrap().keys(), ring.keys());
-        assert!(!on_disk().contains("AGE-SECRET-KEY-1"));
+        assert!(!on_disk().contains("AGE-SECRET-KEY-"));
         assert_eq!(sealed.load().unwrap().keys(), ring.keys());
         assert!(plain.load().unwrap_err().to_string().contains("--seal"));
         assert!(sealed_by(&"b".repeat(LEAST_SEAL)).unwrap().load().is_err());
