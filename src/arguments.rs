@@ -261,6 +261,7 @@ mod tests {
                 "rebalance",
                 "confirm",
                 "source",
+                "secret",
                 "apply",
                 "suspend",
                 "resume",

@@ -83,7 +83,7 @@ impl Started {
     }
 }
 
-/// What only one of the two has is another version's, and `PATH` is that of whoever starts an agent.
+/// What only one of the two has is another version's; `PATH` is that of whoever starts an agent.
 fn otherwise(plan: &LaunchPlan, launch: &ShimLaunch) -> Vec<Difference> {
     let told = |field: &str, desired: &str, live: &str| Difference {
         field: format!("{OF_PROGRAM}{field}"),

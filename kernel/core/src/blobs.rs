@@ -56,8 +56,8 @@ impl State {
         all.filter_map(pinned).collect()
     }
 
-    /// The secrets that may be asked for, each with the blob of its file: those of what is in force,
-    /// and of tasks that have not ended.
+    /// The secrets that may be asked for, each with the blob of its file: those of what is in
+    /// force, and of tasks that have not ended.
     pub fn secrets_in_use(&self) -> BTreeSet<(SecretName, Digest)> {
         let mut used = BTreeSet::new();
         for (key, object) in self.objects.iter() {

@@ -1,5 +1,5 @@
 //! A framework and what it brings in one commit: what is not judged yet waits, and is no fault.
-#![expect(clippy::indexing_slicing, reason = "tests")]
+#![expect(clippy::unwrap_used, reason = "tests")]
 
 mod support;
 

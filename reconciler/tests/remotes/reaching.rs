@@ -29,7 +29,7 @@ struct Holds(Plaintext);
 
 impl Opener for Holds {
     fn open(&self, secret: SecretName, _: Digest) -> BoxFuture<'_, Result<Plaintext, String>> {
-        assert_eq!(secret.to_string(), "default/login");
+        assert_eq!(secret.to_string(), "shop/login");
         Box::pin(async { Ok(self.0.clone()) })
     }
 }
