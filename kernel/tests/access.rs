@@ -10,15 +10,10 @@ use futures_util::StreamExt as _;
 use kelson_kernel::api::serve_api;
 use kelson_kernel::raft::{Dialer as _, Lane};
 use kelson_kernel::{Kernel, SUPPORTS, SecureDialer, Trust, run_authorities};
-use kelson_kernel_core::Reply;
 use kelson_model::access::Role;
 use kelson_model::code::Code as Told;
-use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::id::{AgentId, TokenId};
-use kelson_model::object::{DriftPolicy, ObjectKey};
-use kelson_model::principal::Principal;
-use kelson_model::request::{DriftReportUpdate, Request, Submission};
-use kelson_model::time::{ClusterTime, WallTime};
+use kelson_model::time::WallTime;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::v1::kernel_client::KernelClient;
@@ -32,7 +27,7 @@ use kelson_trust::{
     Listener, MACHINE_LIFE, PrivateKey, Protocol, Secret, ServerTls, TrustFolder,
 };
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
@@ -422,114 +417,18 @@ async fn a_person_shows_a_token_and_is_let_in_where_and_while_it_holds() {
     assert_eq!(stage.get_by_token(&token, in_shop).await.0, 401);
 }
 
-/// A change by hand of an object in a namespace.
-fn drift_in(namespace: &str) -> DriftItem {
-    DriftItem {
-        object: ObjectKey::new("Service", namespace.parse().unwrap(), "web"),
-        task: None,
-        plane: Plane::Specification,
-        state: DriftState::Open,
-        policy: DriftPolicy::Report,
-        origin: None,
-        fields: vec![FieldDrift {
-            path: "/spec/instances".to_owned(),
-            op: "changed".to_owned(),
-            desired: json!(1),
-            live: json!(2),
-            changed_by: None,
-        }],
-        changed_by: Principal::new("bob", "cli"),
-        first_seen: WallTime(1),
-        healed_at: None,
-        count: 1,
-    }
-}
-
 #[tokio::test]
-async fn the_faults_and_holds_of_a_shared_source_show_nothing_of_other_namespaces() {
+async fn the_token_of_an_operator_stores_a_content_and_that_of_a_reader_does_not() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
-    let vault = json!({"kind": "Service", "namespace": "bank", "name": "vault"});
-    let report = json!({"source": "dev", "branch": "main", "observed": null, "sync": "OutOfSync",
-        "held": {"reason": "PruneConfirm", "confirm": null, "message": "it waits", "objects": [vault]},
-        "kept": [{"object": vault, "reason": "BadFile", "message": "it stays"}],
-        "errors": [kelson_model::source::Fault::of_file(Told::Syntax, "bank/vault.yaml", "a tab", "")]});
-    let told = Submission {
-        client: "test".to_owned(),
-        sequence: 1,
-        since: ClusterTime(0),
-        principal: Principal::new("reconciler", "test"),
-        request: Request::ReportSource(serde_json::from_value(report).unwrap()),
-    };
-    let reply = stage.kernel.submit(told).await.unwrap();
-    assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
-    for (namespace, is_told) in [(json!("shop"), false), (Value::Null, true)] {
-        let asked =
-            json!({"role": "reader", "namespace": namespace, "name": "", "ttl": "60s", "uses": 0});
+    let digest = kelson_model::id::Digest::of(b"7");
+    for (role, number) in [("reader", 403), ("operator", 200)] {
+        let asked = json!({"role": role, "name": role, "ttl": "60s", "uses": 0});
         let (_, token) = stage.token(asked).await;
-        let (_, status) = stage
-            .get_by_token(&token, "/v1/status?namespace=shop")
-            .await;
-        assert_eq!(status.to_string().contains("vault"), is_told, "{status}");
-        assert_eq!(status["source"]["errors"][0]["code"], Told::Syntax.id());
-        let (_, why) = stage
-            .get_by_token(&token, "/v1/why?namespace=shop&name=web")
-            .await;
-        assert_eq!(why.to_string().contains("vault"), is_told, "{why}");
+        let (found, answer) = stage.post_by_token(&token, "/v1/blobs", json!(7)).await;
+        assert_eq!(found, number, "{answer}");
+        assert_eq!(stage.kernel.open_blob(&digest).await.is_ok(), number == 200);
     }
-}
-
-#[tokio::test]
-async fn whoever_reads_in_one_namespace_is_told_of_that_one_and_of_no_other() {
-    let folder = tempfile::tempdir().unwrap();
-    let stage = Stage::start(folder.path()).await;
-    let update = DriftReportUpdate {
-        source: "dev".to_owned(),
-        items: ["shop", "data"].map(drift_in).to_vec(),
-        is_delta: false,
-    };
-    let told = Submission {
-        client: "test".to_owned(),
-        sequence: 1,
-        since: ClusterTime(0),
-        principal: Principal::new("reconciler", "test"),
-        request: Request::RecordDrift(update),
-    };
-    let reply = stage.kernel.submit(told).await.unwrap();
-    assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
-    let asked = json!({"role": "reader", "namespace": "shop", "name": "alice",
-        "ttl": "60s", "uses": 0});
-    let (_, token) = stage.token(asked).await;
-    for path in ["/v1/drift", "/v1/events", "/v1/watch"] {
-        for elsewhere in ["", "?namespace=data"] {
-            let path = format!("{path}{elsewhere}");
-            assert_eq!(stage.get_by_token(&token, &path).await.0, 403, "{path}");
-        }
-    }
-    for path in ["/v1/drift", "/v1/events"] {
-        let path = format!("{path}?namespace=shop");
-        let (number, list) = stage.get_by_token(&token, &path).await;
-        let items = list["items"].as_array().map(Vec::len);
-        assert_eq!((number, items), (200, Some(1)), "{path} {list}");
-        assert_eq!(list["items"][0]["object"]["namespace"], "shop");
-    }
-    let (mut stream, _) = stage.dialer(None, Protocol::Http1).connect().await.unwrap();
-    let request = format!(
-        "GET /v1/watch?namespace=shop HTTP/1.0\r\nHost: one.example\r\nAuthorization: Bearer {token}\r\n\r\n"
-    );
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut lines = BufReader::new(stream).lines();
-    let batch = loop {
-        let line = lines.next_line().await.unwrap().unwrap();
-        if line.starts_with('{') {
-            break serde_json::from_str::<Value>(&line).unwrap();
-        }
-    };
-    let rows = batch["rows"].as_array().unwrap();
-    let kinds: Vec<&str> = rows.iter().filter_map(|row| row["kind"].as_str()).collect();
-    assert_eq!(kinds, ["drift", "event"], "{batch}");
-    assert_eq!(rows[0]["json"].as_array().map(Vec::len), Some(1));
-    assert_eq!(rows[1]["json"]["object"]["namespace"], "shop");
 }
 
 #[tokio::test]

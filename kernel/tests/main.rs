@@ -14,6 +14,7 @@ mod fail_over;
 mod frameworks;
 mod members;
 mod metrics;
+mod narrowed;
 mod provider;
 mod readyz;
 mod removal;

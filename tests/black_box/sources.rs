@@ -532,8 +532,8 @@ fn what_a_revision_comes_to_ask_for_only_later_needs_approval_and_an_open_window
 }
 
 #[test]
-fn a_release_that_was_approved_goes_on_while_a_newer_revision_waits() {
-    let two = Two::new("approve: manual");
+fn a_release_that_was_approved_goes_on_while_a_newer_revision_waits_also_after_a_restart() {
+    let mut two = Two::new("approve: manual");
     let web = service("web")
         .instances(0)
         .lifecycle("dependsOn: [{kind: Service, name: db}]");
@@ -554,6 +554,8 @@ fn a_release_that_was_approved_goes_on_while_a_newer_revision_waits() {
     two.until("it waits", |it| {
         it["observed"] == newer && it["held"].is_object()
     });
+    two.cluster.dev.stop(Signal::KILL, DEADLINE).unwrap();
+    two.cluster.dev.start().unwrap();
     two.cluster.commit("db", &service("db").instances(0));
     two.owner_becomes(SHOP);
     assert_eq!(two.held("Approval")["applied"], first);

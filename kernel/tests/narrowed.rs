@@ -1,0 +1,128 @@
+//! What somebody is told who may read in one namespace only.
+
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+use kelson_kernel_core::Reply;
+use kelson_model::code::Code as Told;
+use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
+use kelson_model::object::{DriftPolicy, ObjectKey};
+use kelson_model::principal::Principal;
+use kelson_model::request::{DriftReportUpdate, Request, Submission};
+use kelson_model::time::{ClusterTime, WallTime};
+use kelson_trust::Protocol;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+use crate::access::Stage;
+
+/// A change by hand of an object in a namespace.
+fn drift_in(namespace: &str) -> DriftItem {
+    DriftItem {
+        object: ObjectKey::new("Service", namespace.parse().unwrap(), "web"),
+        task: None,
+        plane: Plane::Specification,
+        state: DriftState::Open,
+        policy: DriftPolicy::Report,
+        origin: None,
+        fields: vec![FieldDrift {
+            path: "/spec/instances".to_owned(),
+            op: "changed".to_owned(),
+            desired: json!(1),
+            live: json!(2),
+            changed_by: None,
+        }],
+        changed_by: Principal::new("bob", "cli"),
+        first_seen: WallTime(1),
+        healed_at: None,
+        count: 1,
+    }
+}
+
+#[tokio::test]
+async fn the_faults_and_holds_of_a_shared_source_show_nothing_of_other_namespaces() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    let vault = json!({"kind": "Service", "namespace": "bank", "name": "vault"});
+    let report = json!({"source": "dev", "branch": "main", "observed": "a".repeat(40),
+        "sync": "OutOfSync",
+        "held": {"reason": "PruneConfirm", "confirm": null, "message": "it waits", "objects": [vault]},
+        "kept": [{"object": vault, "reason": "BadFile", "message": "it stays"}],
+        "errors": [kelson_model::source::Fault::of_file(Told::Syntax, "bank/vault.yaml", "a tab", "")]});
+    let told = Submission {
+        client: "test".to_owned(),
+        sequence: 1,
+        since: ClusterTime(0),
+        principal: Principal::new("reconciler", "test"),
+        request: Request::ReportSource(serde_json::from_value(report).unwrap()),
+    };
+    let reply = stage.kernel.submit(told).await.unwrap();
+    assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
+    for (namespace, is_told) in [(json!("shop"), false), (Value::Null, true)] {
+        let asked =
+            json!({"role": "reader", "namespace": namespace, "name": "", "ttl": "60s", "uses": 0});
+        let (_, token) = stage.token(asked).await;
+        let (_, status) = stage
+            .get_by_token(&token, "/v1/status?namespace=shop")
+            .await;
+        assert_eq!(status.to_string().contains("vault"), is_told, "{status}");
+        assert_eq!(status["source"]["errors"][0]["code"], Told::Syntax.id());
+        let (_, why) = stage
+            .get_by_token(&token, "/v1/why?namespace=shop&name=web")
+            .await;
+        assert_eq!(why["lines"][0]["reason"], "NotKnown", "{why}");
+        assert_eq!(why.to_string().contains("vault"), is_told, "{why}");
+    }
+}
+
+#[tokio::test]
+async fn whoever_reads_in_one_namespace_is_told_of_that_one_and_of_no_other() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    let update = DriftReportUpdate {
+        source: "dev".to_owned(),
+        items: ["shop", "data"].map(drift_in).to_vec(),
+        is_delta: false,
+    };
+    let told = Submission {
+        client: "test".to_owned(),
+        sequence: 1,
+        since: ClusterTime(0),
+        principal: Principal::new("reconciler", "test"),
+        request: Request::RecordDrift(update),
+    };
+    let reply = stage.kernel.submit(told).await.unwrap();
+    assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
+    let asked = json!({"role": "reader", "namespace": "shop", "name": "alice",
+        "ttl": "60s", "uses": 0});
+    let (_, token) = stage.token(asked).await;
+    for path in ["/v1/drift", "/v1/events", "/v1/watch"] {
+        for elsewhere in ["", "?namespace=data"] {
+            let path = format!("{path}{elsewhere}");
+            assert_eq!(stage.get_by_token(&token, &path).await.0, 403, "{path}");
+        }
+    }
+    for path in ["/v1/drift", "/v1/events"] {
+        let path = format!("{path}?namespace=shop");
+        let (number, list) = stage.get_by_token(&token, &path).await;
+        let items = list["items"].as_array().map(Vec::len);
+        assert_eq!((number, items), (200, Some(1)), "{path} {list}");
+        assert_eq!(list["items"][0]["object"]["namespace"], "shop");
+    }
+    let (mut stream, _) = stage.dialer(None, Protocol::Http1).connect().await.unwrap();
+    let request = format!(
+        "GET /v1/watch?namespace=shop HTTP/1.0\r\nHost: one.example\r\nAuthorization: Bearer {token}\r\n\r\n"
+    );
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut lines = BufReader::new(stream).lines();
+    let batch = loop {
+        let line = lines.next_line().await.unwrap().unwrap();
+        if line.starts_with('{') {
+            break serde_json::from_str::<Value>(&line).unwrap();
+        }
+    };
+    let rows = batch["rows"].as_array().unwrap();
+    let kinds: Vec<&str> = rows.iter().filter_map(|row| row["kind"].as_str()).collect();
+    assert_eq!(kinds, ["drift", "event"], "{batch}");
+    assert_eq!(rows[0]["json"].as_array().map(Vec::len), Some(1));
+    assert_eq!(rows[1]["json"]["object"]["namespace"], "shop");
+}
