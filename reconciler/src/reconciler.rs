@@ -148,6 +148,7 @@ impl Reconciler {
     /// Something is known of the repository elsewhere that was not.
     pub(crate) fn try_again(&mut self) {
         self.aiming.forget_failures();
+        self.voice.forget_refusal_for_volumes();
         self.stir();
     }
 
@@ -446,7 +447,7 @@ impl Reconciler {
         } else {
             Progress::Released
         };
-        if !plan.waits_for_others() {
+        if !plan.waits_for_others() || plan.is_stuck {
             self.aiming.note_release();
         }
         self.is_releasing = Some(plan.waits_for_others());

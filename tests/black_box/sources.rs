@@ -375,6 +375,19 @@ fn what_waits_for_another_object_is_released_once_that_does_well_and_why_names_i
     two.ok("source fetch shop");
     two.healthy(&mended);
     assert_eq!(two.cluster.pids("Service/web").len(), 1);
+
+    // A change that waits is a difference, and no number of commits keeps back its mend.
+    for version in ["1", "2", "3", "4", "5"] {
+        let web = service("web").text(version);
+        let web = web.lifecycle("dependsOn: [{kind: Service, name: bd}]");
+        let commit = two.remote.commit_file(&file("web"), web.yaml(), version);
+        let commit = commit.unwrap();
+        two.ok("source fetch shop");
+        two.until("it is begun", |it| it["applied"] == commit);
+    }
+    let status = two.cluster.dev.cli().status().unwrap();
+    let web = kelson_testkit::status::object(&status, "Service/web").unwrap();
+    assert_eq!(web["sync"], "OutOfSync");
 }
 
 const SECRET: &str = "a secret that is long enough";
