@@ -26,8 +26,7 @@ pub(crate) fn drift(state: &State, namespace: Option<&Namespace>) -> Vec<DriftIt
     pools.filter_map(|(_, pool)| of_pool(state, pool)).collect()
 }
 
-/// How a pool is not as expected.
-pub(crate) fn of_pool(state: &State, pool: &Object) -> Option<DriftItem> {
+fn of_pool(state: &State, pool: &Object) -> Option<DriftItem> {
     let spec: PoolSpec = serde_json::from_str(pool.spec.text()).ok()?;
     let has = |agent: &Agent, (name, pattern): (&String, &String)| {
         attribute(agent, name).is_some_and(|value| is_like(value, pattern))
