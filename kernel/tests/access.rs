@@ -418,6 +418,20 @@ async fn a_person_shows_a_token_and_is_let_in_where_and_while_it_holds() {
 }
 
 #[tokio::test]
+async fn the_token_of_an_operator_stores_a_content_and_that_of_a_reader_does_not() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    let digest = kelson_model::id::Digest::of(b"7");
+    for (role, number) in [("reader", 403), ("operator", 200)] {
+        let asked = json!({"role": role, "name": role, "ttl": "60s", "uses": 0});
+        let (_, token) = stage.token(asked).await;
+        let (found, answer) = stage.post_by_token(&token, "/v1/blobs", json!(7)).await;
+        assert_eq!(found, number, "{answer}");
+        assert_eq!(stage.kernel.open_blob(&digest).await.is_ok(), number == 200);
+    }
+}
+
+#[tokio::test]
 async fn a_role_that_was_granted_counts_at_once_and_until_it_is_revoked() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;

@@ -125,6 +125,9 @@ pub struct ObjectRow {
     /// Names the specification as git had it written, where that is known.
     #[serde(default)]
     pub written: Option<Digest>,
+    /// Whether volumes are left under the name of its `movedFrom`: it was not renamed, then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_left_volumes: bool,
 }
 
 /// An object as `kelson get -o json` prints it, GET /v1/object.

@@ -43,8 +43,8 @@ pub(crate) struct Reconciler {
     fates: Fates,
     /// Whether the last plan had steps that wait for other objects.
     awaits_health: bool,
-    /// Whether that of the applied revision had.
-    is_releasing: bool,
+    /// Whether that of the applied revision had; not known where another loop has applied it.
+    is_releasing: Option<bool>,
     others: Others,
     revisions: Revisions,
     mirror: Mirror,
@@ -81,7 +81,7 @@ impl Reconciler {
             aiming: Aiming::new(Arc::clone(&git), upstream),
             fates: Fates::default(),
             awaits_health: false,
-            is_releasing: false,
+            is_releasing: None,
             others: Others::default(),
             revisions: Revisions::new(Arc::clone(&git), validator),
             mirror: Mirror::default(),
@@ -148,6 +148,7 @@ impl Reconciler {
     /// Something is known of the repository elsewhere that was not.
     pub(crate) fn try_again(&mut self) {
         self.aiming.forget_failures();
+        self.voice.forget_refusal_for_volumes();
         self.stir();
     }
 
@@ -386,9 +387,9 @@ impl Reconciler {
         let applied = record
             .applied
             .as_ref()
-            .filter(|_| self.is_releasing && !is_pinned);
+            .filter(|_| self.is_releasing != Some(false) && !is_pinned);
         if applied.is_some_and(|applied| self.voice.is_refused(applied)) {
-            self.is_releasing = false;
+            self.is_releasing = Some(false);
             return Ok(false);
         }
         let Some(applied) = applied else {
@@ -401,12 +402,12 @@ impl Reconciler {
             .plan(applied, &desired, record, Lineage::GoesOn, now)
             .await?;
         self.note_progress(applied, &desired, &plan);
-        self.awaits_health |= self.is_releasing;
+        self.awaits_health |= plan.waits_for_others();
         if !self.has_work(applied, &desired, &plan, record) {
             return Ok(false);
         }
         self.lookout.is_elsewhere = true;
-        self.is_releasing = true;
+        self.is_releasing = Some(true);
         self.apply(applied, &desired, &plan, record).await?;
         Ok(true)
     }
@@ -446,10 +447,10 @@ impl Reconciler {
         } else {
             Progress::Released
         };
-        if !plan.waits_for_others() {
+        if !plan.waits_for_others() || plan.is_stuck {
             self.aiming.note_release();
         }
-        self.is_releasing = plan.waits_for_others();
+        self.is_releasing = Some(plan.waits_for_others());
         self.fates.progress = Some((applied.clone(), progress));
     }
 
@@ -516,7 +517,7 @@ impl Reconciler {
             // The next pass says so.
             Err(refusal) => self.voice.note_refusal(revision, refusal),
             Ok(()) if previous != Some(revision) => {
-                if std::mem::replace(&mut self.is_releasing, plan.waits_for_others()) {
+                if self.is_releasing.replace(plan.waits_for_others()) == Some(true) {
                     self.aiming.note_preemption();
                 }
                 self.aiming.keep(revision).await;

@@ -49,6 +49,7 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
         changed_by: row.changed_by,
         quarantined: row.quarantine.is_some(),
         is_word_unknown: row.sync == Sync::Unknown,
+        has_left_volumes: row.has_left_volumes,
         health,
     };
     Ok((object, row.is_removed))

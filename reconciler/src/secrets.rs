@@ -2,7 +2,7 @@
 //! before any task is replaced for it.
 
 use kelson_model::code::Code;
-use kelson_model::secret::SecretName;
+use kelson_model::secret::{Kept, SecretName};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{BlobNeed, LoadedObject, fault_at};
 
@@ -28,10 +28,11 @@ pub(crate) fn check_secrets(
         let Unusable { why, may_pass } = checked.err()?;
         let message = format!("the secret {secret}, in {path}, cannot be used: {why}");
         let (SecretName { namespace, name }, code) = (secret, Code::BadSecret);
-        let hint = format!(
-            "`kelson secret encrypt {name} -n {namespace}` makes it anew; docs/errors/{}.md has other cures",
-            code.id()
-        );
+        let cure = match path.ends_with(Kept::OnMembers.extension()) {
+            true => "give its value to each member, which needs no commit".to_owned(),
+            false => format!("`kelson secret encrypt {name} -n {namespace}` makes it anew"),
+        };
+        let hint = format!("{cure}; docs/errors/{}.md has other cures", code.id());
         Some((
             fault_at(object, &need.pointer, code, message, hint),
             may_pass,

@@ -97,6 +97,13 @@ impl Voice {
         self.refused = None;
     }
 
+    /// What was refused for a volume that is left is tried again: that may be gone, and no row that
+    /// the loop watches says so.
+    pub(crate) fn forget_refusal_for_volumes(&mut self) {
+        self.refused
+            .take_if(|(_, fault)| fault.code == Code::VolumeOwned);
+    }
+
     /// Whether the kernel has refused this revision for good.
     pub(crate) fn is_refused(&self, revision: &Revision) -> bool {
         self.refused.as_ref().is_some_and(|(of, _)| of == revision)

@@ -12,7 +12,6 @@ use kelson_model::principal::Principal;
 use kelson_model::request::{Answer, Beginning, Request, Submission};
 use kelson_model::time::ClusterTime;
 use kelson_model::view::ErrorReport;
-use kelson_reconciler::client::{GrpcKernel, KernelPort as _, PortError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -182,19 +181,16 @@ impl Client {
         self.parsed(path, answer)
     }
 
-    /// Sends bytes to a path, and reads the answer in its form.
+    /// Stores a content on the members.
     ///
     /// # Errors
     /// As [`Client::get_as`].
-    pub(crate) async fn post_bytes<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        bytes: Bytes,
-    ) -> Result<T, Failure> {
-        let body = Some(("application/octet-stream", bytes));
-        let sent = connection::send_bytes(&self.address, Method::POST, path, body, ANSWER);
+    pub(crate) async fn store(&self, content: Bytes) -> Result<Digest, Failure> {
+        const PATH: &str = "/v1/blobs";
+        let body = Some(("application/octet-stream", content));
+        let sent = connection::send_bytes(&self.address, Method::POST, PATH, body, ANSWER);
         let arrived = connection::read(&self.address, sent.await?).await?;
-        self.parsed(path, self.accepted(arrived)?)
+        self.parsed(PATH, self.accepted(arrived)?)
     }
 
     /// Asks for a change. A request whose outcome is not known is repeated: it is carried out once.
@@ -244,25 +240,6 @@ impl Client {
                 self.parsed(PATH, value)
             }
         }
-    }
-
-    /// Stores a content on the members, unless they have it.
-    ///
-    /// # Errors
-    /// When nothing listens, or the kernel refuses.
-    pub(crate) async fn store(&self, content: Bytes) -> Result<Digest, Failure> {
-        let (dialer, principal) = (
-            self.address.dialer().clone(),
-            Principal::new(&user(), "cli"),
-        );
-        let kernel = GrpcKernel::with_patience(dialer, principal, ANSWER);
-        let failed = |error: PortError| Failure::new(Exit::Refused, error.to_string());
-        let digest = Digest::of(&content);
-        let missing = kernel.missing_blobs(vec![digest.clone()]).await;
-        if !missing.map_err(failed)?.is_empty() {
-            kernel.put_blob(content).await.map_err(failed)?;
-        }
-        Ok(digest)
     }
 
     /// Reads what goes on at a path, as it comes.

@@ -144,7 +144,7 @@ async fn store(client: &Client, path: &Path) -> Result<Program> {
         let read = (&file).take(Program::PART_BYTES).read_to_end(&mut part);
         read.with_context(|| unreadable(path))?;
         digester.update(&part);
-        parts.push(client.post_bytes("/v1/cluster/part", part.into()).await?);
+        parts.push(client.store(part.into()).await?);
     }
     if digester.finish() != signed.name.digest {
         return Err(unsigned(format!("{} is not what was signed", path.display())).into());

@@ -193,9 +193,14 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
     let generation = task
         .as_ref()
         .map_or(view.status.generation, |it| it.generation);
+    // Generations go on through a rename.
+    let former = view.metadata.lifecycle.former(&key);
+    let former = former.filter(|it| it.namespace == key.namespace);
     let has_made = |row: &Happening| {
-        let is_it =
-            |it: &Change| it.object == key && it.generation == generation && it.operation.sets();
+        let is_it = |it: &Change| {
+            let is_named = it.object == key || Some(&it.object) == former.as_ref();
+            is_named && it.generation == generation && it.operation.sets()
+        };
         row.changes.iter().any(is_it)
     };
     let row = match read(&client, None, 1, has_made).await {

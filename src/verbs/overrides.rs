@@ -18,6 +18,7 @@ use kelson_model::view::ObjectView;
 use super::history;
 use super::manifests::{open_repository, resolve_revision};
 use super::source::{Which, done};
+use super::status::short;
 use super::target::{Target, query_of};
 use crate::client::Client;
 use crate::context::Context;
@@ -256,10 +257,15 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
     let applied = from.applied.as_deref();
     let Some(applied) = applied.filter(|_| arguments.force || from.health == Health::Healthy)
     else {
-        let message = format!("{} has no revision that is healthy", from.name);
-        return Err(Failure::new(Exit::Refused, message)
-            .with_hint("wait for one, or say --force")
-            .into());
+        let message = match applied.map(short) {
+            Some(applied) => format!("{applied} is {} in {}", from.health, from.name),
+            None => format!("{} has applied no revision", from.name),
+        };
+        let hint = format!(
+            "`kelson wait --source {}` waits until it is healthy; --force does not",
+            from.name
+        );
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     };
     let revision: Revision = applied.parse()?;
     if let Some(tag) = &arguments.git {

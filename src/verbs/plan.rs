@@ -9,8 +9,10 @@ use clap::Args;
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::id::{Digest, Index, Revision};
+use kelson_model::overrides::{Order, Override};
 use kelson_model::preview::{PlanRequest, Preview, Step};
 use kelson_model::report::API_VERSION;
+use kelson_model::secret::Kept;
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler::client::{Batch, Row, RowKind};
@@ -40,8 +42,8 @@ sarif a log of SARIF 2.1.0, and -o github commands of a GitHub workflow."
 pub(crate) struct Plan {
     #[command(flatten)]
     place: Where,
-    /// The source or environment that the manifests are for [default: the first that reads this
-    /// repository]
+    /// The source or environment that the manifests are for [default: the first that has applied a
+    /// commit of this repository, or the only one]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
     /// Saves a plan that waits for approval, for `kelson apply`
@@ -146,6 +148,15 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             .warnings
             .push(Fault::of_file(Code::Unlikely, "", message, hint));
     }
+    let is_in_the_way = |it: &&Override| matches!(it.order, Order::Pin(_) | Order::Suspend(None));
+    for by in record.in_force(now_wall()).filter(is_in_the_way) {
+        let (message, hint) = (
+            by.to_string(),
+            "no newer revision is applied before that ends",
+        );
+        let warning = Fault::of_file(Code::Unlikely, "", message, hint);
+        checked.warnings.push(warning);
+    }
     let report = Report {
         api_version: API_VERSION.to_owned(),
         kind: "Plan".to_owned(),
@@ -170,7 +181,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
 }
 
 /// The source that the manifests are for: the one that is named, or has that overlay, else the
-/// first that reads this repository.
+/// first that has applied a commit of this repository, or the only one.
 fn record_of(arguments: &Plan, mirror: &Mirror) -> Result<SourceRecord> {
     let names = mirror.sources().map(|record| record.name.as_str());
     let overlay = &arguments.place.overlay;
@@ -189,9 +200,14 @@ fn record_of(arguments: &Plan, mirror: &Mirror) -> Result<SourceRecord> {
                     .is_some_and(|(git, it)| git.commit(it).is_ok())
             };
             let is_overlay = |name: &str| mirror.declaration(name).overlay.is_some();
-            names
-                .min_by_key(|it| (!is_here(it), is_overlay(it), declared::key_of(it)))
-                .unwrap_or("dev")
+            let (known, others): (Vec<&str>, Vec<&str>) = names.partition(|it| is_here(it));
+            let order = |it: &&str| (is_overlay(it), declared::key_of(it));
+            match known.into_iter().min_by_key(order) {
+                Some(name) => name,
+                None if others.is_empty() => "dev",
+                // No source has applied a commit of this repository: none is guessed.
+                None => meant(None, others.into_iter().filter(|it| !is_overlay(it)))?,
+            }
         }
     };
     Ok(mirror.source(name).cloned().unwrap_or(SourceRecord {
@@ -307,7 +323,9 @@ fn texts(
     let mut texts = Texts::new();
     let mut applied = None;
     for (before, after) in changes {
-        let Some(path) = desired.loaded.named.path(&after) else {
+        let ciphertext = format!(".{}", Kept::Encrypted.extension());
+        let path = desired.loaded.named.path(&after);
+        let Some(path) = path.filter(|path| !path.ends_with(&ciphertext)) else {
             continue;
         };
         let applied = applied.get_or_insert_with(|| {
@@ -363,7 +381,7 @@ fn page(report: &Report, texts: &Texts, palette: Palette) -> String {
         text.push('\n');
     }
     if let Some(preview) = &report.preview {
-        text.push_str(&preview_lines(preview, palette));
+        text.push_str(&preview_lines(preview, &report.plan, palette));
     }
     let head = if report.changes {
         palette.paint(Tint::Strong, "would change: ")
@@ -374,7 +392,7 @@ fn page(report: &Report, texts: &Texts, palette: Palette) -> String {
     text
 }
 
-fn preview_lines(preview: &Preview, palette: Palette) -> String {
+fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String {
     let mut text = String::new();
     let is_shown = |step: &&Step| !(step.launches.is_empty() && step.stops.is_empty());
     for framework in &preview.tried {
@@ -391,7 +409,8 @@ fn preview_lines(preview: &Preview, palette: Palette) -> String {
         // Steps in which nothing starts or ends are not shown, so the kernel's numbers would
         // mislead.
         let assumes = match &step.assumes {
-            None => "at once:",
+            None if plan.later.is_empty() => "at once:",
+            None => "as if all waves went at once:",
             Some(_) => "assuming that what has started is healthy, and what was stopped has ended:",
         };
         let head = format!("step {}, {assumes}", at + 1);
@@ -482,7 +501,7 @@ mod tests {
             "waiting": [{"workload": web, "reason": "NoRoom", "message": "no agent has 4 cpus"}]});
         let preview: Preview = serde_json::from_value(preview).unwrap();
         assert_eq!(
-            preview_lines(&preview, Palette::plain()),
+            preview_lines(&preview, &CorePlan::default(), Palette::plain()),
             "\
 step 1, at once:
   + start shop/web.0 on agt_1

@@ -141,7 +141,7 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
     if let Some(overlay) = &spec.overlay {
         let kind = declared::key_of(&source).map_or(ENVIRONMENT.to_owned(), |key| key.kind);
         let message = format!(
-            "the Overlay {overlay} of its {kind} makes {key}, from a base that others share"
+            "{key} is made by the Overlay {overlay} of its {kind}: that is the place for a variable or a patch, and not the base, which others share"
         );
         return Err(refused(message, &wanted).into());
     }

@@ -9,6 +9,7 @@ use kelson_model::code::Code;
 use kelson_testkit::processes::variable;
 use kelson_testkit::status::{errors, is_settled};
 use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
+use kelson_trust::AgeKey;
 use serde_json::Value;
 
 use crate::cluster::{DEADLINE, file, pid};
@@ -232,7 +233,11 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
 
     // A key goes only once nothing needs it.
     let old = shop.keys().remove(0);
+    let list = shop.repo.read("secrets/recipients").unwrap();
+    let unused = "team/secrets/prod/recipients";
+    shop.repo.write(unused, &list).unwrap();
     shop.ok("secret rotate --new-key");
+    assert_ne!(shop.repo.read(unused).unwrap(), list);
     let drop = ["secret", "drop-key", &old];
     let refused = shop.cli().run(&drop).unwrap();
     assert!(refused.stderr.contains("shop/db is in use"), "{refused}");
@@ -285,5 +290,37 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     assert!(
         found.contains("raft") && found.contains("spec.json"),
         "{found}"
+    );
+}
+
+#[test]
+fn no_file_of_a_secret_is_overlooked_and_no_private_key_is_taken_for_a_recipient() {
+    let repo = TestRepo::init().unwrap();
+    let own = AgeKey::generate();
+    for folder in ["secrets", "team/secrets"] {
+        repo.write(&format!("{folder}/recipients"), own.public())
+            .unwrap();
+    }
+    let encrypt = |folder: &str| {
+        let cli = Cli::new(programs::kelson().unwrap(), None, repo.path().join(folder));
+        let mut command = cli.command(&words("secret encrypt db"));
+        let piped = command.stdin(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = piped.spawn().unwrap();
+        child.stdin.take().unwrap().write_all(b"value").unwrap();
+        String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap()
+    };
+    assert!(!encrypt("team").contains("has not changed"));
+    let told = encrypt("");
+    assert!(
+        told.contains("team/secrets/default/db.age has not changed"),
+        "{told}"
+    );
+    let keys = format!("# ours\n{}\n", own.public());
+    repo.write("team/secrets/recipients", keys + "AGE-SECRET-KEY-PQ-1\n")
+        .unwrap();
+    let told = encrypt("team");
+    assert!(
+        told.contains("recipients:3: this is a private key"),
+        "{told}"
     );
 }

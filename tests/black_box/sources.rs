@@ -375,6 +375,19 @@ fn what_waits_for_another_object_is_released_once_that_does_well_and_why_names_i
     two.ok("source fetch shop");
     two.healthy(&mended);
     assert_eq!(two.cluster.pids("Service/web").len(), 1);
+
+    // A change that waits is a difference, and no number of commits keeps back its mend.
+    for version in ["1", "2", "3", "4", "5"] {
+        let web = service("web").text(version);
+        let web = web.lifecycle("dependsOn: [{kind: Service, name: bd}]");
+        let commit = two.remote.commit_file(&file("web"), web.yaml(), version);
+        let commit = commit.unwrap();
+        two.ok("source fetch shop");
+        two.until("it is begun", |it| it["applied"] == commit);
+    }
+    let status = two.cluster.dev.cli().status().unwrap();
+    let web = kelson_testkit::status::object(&status, "Service/web").unwrap();
+    assert_eq!(web["sync"], "OutOfSync");
 }
 
 const SECRET: &str = "a secret that is long enough";
@@ -532,8 +545,8 @@ fn what_a_revision_comes_to_ask_for_only_later_needs_approval_and_an_open_window
 }
 
 #[test]
-fn a_release_that_was_approved_goes_on_while_a_newer_revision_waits() {
-    let two = Two::new("approve: manual");
+fn a_release_that_was_approved_goes_on_while_a_newer_revision_waits_also_after_a_restart() {
+    let mut two = Two::new("approve: manual");
     let web = service("web")
         .instances(0)
         .lifecycle("dependsOn: [{kind: Service, name: db}]");
@@ -554,6 +567,8 @@ fn a_release_that_was_approved_goes_on_while_a_newer_revision_waits() {
     two.until("it waits", |it| {
         it["observed"] == newer && it["held"].is_object()
     });
+    two.cluster.dev.stop(Signal::KILL, DEADLINE).unwrap();
+    two.cluster.dev.start().unwrap();
     two.cluster.commit("db", &service("db").instances(0));
     two.owner_becomes(SHOP);
     assert_eq!(two.held("Approval")["applied"], first);

@@ -404,6 +404,7 @@ fn accepted(wish: &DesiredObject) -> ObservedObject {
         changed_by: Some(Principal::new("reconciler", "git")),
         quarantined: false,
         is_word_unknown: false,
+        has_left_volumes: false,
         health: Health::Healthy,
     }
 }

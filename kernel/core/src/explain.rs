@@ -13,6 +13,7 @@ use kelson_model::framework::FaultCause;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey, Sync};
 use kelson_model::overrides::Order;
+use kelson_model::pool::AGENT_POOL;
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::task::StopReason;
@@ -28,6 +29,7 @@ pub(crate) use self::reservations::explain_reservations;
 use self::together::explain_held_back;
 use self::volumes::explain_volumes;
 use crate::leaving::why_it_stays;
+use crate::pools;
 use crate::port::SeatId;
 use crate::report::{framework_fault, object_status};
 use crate::round::{RoundMemory, Standing};
@@ -125,6 +127,10 @@ pub fn explain_object(
             )),
             Sync::Synced => {}
         }
+    }
+    if key.kind == AGENT_POOL && pools::of_pool(state, object).is_some() {
+        let message = "its agents are not as it expects them; `kelson drift show` says how";
+        lines.push(line("Drift", message));
     }
     match state.seat_of(key) {
         None if key.kind == NAMESPACE || is_for_reconciler(&key.kind) => {

@@ -26,7 +26,8 @@ pub(crate) fn drift(state: &State, namespace: Option<&Namespace>) -> Vec<DriftIt
     pools.filter_map(|(_, pool)| of_pool(state, pool)).collect()
 }
 
-fn of_pool(state: &State, pool: &Object) -> Option<DriftItem> {
+/// How a pool is not as expected.
+pub(crate) fn of_pool(state: &State, pool: &Object) -> Option<DriftItem> {
     let spec: PoolSpec = serde_json::from_str(pool.spec.text()).ok()?;
     let has = |agent: &Agent, (name, pattern): (&String, &String)| {
         attribute(agent, name).is_some_and(|value| is_like(value, pattern))

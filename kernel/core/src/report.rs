@@ -129,6 +129,18 @@ fn declared_health(
     }
 }
 
+/// Also where git asks for a change whose turn has not come.
+fn sync_of(state: &State, object: &Object) -> Sync {
+    let source = object.source.as_ref().and_then(|it| state.sources.get(it));
+    let mut kept = source.into_iter().flat_map(|it| &it.kept);
+    match object.sync() {
+        Sync::Synced if kept.any(|it| it.object == object.key && it.reason.waits()) => {
+            Sync::OutOfSync
+        }
+        sync => sync,
+    }
+}
+
 /// One row of the status report.
 pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
     let said = |text: &String| (!text.is_empty()).then(|| text.clone());
@@ -183,7 +195,7 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         source: object.source.clone(),
         is_orphan: state.is_orphan(object),
         labels: object.labels.clone(),
-        sync: object.sync(),
+        sync: sync_of(state, object),
         health,
         reason,
         message,

@@ -142,7 +142,7 @@ const ROUTES: &[Route] = &[
     route("/v1/tokens", ADMIN, Scope::Nowhere),
     route("/v1/tokens/revoke", ADMIN, Scope::Nowhere),
     route("/v1/cluster", OPERATOR, Scope::Everywhere),
-    route("/v1/cluster/part", ADMIN, Scope::Everywhere),
+    route("/v1/blobs", OPERATOR, Scope::Everywhere),
     route("/v1/cluster/replacement", AGENT, Scope::Nowhere),
     route("/v1/cluster/program", AGENT, Scope::Nowhere),
     route("/v1/renew", AGENT, Scope::Nowhere),

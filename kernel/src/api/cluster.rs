@@ -44,12 +44,6 @@ fn machine(who: &Who) -> Result<Machine, Failure> {
     machine.ok_or_else(|| Failure::bad("only machines are given programs"))
 }
 
-/// Stores a part of a program; answers its digest once a quorum holds it.
-pub(super) async fn part(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
-    let stored = kernel.put_blob(body.into()).await;
-    reply(stored.map_err(|error| Failure::unavailable(error.to_string()))?)
-}
-
 /// Keeps a program, or lets an upgrade go on.
 pub(super) async fn change(
     Shared(kernel): Shared<Kernel>,

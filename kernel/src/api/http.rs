@@ -101,7 +101,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/v1/tokens", get(tokens::list_tokens).post(tokens::create))
         .route("/v1/tokens/revoke", post(tokens::revoke))
         .route("/v1/cluster", post(cluster::change))
-        .route("/v1/cluster/part", post(cluster::part))
+        .route("/v1/blobs", post(store_blob))
         .route(
             "/v1/cluster/replacement",
             get(cluster::order).post(cluster::hear),
@@ -484,6 +484,12 @@ async fn why(
         }),
         None => Err(missing),
     }
+}
+
+/// Answers the digest of a content once a quorum holds it.
+async fn store_blob(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
+    let stored = kernel.put_blob(body.into()).await;
+    reply(stored.map_err(|error| Failure::unavailable(error.to_string()))?)
 }
 
 async fn kinds(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {

@@ -24,6 +24,7 @@ use kelson_model::view::{
 /// An object as watchers get it.
 pub(crate) fn object_row(state: &State, object: &Object) -> ObjectRow {
     let status = report::object_status(state, object);
+    let former = object.lifecycle.former(&object.key);
     ObjectRow {
         key: object.key.clone(),
         labels: object.labels.clone(),
@@ -34,7 +35,7 @@ pub(crate) fn object_row(state: &State, object: &Object) -> ObjectRow {
         revision: object.revision.clone(),
         source: object.source.clone(),
         quarantine: quarantine(object),
-        sync: status.sync,
+        sync: object.sync(),
         health: status.health,
         reason: status.reason,
         message: status.message,
@@ -46,6 +47,7 @@ pub(crate) fn object_row(state: &State, object: &Object) -> ObjectRow {
         good_generation: object.good_generation,
         by_hand: object.by_hand.clone(),
         written: object.written.clone(),
+        has_left_volumes: former.is_some_and(|it| state.volumes_of(&it).next().is_some()),
     }
 }
 

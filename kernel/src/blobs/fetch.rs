@@ -10,7 +10,7 @@ use kelson_kernel_core::State;
 use kelson_model::id::Digest;
 use kelson_proto::v1;
 use kelson_proto::v1::kernel_client::KernelClient;
-use tokio::sync::{Mutex as Turn, Semaphore};
+use tokio::sync::{Mutex as Turn, OwnedMutexGuard, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -117,7 +117,7 @@ impl Kernel {
     ) -> Result<(), BlobError> {
         let turn = self.fetching().turn(digest);
         // Whoever has waited for its turn finds it here.
-        let _turn = turn.lock().await;
+        let turn = Arc::new(turn.lock_owned().await);
         match self.open_own_blob(digest).await {
             Err(BlobError::Missing(_) | BlobError::Damaged(_)) => {}
             other => return other.map(drop),
@@ -128,7 +128,7 @@ impl Kernel {
         others.sort_by_key(|other| (Some(other.id) != holder, !other.is_leader, other.id));
         let mut last = "there is no other member".to_owned();
         for other in others {
-            match self.fetch_from(&other, digest).await {
+            match self.fetch_from(&other, digest, Arc::clone(&turn)).await {
                 Ok(()) => return Ok(()),
                 Err(error @ (BlobError::Io { .. } | BlobError::TooLarge)) => return Err(error),
                 Err(error) => last = format!("member {}: {error}", other.id),
@@ -137,7 +137,12 @@ impl Kernel {
         Err(away(digest, last))
     }
 
-    async fn fetch_from(&self, other: &MemberView, digest: &Digest) -> Result<(), BlobError> {
+    async fn fetch_from(
+        &self,
+        other: &MemberView,
+        digest: &Digest,
+        turn: Arc<OwnedMutexGuard<()>>,
+    ) -> Result<(), BlobError> {
         let failed = |reason: &dyn std::fmt::Display| away(digest, reason.to_string());
         let silent = || failed(&"it sends nothing");
         let channel = self.fetching().links.channel(other.id, &other.address);
@@ -162,7 +167,12 @@ impl Kernel {
                 None => break,
             }
         }
-        let finished = spawn_blocking(move || partial.finish()).await;
+        // This goes on when whoever asked has given up, so the turn lasts as long.
+        let finish = move || {
+            let _turn = turn;
+            partial.finish()
+        };
+        let finished = spawn_blocking(finish).await;
         finished.unwrap_or_else(|error| Err(failed(&error)))
     }
 }

@@ -58,6 +58,9 @@ pub struct ObservedObject {
     /// Whether the kernel does not know what git asked for when the object was last accepted.
     #[serde(default)]
     pub is_word_unknown: bool,
+    /// Whether volumes are left under the name of its `movedFrom`: it was not renamed, then.
+    #[serde(default)]
+    pub has_left_volumes: bool,
     /// How well it does.
     #[serde(default)]
     pub health: Health,

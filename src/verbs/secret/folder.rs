@@ -1,6 +1,10 @@
 //! The folder of secrets in a working tree: their files, and for whom they are encrypted.
 
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use kelson_model::object::{Namespace, is_valid_name};
@@ -30,15 +34,38 @@ impl Folder {
         Ok(Self(up.join(FOLDER)))
     }
 
+    /// The others of the repository, as far as git tells of them: each counts for the manifests
+    /// beside and below it.
+    pub(super) fn others(&self) -> Vec<Self> {
+        let pattern = format!(":(top,glob)**/{FOLDER}/**");
+        let mut git = Command::new("git");
+        let listed = git.args(["ls-files", "-zco", "--exclude-standard", "--", &pattern]);
+        let listed = listed.output().map(|it| it.stdout).unwrap_or_default();
+        let folder_of = |file: &[u8]| {
+            let above = Path::new(OsStr::from_bytes(file)).ancestors().skip(1);
+            let outermost = above.filter(|it| it.ends_with(FOLDER)).last();
+            outermost.map(Path::to_owned)
+        };
+        let folders: BTreeSet<PathBuf> =
+            listed.split(|it| *it == 0).filter_map(folder_of).collect();
+        let own = self.0.canonicalize().ok();
+        let is_other = |it: &PathBuf| it.is_dir() && it.canonicalize().ok() != own;
+        folders.into_iter().filter(is_other).map(Self).collect()
+    }
+
+    /// Where the value of a secret is, if it has a file here.
+    pub(super) fn has(&self, secret: &SecretName) -> Option<Kept> {
+        let mut all = Kept::ALL.into_iter();
+        all.find(|kept| self.path(secret, *kept).exists())
+    }
+
     pub(super) fn path(&self, secret: &SecretName, kept: Kept) -> PathBuf {
         self.0.join(format!("{secret}.{}", kept.extension()))
     }
 
     /// Where its value is, and its file.
     pub(super) fn read(&self, secret: &SecretName) -> Result<(Kept, Vec<u8>)> {
-        let mut there = Kept::ALL.into_iter();
-        let kept = there.find(|kept| self.path(secret, *kept).exists());
-        let kept = kept.ok_or_else(|| {
+        let kept = self.has(secret).ok_or_else(|| {
             let path = self.path(secret, Kept::Encrypted);
             Failure::usage(format!("there is no {}", path.display()))
                 .with_hint("name its namespace with -n; `kelson secret encrypt` makes a new one")
@@ -59,23 +86,19 @@ impl Folder {
         Ok(path)
     }
 
-    /// All that are encrypted, in order.
-    pub(super) fn encrypted(&self) -> Result<Vec<SecretName>> {
-        let (mut found, mut waiting) = (Vec::new(), vec![String::new()]);
-        let ending = format!(".{}", Kept::Encrypted.extension());
+    /// All its files, each by the folder below this one and its name.
+    fn files(&self) -> Result<Vec<(String, String)>> {
+        let mut found = Vec::new();
+        let mut waiting = Vec::from_iter(self.0.is_dir().then(String::new));
         while let Some(below) = waiting.pop() {
             let folder = self.0.join(&below);
             let entries = std::fs::read_dir(&folder);
             for entry in entries.with_context(|| format!("cannot read {}", folder.display()))? {
                 let entry = entry?;
                 let name = entry.file_name().to_string_lossy().into_owned();
-                if entry.file_type()?.is_dir() {
-                    waiting.push(Path::new(&below).join(name).display().to_string());
-                } else if let Some(name) = name.strip_suffix(&ending).filter(|it| is_valid_name(it))
-                    && let Ok(namespace) = below.parse()
-                {
-                    let name = name.to_owned();
-                    found.push(SecretName { namespace, name });
+                match entry.file_type()?.is_dir() {
+                    true => waiting.push(Path::new(&below).join(name).display().to_string()),
+                    false => found.push((below.clone(), name)),
                 }
             }
         }
@@ -83,16 +106,32 @@ impl Folder {
         Ok(found)
     }
 
+    /// All that are encrypted, in order.
+    pub(super) fn encrypted(&self) -> Result<Vec<SecretName>> {
+        let ending = format!(".{}", Kept::Encrypted.extension());
+        let secret = |(below, name): (String, String)| {
+            let name = name.strip_suffix(&ending).filter(|it| is_valid_name(it))?;
+            let (namespace, name) = (below.parse().ok()?, name.to_owned());
+            Some(SecretName { namespace, name })
+        };
+        Ok(self.files()?.into_iter().filter_map(secret).collect())
+    }
+
+    /// Puts the newest key of a cluster into every list that has an older one, also where no secret
+    /// goes by that list yet.
+    pub(super) fn renew_recipients(&self, cluster: &KeysReport) -> Result<()> {
+        for (below, name) in self.files()?.into_iter().filter(|it| it.1 == RECIPIENTS) {
+            Recipients::read(self.0.join(below).join(name))?.renew(cluster)?;
+        }
+        Ok(())
+    }
+
     /// The list of recipients that counts for a namespace: the nearest from its folder upwards.
     pub(super) fn recipients(&self, namespace: &Namespace) -> Result<Option<Recipients>> {
         let folders = Path::new(namespace.as_str()).ancestors();
         let mut paths = folders.map(|folder| self.0.join(folder).join(RECIPIENTS));
-        let Some(path) = paths.find(|path| path.exists()) else {
-            return Ok(None);
-        };
-        let text = files::read_bounded(&path, MAX_FILE as u64)?;
-        let text = String::from_utf8_lossy(&text).into_owned();
-        Ok(Some(Recipients { path, text }))
+        let path = paths.find(|path| path.exists());
+        path.map(Recipients::read).transpose()
     }
 
     /// Begins the list for all namespaces with one key.
@@ -111,6 +150,29 @@ pub(super) struct Recipients {
 }
 
 impl Recipients {
+    fn read(path: PathBuf) -> Result<Self> {
+        let text = files::read_bounded(&path, MAX_FILE as u64)?;
+        let text = String::from_utf8_lossy(&text).into_owned();
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+            let (what, hint) = match line {
+                _ if line.starts_with("AGE-SECRET-KEY-") => (
+                    "this is a private key: do not commit it",
+                    "put in its place what `age-keygen -y FILE` prints",
+                ),
+                _ if line.is_empty() || line.starts_with('#') || line.starts_with("age1pq1") => {
+                    continue;
+                }
+                _ => (
+                    "this is no post-quantum key of age, age1pq1…",
+                    "`age-keygen -pq` makes one, with age 1.3 or later",
+                ),
+            };
+            let failure = Failure::usage(format!("{}:{number}: {what}", path.display()));
+            return Err(failure.with_hint(hint).into());
+        }
+        Ok(Self { path, text })
+    }
+
     pub(super) fn keys(&self) -> Vec<String> {
         let lines = self.text.lines().map(str::trim);
         let keys = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -118,14 +180,13 @@ impl Recipients {
     }
 
     /// Puts the newest key of a cluster in the place of its others.
-    pub(super) fn renew(&mut self, cluster: &KeysReport) -> Result<()> {
+    fn renew(&self, cluster: &KeysReport) -> Result<()> {
         let is_its = |key: &String| cluster.items.iter().any(|it| it.key == key_id(key));
         let replace = |text: String, old: String| text.replace(&old, &cluster.recipient);
         let older = self.keys().into_iter().filter(is_its);
         let text = older.fold(self.text.clone(), replace);
         if text != self.text {
             files::replace(&self.path, text.as_bytes())?;
-            self.text = text;
         }
         Ok(())
     }

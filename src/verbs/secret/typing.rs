@@ -9,6 +9,7 @@ use kelson_model::secret::{MAX_VALUE, SecretName};
 use kelson_trust::Plaintext;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::exit::Failure;
 use crate::files;
@@ -55,6 +56,11 @@ pub(super) fn typed(secret: &SecretName) -> Result<Plaintext> {
 
 /// What a person makes of a value in their editor.
 pub(super) fn edited(secret: &SecretName, before: &Plaintext) -> Result<Plaintext> {
+    // These end the editor, if anything: this process lives to take the file away.
+    let _taken = [
+        signal(SignalKind::hangup())?,
+        signal(SignalKind::terminate())?,
+    ];
     let folder = tempfile::Builder::new()
         .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700))
         .tempdir_in(IN_MEMORY);

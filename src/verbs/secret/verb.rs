@@ -100,7 +100,14 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
                 let recipients = recipients(&folder, &secret, context).await?;
                 seal(&folder, &secret, &typed(&secret)?, &recipients)?
             };
-            written(&[path], context)
+            let exit = written(&[path], context);
+            if *on_members {
+                say(&format!(
+                    "each member needs the value, as secrets/{secret}.value in its data folder"
+                ));
+            }
+            tell_namesakes(&folder, &secret);
+            exit
         }
         SecretVerb::Edit { name, opener } => {
             let (folder, secret) = (Folder::here()?, named(name, context)?);
@@ -113,7 +120,12 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
             let before = opener.open(&secret, file, context).await?;
             let after = edited(&secret, &before)?;
             let changed = (after != before).then(|| seal(&folder, &secret, &after, &recipients));
-            written(changed.transpose()?.as_slice(), context)
+            let changed = changed.transpose()?;
+            if changed.is_some() {
+                tell_namesakes(&folder, &secret);
+                tell_strangers(&[(&folder, secret)], &opener.known_keys(context).await?)?;
+            }
+            written(changed.as_slice(), context)
         }
         SecretVerb::Rotate {
             names,
@@ -182,7 +194,31 @@ fn mark(folder: &Folder, secret: &SecretName) -> Result<PathBuf> {
     folder.write(secret, Kept::OnMembers, &on_members(&now().to_string()))
 }
 
+/// Says where the repository has another file of a secret, which has its old value still.
+fn tell_namesakes(folder: &Folder, secret: &SecretName) {
+    for other in folder.others() {
+        if let Some(kept) = other.has(secret) {
+            say(&format!(
+                "{} has not changed, and counts for the manifests beside and below its folder: say the same there",
+                plain(&other.path(secret, kept).display().to_string())
+            ));
+        }
+    }
+}
+
 impl Opener {
+    /// The ids of the keys that are no strangers. With a key of one's own, no cluster is needed.
+    async fn known_keys(&self, context: &Context) -> Result<Vec<String>> {
+        let ids = |report: KeysReport| report.items.into_iter().map(|it| it.key).collect();
+        let of_cluster: Result<Vec<String>> = keys(None, context).await.map(ids);
+        let Some(path) = &self.identity else {
+            return of_cluster;
+        };
+        let mut known = of_cluster.unwrap_or_default();
+        known.push(key_id(&key_in(path)?.public()));
+        Ok(known)
+    }
+
     async fn open(
         &self,
         secret: &SecretName,
@@ -231,35 +267,41 @@ async fn rotate(
     opener: &Opener,
     context: &Context,
 ) -> Result<Exit> {
-    let folder = Folder::here()?;
-    let named = names.iter().map(|name| named(name, context));
-    let mut secrets = named.collect::<Result<Vec<_>>>()?;
-    if secrets.is_empty() {
-        let limit = context.explicit_limit()?;
-        secrets = folder.encrypted()?;
-        secrets.retain(|secret| limit.as_ref().is_none_or(|it| *it == secret.namespace));
+    let (here, limit) = (Folder::here()?, context.explicit_limit()?);
+    let others = here.others();
+    let folders = || [&here].into_iter().chain(&others);
+    let mut secrets: Vec<(&Folder, SecretName)> = Vec::new();
+    for name in names {
+        let secret = named(name, context)?;
+        let mut having = folders().filter(|it| it.has(&secret).is_some());
+        let having = [having.next().unwrap_or(&here)].into_iter().chain(having);
+        secrets.extend(having.map(|folder| (folder, secret.clone())));
     }
-    let files = secrets.iter().map(|secret| folder.read(secret));
+    for folder in folders().filter(|_| names.is_empty()) {
+        let is_meant = |it: &SecretName| limit.as_ref().is_none_or(|limit| *limit == it.namespace);
+        let meant = folder.encrypted()?.into_iter().filter(is_meant);
+        secrets.extend(meant.map(|secret| (folder, secret)));
+    }
+    let files = secrets.iter().map(|(folder, secret)| folder.read(secret));
     let files = files.collect::<Result<Vec<_>>>()?;
-    let is_asked = opener.identity.is_none() && files.iter().any(|it| it.0 == Kept::Encrypted);
-    if is_asked && !is_sure && tell_strangers(&folder, &secrets, &keys(None, context).await?)? {
+    let opens = files.iter().any(|it| it.0 == Kept::Encrypted);
+    if opens && !is_sure && tell_strangers(&secrets, &opener.known_keys(context).await?)? {
         say("nothing has changed; if these are to have the values, say it again with --yes");
         return Ok(Exit::No);
     }
-    let keys = match new_key || is_asked {
-        true => Some(keys(new_key.then_some(KeysChange::New), context).await?),
-        false => None,
-    };
+    if new_key || opens && opener.identity.is_none() {
+        let keys = keys(new_key.then_some(KeysChange::New), context).await?;
+        folders().try_for_each(|folder| folder.renew_recipients(&keys))?;
+    }
     let (mut paths, mut exit) = (Vec::new(), Exit::Done);
-    for (secret, (kept, file)) in secrets.iter().zip(files) {
+    for ((folder, secret), (kept, file)) in secrets.iter().zip(files) {
         let anew = async {
             if kept == Kept::OnMembers {
-                return mark(&folder, secret);
+                return mark(folder, secret);
             }
             let value = opener.open(secret, file, context).await?;
-            let mut recipients = recipients(&folder, secret, context).await?;
-            keys.iter().try_for_each(|keys| recipients.renew(keys))?;
-            seal(&folder, secret, &value, &recipients)
+            let recipients = recipients(folder, secret, context).await?;
+            seal(folder, secret, &value, &recipients)
         };
         match anew.await {
             Ok(path) => paths.push(path),
@@ -277,26 +319,20 @@ async fn rotate(
 
 /// Says who beside the cluster would get values, and whether anybody would: whoever can commit can
 /// copy in the file of another namespace, and write their own key beside it.
-fn tell_strangers(folder: &Folder, secrets: &[SecretName], cluster: &KeysReport) -> Result<bool> {
-    let mut has_any = false;
-    for namespace in secrets
-        .iter()
-        .map(|it| &it.namespace)
-        .collect::<BTreeSet<_>>()
-    {
+fn tell_strangers(secrets: &[(&Folder, SecretName)], known: &[String]) -> Result<bool> {
+    let mut lines = BTreeSet::new();
+    for (folder, SecretName { namespace, .. }) in secrets {
         let Some(recipients) = folder.recipients(namespace)? else {
             continue;
         };
         let ids = recipients.keys().into_iter().map(|key| key_id(&key));
-        for id in ids.filter(|id| cluster.items.iter().all(|it| it.key != *id)) {
-            let file = recipients.path.display();
-            say(&format!(
-                "the secrets of {namespace} would be encrypted for the key {id} too, by {file}"
-            ));
-            has_any = true;
-        }
+        let file = recipients.path.display();
+        lines.extend(ids.filter(|id| !known.contains(id)).map(|id| {
+            format!("{file} gives what is encrypted for {namespace} to the key {id} too")
+        }));
     }
-    Ok(has_any)
+    lines.iter().for_each(|line| say(&plain(line)));
+    Ok(!lines.is_empty())
 }
 
 fn written(paths: &[PathBuf], context: &Context) -> Result<Exit> {

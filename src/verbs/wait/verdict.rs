@@ -224,13 +224,27 @@ fn of_revision(
         };
     }
     if is_applied {
-        return waits_for_framework(source, objects, question);
+        let waiting = waits_for_framework(source, objects, question)?;
+        return Some(failure(source, objects, question).unwrap_or(waiting));
     }
     Some(Verdict::NotYet(format!(
         "revision {} is not applied; {} is",
         short(wanted),
         source.applied.as_deref().map_or("none", short)
     )))
+}
+
+/// What has failed for good of a release, so that what waits behind it need not be waited for. One
+/// whose own change still waits may be mended by that.
+fn failure(
+    source: &SourceStatus,
+    objects: &[&ObjectStatus],
+    question: &Question<'_>,
+) -> Option<Verdict> {
+    let is_told = |it: &&&ObjectStatus| source.waiting_more == 0 && it.sync == Sync::Synced;
+    let verdicts = objects.iter().filter(is_told);
+    let mut verdicts = verdicts.map(|object| of_object(object, question.what, true));
+    verdicts.find(|verdict| matches!(verdict, Verdict::No(_)))
 }
 
 /// How a framework that is held is released.
@@ -380,6 +394,18 @@ mod tests {
             asked(&report, Some("api"), Wanted::Healthy),
             Verdict::NotYet(_)
         ));
+    }
+
+    #[test]
+    fn what_waits_behind_a_failure_is_not_waited_for_unless_the_mend_is_what_waits() {
+        let api = json!({"kind": "Service", "namespace": "shop", "name": "api"});
+        let source = json!({"kept": [{"object": api, "reason": "WaitsForOthers", "message": ""}]});
+        for (sync, is_final) in [("Synced", true), ("OutOfSync", false)] {
+            let failed =
+                json!({"sync": sync, "health": "Degraded", "rollout": {"state": "rolledBack"}});
+            let verdict = asked(&report(source.clone(), failed), None, Wanted::Healthy);
+            assert_eq!(matches!(verdict, Verdict::No(_)), is_final, "{verdict:?}");
+        }
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub(crate) fn rename(
                 "{former} cannot be renamed: {} is left of an earlier {key}",
                 left.id
             ),
-            "take another name, or delete what is left: see `kelson volumes`",
+            "without `movedFrom` it takes over what is left; else take another name, or delete that if nobody needs it: see `kelson volumes`",
         ));
     }
     // The last tasks of one that was removed end under their old number.

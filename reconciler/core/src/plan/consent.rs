@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use kelson_model::id::{Digest, Digester};
+use kelson_model::lifecycle::Hook;
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
@@ -31,16 +32,20 @@ pub fn consent(
 ) -> Plan {
     let terms = context.terms;
     let content = compared.for_consent.as_ref().map(|it| content(it, loaded));
+    // A hook for failures is a step until one comes, also of what was applied without any gate.
+    let was_free = terms.consent.is_none() && context.revision == context.applied;
+    let stands_by = |step: &Step| {
+        let object = loaded.object(&step.object).filter(|_| was_free);
+        object.is_some_and(|it| it.desired.lifecycle.hook == Some(Hook::OnFailure))
+    };
+    let asks = |step: &Step| is_asked_for(step) && !stands_by(step);
     let is_asking = content.is_some() && content.as_ref() != terms.consent && {
         // A hook may be due where nothing else is.
         let ordered = || release(plan.clone(), loaded, compared, context);
-        plan.steps.iter().any(is_asked_for)
-            || !compared.hooks.is_empty() && ordered().all_steps().any(is_asked_for)
+        plan.steps.iter().any(asks) || !compared.hooks.is_empty() && ordered().all_steps().any(asks)
     };
-    plan.consent = match is_asking {
-        true => content,
-        false => content.and(terms.consent.cloned()),
-    };
+    // Consent ends with what it was for: to go back there is a change like any other.
+    plan.consent = content.filter(|it| is_asking || Some(it) == terms.consent);
     if terms.is_atomic && !loaded.faults.is_empty() {
         let message = "it has errors, and the source takes all of a revision or nothing";
         hold(&mut plan, HoldReason::Atomic, message.to_owned(), None);

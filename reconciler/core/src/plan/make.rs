@@ -134,7 +134,14 @@ fn want(object: &LoadedObject, observed: &Observed, context: Context<'_>, plan: 
         ));
         return;
     }
-    let fields = changes(object, differences);
+    let mut fields = changes(object, differences);
+    fields.extend(is_adopted.then(|| FieldChange {
+        path: "/status/source".to_owned(),
+        at: "source".to_owned(),
+        before: live.source.as_deref().map(Into::into),
+        after: Some(context.source.into()),
+        origin: None,
+    }));
     plan.steps.push(step(StepKind::Update, fields, is_drift));
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::lifecycle::MovedFrom;
-use kelson_model::object::{DesiredObject, Health, ObjectKey};
+use kelson_model::object::{DesiredObject, Health, ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
 
 use super::make::changes;
@@ -66,6 +66,30 @@ pub(super) fn follow_moves(
     replaced
 }
 
+/// Says where a new object names a former one that is not there, while another of that kind and
+/// namespace goes: after a typo, or two renames at once, it would begin on empty volumes.
+pub(super) fn doubt<'a>(
+    lost: impl Iterator<Item = &'a ObservedObject>,
+    loaded: &Loaded,
+    observed: &Observed,
+    plan: &Plan,
+) -> Option<String> {
+    let lost = lost.filter(|live| live.lifecycle.prune != PrunePolicy::Never);
+    let lost: BTreeMap<_, _> = lost
+        .map(|it| ((&it.key.kind, &it.key.namespace), &it.key))
+        .collect();
+    let new = plan.steps.iter().filter(|it| it.kind == StepKind::Create);
+    new.map(|step| &step.object).find_map(|key| {
+        let former = loaded.object(key)?.desired.lifecycle.former(key)?;
+        let going = *lost.get(&(&former.kind, &former.namespace))?;
+        (!observed.contains_key(&former)).then(|| {
+            format!(
+                "{key} says that it was {former}, which is not there, and {going} goes: if it was that one, say so in `movedFrom`; nothing of the revision is applied before that, or a person confirms"
+            )
+        })
+    })
+}
+
 /// What objects are to become, by their keys. One that was renamed, and whose old name is wanted in
 /// place of the new one, gets that back: the commit before a rename cannot say `movedFrom`.
 fn successors(
@@ -87,6 +111,7 @@ fn successors(
     for live in unwanted {
         if let Some(former) = live.lifecycle.former(&live.key)
             && former.namespace == live.key.namespace
+            && !live.has_left_volumes
             && loaded.wants(&former)
             && !observed.contains_key(&former)
             && !moved.contains_key(&live.key)

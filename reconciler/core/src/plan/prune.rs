@@ -5,7 +5,7 @@ use kelson_model::reason::HoldReason;
 
 use super::comparison::Comparison;
 use super::holds::Holds;
-use super::moves::follow_moves;
+use super::moves::{doubt, follow_moves};
 use super::shape::{Context, Plan, Step, StepKind, Why, line};
 use super::transfer::hand_over;
 use crate::manifest::{FRAMEWORK, Kinds, Loaded};
@@ -83,12 +83,11 @@ pub(super) fn prune(
         going: going.iter().filter(is_lost).count(),
         recent: context.recently_pruned,
     };
-    let is_guarded = guard::holds(toll)
-        && holds.is_held(
-            HoldReason::PruneGuard,
-            &going,
-            takes_away(toll, loaded.objects.is_empty() && loaded.waiting.is_empty()),
-        );
+    let is_for_nothing = loaded.objects.is_empty() && loaded.waiting.is_empty();
+    let lost = unwanted.iter().filter(is_lost).copied();
+    let is_guarded = (guard::holds(toll).then(|| takes_away(toll, is_for_nothing)))
+        .or_else(|| doubt(lost, loaded, &compared.observed, plan))
+        .is_some_and(|message| holds.is_held(HoldReason::PruneGuard, &going, message));
     plan.is_blocked |= is_guarded;
     let is_asking =
         !asking.is_empty() && holds.is_held(HoldReason::PruneConfirm, &asking, asks(asking.len()));

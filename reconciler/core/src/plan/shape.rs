@@ -212,6 +212,9 @@ pub struct Plan {
     /// `report`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later: Vec<Step>,
+    /// Whether one of these has its turn only after a commit, or a person, has mended something.
+    #[serde(skip)]
+    pub is_stuck: bool,
     /// What is staged for hooks. It names the revision, and is no part of a plan that is saved.
     #[serde(skip)]
     pub stamps: Stamps,

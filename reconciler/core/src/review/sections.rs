@@ -74,7 +74,7 @@ pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
     ];
     if let Some(preview) = review.preview {
         sections.push(section("Frameworks", tried(review, preview), |it| vec![it]));
-        sections.push(section("Starts and stops", moves(preview), |it| it));
+        sections.push(section("Starts and stops", moves(review, preview), |it| it));
     }
     sections.retain(|section| section.count > 0);
     sections
@@ -149,12 +149,13 @@ fn tried(review: Review<'_>, preview: &Preview) -> Vec<String> {
 }
 
 /// An entry for each task that starts or ends; the first of a step has the step's head.
-fn moves(preview: &Preview) -> Vec<Entry> {
+fn moves(review: Review<'_>, preview: &Preview) -> Vec<Entry> {
     let is_shown = |step: &&preview::Step| !(step.launches.is_empty() && step.stops.is_empty());
     let mut entries: Vec<Entry> = Vec::new();
     for (number, step) in (1_usize..).zip(preview.steps.iter().filter(is_shown)) {
         let when = match step.assumes {
-            None => "at once",
+            None if review.plan.later.is_empty() => "at once",
+            None => "as if all waves went at once",
             Some(_) => "once what has started is healthy, and what was stopped has ended",
         };
         let mut head = Some(format!("# step {number}, {when}"));

@@ -1,5 +1,6 @@
 //! Consent: all or nothing, approval, and a window that is closed.
 
+use kelson_model::object::Health;
 use kelson_model::reason::HoldReason;
 use kelson_reconciler_core::manifest::Loaded;
 
@@ -80,4 +81,34 @@ fn a_hook_that_is_due_where_no_manifest_differs_waits_for_its_window() {
     assert_eq!(world.finish(), NOTHING);
     world.terms.closed = None;
     assert_eq!(world.finish(), ["migrate"]);
+}
+
+#[test]
+fn what_was_approved_once_is_approved_no_more_after_git_has_taken_over_a_change_by_hand() {
+    let mut world = World::of(&[("web", "", 1)]);
+    (world.terms.is_gated, world.terms.is_manual) = (true, true);
+    world.commit(&[("web", "", 2)]);
+    approve(&mut world);
+    assert_eq!(world.finish(), ["web"]);
+    world.commit(&[("web", "", 3)]);
+    let by_hand = world.loaded.objects.iter().next().unwrap();
+    let by_hand = by_hand.desired.spec.clone();
+    world.live("web").spec = by_hand;
+    assert_eq!(world.pass(), NOTHING);
+    world.commit(&[("web", "", 2)]);
+    assert_eq!(held(&world), Some(HoldReason::Approval));
+}
+
+#[test]
+fn a_window_that_comes_later_leaves_the_hook_for_failures_in_force_and_holds_a_new_one() {
+    let shop = |version| [("page", "hook: onFailure", version), ("web", "", 1)];
+    let mut world = World::of(&[("web", "", 1)]);
+    world.commit(&shop(1));
+    world.pass();
+    (world.terms.is_gated, world.terms.closed) = (true, Some("it is Friday"));
+    assert_eq!(held(&world), None);
+    world.live("web").health = Health::Degraded;
+    assert_eq!(world.pass(), ["page"]);
+    world.commit(&shop(2));
+    assert_eq!(held(&world), Some(HoldReason::Window));
 }

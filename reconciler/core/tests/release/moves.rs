@@ -3,7 +3,7 @@
 use kelson_model::object::Health;
 use kelson_reconciler_core::render::Texts;
 
-use crate::support::plans::told;
+use crate::support::plans::{release, told};
 use crate::world::*;
 
 #[test]
@@ -79,4 +79,40 @@ fn nothing_is_renamed_where_it_is_not_clear_who_is_to_have_the_tasks() {
     let plan = world.plan();
     assert_eq!(plan.all_steps().count(), 0);
     assert!(plan.report[0].message.contains("web.yaml has a fault"));
+}
+
+#[test]
+fn what_was_never_renamed_is_not_renamed_back_onto_the_volumes_that_were_left() {
+    let mut world = World::of(&[
+        ("api", "", 1),
+        ("db", "", 1),
+        ("www", "movedFrom: {name: web}", 1),
+    ]);
+    world.live("www").has_left_volumes = true;
+    world.commit(&[("api", "", 1), ("db", "", 1), ("web", "", 1)]);
+    assert_eq!(world.finish(), ["web", "-www"]);
+}
+
+#[test]
+fn a_former_name_that_is_not_there_holds_a_revision_that_takes_away_one_of_that_kind() {
+    let with = |last| [("api", "", 1), ("db", "", 1), last];
+    let mut world = World::of(&with(("b", "", 1)));
+    world.commit(&with(("d", "movedFrom: {name: c}", 1)));
+    let held = world.plan().held.unwrap();
+    assert!(held.message.contains("Service default/b goes"), "{held:?}");
+    assert_eq!(world.finish(), NOTHING);
+    world.released.push(release(&held));
+    assert_eq!(world.finish(), ["d", "-b"]);
+}
+
+#[test]
+fn a_hook_keeps_its_runs_when_it_gets_its_old_name_back() {
+    let mut world = World::of(&[("new", "hook: before, movedFrom: {name: old}", 1)]);
+    let generation = world.live("new").generation;
+    world.commit(&[("old", "hook: before", 1)]);
+    let plan = world.plan();
+    let staged = plan.to_stage(&world.loaded).next().unwrap();
+    assert_eq!(staged.lifecycle.former(&staged.key).unwrap().name, "new");
+    let number = staged.spec.pointer("/run/env/KELSON_RELEASE").unwrap();
+    assert_eq!(number, (generation + 1).to_string());
 }

@@ -67,6 +67,17 @@ fn the_whole_chain_is_told_down_to_its_cause() {
 }
 
 #[test]
+fn a_release_is_stuck_behind_what_is_not_there_and_not_behind_what_is_on_its_way() {
+    for (needed, is_stuck) in [("db", false), ("bd", true)] {
+        let mut world = World::default();
+        world.commit(&[("db", "", 1), ("api", &on(needed), 1)]);
+        world.pass();
+        let plan = world.plan();
+        assert_eq!((plan.later.len(), plan.is_stuck), (1, is_stuck));
+    }
+}
+
+#[test]
 fn a_commit_that_changes_nothing_releases_nothing_and_a_fix_may_take_the_sick_wave() {
     let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
     world.live("db").health = Health::Degraded;

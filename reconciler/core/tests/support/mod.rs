@@ -111,6 +111,7 @@ pub(crate) fn accepted(object: &DesiredObject) -> ObservedObject {
         changed_by: None,
         quarantined: false,
         is_word_unknown: false,
+        has_left_volumes: false,
         health: kelson_model::object::Health::Healthy,
     }
 }

@@ -221,6 +221,31 @@ fn an_approval_lets_one_plan_through_once() {
 }
 
 #[test]
+fn consent_is_given_up_without_approval_and_not_changed() {
+    let mut world = with_shop(json!({"approve": "manual"}));
+    let plan = Digest::of(b"plan");
+    let approval = order(SHOP, Order::Approve(plan.clone()));
+    world.done(Command::SetOverride(approval));
+    let with = |world: &mut World, consent: Option<&[u8]>, released| {
+        let Command::Accept(accept) = world.stage(SHOP, Vec::new(), Vec::new()) else {
+            unreachable!()
+        };
+        Command::Accept(Accept {
+            consent: consent.map(Digest::of),
+            released,
+            ..accept
+        })
+    };
+    let approved = with(&mut world, Some(b"one"), vec![plan]);
+    world.done(approved);
+    let other = with(&mut world, Some(b"other"), Vec::new());
+    world.refused(other);
+    let none = with(&mut world, None, Vec::new());
+    world.done(none);
+    assert_eq!(refusal(&mut world, SHOP, vec![web("a")]), Code::StalePlan);
+}
+
+#[test]
 fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
     let mut world = with_shop(json!({}));
     let environments = [

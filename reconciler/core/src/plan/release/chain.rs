@@ -61,6 +61,16 @@ impl<'a> Chains<'a> {
         clauses.join(", which ") + &self.way_out(at, cause).unwrap_or_default()
     }
 
+    /// Whether the wait of a member does not end by itself.
+    pub(super) fn is_stuck(&self, at: usize) -> bool {
+        let Some((cause, _)) = self.ends.get(at).copied().flatten() else {
+            return true;
+        };
+        let needs_person = |it: &Member<'_>| it.state.gravity() >= State::Held.gravity();
+        matches!(self.waits.of(cause), Some(Wait::NeededBy(_)))
+            || self.members.get(cause).is_some_and(needs_person)
+    }
+
     /// What is said of a member behind its name.
     fn clause(&self, at: usize) -> Option<String> {
         let member = self.members.get(at)?;

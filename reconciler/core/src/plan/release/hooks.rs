@@ -97,7 +97,9 @@ pub(super) fn stamp(
         let staged = match (now.contains(&hook.key), due.hooks.contains(&hook.key), live) {
             (true, false, Some(live)) => as_kept(hook, live).into_owned(),
             (true, ..) => {
-                let mut hook = hook.clone();
+                let mut hook = plan.stamps.of_steps.get(&hook.key).unwrap_or(hook).clone();
+                let former = hook.lifecycle.former(&hook.key);
+                let live = live.or_else(|| compared.observed.get(&former?));
                 stamp::renew(&mut hook, live, &due.content, context.revision);
                 hook
             }

@@ -50,6 +50,7 @@ fn put_off(plan: &mut Plan, loaded: &Loaded, compared: &Comparison, context: Con
             Some((_, Wait::Failure)) => plan.unchanged += 1,
             Some((at, Wait::For(..) | Wait::NeededBy(_) | Wait::OwnRun)) => {
                 lines.push(line(&step.object, Why::WaitsForOthers, chains.tell(at)));
+                plan.is_stuck |= chains.is_stuck(at);
                 later.push((waits.turn(at), step));
             }
         }
