@@ -18,15 +18,18 @@ const OF_FORGES: [&str; 3] = [
 ];
 
 /// How a request has shown that its sender has the secret.
-pub(super) enum Proof {
+pub enum Proof {
     /// By this HMAC, which is the same when the request is sent again.
     Signed(Secret),
     /// By the secret itself. Who can send that again can send anything.
     Shown,
 }
 
-/// Checks a request; `now` is in seconds since 1970. The error is for the member's log.
-pub(super) fn prove(
+/// Checks a request; `now` is in seconds since 1970.
+///
+/// # Errors
+/// Why it is refused, for the member's log.
+pub fn prove(
     secret: &Secret,
     headers: &HeaderMap,
     body: &[u8],
@@ -67,11 +70,11 @@ pub(super) fn prove(
 ///
 /// They are known by their HMAC: the id that a forge gives a delivery is not signed.
 #[derive(Default)]
-pub(super) struct Seen(VecDeque<(u64, Digest)>);
+pub struct Seen(VecDeque<(u64, Digest)>);
 
 impl Seen {
     /// Whether a request has not come before; from now on it has.
-    pub(super) fn is_new(&mut self, source: &str, proof: &Proof, now: u64) -> bool {
+    pub fn is_new(&mut self, source: &str, proof: &Proof, now: u64) -> bool {
         let mac = match proof {
             Proof::Signed(mac) => mac.expose(),
             Proof::Shown => return true,

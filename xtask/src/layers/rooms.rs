@@ -128,6 +128,7 @@ pub(crate) const ROOMS: &[Room] = &[
     above("kelson"),
     above("kelson-testkit"),
     above("kelson-bench"),
+    above("kelson-fuzz"),
     above("xtask"),
 ];
 
