@@ -18,6 +18,10 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
     let beside = path.with_file_name(name);
     let write = || -> std::io::Result<()> {
         let before = std::fs::metadata(path).ok();
+        // In a working tree, whoever can commit may have put one there.
+        if beside.is_symlink() {
+            std::fs::remove_file(&beside)?;
+        }
         let mut file = File::create(&beside)?;
         if let Some(before) = before {
             file.set_permissions(before.permissions())?;
@@ -85,6 +89,17 @@ mod tests {
         assert_eq!(read_bounded(&path, 3).unwrap(), b"new");
         assert!(read_bounded(&path, 2).is_err());
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_link_beside_a_replaced_file_leads_to_no_other() {
+        let folder = tempfile::tempdir().unwrap();
+        let [path, beside, other] = ["x", "x.new", "other"].map(|it| folder.path().join(it));
+        std::fs::write(&other, b"old").unwrap();
+        std::os::unix::fs::symlink(&other, beside).unwrap();
+        replace(&path, b"new").unwrap();
+        assert_eq!(read_bounded(&path, 3).unwrap(), b"new");
+        assert_eq!(read_bounded(&other, 3).unwrap(), b"old");
     }
 
     #[test]

@@ -517,6 +517,11 @@ impl Kernel {
         &self.inner.hearts
     }
 
+    /// Notes for `/metrics` that this member has fetched the repository of a source, or could not.
+    pub fn note_fetch(&self, source: &str, is_good: bool) {
+        self.metrics().fetches().note(self, source, is_good);
+    }
+
     /// What is measured of it.
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.inner.metrics

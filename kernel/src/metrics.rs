@@ -4,6 +4,8 @@
 //! value that a stranger chose, so that what is kept is bounded. *Caveats:* counters begin at 0
 //! with each start of the process.
 
+mod sources;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -17,6 +19,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
+use self::sources::Fetches;
 use crate::kernel::Kernel;
 use crate::proposing::SubmitError;
 use crate::raft::ProposeError;
@@ -52,6 +55,7 @@ impl Default for Metrics {
                 registry,
                 measures,
                 gauges,
+                fetches: Fetches::default(),
             }),
         }
     }
@@ -61,6 +65,7 @@ struct Inner {
     registry: Registry,
     measures: Measures,
     gauges: Gauges,
+    fetches: Fetches,
 }
 
 /// What is noted when it happens.
@@ -305,12 +310,19 @@ impl Metrics {
         self.inner.measures.requests.get_or_create(&label).inc();
     }
 
+    /// What has come of the fetches of this member.
+    pub(crate) fn fetches(&self) -> &Fetches {
+        &self.inner.fetches
+    }
+
     /// Everything as text, in the OpenMetrics form that Prometheus reads.
     pub(crate) fn scrape(&self, kernel: &Kernel) -> String {
         self.inner.gauges.read(kernel);
         let mut page = String::new();
         // Writing to a text does not fail.
-        if let Err(error) = text::encode(&mut page, &self.inner.registry) {
+        let written = text::encode_registry(&mut page, &self.inner.registry)
+            .and_then(|()| text::encode(&mut page, &sources::read(kernel, self.fetches())));
+        if let Err(error) = written {
             tracing::error!(%error, "what is measured cannot be written");
         }
         page

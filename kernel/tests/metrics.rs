@@ -15,6 +15,10 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kelson_kernel_core::Reply;
+use kelson_model::code::Code;
+use kelson_model::request::Request;
+use kelson_model::source::Fault;
 use serde_json::json;
 
 use support::session::Session;
@@ -151,6 +155,56 @@ async fn a_scraper_reads_what_a_member_does() {
     // What strangers ask for makes no name of its own.
     assert_eq!(answers("none", 404), 2.0);
     assert_eq!(get(&address, "/healthz").await.body, "ok\n");
+}
+
+#[tokio::test]
+async fn a_scraper_reads_what_keeps_a_source_back_for_as_long_as_it_does() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    let address = serve(&kernel).await;
+    let after = async |sequence: u64, request: Request| {
+        let mut submission = support::weight(sequence);
+        submission.request = request;
+        let reply = kernel.submit(submission).await.unwrap();
+        assert!(matches!(reply, Reply::Done { .. }), "{reply:?}");
+        samples(&scrape(&address).await.body)
+    };
+    let report = |sync: &str, held: serde_json::Value, errors: Vec<Fault>| {
+        let report = json!({"source": "dev", "branch": "main", "observed": "a".repeat(40),
+            "sync": sync, "held": held, "errors": errors});
+        Request::ReportSource(serde_json::from_value(report).unwrap())
+    };
+    let held = r#"kelson_source_held{source="dev",reason="BadCredentials",planned="false"}"#;
+    let faults = r#"kelson_source_faults{source="dev"}"#;
+    let out_of_sync = r#"kelson_source_sync{source="dev",sync="OutOfSync"}"#;
+
+    let hold = json!({"reason": "BadCredentials", "confirm": null, "message": "it waits"});
+    let fault = Fault::of_file(Code::Syntax, "web.yaml", "a tab", "");
+    let page = after(1, report("OutOfSync", hold, vec![fault])).await;
+    for one in [held, faults, out_of_sync] {
+        assert_eq!(page.get(one), Some(&1.0), "{one}");
+    }
+    assert_eq!(page[r#"kelson_drift_open{severity="high"}"#], 0.0);
+
+    let page = after(2, report("Synced", json!(null), Vec::new())).await;
+    assert_eq!(
+        page[r#"kelson_source_sync{source="dev",sync="Synced"}"#],
+        1.0
+    );
+    assert_eq!(page[faults], 0.0);
+    assert!(!page.contains_key(held) && !page.contains_key(out_of_sync));
+
+    let suspend = json!({"source": "dev", "order": {"suspend": null}});
+    let page = after(
+        3,
+        Request::SetOverride(serde_json::from_value(suspend).unwrap()),
+    )
+    .await;
+    assert_eq!(
+        page[r#"kelson_source_overrides{source="dev",kind="suspend"}"#],
+        1.0
+    );
+    assert_eq!(page[out_of_sync], 1.0);
 }
 
 /// A member whose scheduler has placed a task on an agent.

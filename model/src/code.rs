@@ -119,6 +119,11 @@ codes! {
         Cycle = "K0135", "Objects wait for each other";
         /// A commit without a signature that counts, which is applied all the same: a warning.
         Unsigned = "K0136", "A commit is not signed by anybody who may";
+        /// An object that is put back only after a pause, since somebody keeps changing it: a
+        /// warning.
+        KeepsDrifting = "K0137", "An object is changed by hand again and again";
+        /// A volume that tasks have, and would not have after a plan: a warning.
+        VolumeLeft = "K0138", "Tasks would start without the data of a volume";
     }
     Requests {
         /// A plan that was made against another state than the present one.
@@ -212,7 +217,12 @@ impl Code {
     pub fn keeps_back(self) -> bool {
         !matches!(
             self,
-            Self::TooMuchDrift | Self::Unlikely | Self::PolicyWarns | Self::Unsigned
+            Self::TooMuchDrift
+                | Self::Unlikely
+                | Self::PolicyWarns
+                | Self::Unsigned
+                | Self::KeepsDrifting
+                | Self::VolumeLeft
         )
     }
 

@@ -121,6 +121,12 @@ impl SourceSpec {
     pub fn from_spec(spec: &Spec) -> Result<Self, String> {
         serde_json::from_str(spec.text()).map_err(|error| error.to_string())
     }
+
+    /// The name of the environment that comes before the source which this declares.
+    pub fn before(&self, source: &str) -> Option<String> {
+        let key = ObjectKey::new(ENVIRONMENT, key_of(source)?.namespace, self.after.as_ref()?);
+        Some(name_of(&key))
+    }
 }
 
 /// A repository, and which of its commits is meant: at most one of `branch`, `tag`, `commit` and

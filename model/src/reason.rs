@@ -80,6 +80,8 @@ words! {
         EmptyTree,
         /// The repository cannot be fetched.
         Unreachable,
+        /// The credentials for the repository are missing, cannot be used, or are not accepted.
+        BadCredentials,
         /// The repository shows a commit before the one that is applied.
         Behind,
         /// A commit is not signed by anybody who may.

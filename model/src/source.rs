@@ -333,6 +333,12 @@ impl SourceRecord {
         Some((self.applied.as_ref()?, fate.since))
     }
 
+    /// The applied revision, where it does well, and when it will have done so for `soak`.
+    pub fn soaked(&self, soak: Millis) -> Option<(&Revision, WallTime)> {
+        let (revision, since) = self.healthy()?;
+        Some((revision, WallTime(since.0.saturating_add(soak.0))))
+    }
+
     /// How many revisions that took something away are remembered one by one.
     pub const KEPT_PRUNED: usize = 100;
 

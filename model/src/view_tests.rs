@@ -1,4 +1,5 @@
 use super::*;
+use crate::reason::HoldReason;
 use serde_json::json;
 
 #[test]

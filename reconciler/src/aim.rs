@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{self, ENVIRONMENT, SourceSpec, Verify, VerifyMode};
+use kelson_model::declared::{self, SourceSpec, Verify, VerifyMode};
 use kelson_model::id::Revision;
-use kelson_model::object::{Health, ObjectKey, Sync};
+use kelson_model::object::{Health, Sync};
 use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
@@ -147,11 +147,10 @@ impl Aiming {
         mirror: &Mirror,
         now: WallTime,
     ) -> Option<SetOverride> {
-        let before = before(record, spec)?;
-        let (revision, since) = mirror.source(&before)?.healthy()?;
-        let order = Order::Promote(revision.clone());
+        let before = spec.before(&record.name)?;
         let soak = spec.soak.unwrap_or(Millis(0));
-        let due = WallTime(since.0.saturating_add(soak.0));
+        let (revision, due) = mirror.source(&before)?.soaked(soak)?;
+        let order = Order::Promote(revision.clone());
         if record.in_force(now).any(|it| it.order == order) {
             return None;
         }
@@ -211,7 +210,7 @@ impl Aiming {
         let is_missing = |before: &&String| {
             declared::key_of(before).is_some_and(|key| !mirror.objects().contains_key(&key))
         };
-        let before = before(record, spec);
+        let before = spec.before(&record.name);
         let missing = before.as_ref().filter(is_missing).map(|before| {
             held(
                 HoldReason::EnvironmentMissing,
@@ -364,13 +363,6 @@ impl Aiming {
             tracing::warn!(%error, "the applied revision is not kept in the mirror");
         }
     }
-}
-
-/// The name of the environment that comes before a source.
-fn before(record: &SourceRecord, spec: &SourceSpec) -> Option<String> {
-    let namespace = declared::key_of(&record.name)?.namespace;
-    let key = ObjectKey::new(ENVIRONMENT, namespace, spec.after.as_ref()?);
-    Some(declared::name_of(&key))
 }
 
 fn stand(observed: Option<Revision>, sync: Sync, held: Held) -> Aim {

@@ -4,23 +4,29 @@
 //! while a newer revision is refused or held, while the repository is away, and when git has lost
 //! the applied revision. Git is asked for places only.
 
+use std::collections::BTreeMap;
+
 use kelson_model::code::Code;
 use kelson_model::drift::DriftItem;
 use kelson_model::id::Revision;
-use kelson_model::object::{DesiredObject, DriftPolicy};
+use kelson_model::object::{DesiredObject, DriftPolicy, ObjectKey};
 use kelson_model::request::{DriftReportUpdate, Request};
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::drift::{Scan, Sight, Unlisted, scan};
 use kelson_reconciler_core::manifest::{Kinds, Loaded};
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::is_ours;
+use kelson_reconciler_core::plan::{Plan, is_ours};
 
 use crate::bound;
 use crate::observed::Mirror;
+use crate::reverts::Reverts;
 use crate::submit::{Flip, Submitter};
 use crate::tip::Lookout;
 use crate::trouble::Trouble;
+
+/// Most objects of which the source says that they are put back later.
+const MOST_WARNED: usize = 20;
 
 /// What the loop remembers of drift.
 #[derive(Debug, Default)]
@@ -29,12 +35,58 @@ pub(crate) struct Drifting {
     scanned: Option<u64>,
     /// The version of the mirror of which the kernel refused to put something back.
     refused: Option<u64>,
+    reverts: Reverts,
+    /// What is not put back in this pass, and until when.
+    paused: BTreeMap<ObjectKey, WallTime>,
 }
 
 impl Drifting {
     /// All rows are read anew.
     pub(crate) fn forget(&mut self) {
-        *self = Self::default();
+        (self.scanned, self.refused) = (None, None);
+    }
+
+    /// Finds what this pass does not put back, since that was done too often; says when the first
+    /// of it is due.
+    pub(crate) fn pause(
+        &mut self,
+        mirror: &Mirror,
+        record: &SourceRecord,
+        now: WallTime,
+    ) -> Option<WallTime> {
+        self.reverts.forget_quiet(now);
+        let paused = enforced(record, mirror, now)
+            .into_iter()
+            .filter_map(|live| Some((live.key.clone(), self.reverts.pause(&live.key, now)?)));
+        self.paused = paused.collect();
+        self.paused.values().min().copied()
+    }
+
+    /// Whether something is put back only later.
+    pub(crate) fn is_pausing(&self) -> bool {
+        !self.paused.is_empty()
+    }
+
+    /// Takes out of a plan what is put back only later. What a commit changes never waits.
+    pub(crate) fn without_paused(&self, mut plan: Plan) -> Plan {
+        plan.steps
+            .retain(|step| !(step.is_drift && self.paused.contains_key(&step.object)));
+        plan
+    }
+
+    /// Notes what a plan that was carried out has put back.
+    pub(crate) fn note_carried_out(&mut self, plan: &Plan, now: WallTime) {
+        for step in plan.steps.iter().filter(|step| step.is_drift) {
+            self.reverts.note(&step.object, now);
+        }
+    }
+
+    /// What the source says of the objects that are put back only later.
+    pub(crate) fn warnings(&self, mirror: &Mirror) -> Vec<Fault> {
+        let paused = self.paused.iter().take(MOST_WARNED);
+        paused
+            .filter_map(|(key, due)| Some(keeps_drifting(mirror.by_hand().get(key)?, *due)))
+            .collect()
     }
 
     /// Whether these rows were looked through already.
@@ -104,7 +156,9 @@ impl Drifting {
         else {
             return Ok(false);
         };
-        let objects = to_put_back(record, mirror, now);
+        let mut due = enforced(record, mirror, now);
+        due.retain(|live| !self.paused.contains_key(&live.key));
+        let objects: Vec<DesiredObject> = due.iter().map(|live| live.as_accepted()).collect();
         if objects.is_empty() {
             return Ok(false);
         }
@@ -116,6 +170,9 @@ impl Drifting {
         if submitter.flip(flip, lookout).await?.is_err() {
             self.refused = Some(version);
             return Ok(false);
+        }
+        for live in due {
+            self.reverts.note(&live.key, now);
         }
         Ok(true)
     }
@@ -136,7 +193,12 @@ fn back<'a>(applied: &'a Revision, objects: Vec<DesiredObject>, mirror: &Mirror)
     }
 }
 
-fn to_put_back(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> Vec<DesiredObject> {
+/// What was changed by hand, and is this source's to put back.
+fn enforced<'a>(
+    record: &SourceRecord,
+    mirror: &'a Mirror,
+    now: WallTime,
+) -> Vec<&'a ObservedObject> {
     let tenancy = mirror.tenancy(&record.name);
     let Some(tenancy) = tenancy.filter(|_| record.suspension(None, now).is_none()) else {
         return Vec::new();
@@ -148,8 +210,18 @@ fn to_put_back(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> Vec<Des
             && record.suspension(Some(&live.key), now).is_none()
             && tenancy.objection(&live.key, live.accepted_spec()).is_none()
     };
-    let objects = mirror.by_hand().values().filter(is_enforced);
-    objects.map(ObservedObject::as_accepted).collect()
+    mirror.by_hand().values().filter(is_enforced).collect()
+}
+
+fn keeps_drifting(live: &ObservedObject, due: WallTime) -> Fault {
+    let last = live.by_hand.as_ref().and_then(|it| it.fields.last());
+    let by = last.map_or_else(|| "somebody".to_owned(), |field| field.by.to_string());
+    let key = &live.key;
+    let message =
+        format!("{key} is changed again and again, last by {by}; it is next put back at {due}");
+    let hint = "give the field to its writer by `lifecycle.ignore` with an `owner`, or keep the \
+change for a while by `kelson suspend`; `kelson drift revert` puts it back now";
+    Fault::of_file(Code::KeepsDrifting, "", message, hint)
 }
 
 /// What is not listed, by the limit that it is beyond.

@@ -2,8 +2,11 @@
 
 use kelson_model::id::Revision;
 use kelson_model::object::Health;
+use kelson_model::overrides::Order;
 use kelson_model::request::{RecordFate, Request};
+use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
+use kelson_reconciler_core::plan::is_ours;
 
 use crate::observed::Mirror;
 use crate::submit::Submitter;
@@ -60,6 +63,9 @@ impl Fates {
                 (Health::Degraded, format!("{} is Degraded", worst.key))
             }
             (Some(Progress::Faulty), _) => (Health::Degraded, "it has errors".to_owned()),
+            (Some(Progress::Released), None) if is_no_trial(record, mirror, now) => {
+                (Health::Suspended, String::new())
+            }
             (Some(Progress::Released), None) => {
                 (Health::Healthy, "all its objects do well".to_owned())
             }
@@ -81,4 +87,18 @@ impl Fates {
         }
         Ok(())
     }
+}
+
+/// Whether an environment that another comes after runs something else than its branch asks for.
+/// Then nothing soaks: a mend by hand says nothing of the revision, and a pin is no release.
+fn is_no_trial(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> bool {
+    let is_pinned = (record.in_force(now)).any(|it| matches!(it.order, Order::Pin(_)));
+    let is_changed = (mirror.by_hand().values()).any(|it| is_ours(it, &record.name));
+    let comes_after = |other: &SourceRecord| {
+        let before = mirror.declaration(&other.name).before(&other.name);
+        before.as_ref() == Some(&record.name)
+    };
+    // A pin has ended, and what follows it is held.
+    let stays = record.health() == Health::Suspended && record.observed != record.applied;
+    (is_pinned || is_changed || stays) && mirror.sources().any(comes_after)
 }

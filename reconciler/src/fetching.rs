@@ -7,6 +7,9 @@ use tokio::sync::{Notify, watch};
 
 use crate::remote::{Fetched, Home, Remote, RemoteError, pause};
 
+/// Is given the name of a source, and whether its fetch went well.
+pub(crate) type OnFetch = Arc<dyn Fn(&str, bool) + Send + Sync>;
+
 /// What is known of a repository elsewhere.
 #[derive(Clone, Default)]
 pub(crate) struct News {
@@ -24,6 +27,7 @@ pub(crate) async fn run_fetches(
     git: Git,
     bell: Arc<Notify>,
     news: watch::Sender<News>,
+    on_fetch: OnFetch,
 ) {
     let mut failures = 0_u32;
     let mut known: Option<Arc<Remote>> = None;
@@ -43,6 +47,7 @@ pub(crate) async fn run_fetches(
             }
             Err(error) => Err(error),
         };
+        on_fetch(&source, fetched.is_ok());
         failures = match &fetched {
             Ok(_) => 0,
             Err(error) => {

@@ -41,6 +41,7 @@ mod planning;
 mod reconciler;
 /// Repositories elsewhere: fetching them, their signatures, their webhooks.
 pub mod remote;
+mod reverts;
 mod revisions;
 mod rows;
 mod secrets;

@@ -45,6 +45,8 @@ pub(crate) struct Reconciler {
     awaits_health: bool,
     /// Whether that of the applied revision had; not known where another loop has applied it.
     is_releasing: Option<bool>,
+    /// Whether it has a hook for failures.
+    stands_by: bool,
     others: Others,
     revisions: Revisions,
     mirror: Mirror,
@@ -82,6 +84,7 @@ impl Reconciler {
             fates: Fates::default(),
             awaits_health: false,
             is_releasing: None,
+            stands_by: false,
             others: Others::default(),
             revisions: Revisions::new(Arc::clone(&git), validator),
             mirror: Mirror::default(),
@@ -141,6 +144,7 @@ impl Reconciler {
     /// Time has gone by: what has failed, or waits, is looked at again.
     pub(crate) fn tick(&mut self) {
         if !self.is_at_rest {
+            self.voice.tick();
             self.try_again();
         }
     }
@@ -148,7 +152,6 @@ impl Reconciler {
     /// Something is known of the repository elsewhere that was not.
     pub(crate) fn try_again(&mut self) {
         self.aiming.forget_failures();
-        self.voice.forget_refusal_for_volumes();
         self.stir();
     }
 
@@ -195,6 +198,9 @@ impl Reconciler {
             name,
             ..known.unwrap_or_default()
         };
+        if let Some(due) = self.drifting.pause(&self.mirror, record, now) {
+            self.aiming.wake_at(due);
+        }
         match self.aiming.label() {
             Some(label) => {
                 if !self
@@ -301,9 +307,9 @@ impl Reconciler {
             plan.holds
                 .retain(|held| held.reason != HoldReason::PruneGuard);
         } else if self.has_work(revision, &desired, &plan, record) {
-            return self.apply(revision, &desired, &plan, record).await;
+            return self.apply(revision, &desired, &plan, record, now).await;
         }
-        let sync = if plan.is_blocked || !is_applied {
+        let sync = if plan.is_blocked || !is_applied || self.drifting.is_pausing() {
             Sync::OutOfSync
         } else if target.held.is_some() {
             Sync::Unknown
@@ -353,6 +359,7 @@ impl Reconciler {
             is_unread: true,
         };
         let plan = plan_revision(desired, mirror, &mut self.compared, circumstances);
+        let plan = self.drifting.without_paused(plan);
         let earlier = others.earlier((revision, &plan), record, mirror, &self.git);
         let earlier = &earlier.await?;
         if earlier.is_empty() {
@@ -374,7 +381,7 @@ impl Reconciler {
             ..circumstances
         };
         let plan = plan_revision(desired, mirror, &mut self.compared, circumstances);
-        Ok((plan, false))
+        Ok((self.drifting.without_paused(plan), false))
     }
 
     /// Goes on with a release that is under way, while a newer revision is held; says whether
@@ -387,12 +394,8 @@ impl Reconciler {
         let applied = record
             .applied
             .as_ref()
-            .filter(|_| self.is_releasing != Some(false) && !is_pinned);
-        if applied.is_some_and(|applied| self.voice.is_refused(applied)) {
-            self.is_releasing = Some(false);
-            return Ok(false);
-        }
-        let Some(applied) = applied else {
+            .filter(|_| (self.is_releasing != Some(false) || self.stands_by) && !is_pinned);
+        let Some(applied) = applied.filter(|applied| !self.voice.is_refused(applied)) else {
             return Ok(false);
         };
         let Some(desired) = self.revisions.places(applied, &self.mirror).await? else {
@@ -401,14 +404,17 @@ impl Reconciler {
         let (plan, _) = self
             .plan(applied, &desired, record, Lineage::GoesOn, now)
             .await?;
-        self.note_progress(applied, &desired, &plan);
+        // What cannot be read for now says nothing of how it does, nor of what is left to do.
+        if !desired.is_unsure {
+            self.note_progress(applied, &desired, &plan);
+        }
         self.awaits_health |= plan.waits_for_others();
         if !self.has_work(applied, &desired, &plan, record) {
             return Ok(false);
         }
         self.lookout.is_elsewhere = true;
         self.is_releasing = Some(true);
-        self.apply(applied, &desired, &plan, record).await?;
+        self.apply(applied, &desired, &plan, record, now).await?;
         Ok(true)
     }
 
@@ -450,7 +456,7 @@ impl Reconciler {
         if !plan.waits_for_others() || plan.is_stuck {
             self.aiming.note_release();
         }
-        self.is_releasing = Some(plan.waits_for_others());
+        (self.is_releasing, self.stands_by) = (Some(plan.waits_for_others()), plan.stands_by);
         self.fates.progress = Some((applied.clone(), progress));
     }
 
@@ -476,6 +482,7 @@ impl Reconciler {
         desired: &Desired,
         plan: &Plan,
         record: &SourceRecord,
+        now: WallTime,
     ) -> Result<(), Trouble> {
         let missing = apply::missing_files(plan, desired, &self.submitter).await?;
         let (kept, waiting_more) = bound::kept(plan);
@@ -513,6 +520,9 @@ impl Reconciler {
         let mirror = &self.mirror;
         let done =
             apply::carry_out(plan, revision, previous, desired, mirror, author, ways).await?;
+        if done.is_ok() {
+            self.drifting.note_carried_out(plan, now);
+        }
         match done {
             // The next pass says so.
             Err(refusal) => self.voice.note_refusal(revision, refusal),
@@ -520,6 +530,7 @@ impl Reconciler {
                 if self.is_releasing.replace(plan.waits_for_others()) == Some(true) {
                     self.aiming.note_preemption();
                 }
+                self.stands_by = plan.stands_by;
                 self.aiming.keep(revision).await;
             }
             Ok(()) => {}
@@ -585,7 +596,8 @@ impl Reconciler {
     }
 
     /// Says what the source shows, unless the kernel knows that already.
-    async fn say(&mut self, verdict: Verdict, record: &SourceRecord) -> Result<(), Trouble> {
+    async fn say(&mut self, mut verdict: Verdict, record: &SourceRecord) -> Result<(), Trouble> {
+        verdict.errors.extend(self.drifting.warnings(&self.mirror));
         let makers = Makers {
             observed: self.maker(verdict.observed.as_ref()).await?,
             applied: match self.maker(record.applied.as_ref()).await? {

@@ -114,11 +114,13 @@ impl Revisions {
     ) -> Result<Option<Arc<Desired>>, Trouble> {
         if let Some(desired) = &self.desired
             && desired.revision.as_ref() == Some(applied)
+            && !desired.is_unsure
         {
             return Ok(Some(Arc::clone(desired)));
         }
         if let Some((known, places)) = &self.places
             && known == applied
+            && !places.as_ref().is_some_and(|it| it.is_unsure)
         {
             return Ok(places.clone());
         }

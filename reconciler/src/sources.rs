@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use crate::aim::Upstream;
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
-use crate::fetching::{News, run_fetches};
+use crate::fetching::{News, OnFetch, run_fetches};
 use crate::hold::{self, held};
 use crate::mirroring::Mirroring;
 use crate::remote::{Home, Remote, sweep};
@@ -56,6 +56,8 @@ pub struct Means {
     pub port: Arc<dyn Fn() -> Arc<dyn KernelPort> + Send + Sync>,
     /// Makes the hooks of the loop of a source.
     pub hooks: Arc<dyn Fn(&str) -> Hooks + Send + Sync>,
+    /// Hears of the end of each fetch: the source, and whether it went well.
+    pub on_fetch: OnFetch,
 }
 
 /// The repository that a source reads.
@@ -126,7 +128,7 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
             swept = Some(kept.clone());
         }
         for (name, git) in kept {
-            let begin = |name: &String| fetcher(&means.home, name, git);
+            let begin = |name: &String| fetcher(&means, name, git);
             fetchers.entry(name).or_insert_with_key(begin);
         }
         for (name, declaration) in &all {
@@ -166,15 +168,17 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
     }
 }
 
-fn fetcher(home: &Home, name: &str, git: Git) -> Fetcher {
+fn fetcher(means: &Means, name: &str, git: Git) -> Fetcher {
+    let on_fetch = Arc::clone(&means.on_fetch);
     let bell = Arc::new(Notify::new());
     let (sender, news) = watch::channel(News::default());
     let fetches = run_fetches(
-        home.clone(),
+        means.home.clone(),
         name.to_owned(),
         git.clone(),
         Arc::clone(&bell),
         sender,
+        on_fetch,
     );
     let task = Owned(tokio::spawn(fetches));
     Fetcher {

@@ -11,6 +11,9 @@ use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use crate::bound;
 use crate::source::SourceError;
 
+/// The longest wait for another try, in ticks of the loop: an hour.
+const MOST_TICKS: u32 = 120;
+
 /// What is to be said about the source.
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
@@ -72,6 +75,10 @@ pub(crate) struct Voice {
     pub(crate) prune_window: Millis,
     /// What the kernel refused for good, until the source shows something else.
     refused: Option<(Revision, Fault)>,
+    /// The revision that was refused last.
+    refused_last: Option<Revision>,
+    /// How often time has gone by since it first was.
+    ticks: u32,
     /// What is wrong whatever the source shows: what the kernel refused of the loop's own work.
     pub(crate) standing: Vec<Fault>,
 }
@@ -83,12 +90,17 @@ impl Voice {
             branch: String::new(),
             prune_window,
             refused: None,
+            refused_last: None,
+            ticks: 0,
             standing: Vec::new(),
         }
     }
 
     /// Notes that the kernel refused a revision for good.
     pub(crate) fn note_refusal(&mut self, revision: &Revision, refusal: Refusal) {
+        if self.refused_last.replace(revision.clone()).as_ref() != Some(revision) {
+            self.ticks = 0;
+        }
         self.refused = Some((revision.clone(), refusal_fault(refusal)));
     }
 
@@ -98,10 +110,12 @@ impl Voice {
     }
 
     /// What was refused for a volume that is left is tried again: that may be gone, and no row that
-    /// the loop watches says so.
-    pub(crate) fn forget_refusal_for_volumes(&mut self) {
+    /// the loop watches says so. Ever more seldom, since each refusal is a row of the audit.
+    pub(crate) fn tick(&mut self) {
+        self.ticks = self.ticks.wrapping_add(1);
+        let is_due = self.ticks.is_power_of_two() || self.ticks.is_multiple_of(MOST_TICKS);
         self.refused
-            .take_if(|(_, fault)| fault.code == Code::VolumeOwned);
+            .take_if(|(_, fault)| is_due && fault.code == Code::VolumeOwned);
     }
 
     /// Whether the kernel has refused this revision for good.
@@ -129,6 +143,8 @@ impl Voice {
                 errors.push(fault.clone());
                 sync = Sync::OutOfSync;
             }
+            // Its release would go on behind the newer one, and be refused at each pass.
+            Some((of, _)) if record.applied.as_ref() == Some(of) => {}
             Some(_) => self.refused = None,
             None => {}
         }
@@ -179,4 +195,33 @@ pub(crate) fn source_fault(error: &SourceError) -> Fault {
 /// A repository that does not even show its tip.
 pub(crate) fn unreadable(message: String, hint: &str) -> Fault {
     Fault::of_file(Code::UnreadableFile, "", message, hint)
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_refusal_for_a_volume_is_tried_again_soon_and_then_about_once_an_hour() {
+        let mut voice = Voice::new("dev", Millis(0));
+        let mut tries = |digit: &str, code: Code, ticks| {
+            let revision: Revision = digit.repeat(40).parse().unwrap();
+            let is_tried = |_: &u32| {
+                let refusal = Refusal {
+                    code: code.into(),
+                    message: String::new(),
+                    hint: String::new(),
+                };
+                voice.note_refusal(&revision, refusal);
+                voice.tick();
+                !voice.is_refused(&revision)
+            };
+            (0..ticks).filter(is_tried).count()
+        };
+        let a_day = 24 * 120;
+        assert_eq!(tries("a", Code::VolumeOwned, a_day), 12 + 24);
+        assert_eq!(tries("b", Code::VolumeOwned, 2), 2);
+        assert_eq!(tries("c", Code::TooBig, a_day), 0);
+    }
 }

@@ -558,6 +558,7 @@ impl Cluster {
             self.host.as_ref(),
             &request,
             &Candidates::default(),
+            Arc::default(),
         )?)
     }
 

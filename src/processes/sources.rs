@@ -67,10 +67,12 @@ pub(super) async fn follow(
     built_in_loaded(&member).await;
     let notifier = Notifier::new(home.credentials.clone());
     let (sender, receiver) = watch::channel(declarations(&member.state()));
+    let measured = member.clone();
     let means = Means {
         home,
         local,
         port: Arc::new(move || Arc::new(GrpcKernel::new(own.clone(), Principal::reconciler()))),
+        on_fetch: Arc::new(move |source, is_good| measured.note_fetch(source, is_good)),
         hooks: Arc::new(move |source| hooks_of(&member, source)),
     };
     let looking = async {

@@ -88,13 +88,15 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         None => None,
     };
     let limit = context.limit()?;
+    let former = match &arguments.object {
+        Some(target) => former(target, &client, context).await,
+        None => None,
+    };
     let is_meant = |change: &Change| {
         let key = &change.object;
         let is_here = limit.as_ref().is_none_or(|limit| key.namespace == *limit);
-        arguments
-            .object
-            .as_ref()
-            .is_none_or(|it| is_here && it.is(&key.kind, &key.name))
+        let is_named = |it: &Target| is_here && it.is(&key.kind, &key.name);
+        arguments.object.as_ref().is_none_or(is_named) || former.as_ref() == Some(key)
     };
     let is_wanted = |row: &Happening| {
         let begins = |digits: &String| {
@@ -122,6 +124,13 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         );
     }
     Ok(Exit::Done)
+}
+
+/// What an object was called before, where it is there and says so.
+async fn former(target: &Target, client: &Client, context: &Context) -> Option<ObjectKey> {
+    let key = target.find(client, context).await.ok()?;
+    let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await.ok()?;
+    view.metadata.lifecycle.former(&key)
 }
 
 fn table(rows: &[Happening], palette: Palette) -> String {

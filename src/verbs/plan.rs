@@ -19,7 +19,7 @@ use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler::source::{GitSource, ManifestSource, Tip};
 use kelson_reconciler::{Desired, Foretold, Lineage, Mirror, plan_source, validation};
 use kelson_reconciler_core::manifest::FRAMEWORK;
-use kelson_reconciler_core::plan::Plan as CorePlan;
+use kelson_reconciler_core::plan::{Plan as CorePlan, left_volumes};
 use kelson_reconciler_core::render::{Mark, Texts, plan_lines, summary};
 use kelson_reconciler_core::review::Review;
 use serde::Serialize;
@@ -132,6 +132,8 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     };
     let texts = texts(&plan, &desired, source.as_ref(), place, &record);
     let mut checked = validation(&desired);
+    let left = left_volumes(&plan, &desired.loaded, mirror.objects(), &kinds);
+    checked.warnings.extend(left);
     if arguments.source.is_none() && reading_is_plain && !desired.loaded.overlays.is_empty() {
         // A change of a base or an overlay is no change of this source.
         let (all, _) = schedulers.check_all(source.as_ref())?;

@@ -200,7 +200,7 @@ pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
             };
             client.submit(Request::AskFetch(ask)).await?;
             let sentence = format!(
-                "{source} is fetched; `kelson wait --source {source} --revision REVISION` waits for what comes"
+                "a fetch of {source} is asked for; `kelson wait --source {source} --revision REVISION` waits for what comes"
             );
             done(context, source, &sentence)
         }

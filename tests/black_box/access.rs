@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use kelson_model::code::Code;
 use kelson_testkit::Cli;
+use kelson_testkit::manifest::service;
 
 use crate::cluster::DEADLINE;
 use crate::founded::{Member, found};
@@ -28,6 +29,23 @@ fn table() -> Vec<(Vec<&'static str>, usize, bool)> {
 }
 
 const ROLES: [&str; 3] = ["reader", "operator", "admin"];
+
+/// A plan tells of the whole cluster: a reader gets it, and the admin of one namespace nothing.
+fn only_a_reader_of_everything_plans(cli: &Cli, reader: &str, local: &str) {
+    let manifest = cli.folder().join("desired/kelson/api.yaml");
+    std::fs::write(&manifest, service("api").namespace("default").yaml()).unwrap();
+    let plan = |own: &str| {
+        let words = ["plan", "desired", "-n", "default", "-o", "json"];
+        cli.run(&[&["--credentials", own][..], &words].concat())
+            .unwrap()
+    };
+    let (shown, denied) = (plan(reader), plan(local));
+    assert_eq!(shown.code, Some(0), "{shown}");
+    assert!(shown.json().unwrap()["preview"].is_object(), "{shown}");
+    assert!(denied.stderr.contains(Code::Denied.id()), "{denied}");
+    assert_eq!(denied.stdout, "");
+    std::fs::remove_file(manifest).unwrap();
+}
 
 #[test]
 fn each_command_wants_the_role_that_the_page_says() {
@@ -65,6 +83,7 @@ fn each_command_wants_the_role_that_the_page_says() {
     while cli.run(&is_there).unwrap().code != Some(0) {
         assert!(since.elapsed() < DEADLINE, "the commit is not accepted");
     }
+    only_a_reader_of_everything_plans(&cli, &people[0], &local);
     let table = table();
     assert!(table.len() > 15, "{table:?}");
     for (command, wants, is_of_all) in table {

@@ -8,7 +8,7 @@ use std::path::Path;
 use kelson_testkit::manifest::service;
 use kelson_testkit::processes::{self, Signal};
 use kelson_testkit::{Look, http, status};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, DEADLINE, file, text};
 
@@ -149,6 +149,59 @@ fn the_agent_killed_at_each_step_of_a_rollout_loses_nothing() {
 #[test]
 fn a_shim_killed_at_each_step_of_a_rollout_costs_no_more_than_its_task() {
     survives_kills_of("shim");
+}
+
+/// Stages a revision that takes a Service away, as the sync loop does, and does not accept it.
+fn stage_without(cluster: &Cluster, revision: &str, name: &str) {
+    let address = cluster.dev.address();
+    let begun = http::get(&format!("{address}/v1/client"), DEADLINE).unwrap();
+    let begun: Value = serde_json::from_str(&begun.body).unwrap();
+    let prune = json!([{"kind": "Service", "namespace": "shop", "name": name}]);
+    let stage =
+        json!({"source": "dev", "revision": revision, "part": 0, "objects": [], "prune": prune});
+    let submission = json!({
+        "client": "test", "sequence": 1, "since": begun["since"],
+        "principal": {"actor": "ada", "via": "script"}, "request": {"stage": stage},
+    });
+    let url = format!("{address}/v1/requests");
+    let answer = http::Client::default().post(&url, &submission.to_string(), DEADLINE);
+    let answer = answer.unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.body);
+}
+
+#[test]
+fn the_kernel_killed_between_staging_and_accepting_prunes_what_is_to_go_and_no_more() {
+    let (mut cluster, _) = Cluster::with(&[("keep", service("keep")), ("gone", service("gone"))]);
+    let (kept, going) = (cluster.pids("Service/keep"), cluster.pids("Service/gone"));
+    // The loop is too quick to be caught there: it is kept back, and its first step done for it.
+    cluster
+        .dev
+        .ok(&["suspend", "--source", "dev", "--reason", "crash"])
+        .unwrap();
+    let is_held = |now: &Value| now["source"]["held"]["reason"] == "Suspended";
+    cluster
+        .dev
+        .wait_until("it is suspended", DEADLINE, is_held)
+        .unwrap();
+    cluster.repo.remove(&file("gone")).unwrap();
+    let commit = cluster.repo.commit("one less").unwrap();
+    stage_without(&cluster, &commit, "gone");
+    cluster.dev.stop(Signal::KILL, DEADLINE).unwrap();
+    cluster.dev.start().unwrap();
+    assert_eq!(cluster.pids("Service/gone"), going);
+
+    cluster.dev.ok(&["resume", "--source", "dev"]).unwrap();
+    let is_pruned = |now: &Value| {
+        status::is_settled(now, &commit)
+            && status::object(now, "Service/gone").is_none()
+            && !processes::is_alive(going[0])
+    };
+    cluster
+        .dev
+        .wait_until("it is pruned", DEADLINE, is_pruned)
+        .unwrap();
+    assert_eq!(cluster.pids("Service/keep"), kept);
+    assert_eq!(cluster.answers("Service/keep"), ["keep 1"]);
 }
 
 #[test]

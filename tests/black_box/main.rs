@@ -38,5 +38,6 @@ mod sources;
 mod spark;
 mod stateful;
 mod storm;
+mod unattended;
 mod upgrade;
 mod volumes;

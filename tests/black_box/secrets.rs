@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use kelson_model::code::Code;
+use kelson_model::secret::key_id;
 use kelson_testkit::processes::variable;
 use kelson_testkit::status::{errors, is_settled};
 use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
-use kelson_trust::AgeKey;
+use kelson_trust::{AgeKey, Keyring};
 use serde_json::Value;
 
 use crate::cluster::{DEADLINE, file, pid};
@@ -205,16 +206,6 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
         let refused = shop.cli_of(own.clone()).run(&edit).unwrap();
         assert!(refused.stderr.contains(code.id()), "{refused}");
     }
-    // Nor does a rotation encrypt it for a key that somebody has written beside it.
-    shop.repo
-        .write("secrets/shop/recipients", "age1pq1mine\n")
-        .unwrap();
-    let asked = shop.cli().run(&words("secret rotate")).unwrap();
-    assert!(
-        asked.code == Some(1) && asked.stderr.contains("--yes"),
-        "{asked}"
-    );
-    shop.repo.remove("secrets/shop/recipients").unwrap();
     shop.repo.remove(&file("thief")).unwrap();
     fs::remove_dir_all(shop.repo.path().join("secrets/blog")).unwrap();
 
@@ -291,6 +282,91 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
         found.contains("raft") && found.contains("spec.json"),
         "{found}"
     );
+
+    no_signal_leaves_a_value_behind(&shop);
+    no_value_is_encrypted_for_a_dropped_key(&shop, &list);
+    a_tenant_gets_no_value_by_a_rotation_and_holds_none_up(&shop);
+}
+
+fn no_signal_leaves_a_value_behind(shop: &Shop) {
+    for signal in ["HUP", "INT", "QUIT", "TERM"] {
+        let mut edit = shop.cli().command(&words("secret edit db -n shop"));
+        let editor = format!("kill -{signal} $PPID; echo");
+        let output = edit.env("VISUAL", editor).output().unwrap();
+        let path = String::from_utf8(output.stdout).unwrap();
+        assert!(path.starts_with("/dev/shm/"), "{signal}: {path}");
+        assert!(!Path::new(path.trim()).exists(), "{signal}");
+    }
+}
+
+/// `dropped` is a list with such a key.
+fn no_value_is_encrypted_for_a_dropped_key(shop: &Shop, dropped: &str) {
+    let newest = shop.repo.read("secrets/recipients").unwrap();
+    let (own, mut ring) = (AgeKey::generate(), Keyring::default());
+    ring.add(own.clone());
+    let identity = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&identity, ring.to_text().expose().replace(' ', "\n")).unwrap();
+    let list = |of_cluster: &str| format!("{of_cluster}{}\n", own.public());
+    shop.repo
+        .write("secrets/recipients", list(dropped))
+        .unwrap();
+    shop.encrypt("db", b"value");
+
+    let mut edit = shop.cli().command(&words("secret edit db -n shop"));
+    let refused = edit.env("VISUAL", "echo").output().unwrap();
+    let told = String::from_utf8(refused.stderr).unwrap();
+    assert!(told.contains("was dropped"), "{told}");
+    assert!(refused.stdout.is_empty(), "the editor has run");
+
+    let identity = identity.path().display();
+    shop.ok(&format!("secret rotate db -n shop --identity {identity}"));
+    assert_eq!(shop.repo.read("secrets/recipients").unwrap(), list(&newest));
+    shop.repo.write("secrets/recipients", newest).unwrap();
+}
+
+fn a_tenant_gets_no_value_by_a_rotation_and_holds_none_up(shop: &Shop) {
+    let read = |file: &str| shop.repo.read(file).unwrap();
+    let write = |file: &str, text: &str| shop.repo.write(file, text).unwrap();
+    let run = |line: &str| shop.cli().run(&words(line)).unwrap();
+    let (own, tenant) = (AgeKey::generate().public(), AgeKey::generate().public());
+    let (list, db) = (read("secrets/recipients"), read("secrets/shop/db.age"));
+    write("secrets/recipients", &format!("{list}{own}\n"));
+    write("team/secrets/recipients", &tenant);
+    write("bad/secrets/recipients", "no key\n");
+    let copies = ["team/secrets/shop/db.age", "bad/secrets/shop/db.age"];
+    for copy in copies {
+        write(copy, &db);
+    }
+    let (own, keys) = (key_id(&own), shop.keys().len());
+
+    for line in ["secret rotate --new-key", "secret edit db -n shop"] {
+        let asked = run(line);
+        assert_eq!(asked.code, Some(5), "{asked}");
+        assert!(asked.stderr.contains(&format!("--also {own}")), "{asked}");
+    }
+    assert_eq!(shop.keys().len(), keys);
+
+    let done = run(&format!("secret rotate --new-key --also {own}"));
+    assert_eq!(done.code, Some(5), "{done}");
+    for told in [
+        format!("gives shop/db to the key {own}"),
+        format!("would give shop/db to the key {}", key_id(&tenant)),
+        "bad/secrets/recipients:1".to_owned(),
+    ] {
+        assert!(done.stderr.contains(&told), "{told}: {done}");
+    }
+    assert!(done.stdout.contains("secrets/recipients\n"), "{done}");
+    assert_eq!(shop.keys().len(), keys + 1);
+    assert_ne!(read("secrets/shop/db.age"), db);
+    for copy in copies {
+        assert_eq!(read(copy), db);
+    }
+
+    // A list by which nothing goes that was named stays as it is.
+    write("secrets/blog/recipients", &list);
+    let done = run(&format!("secret rotate tls -n shop --also {own}"));
+    assert_eq!(done.stdout, "secrets/shop/tls.age\n", "{done}");
+    assert_eq!(read("secrets/blog/recipients"), list);
 }
 
 #[test]

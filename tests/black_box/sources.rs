@@ -7,7 +7,7 @@ use std::path::Path;
 use kelson_model::code::Code;
 use kelson_testkit::manifest::service;
 use kelson_testkit::processes::Signal;
-use kelson_testkit::{Dev, Look, Members, PortRange, TestRepo, wait_for};
+use kelson_testkit::{Dev, Look, Members, PortRange, TestRepo, http, wait_for};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, DEADLINE, file, text};
@@ -103,6 +103,18 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
     let mut two = Two::new("may: {namespaces: [shop]}");
     let first = two.push("one");
     two.healthy(&first);
+    let metrics = format!("{}/metrics", two.cluster.dev.address());
+    let page = http::get(&metrics, DEADLINE).unwrap().body;
+    // Before the first commit, a fetch has failed.
+    for name in [
+        "applied_timestamp_seconds",
+        "fetched_timestamp_seconds",
+        "failed_fetches_total",
+    ] {
+        let begin = format!("kelson_source_{name}{{source=\"{SHOP}\"}} ");
+        let value = page.lines().find_map(|line| line.strip_prefix(&begin));
+        assert!(value.is_some_and(|it| it != "0"), "{name}: {page}");
+    }
     two.remote
         .write(&file("thief"), service("thief").namespace("bank").yaml())
         .unwrap();
@@ -448,6 +460,13 @@ fn any_member_takes_a_webhook_and_a_pin_outlasts_the_leader() {
     let second = commit("two");
     ring(&hooks);
     wait(&second);
+    // The last of a flood counts too.
+    for _ in 0..100 {
+        ring(&hooks);
+    }
+    let last = commit("after a flood");
+    ring(&hooks);
+    wait(&last);
     ok(format!("pin {first} --reason leaks"));
     wait(&first);
     let third = commit("three");

@@ -5,10 +5,11 @@
 //! as `git commit` does it last of all, and stops when the kernel's watch shows the new task
 //! running. Kernel, agent, shim and task are real processes, raised by `kelson dev`. The reference,
 //! in the same run: what cannot be saved, which is one durable write and one start of the same
-//! program.
+//! program. Then as many commits again, while ten clients ask for previews without a break.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -26,6 +27,8 @@ const QUIET: Duration = Duration::from_millis(400);
 const NAMESPACE: &str = "shop";
 /// What tells a task's generation in its specification.
 const ROUND: &str = "/spec/run/env/ROUND";
+/// How many clients ask for previews.
+const REVIEWERS: usize = 10;
 
 fn main() -> Result<()> {
     let options = Options::from_arguments()?;
@@ -33,7 +36,7 @@ fn main() -> Result<()> {
     let scratch = options.scratch()?;
     let folder = tempfile::tempdir_in(&scratch)?;
 
-    let (repo, commits) = repository(&folder.path().join("repo"), services, samples)?;
+    let (repo, commits) = repository(&folder.path().join("repo"), services, 2 * samples)?;
     let dev = Dev::builder()
         .repo(repo.path())
         .data_dir(folder.path().join("data"))
@@ -47,12 +50,18 @@ fn main() -> Result<()> {
         repo: repo.path().to_owned(),
         changed: name(services / 2),
     };
-    let legs = bench.run(&commits).with_context(|| dev.tail())?;
+    bench.wait("the first revision runs", |batch| {
+        bench.task(batch, 0, "running")
+    })?;
+    let (first, second) = commits.split_at(samples);
+    let legs = bench.run(1, first).with_context(|| dev.tail())?;
     let processes = dev.processes();
     let peaks = processes
         .iter()
         .filter_map(|process| peak_memory(process.pid));
     let peak_memory: u64 = peaks.sum();
+    let run = || bench.run(1 + samples as u64, second);
+    let (beside, previews) = beside_previews(&dev, run).with_context(|| dev.tail())?;
     drop(dev);
 
     let (spawn, sync) = (spawns(samples)?, syncs(folder.path(), samples * 4)?);
@@ -71,18 +80,23 @@ fn main() -> Result<()> {
     );
     let mut report = Report::new("commit-running", what, options);
     let total: Series = legs.iter().map(|leg| leg.running).collect();
+    let of_rounds = |legs: &[Leg]| legs.iter().map(|it| it.launched - it.accepted).collect();
+    let rounds = Measure::of("accepted -> launch committed", &of_rounds(&legs));
+    let alone = Measure::of("commit to running", &total);
+    let slowed: Series = beside.iter().map(|leg| leg.running).collect();
     report.measures = vec![
         Measure::of("commit to running", &total)
             .p50_at_most(25.0)
             .p99_at_most(250.0)
             .against(&reference),
+        Measure::of("commit to running, beside ten previews", &slowed).against(&alone),
+        Measure::of("its rounds, beside ten previews", &of_rounds(&beside)).against(&rounds),
+        Measure::of("one of these previews", &previews),
     ];
     let leg = |name: &str, of: fn(&Leg) -> f64| Measure::of(name, &legs.iter().map(of).collect());
     report.breakdown = vec![
         leg("branch moved -> accepted", |leg| leg.accepted),
-        leg("accepted -> launch committed", |leg| {
-            leg.launched - leg.accepted
-        }),
+        rounds,
         leg("launch committed -> taken up by the agent", |leg| {
             leg.started - leg.launched
         }),
@@ -139,6 +153,43 @@ fn main() -> Result<()> {
     report.publish(&plot)
 }
 
+/// Does something while clients ask what would happen if the first Service had five instances;
+/// gives how long each preview took.
+fn beside_previews<T>(dev: &Dev, work: impl FnOnce() -> Result<T>) -> Result<(T, Series)> {
+    let url = format!("{}/v1/plan", dev.address());
+    let key = json!({"kind": "Service", "namespace": NAMESPACE, "name": name(0)});
+    let mut object = dev.cli().json(&["get", &name(0), "-n", NAMESPACE])?;
+    let mut spec = object.get_mut("spec").context("no specification")?.take();
+    *spec.get_mut("instances").context("no instances")? = json!(5);
+    let origin = json!({"file": file(0), "line": 1});
+    let object = json!({"key": key, "spec": spec, "origin": origin});
+    let request = json!({"source": "dev", "objects": [object]}).to_string();
+    let is_over = AtomicBool::new(false);
+    let ask = || {
+        let mut times = Vec::new();
+        while !is_over.load(Ordering::Relaxed) {
+            let client = http::Client::default();
+            let (answer, took, _) = timed(|| client.post(&url, &request, PATIENCE));
+            let answer = answer?;
+            let preview: Value = serde_json::from_str(&answer.body)?;
+            let launch = preview.pointer("/steps/0/launches/4");
+            launch.with_context(|| format!("no fifth launch: {}", answer.body))?;
+            times.push(took.as_secs_f64() * 1e3);
+        }
+        anyhow::Ok(times)
+    };
+    std::thread::scope(|scope| {
+        let reviewers: Vec<_> = (0..REVIEWERS).map(|_| scope.spawn(ask)).collect();
+        let done = work();
+        is_over.store(true, Ordering::Relaxed);
+        let mut times = Vec::new();
+        for reviewer in reviewers {
+            times.extend(reviewer.join().ok().context("a client has panicked")??);
+        }
+        Ok((done?, times.into_iter().collect()))
+    })
+}
+
 /// When each thing was seen, in milliseconds after the branch had moved.
 #[derive(Debug, Clone, Copy, Default)]
 struct Leg {
@@ -161,13 +212,10 @@ struct Bench {
 }
 
 impl Bench {
-    fn run(&self, commits: &[String]) -> Result<Vec<Leg>> {
-        self.wait("the first revision runs", |batch| {
-            self.task(batch, 0, "running")
-        })?;
+    fn run(&self, first: u64, commits: &[String]) -> Result<Vec<Leg>> {
         let mut index = self.quiet(0)?;
         let mut legs = Vec::new();
-        for (round, commit) in (1..).zip(commits) {
+        for (round, commit) in (first..).zip(commits) {
             let leg = self
                 .sample(round, commit, index)
                 .with_context(|| format!("sample {round}"))?;

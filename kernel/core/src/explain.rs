@@ -4,6 +4,7 @@ mod agents;
 mod claims;
 mod demand;
 mod limits;
+mod promotion;
 mod reservations;
 mod together;
 mod volumes;
@@ -25,6 +26,7 @@ use self::agents::explain_agents;
 use self::claims::explain_leaving;
 pub use self::demand::explain_demand;
 pub use self::limits::explain_limits;
+pub(crate) use self::promotion::explain_promotion;
 pub(crate) use self::reservations::explain_reservations;
 use self::together::explain_held_back;
 use self::volumes::explain_volumes;
@@ -260,6 +262,8 @@ pub fn explain_object(
     if lines.is_empty() {
         lines.push(as_it_should_be());
     }
+    let source = object.source.as_deref();
+    lines.extend(source.and_then(|source| explain_promotion(state, source)));
     Some(lines)
 }
 

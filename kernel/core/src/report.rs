@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use kelson_model::cluster::CLUSTER;
 use kelson_model::declared::{self, declares, is_for_reconciler};
-use kelson_model::drift::{DriftItem, DriftState};
+use kelson_model::drift::{DriftItem, DriftState, Severity};
 use kelson_model::framework::FaultCause;
 use kelson_model::id::Digest;
 use kelson_model::namespace::{NAMESPACE, declared};
 use kelson_model::object::{Health, Namespace, ObjectKey, RolloutState, Sync};
 use kelson_model::overrides::{Order, Override};
+use kelson_model::reason::HoldReason;
 use kelson_model::report::{
     API_VERSION, DriftReport, DriftRow, DriftSummary, ExitRow, LossReport, ObjectStatus, Rollout,
     SourceStatus, Standing, StatusReport, StopRow, TaskCounts, TaskList, TaskRow,
@@ -20,7 +21,7 @@ use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::WallTime;
 
 use crate::command::place_objection;
-use crate::explain::{Explanation, explain_limits, explain_reservations};
+use crate::explain::{Explanation, explain_limits, explain_promotion, explain_reservations};
 use crate::leaving::why_it_stays;
 use crate::object::Object;
 use crate::state::{Losses, State};
@@ -32,15 +33,9 @@ pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime
         .objects
         .values()
         .filter(|object| namespace.is_none_or(|wanted| object.key.namespace == *wanted));
-    let differing = state
-        .objects
-        .values()
-        .filter(|it| it.sync() != Sync::Synced);
-    let differing: BTreeSet<&str> = differing.filter_map(|it| it.source.as_deref()).collect();
-    let sources: Vec<SourceStatus> = state
-        .sources_in_order()
-        .filter(|it| namespace.is_none_or(|wanted| state.is_told_of(&it.name, wanted)))
-        .map(|it| source_status(it, differing.contains(&*it.name), now))
+    let sources: Vec<SourceStatus> = sources_with_sync(state, now)
+        .filter(|(it, _)| namespace.is_none_or(|wanted| state.is_told_of(&it.name, wanted)))
+        .map(|(it, sync)| source_status(it, sync, now))
         .collect();
     StatusReport {
         api_version: API_VERSION.to_owned(),
@@ -67,14 +62,28 @@ fn loss_report(state: &State) -> Option<LossReport> {
     })
 }
 
-/// `differs`: one of its objects is not in sync.
-fn source_status(record: &SourceRecord, differs: bool, now: WallTime) -> SourceStatus {
-    // What a person has suspended or pinned is a difference for as long as it lasts.
-    let is_hand = |it: &Override| matches!(it.order, Order::Suspend(_) | Order::Pin(_));
-    let sync = match record.sync {
-        Sync::Synced if differs || record.in_force(now).any(is_hand) => Sync::OutOfSync,
-        sync => sync,
-    };
+/// All sources in their order, each with whether it and its objects are in sync.
+pub fn sources_with_sync(
+    state: &State,
+    now: WallTime,
+) -> impl Iterator<Item = (&SourceRecord, Sync)> {
+    let differing = state
+        .objects
+        .values()
+        .filter(|it| it.sync() != Sync::Synced);
+    let differing: BTreeSet<&str> = differing.filter_map(|it| it.source.as_deref()).collect();
+    state.sources_in_order().map(move |record| {
+        // What a person has suspended or pinned is a difference for as long as it lasts.
+        let is_hand = |it: &Override| matches!(it.order, Order::Suspend(_) | Order::Pin(_));
+        let differs = differing.contains(&*record.name) || record.in_force(now).any(is_hand);
+        match record.sync {
+            Sync::Synced if differs => (record, Sync::OutOfSync),
+            sync => (record, sync),
+        }
+    })
+}
+
+fn source_status(record: &SourceRecord, sync: Sync, now: WallTime) -> SourceStatus {
     SourceStatus {
         name: record.name.clone(),
         branch: record.branch.clone(),
@@ -115,17 +124,21 @@ fn declared_health(
         return said(Health::Degraded, "Invalid", message.trim_start().to_owned());
     }
     let health = record.health();
-    match &record.held {
-        Some(held) if held.reason.is_planned() && record.applied.is_some() => {
-            said(health, held.reason.word(), held.message.clone())
+    let waiting = match record.applied {
+        Some(_) => health,
+        None => Health::Progressing,
+    };
+    let next = explain_promotion(state, &record.name);
+    match (&record.held, next) {
+        (Some(held), Some(next)) if held.reason == HoldReason::Promotion => {
+            said(waiting, &next.reason, next.message)
         }
-        Some(held) if held.reason.is_planned() => said(
-            Health::Progressing,
-            held.reason.word(),
-            held.message.clone(),
-        ),
-        Some(held) => said(Health::Degraded, held.reason.word(), held.message.clone()),
-        None => (health, None, None, None),
+        (Some(held), _) if held.reason.is_planned() => {
+            said(waiting, held.reason.word(), held.message.clone())
+        }
+        (Some(held), _) => said(Health::Degraded, held.reason.word(), held.message.clone()),
+        (None, Some(next)) => said(health, &next.reason, next.message),
+        (None, None) => (health, None, None, None),
     }
 }
 
@@ -457,6 +470,15 @@ pub fn drift_report(state: &State, namespace: Option<&Namespace>) -> DriftReport
         },
         items: open.into_iter().chain(healed).map(drift_row).collect(),
     }
+}
+
+/// The severity of each item that is open in [`drift_report`].
+pub fn open_drift(state: &State) -> Vec<Severity> {
+    let of_pools = crate::pools::drift(state, None);
+    let all = state.drift.iter().map(AsRef::as_ref).chain(&of_pools);
+    all.filter(|item: &&DriftItem| item.state == DriftState::Open)
+        .map(DriftItem::severity)
+        .collect()
 }
 
 fn drift_row(item: &DriftItem) -> DriftRow {

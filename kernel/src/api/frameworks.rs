@@ -8,35 +8,29 @@ use axum::extract::{Query, State as Shared};
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use kelson_kernel_core::State;
-use kelson_kernel_core::access::{Place, Who};
+use kelson_kernel_core::access::Who;
 use kelson_kernel_core::command::RecordDeed;
 use kelson_kernel_core::port::{LogLine, SeatId};
 use kelson_kernel_core::record::Framework;
 use kelson_kernel_core::round::plan_query;
-use kelson_model::access::Role;
 use kelson_model::code::Code;
-use kelson_model::framework::{FrameworkSpec, RecordRequest};
+use kelson_model::framework::RecordRequest;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
-use kelson_model::preview::PlanRequest;
 use kelson_model::principal::Principal;
 use kelson_model::request::CallReport;
 use kelson_model::time::WallTime;
 use kelson_model::view::{LogLineView, QueryReport, QueryRequest, ResetReport, ResetRequest};
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::http::{Answered, Failure, list, reply};
 use super::reads::{self, Freshness};
 use crate::kernel::Kernel;
-use crate::leader::preview::Candidates;
 
 /// Bytes of the arguments of a query.
 const MAX_ARGUMENTS: usize = 1 << 20;
-/// New components that one preview tries.
-const MOST_CANDIDATES: usize = 8;
 /// Lines that are shown where nothing else is asked for.
 const LINES: usize = 200;
 /// How long the answer to a call is waited for at a time: less than clients wait for any answer.
@@ -148,53 +142,6 @@ fn seat_named(state: &State, framework: &str, namespace: &Namespace) -> Result<S
             "framework {framework} has no seat in namespace {namespace}"
         ))
     })
-}
-
-/// The components that a preview's Frameworks name, as far as somebody has stored them; for
-/// operators, and one preview at a time, which holds the permit: they may have to be compiled.
-pub(super) async fn candidates(
-    kernel: &Kernel,
-    who: &Who,
-    request: &PlanRequest,
-) -> (Candidates, Option<SemaphorePermit<'static>>) {
-    static PLACE: Semaphore = Semaphore::const_new(1);
-    let state = kernel.state();
-    let allowed = kernel
-        .rules(&state)
-        .allow(who, &[Role::Operator], &Place::Everywhere);
-    if allowed.is_err() {
-        return (Candidates::default(), None);
-    }
-    let frameworks = request
-        .objects
-        .iter()
-        .filter(|it| it.key.kind == "Framework");
-    let named = frameworks.filter_map(|object| {
-        let digest = FrameworkSpec::deserialize(object.spec.value())
-            .ok()?
-            .digest?;
-        state
-            .blobs
-            .contains_key(&digest)
-            .then(|| (object.key.clone(), digest))
-    });
-    let named: Vec<_> = named.take(MOST_CANDIDATES).collect();
-    let permit = match named.is_empty() {
-        true => None,
-        false => PLACE.acquire().await.ok(),
-    };
-    let mut candidates = Candidates {
-        ceiling: kernel.config().ceiling.clone(),
-        ..Candidates::default()
-    };
-    for (key, digest) in named {
-        if let Ok(component) = kernel.read_blob(&digest).await {
-            candidates
-                .components
-                .insert(key, (digest, component.into()));
-        }
-    }
-    (candidates, permit)
 }
 
 /// Lets a framework's paused seats try again at once.

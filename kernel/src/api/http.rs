@@ -15,7 +15,6 @@ use kelson_kernel_core::{Explanation, State, explain_absent, explain_object, rep
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::object::{Namespace, ObjectKey};
-use kelson_model::preview::PlanRequest;
 use kelson_model::report::{LoopReport, LoopState};
 use kelson_model::request::{Answer, Refusal};
 use kelson_model::view::{ErrorReport, KindView, List, MemberInfo, Readiness, WhyReport};
@@ -32,7 +31,6 @@ use crate::api::{
     tokens, views, watch,
 };
 use crate::kernel::Kernel;
-use crate::leader::preview::preview;
 use crate::metrics::{MEDIA_TYPE, PLAIN_TYPE, as_plain_text};
 use crate::sessions::Fault;
 
@@ -54,7 +52,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
             get(frameworks::recording).post(frameworks::record),
         )
         .route("/v1/why", get(why))
-        .route("/v1/plan", post(plan))
+        .route("/v1/plan", post(super::previews::plan))
         .route("/v1/secrets/keys", get(secrets::keys).post(secrets::change))
         .route("/v1/members", get(members::list).post(members::change))
         .route_layer(axum::middleware::from_fn_with_state(
@@ -536,33 +534,6 @@ async fn requests(
             Err(Failure::leaderless(status.message()))
         }
         Err(status) => Err(Failure::unavailable(status.message())),
-    }
-}
-
-async fn plan(
-    Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-    body: Bytes,
-) -> Answered {
-    let request: PlanRequest =
-        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
-    reads::state(&kernel, Freshness::Linearizable).await?;
-    let (candidates, permit) = frameworks::candidates(&kernel, &who, &request).await;
-    let shown = tokio::task::spawn_blocking(move || {
-        let _held = permit;
-        preview(
-            &kernel.state(),
-            kernel.now(),
-            kernel.wall(),
-            kernel.host().as_ref(),
-            &request,
-            &candidates,
-        )
-    })
-    .await;
-    match shown.map_err(|error| Failure::unavailable(error.to_string()))? {
-        Ok(preview) => reply(preview),
-        Err(refusal) => Err(Failure(StatusCode::CONFLICT, refusal)),
     }
 }
 

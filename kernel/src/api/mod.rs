@@ -6,7 +6,8 @@
 //! `watch.rs` makes the rows that both stream, `views.rs` the JSON of objects, agents and
 //! frameworks, `logs.rs` relays the output of tasks, `members.rs` is about the members,
 //! `archive.rs` gives the whole cluster as one file, `reads.rs` says how fresh an answer is,
-//! `forward.rs` takes to another member what only that one can answer.
+//! `forward.rs` takes to another member what only that one can answer, `previews.rs` says
+//! whose preview is next.
 //!
 //! `access.rs` says which route wants which role, `grants.rs` is about who was given one,
 //! `audit.rs` about what was changed and refused,
@@ -33,6 +34,7 @@ mod logs;
 mod members;
 #[cfg(feature = "faults")]
 mod next;
+mod previews;
 mod reads;
 mod secrets;
 mod serve;

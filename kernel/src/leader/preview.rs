@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kelson_kernel_core::command::{
     Command, InstallFramework, RecordBlobs, RecordStatuses, SettleAgents, framework_objection,
@@ -48,7 +49,8 @@ const SCHEDULER_PAUSED: &str = "SchedulerPaused";
 /// Why an object waits whose scheduler is not there yet; `why` says this with the same word, too.
 const NO_FRAMEWORK: &str = "NoFramework";
 
-/// Shows what would happen to `origin` at `now`. Blocks: run it on a blocking thread.
+/// Shows what would happen to `origin` at `now`. Blocks: run it on a blocking thread. It takes no
+/// further round once it `is_given_up`, and is cut short then.
 ///
 /// # Errors
 /// The objects cannot be accepted.
@@ -59,8 +61,10 @@ pub fn preview(
     host: &dyn SchedulerHost,
     request: &PlanRequest,
     candidates: &Candidates,
+    is_given_up: Arc<AtomicBool>,
 ) -> Result<Preview, kelson_model::request::Refusal> {
     let mut origin = Fork::of(origin, now, wall);
+    origin.is_given_up = is_given_up;
     let mut fork = origin.clone();
     if let Ok(revision) = "0".repeat(40).parse::<Revision>() {
         fork.accept(request, &revision)?;
@@ -119,6 +123,7 @@ pub(super) struct Fork {
     wall: WallTime,
     /// How many more rounds it may run.
     pub(super) rounds_left: usize,
+    is_given_up: Arc<AtomicBool>,
 }
 
 impl Fork {
@@ -129,6 +134,7 @@ impl Fork {
             term: origin.term,
             wall,
             rounds_left: MAX_STEPS * MAX_ROUNDS,
+            is_given_up: Arc::default(),
         }
     }
 
@@ -334,6 +340,9 @@ impl Fork {
         last_real: TaskId,
     ) -> bool {
         for _ in 0..MAX_ROUNDS.min(self.rounds_left) {
+            if self.is_given_up.load(Ordering::Relaxed) {
+                break;
+            }
             self.rounds_left -= 1;
             let round = plan_round(&self.state, memory, self.now);
             if round.turns.is_empty() {

@@ -165,6 +165,10 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::TooMuchDrift,
         Code::Unlikely,
         Code::Overcommitted,
+        // In tests/volumes.rs.
+        Code::VolumeLeft,
+        // In reconciler/src/tests/reverts.rs.
+        Code::KeepsDrifting,
         // In tests/release.
         Code::Cycle,
         // In reconciler/tests/overlays.

@@ -54,7 +54,7 @@ pub fn prove(
     }
     if let Some(shown) = OF_FORGES.into_iter().find_map(header) {
         // That would be a plain request with its time moved into the body, to outlive the window.
-        if body.first().is_some_and(u8::is_ascii_digit) {
+        if let [b'+' | b'0'..=b'9', ..] = body {
             return Err("no forge sends such a body");
         }
         return signed(shown, &[body]);

@@ -80,9 +80,8 @@ impl RemoteError {
         match self {
             Self::Unborn => HoldReason::Unborn,
             Self::NoSuchRef(_) | Self::NoSuchCommit(_) => HoldReason::BranchMissing,
+            Self::Credentials { .. } | Self::Denied => HoldReason::BadCredentials,
             Self::Declared { .. }
-            | Self::Credentials { .. }
-            | Self::Denied
             | Self::Unreachable { .. }
             | Self::Slow { .. }
             | Self::TooLarge { .. }
@@ -101,7 +100,8 @@ impl RemoteError {
                  docs/gitops/remotes.md"
             ),
             Self::Denied => {
-                "name credentials in git.credentials, or renew them on each member".to_owned()
+                "name credentials in git.credentials or git.auth, or renew those that are named"
+                    .to_owned()
             }
             Self::Unreachable { .. } | Self::Slow { .. } => {
                 "it is tried again; `git ls-remote URL` on the leader tells more".to_owned()

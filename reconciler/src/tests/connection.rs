@@ -1,7 +1,9 @@
 //! A kernel that comes and goes.
 
+use tokio::time::timeout;
+
 use super::kernel::Mishap;
-use super::stand::{Stand, service};
+use super::stand::{DEADLINE, Stand, service};
 
 #[tokio::test]
 async fn a_kernel_that_is_lost_in_the_middle_of_staging_is_staged_to_again() {
@@ -45,4 +47,24 @@ async fn a_report_that_is_lost_is_made_again() {
     stand.kernel.mishap("report", Mishap::Lost);
     let commit = stand.commit(&[("web.yaml", service("web", 2))]);
     stand.settled(&commit).await;
+}
+
+#[tokio::test]
+async fn a_loop_that_ends_between_staging_and_accepting_leaves_the_pruning_to_the_next() {
+    let mut stand = Stand::with(&["web", "api", "old"]).await;
+    let (told, staged) = tokio::sync::oneshot::channel();
+    stand.kernel.on("accept", move || told.send(()).unwrap());
+    stand.kernel.mishap("accept", Mishap::Lost);
+    let commit = stand.remove(&["old.yaml"]);
+    timeout(DEADLINE, staged).await.unwrap().unwrap();
+    stand.stop().await;
+    stand
+        .kernel
+        .look(|state| assert_eq!(state.names(), ["api", "old", "web"]));
+    stand.start();
+    stand.settled(&commit).await;
+    stand.kernel.look(|state| {
+        assert_eq!(state.names(), ["api", "web"]);
+        assert!(state.objects.values().all(|it| it.generation == 1));
+    });
 }

@@ -112,7 +112,7 @@ async fn an_object_that_asks_for_a_word_before_it_goes_waits_while_the_rest_is_a
 }
 
 #[tokio::test]
-async fn a_folder_that_is_not_there_is_no_wish_to_have_nothing() {
+async fn a_new_folder_kelson_takes_the_place_of_the_manifests_at_the_top() {
     use super::kernel::service_key;
     let stand = Stand::with(&["web"]).await;
     // A folder `kelson` makes the rest no manifests: the only object of many goes, as the contract
@@ -122,5 +122,29 @@ async fn a_folder_that_is_not_there_is_no_wish_to_have_nothing() {
     stand.kernel.look(|state| {
         let keys: Vec<_> = state.objects.keys().cloned().collect();
         assert_eq!(keys, [service_key("api")]);
+    });
+}
+
+#[tokio::test]
+async fn a_commit_without_the_named_folder_is_held_and_takes_nothing_away() {
+    let mut stand = Stand::new();
+    stand.subpath = Some("deploy".to_owned());
+    let web = [("deploy/web.yaml", service("web", 1))];
+    let first = stand.commit(&web);
+    stand.start();
+    stand.settled(&first).await;
+    std::fs::remove_dir_all(stand.repository.path.join("deploy")).unwrap();
+    let moved = stand.commit(&[("elsewhere/api.yaml", service("api", 1))]);
+    stand.reported(&moved).await;
+    stand.kernel.look(|state| {
+        assert_eq!(state.held(), Some("EmptyTree"));
+        assert_eq!(state.source.applied.as_ref(), Some(&first));
+        assert_eq!(state.names(), ["web"]);
+    });
+    let back = stand.commit(&web);
+    stand.settled(&back).await;
+    stand.kernel.look(|state| {
+        assert_eq!(state.held(), None);
+        assert_eq!(state.names(), ["web"]);
     });
 }

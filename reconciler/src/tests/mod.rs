@@ -17,5 +17,6 @@ mod incremental;
 mod kernel;
 mod loops;
 mod others;
+mod reverts;
 mod stand;
 mod wire;

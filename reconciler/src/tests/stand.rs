@@ -24,6 +24,8 @@ pub(super) struct Stand {
     pub(super) repository: Repository,
     pub(super) kernel: Kernel,
     pub(super) validator: Arc<dyn Validator>,
+    /// The folder of the manifests, where one is named.
+    pub(super) subpath: Option<String>,
     running: Option<Running>,
 }
 
@@ -46,6 +48,7 @@ impl Stand {
             repository: Repository::new(),
             kernel: Kernel::new(),
             validator: Arc::new(SchemaOnly),
+            subpath: None,
             running: None,
         }
     }
@@ -66,6 +69,7 @@ impl Stand {
     pub(super) fn start(&mut self) {
         let mut config = Config::dev(self.repository.path.clone());
         config.poll = Duration::from_millis(50);
+        config.subpath.clone_from(&self.subpath);
         let (stop, stopped) = oneshot::channel::<()>();
         let kernel = self.kernel.clone();
         let hooks = Hooks {

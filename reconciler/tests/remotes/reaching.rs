@@ -121,6 +121,23 @@ async fn https_needs_the_ca_and_the_token_and_brings_only_what_has_moved() {
 }
 
 #[tokio::test]
+async fn credentials_that_are_missing_or_revoked_are_a_hold_of_their_own() {
+    let origin = Origin::new();
+    origin.commit("1");
+    let forge = Forge::start(&origin, "http").await;
+    let git = with_credentials(format!("{}/closed/shop", forge.origin));
+    let missing = origin.open(&git).await.fetch().await.unwrap_err();
+    assert_eq!(missing.reason(), HoldReason::BadCredentials);
+    assert!(missing.hint().contains("credentials/forge/"));
+
+    origin.hold("forge/url", &forge.origin);
+    origin.hold("forge/token", "revoked");
+    let revoked = origin.open(&git).await.fetch().await.unwrap_err();
+    assert_eq!(revoked.reason(), HoldReason::BadCredentials);
+    assert!(revoked.hint().contains("renew"));
+}
+
+#[tokio::test]
 async fn a_manifest_cannot_send_credentials_where_their_folder_does_not_say() {
     let origin = Origin::new();
     origin.commit("1");

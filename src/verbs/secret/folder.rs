@@ -63,13 +63,17 @@ impl Folder {
         self.0.join(format!("{secret}.{}", kept.extension()))
     }
 
+    /// What is said of a secret that has no file here.
+    pub(super) fn lacks(&self, secret: &SecretName) -> Failure {
+        let path = self.path(secret, Kept::Encrypted);
+        Failure::usage(format!("there is no {}", path.display()))
+            .with_hint("name its namespace with -n; `kelson secret encrypt` makes a new one")
+    }
+
     /// Where its value is, and its file.
     pub(super) fn read(&self, secret: &SecretName) -> Result<(Kept, Vec<u8>)> {
-        let kept = self.has(secret).ok_or_else(|| {
-            let path = self.path(secret, Kept::Encrypted);
-            Failure::usage(format!("there is no {}", path.display()))
-                .with_hint("name its namespace with -n; `kelson secret encrypt` makes a new one")
-        })?;
+        let kept = self.has(secret).ok_or_else(|| self.lacks(secret))?;
+        self.refuse_links(&self.path(secret, kept))?;
         let file = files::read_bounded(&self.path(secret, kept), MAX_FILE as u64)?;
         Ok((kept, file))
     }
@@ -77,6 +81,7 @@ impl Folder {
     /// Writes the one file of a secret; gives its path.
     pub(super) fn write(&self, secret: &SecretName, kept: Kept, file: &str) -> Result<PathBuf> {
         let path = self.path(secret, kept);
+        self.refuse_links(&path)?;
         std::fs::create_dir_all(self.0.join(secret.namespace.as_str()))?;
         files::replace(&path, file.as_bytes())?;
         let others = Kept::ALL.map(|other| self.path(secret, other));
@@ -84,6 +89,16 @@ impl Folder {
             std::fs::remove_file(other)?;
         }
         Ok(path)
+    }
+
+    /// Whoever can commit a link could have the file of another folder encrypted for their list.
+    fn refuse_links(&self, path: &Path) -> Result<(), Failure> {
+        let mut within = path.ancestors().take_while(|it| it.starts_with(&self.0));
+        match within.find(|it| it.is_symlink()) {
+            Some(link) => Err(Failure::usage(format!("{} is a link", link.display()))
+                .with_hint("the cluster follows none; put the file itself there")),
+            None => Ok(()),
+        }
     }
 
     /// All its files, each by the folder below this one and its name.
@@ -95,7 +110,9 @@ impl Folder {
             let entries = std::fs::read_dir(&folder);
             for entry in entries.with_context(|| format!("cannot read {}", folder.display()))? {
                 let entry = entry?;
-                let name = entry.file_name().to_string_lossy().into_owned();
+                let Ok(name) = entry.file_name().into_string() else {
+                    continue;
+                };
                 match entry.file_type()?.is_dir() {
                     true => waiting.push(Path::new(&below).join(name).display().to_string()),
                     false => found.push((below.clone(), name)),
@@ -117,13 +134,11 @@ impl Folder {
         Ok(self.files()?.into_iter().filter_map(secret).collect())
     }
 
-    /// Puts the newest key of a cluster into every list that has an older one, also where no secret
-    /// goes by that list yet.
-    pub(super) fn renew_recipients(&self, cluster: &KeysReport) -> Result<()> {
-        for (below, name) in self.files()?.into_iter().filter(|it| it.1 == RECIPIENTS) {
-            Recipients::read(self.0.join(below).join(name))?.renew(cluster)?;
-        }
-        Ok(())
+    /// Where all its lists of recipients are.
+    pub(super) fn lists(&self) -> Result<Vec<PathBuf>> {
+        let lists = self.files()?.into_iter().filter(|it| it.1 == RECIPIENTS);
+        let path = |(below, name): (String, String)| self.0.join(below).join(name);
+        Ok(lists.map(path).collect())
     }
 
     /// The list of recipients that counts for a namespace: the nearest from its folder upwards.
@@ -179,15 +194,51 @@ impl Recipients {
         keys.map(str::to_owned).collect()
     }
 
-    /// Puts the newest key of a cluster in the place of its others.
-    fn renew(&self, cluster: &KeysReport) -> Result<()> {
-        let is_its = |key: &String| cluster.items.iter().any(|it| it.key == key_id(key));
-        let replace = |text: String, old: String| text.replace(&old, &cluster.recipient);
-        let older = self.keys().into_iter().filter(is_its);
-        let text = older.fold(self.text.clone(), replace);
-        if text != self.text {
-            files::replace(&self.path, text.as_bytes())?;
+    /// This list with the newest key of a cluster, if one has answered, in the place of its others.
+    pub(super) fn renewed(&self, cluster: Option<&KeysReport>) -> Self {
+        let (path, mut text) = (self.path.clone(), self.text.clone());
+        if let Some(cluster) = cluster {
+            let is_its = |key: &String| {
+                let id = key_id(key);
+                cluster.items.iter().any(|it| it.key == id)
+            };
+            let older: BTreeSet<String> = self.keys().into_iter().filter(is_its).collect();
+            for old in older {
+                text = text.replace(&old, &cluster.recipient);
+            }
         }
-        Ok(())
+        Self { path, text }
+    }
+
+    /// Writes a list as it is [renewed](Self::renewed); gives its path where that has changed it.
+    pub(super) fn renew(path: PathBuf, cluster: Option<&KeysReport>) -> Result<Option<PathBuf>> {
+        let before = Self::read(path)?;
+        let Self { path, text } = before.renewed(cluster);
+        if text == before.text {
+            return Ok(None);
+        }
+        files::replace(&path, text.as_bytes())?;
+        Ok(Some(path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn what_a_tenant_can_commit_neither_stops_a_listing_nor_leads_to_the_file_of_another() {
+        let top = tempfile::tempdir().unwrap();
+        let [own, theirs] = ["own", "theirs"].map(|it| Folder(top.path().join(it)));
+        let (namespace, name) = ("shop".parse().unwrap(), "db".to_owned());
+        let secret = SecretName { namespace, name };
+        own.write(&secret, Kept::Encrypted, "own").unwrap();
+        std::fs::create_dir_all(theirs.0.join(OsStr::from_bytes(b"\xff"))).unwrap();
+        std::os::unix::fs::symlink("../own/shop", theirs.0.join("shop")).unwrap();
+        assert_eq!(theirs.encrypted().unwrap(), []);
+        assert!(theirs.read(&secret).is_err());
+        assert!(theirs.write(&secret, Kept::Encrypted, "theirs").is_err());
+        assert_eq!(own.read(&secret).unwrap().1, b"own");
     }
 }

@@ -59,6 +59,8 @@ pub(super) fn edited(secret: &SecretName, before: &Plaintext) -> Result<Plaintex
     // These end the editor, if anything: this process lives to take the file away.
     let _taken = [
         signal(SignalKind::hangup())?,
+        signal(SignalKind::interrupt())?,
+        signal(SignalKind::quit())?,
         signal(SignalKind::terminate())?,
     ];
     let folder = tempfile::Builder::new()

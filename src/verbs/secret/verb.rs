@@ -59,9 +59,6 @@ enum SecretVerb {
         /// Let the cluster make a new key first
         #[arg(long)]
         new_key: bool,
-        /// Also for recipients that are no keys of the cluster
-        #[arg(long)]
-        yes: bool,
         #[command(flatten)]
         opener: Opener,
     },
@@ -81,13 +78,16 @@ enum SecretVerb {
     },
 }
 
-/// Who opens a secret.
+/// Who opens a secret, and who beside the cluster may get its value then.
 #[derive(Debug, Args)]
 struct Opener {
     /// Open it by this private key of age [default: a member does, for an administrator of its
     /// namespace]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
+    /// Let this key of `recipients`, which is not the cluster's, have the values too
+    #[arg(long, value_name = "KEY", value_delimiter = ',')]
+    also: Vec<String>,
 }
 
 pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
@@ -117,22 +117,22 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
                 return Err(failure.with_hint(hint).into());
             };
             let recipients = recipients(&folder, &secret, context).await?;
+            let cluster = opener.cluster(context).await?;
+            admit(&recipients, &secret, cluster.as_ref(), &opener.named()?)?;
             let before = opener.open(&secret, file, context).await?;
             let after = edited(&secret, &before)?;
             let changed = (after != before).then(|| seal(&folder, &secret, &after, &recipients));
             let changed = changed.transpose()?;
             if changed.is_some() {
                 tell_namesakes(&folder, &secret);
-                tell_strangers(&[(&folder, secret)], &opener.known_keys(context).await?)?;
             }
             written(changed.as_slice(), context)
         }
         SecretVerb::Rotate {
             names,
             new_key,
-            yes,
             opener,
-        } => rotate(names, *new_key, *yes, opener, context).await,
+        } => rotate(names, *new_key, opener, context).await,
         SecretVerb::Keys { public: false } => show(&keys(None, context).await?, context),
         SecretVerb::Keys { public: true } => {
             emit(&(keys(None, context).await?.recipient + "\n"))?;
@@ -207,16 +207,22 @@ fn tell_namesakes(folder: &Folder, secret: &SecretName) {
 }
 
 impl Opener {
-    /// The ids of the keys that are no strangers. With a key of one's own, no cluster is needed.
-    async fn known_keys(&self, context: &Context) -> Result<Vec<String>> {
-        let ids = |report: KeysReport| report.items.into_iter().map(|it| it.key).collect();
-        let of_cluster: Result<Vec<String>> = keys(None, context).await.map(ids);
-        let Some(path) = &self.identity else {
-            return of_cluster;
-        };
-        let mut known = of_cluster.unwrap_or_default();
-        known.push(key_id(&key_in(path)?.public()));
-        Ok(known)
+    /// The keys of the cluster. With a key of one's own, none has to answer.
+    async fn cluster(&self, context: &Context) -> Result<Option<KeysReport>> {
+        match keys(None, context).await {
+            Err(_) if self.identity.is_some() => {
+                say("no cluster has told its keys, so that a dropped one is not known as that");
+                Ok(None)
+            }
+            report => report.map(Some),
+        }
+    }
+
+    /// The ids of the keys that the person has named.
+    fn named(&self) -> Result<Vec<String>> {
+        let own = self.identity.as_deref().map(key_in).transpose()?;
+        let own = own.map(|key| key_id(&key.public()));
+        Ok(self.also.iter().cloned().chain(own).collect())
     }
 
     async fn open(
@@ -259,22 +265,22 @@ fn key_in(path: &Path) -> Result<AgeKey> {
     Ok(key.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?)
 }
 
-/// One secret that cannot be opened, such as that of another cluster, keeps no other back.
-async fn rotate(
+/// The files that a rotation is about: those of these names, else all within the limit.
+fn meant<'a>(
     names: &[String],
-    new_key: bool,
-    is_sure: bool,
-    opener: &Opener,
+    here: &'a Folder,
+    others: &'a [Folder],
     context: &Context,
-) -> Result<Exit> {
-    let (here, limit) = (Folder::here()?, context.explicit_limit()?);
-    let others = here.others();
-    let folders = || [&here].into_iter().chain(&others);
-    let mut secrets: Vec<(&Folder, SecretName)> = Vec::new();
+) -> Result<Vec<(&'a Folder, SecretName)>> {
+    let limit = context.explicit_limit()?;
+    let folders = || [here].into_iter().chain(others);
+    let mut secrets = Vec::new();
     for name in names {
         let secret = named(name, context)?;
-        let mut having = folders().filter(|it| it.has(&secret).is_some());
-        let having = [having.next().unwrap_or(&here)].into_iter().chain(having);
+        if folders().all(|it| it.has(&secret).is_none()) {
+            return Err(here.lacks(&secret).into());
+        }
+        let having = folders().filter(|it| it.has(&secret).is_some());
         secrets.extend(having.map(|folder| (folder, secret.clone())));
     }
     for folder in folders().filter(|_| names.is_empty()) {
@@ -282,64 +288,135 @@ async fn rotate(
         let meant = folder.encrypted()?.into_iter().filter(is_meant);
         secrets.extend(meant.map(|secret| (folder, secret)));
     }
-    let files = secrets.iter().map(|(folder, secret)| folder.read(secret));
-    let files = files.collect::<Result<Vec<_>>>()?;
-    let opens = files.iter().any(|it| it.0 == Kept::Encrypted);
-    if opens && !is_sure && tell_strangers(&secrets, &opener.known_keys(context).await?)? {
-        say("nothing has changed; if these are to have the values, say it again with --yes");
-        return Ok(Exit::No);
+    Ok(secrets)
+}
+
+/// Encrypts secrets anew, each for its list as that was admitted before a key was made.
+///
+/// *Guarantees*: one secret or list that is refused, such as a tenant's or that of another cluster,
+/// keeps no other back; where none is admitted, no key is made.
+async fn rotate(
+    names: &[String],
+    new_key: bool,
+    opener: &Opener,
+    context: &Context,
+) -> Result<Exit> {
+    let here = Folder::here()?;
+    let others = here.others();
+    let secrets = meant(names, &here, &others, context)?;
+    let mut kinds = secrets.iter().map(|(folder, secret)| folder.has(secret));
+    let mut cluster = None;
+    if kinds.any(|kept| kept == Some(Kept::Encrypted)) {
+        cluster = opener.cluster(context).await?;
     }
-    if new_key || opens && opener.identity.is_none() {
-        let keys = keys(new_key.then_some(KeysChange::New), context).await?;
-        folders().try_for_each(|folder| folder.renew_recipients(&keys))?;
+    let named = opener.named()?;
+    let mut faults = BTreeSet::new();
+    let mut tell = |error: anyhow::Error| {
+        let text = failure(&error, Palette::of_stderr());
+        if faults.insert(text.clone()) {
+            say(text.trim_end());
+        }
+    };
+    let (mut ready, mut lists) = (Vec::new(), BTreeSet::new());
+    for (folder, secret) in &secrets {
+        let admitted = folder.read(secret).and_then(|(kept, file)| {
+            let list = match kept {
+                Kept::Encrypted => folder.recipients(&secret.namespace)?,
+                Kept::OnMembers => None,
+            };
+            if let Some(list) = &list {
+                let cluster = cluster.as_ref();
+                admit(&list.renewed(cluster), secret, cluster, &named)?;
+                lists.insert(list.path.clone());
+            }
+            Ok((*folder, secret, kept, file, list))
+        });
+        ready.extend(admitted.map_err(&mut tell).ok());
     }
-    let (mut paths, mut exit) = (Vec::new(), Exit::Done);
-    for ((folder, secret), (kept, file)) in secrets.iter().zip(files) {
+    if ready.is_empty() && !secrets.is_empty() {
+        return written(&[], context).map(|_| Exit::Refused);
+    }
+    // Also those by which no secret goes yet.
+    if names.is_empty() && context.explicit_limit()?.is_none() {
+        for folder in [&here].into_iter().chain(&others) {
+            lists.extend(folder.lists()?);
+        }
+    }
+    if new_key {
+        cluster = Some(keys(Some(KeysChange::New), context).await?);
+        say("a copy of a member's `secret-keys` that you keep lacks the new key: copy it again");
+    }
+    let mut paths = Vec::new();
+    for path in lists {
+        let renewed = Recipients::renew(path, cluster.as_ref());
+        paths.extend(renewed.map_err(&mut tell).ok().flatten());
+    }
+    for (folder, secret, kept, file, list) in ready {
         let anew = async {
             if kept == Kept::OnMembers {
                 return mark(folder, secret);
             }
             let value = opener.open(secret, file, context).await?;
-            let recipients = recipients(folder, secret, context).await?;
-            seal(folder, secret, &value, &recipients)
+            let list = match &list {
+                Some(list) => list.renewed(cluster.as_ref()),
+                None => recipients(folder, secret, context).await?,
+            };
+            seal(folder, secret, &value, &list)
         };
-        match anew.await {
-            Ok(path) => paths.push(path),
-            Err(error) => {
-                say(failure(&error, Palette::of_stderr()).trim_end());
-                exit = Exit::Refused;
-            }
-        }
+        paths.extend(anew.await.map_err(&mut tell).ok());
+    }
+    if faults.is_empty() {
+        return written(&paths, context);
     }
     if new_key {
-        say("a copy of a member's `secret-keys` that you keep lacks the new key: copy it again");
+        say("the new key is made: for what is left, say it again without --new-key");
     }
-    written(&paths, context).map(|_| exit)
+    written(&paths, context).map(|_| Exit::Refused)
 }
 
-/// Says who beside the cluster would get values, and whether anybody would: whoever can commit can
-/// copy in the file of another namespace, and write their own key beside it.
-fn tell_strangers(secrets: &[(&Folder, SecretName)], known: &[String]) -> Result<bool> {
-    let mut lines = BTreeSet::new();
-    for (folder, SecretName { namespace, .. }) in secrets {
-        let Some(recipients) = folder.recipients(namespace)? else {
-            continue;
+/// Lets a value go to the keys of the cluster and to those that a person has named, and says who
+/// these are: whoever can commit can copy in the file of another namespace, and write their own key
+/// beside it.
+fn admit(
+    list: &Recipients,
+    secret: &SecretName,
+    cluster: Option<&KeysReport>,
+    named: &[String],
+) -> Result<()> {
+    let file = list.path.display();
+    let mut strangers = Vec::new();
+    for id in list.keys().iter().map(|key| key_id(key)) {
+        let known = cluster.and_then(|report| report.items.iter().find(|it| it.key == id));
+        let (what, hint) = match known {
+            Some(key) if !key.dropped => continue,
+            Some(_) => (
+                "was dropped",
+                "`kelson secret rotate` puts the newest in its place".to_owned(),
+            ),
+            None if named.contains(&id) => {
+                strangers.push(id);
+                continue;
+            }
+            None => (
+                "is not known as the cluster's",
+                format!("take it out, or if it is to have this value, say --also {id}"),
+            ),
         };
-        let ids = recipients.keys().into_iter().map(|key| key_id(&key));
-        let file = recipients.path.display();
-        lines.extend(ids.filter(|id| !known.contains(id)).map(|id| {
-            format!("{file} gives what is encrypted for {namespace} to the key {id} too")
-        }));
+        let message = format!("{file} would give {secret} to the key {id}, which {what}");
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     }
-    lines.iter().for_each(|line| say(&plain(line)));
-    Ok(!lines.is_empty())
+    for id in strangers {
+        let line = format!("{file} gives {secret} to the key {id} too");
+        say(&plain(&line));
+    }
+    Ok(())
 }
 
 fn written(paths: &[PathBuf], context: &Context) -> Result<Exit> {
     let lines = |_| {
         paths
             .iter()
-            .map(|it| format!("{}\n", it.display()))
+            .map(|it| plain(&it.display().to_string()) + "\n")
             .collect()
     };
     print(context.format(), &json!({"written": paths}), lines)?;

@@ -292,7 +292,7 @@ fn check_overrides(
         record.released.iter().any(is_it) || record.is_approved(plan, context.wall)
     };
     let goes_on = (command.consent.is_none() || command.consent == record.consent)
-        && (is_applied || record.consent.is_some() || touched().next().is_none());
+        && (is_applied || command.consent.is_some() || touched().next().is_none());
     if is_manual && !goes_on && !command.released.iter().any(approves) {
         return Err(stale("nobody has approved the plan".to_owned()));
     }

@@ -3,6 +3,7 @@
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
+use kelson_model::object::ObjectKey;
 use kelson_model::request::{DeleteVolume, Refusal};
 use kelson_model::task::StopReason;
 use kelson_model::volume::VolumeState;
@@ -71,5 +72,18 @@ pub(super) fn apply(
         state.drop_volume(id);
     }
     state.show_again(&volume.object);
+    show_successors(state, &volume.object);
     Ok(context.done(None))
+}
+
+/// The row of an object says whether volumes are left under its former name.
+fn show_successors(state: &mut State, former: &ObjectKey) {
+    if state.objects.contains_key(former) || state.volumes_of(former).next().is_some() {
+        return;
+    }
+    let all = state.objects.values();
+    let successors = all.filter(|it| it.lifecycle.former(&it.key).as_ref() == Some(former));
+    for key in successors.map(|it| it.key.clone()).collect::<Vec<_>>() {
+        state.show_again(&key);
+    }
 }

@@ -1,10 +1,8 @@
 //! SetOverride: begins or ends a suspension, a pin, a promotion or an approval.
 
 use kelson_model::code::Code;
-use kelson_model::declared::{self, ENVIRONMENT};
 use kelson_model::history::Outcome;
 use kelson_model::id::Revision;
-use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, Override, SetOverride};
 use kelson_model::request::Refusal;
 use kelson_model::source::SourceRecord;
@@ -103,12 +101,10 @@ fn check_promotion(
     revision: &Revision,
 ) -> Result<(), Refusal> {
     let source = &command.source;
-    let after = state.declaration(source).and_then(|spec| spec.after);
-    let Some((key, after)) = declared::key_of(source).zip(after) else {
+    let Some(before) = state.declaration(source).and_then(|it| it.before(source)) else {
         let message = format!("{source} comes after no environment");
         return Err(refused(message, "give it `after:`, or pin it"));
     };
-    let before = declared::name_of(&ObjectKey::new(ENVIRONMENT, key.namespace, &after));
     let record = state.sources.get(&before);
     let short = revision.short();
     let Some(record) = record.filter(|it| it.applied.as_ref() == Some(revision)) else {
@@ -118,8 +114,8 @@ fn check_promotion(
     let Some(soak) = command.soak else {
         return Ok(());
     };
-    let healthy = record.healthy();
-    if healthy.is_some_and(|(_, since)| since.0.saturating_add(soak.0) <= context.wall.0) {
+    let healthy = record.soaked(soak);
+    if healthy.is_some_and(|(_, due)| due <= context.wall) {
         return Ok(());
     }
     let message = match healthy {

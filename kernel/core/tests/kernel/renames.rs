@@ -4,9 +4,11 @@ use kelson_kernel_core::Reply;
 use kelson_kernel_core::assignment::{Order, assignment};
 use kelson_kernel_core::command::{Command, SetClusterVersion};
 use kelson_model::code::Code;
+use kelson_model::id::VolumeId;
 use kelson_model::lifecycle::MovedFrom;
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::overrides::{self, SetOverride};
+use kelson_model::request::DeleteVolume;
 use kelson_model::task::TaskState;
 use serde_json::Value;
 
@@ -92,4 +94,21 @@ fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of
     let suspended = world.stage(SOURCE, vec![www], Vec::new());
     assert_eq!(world.refused(suspended).code, Code::StalePlan);
     assert_eq!(world.workload(&web), workload);
+}
+
+#[test]
+fn watchers_hear_when_the_last_volume_under_a_former_name_goes() {
+    let mut world = world();
+    let agent = world.attach(keeper(4, 1024));
+    let (web, www) = (service("web"), service("www"));
+    world.serve(&web, with_volume(spec("a", 1), 8));
+    let task = world.launch(&web, 0, agent);
+    world.say(task, TaskState::Running);
+    world.say(task, TaskState::Failed);
+    world.commit(Vec::new(), vec![web]);
+    world.commit(vec![moved(&www, "web", spec("a", 1))], Vec::new());
+    let before = world.object(&www).row_changed;
+    let (volume, owned) = (VolumeId(1), false);
+    world.done(Command::DeleteVolume(DeleteVolume { volume, owned }));
+    assert!(world.object(&www).row_changed > before);
 }

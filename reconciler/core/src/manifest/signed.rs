@@ -87,8 +87,8 @@ pub struct SignedCommit {
 }
 
 impl SignedCommit {
-    /// Parts the bytes of a commit. `None`: it has no signature, or more than one, or one before
-    /// its committer, where it would hide signed parents from git.
+    /// Parts the bytes of a commit. `None`: it has no whole signature, or more than one, or one
+    /// before its committer, where it would hide signed parents from git.
     pub fn parse(commit: &[u8]) -> Option<Self> {
         let (mut payload, mut signature) = (Vec::new(), Vec::new());
         let (mut has_committer, mut is_inside, mut is_message) = (false, false, false);
@@ -102,7 +102,8 @@ impl SignedCommit {
             is_inside = part.is_some();
             has_committer |= line.starts_with(b"committer ");
             match part {
-                Some(part) => signature.extend_from_slice(part),
+                Some(part) if part.ends_with(b"\n") => signature.extend_from_slice(part),
+                Some(_) => return None,
                 None => payload.extend_from_slice(line),
             }
         }

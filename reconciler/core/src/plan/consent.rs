@@ -32,8 +32,9 @@ pub fn consent(
 ) -> Plan {
     let terms = context.terms;
     let content = compared.for_consent.as_ref().map(|it| content(it, loaded));
-    // A hook for failures is a step until one comes, also of what was applied without any gate.
-    let was_free = terms.consent.is_none() && context.revision == context.applied;
+    // A hook for failures is a step until one comes, also of what was applied before any window.
+    let is_applied = context.revision == context.applied;
+    let was_free = is_applied && terms.consent.is_none() && !terms.is_manual;
     let stands_by = |step: &Step| {
         let object = loaded.object(&step.object).filter(|_| was_free);
         object.is_some_and(|it| it.desired.lifecycle.hook == Some(Hook::OnFailure))
@@ -115,12 +116,16 @@ fn content(objects: &Sum, loaded: &Loaded) -> Digest {
     digester.finish()
 }
 
-/// What a plan changes, from what to what, and what it puts off for other sources: a line for each
+/// What a plan changes, from what to what, and what it puts off: a line for each
 /// object, with a tab behind its name. Which commit asks for it, where it stands there and what
 /// else has changed meanwhile is not in it: a squash merge comes to the same.
 fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, source: &str) -> String {
     let steps = plan.steps.iter().filter(|step| is_asked_for(step));
-    let is_put_off = |line: &&ReportLine| matches!(line.why, Why::OtherSource | Why::Transferring);
+    // Consent is for a new object too that has no step for now.
+    let is_put_off = |line: &&ReportLine| {
+        let is_new = loaded.object(&line.object).is_some() && !observed.contains_key(&line.object);
+        is_new || matches!(line.why, Why::OtherSource | Why::Transferring)
+    };
     let put_off = plan
         .report
         .iter()

@@ -18,9 +18,11 @@ mod release;
 mod shape;
 mod sum;
 mod transfer;
+mod volumes;
 
 pub use comparison::Comparison;
 pub use consent::consent;
 pub use make::plan;
 pub use release::{Stamps, release};
 pub use shape::{Context, FieldChange, Plan, ReportLine, Step, StepKind, Terms, Why, is_ours};
+pub use volumes::left_volumes;

@@ -12,6 +12,9 @@ use crate::diff::{Difference, diff};
 use crate::manifest::{Loaded, LoadedObject};
 use crate::observed::{Observed, ObservedObject};
 
+/// Where a document says what it was.
+pub(super) const MOVED_FROM: &str = "/metadata/lifecycle/movedFrom";
+
 /// Takes out of `unwanted` what is renamed, and what stays until the object that it has become is
 /// healthy. Gives the keys of those that may go now: nothing is lost with them.
 pub(super) fn follow_moves(
@@ -66,28 +69,38 @@ pub(super) fn follow_moves(
     replaced
 }
 
-/// Says where a new object names a former one that is not there, while another of that kind and
-/// namespace goes: after a typo, or two renames at once, it would begin on empty volumes.
-pub(super) fn doubt<'a>(
+/// The new objects that name a former one which is not there, while one of `lost` has that kind and
+/// namespace: after a typo, or two renames at once, they would begin on empty volumes.
+pub(super) fn doubts<'a>(
     lost: impl Iterator<Item = &'a ObservedObject>,
     loaded: &Loaded,
     observed: &Observed,
     plan: &Plan,
-) -> Option<String> {
+) -> BTreeMap<ObjectKey, String> {
     let lost = lost.filter(|live| live.lifecycle.prune != PrunePolicy::Never);
     let lost: BTreeMap<_, _> = lost
         .map(|it| ((&it.key.kind, &it.key.namespace), &it.key))
         .collect();
-    let new = plan.steps.iter().filter(|it| it.kind == StepKind::Create);
-    new.map(|step| &step.object).find_map(|key| {
+    let doubt = |key: &ObjectKey| {
         let former = loaded.object(key)?.desired.lifecycle.former(key)?;
         let going = *lost.get(&(&former.kind, &former.namespace))?;
         (!observed.contains_key(&former)).then(|| {
-            format!(
-                "{key} says that it was {former}, which is not there, and {going} goes: if it was that one, say so in `movedFrom`; nothing of the revision is applied before that, or a person confirms"
-            )
+            let message = format!(
+                "{key} says that it was {former}, which is not there, and {going} goes: if it was that one, say so in `movedFrom`"
+            );
+            (key.clone(), message)
         })
-    })
+    };
+    let new = plan.steps.iter().filter(|it| it.kind == StepKind::Create);
+    new.filter_map(|step| doubt(&step.object)).collect()
+}
+
+/// Leaves out what is in doubt while the other one only stays for now: once it is made, nobody
+/// would be asked any more.
+pub(super) fn put_off(doubts: &BTreeMap<ObjectKey, String>, why: Why, plan: &mut Plan) {
+    plan.steps.retain(|step| !doubts.contains_key(&step.object));
+    let lines = doubts.iter().map(|(key, it)| line(key, why, it.clone()));
+    plan.report.extend(lines);
 }
 
 /// What objects are to become, by their keys. One that was renamed, and whose old name is wanted in
@@ -167,7 +180,7 @@ fn rename(step: &mut Step, object: &LoadedObject, old: &ObservedObject, context:
         live: Some(old.key.name.as_str().into()),
     };
     let mut differences = diff(&object.desired, old, context.kinds);
-    differences.retain(|it| !it.path.starts_with("/metadata/lifecycle/movedFrom"));
+    differences.retain(|it| !it.path.starts_with(MOVED_FROM));
     differences.insert(0, name);
     step.kind = StepKind::Update;
     step.fields = changes(object, differences);

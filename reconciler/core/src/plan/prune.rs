@@ -1,11 +1,13 @@
 //! Pruning: what no manifest wants goes, stays, or waits for a person.
 
+use std::collections::BTreeSet;
+
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::reason::HoldReason;
 
 use super::comparison::Comparison;
 use super::holds::Holds;
-use super::moves::{doubt, follow_moves};
+use super::moves::{doubts, follow_moves, put_off};
 use super::shape::{Context, Plan, Step, StepKind, Why, line};
 use super::transfer::hand_over;
 use crate::manifest::{FRAMEWORK, Kinds, Loaded};
@@ -40,12 +42,22 @@ pub(super) fn prune(
     if unwanted.is_empty() {
         return;
     }
-    let replaced = follow_moves(&mut unwanted, loaded, &compared.observed, context, plan);
+    let observed = &compared.observed;
+    let replaced = follow_moves(&mut unwanted, loaded, observed, context, plan);
+    let is_lost = |live: &&&ObservedObject| replaced.binary_search(&live.key).is_err();
+    let lost: Vec<&ObservedObject> = unwanted.iter().filter(is_lost).copied().collect();
     if !loaded.faults.is_empty() {
+        let doubts = doubts(lost.into_iter(), loaded, observed, plan);
+        put_off(&doubts, Why::FaultsElsewhere, plan);
         keep_all(loaded, &unwanted, plan);
         return;
     }
-    hand_over(&mut unwanted, loaded, &compared.observed, context, plan);
+    hand_over(&mut unwanted, loaded, observed, context, plan);
+    let undecided = plan.report.iter().filter(|it| it.why == Why::Transferring);
+    let undecided: BTreeSet<&ObjectKey> = undecided.map(|it| &it.object).collect();
+    let staying = lost.into_iter().filter(|it| undecided.contains(&it.key));
+    let in_doubt = doubts(staying, loaded, observed, plan);
+    put_off(&in_doubt, Why::WaitsForOthers, plan);
     let mut going: Vec<&ObservedObject> = Vec::new();
     let mut asking: Vec<&ObservedObject> = Vec::new();
     for live in &unwanted {
@@ -75,7 +87,6 @@ pub(super) fn prune(
             ));
         }
     }
-    let is_lost = |live: &&&ObservedObject| replaced.binary_search(&live.key).is_err();
     let toll = Toll {
         existing: compared.ours,
         wanted: compared.ours - unwanted.len(),
@@ -85,9 +96,14 @@ pub(super) fn prune(
     };
     let is_for_nothing = loaded.objects.is_empty() && loaded.waiting.is_empty();
     let lost = unwanted.iter().filter(is_lost).copied();
-    let is_guarded = (guard::holds(toll).then(|| takes_away(toll, is_for_nothing)))
-        .or_else(|| doubt(lost, loaded, &compared.observed, plan))
-        .is_some_and(|message| holds.is_held(HoldReason::PruneGuard, &going, message));
+    let too_much = guard::holds(toll).then(|| takes_away(toll, is_for_nothing));
+    let doubt = doubts(lost, loaded, observed, plan).into_values().next();
+    let reasons: Vec<String> = too_much.into_iter().chain(doubt).collect();
+    let is_guarded = !reasons.is_empty() && {
+        let reasons = reasons.join("; ");
+        let message = format!("{reasons}; nothing of it is applied before a person confirms");
+        holds.is_held(HoldReason::PruneGuard, &going, message)
+    };
     plan.is_blocked |= is_guarded;
     let is_asking =
         !asking.is_empty() && holds.is_held(HoldReason::PruneConfirm, &asking, asks(asking.len()));
@@ -160,7 +176,7 @@ fn takes_away(toll: Toll, is_for_nothing: bool) -> String {
     } else {
         format!("the revision takes away {going} of {existing} objects")
     };
-    format!("{what}{before}; nothing of it is applied before a person confirms")
+    format!("{what}{before}")
 }
 
 fn asks(count: usize) -> String {

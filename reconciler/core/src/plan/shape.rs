@@ -215,6 +215,9 @@ pub struct Plan {
     /// Whether one of these has its turn only after a commit, or a person, has mended something.
     #[serde(skip)]
     pub is_stuck: bool,
+    /// Whether the revision has a hook for failures.
+    #[serde(skip)]
+    pub stands_by: bool,
     /// What is staged for hooks. It names the revision, and is no part of a plan that is saved.
     #[serde(skip)]
     pub stamps: Stamps,

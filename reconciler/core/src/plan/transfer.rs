@@ -13,8 +13,9 @@ use crate::manifest::Loaded;
 use crate::observed::{Observed, ObservedObject};
 
 /// The holds of a source that does not see what its branch has.
-const CUT_OFF: [HoldReason; 3] = [
+const CUT_OFF: [HoldReason; 4] = [
     HoldReason::Unreachable,
+    HoldReason::BadCredentials,
     HoldReason::RepositoryMissing,
     HoldReason::BranchMissing,
 ];

@@ -106,9 +106,23 @@ fn a_window_that_comes_later_leaves_the_hook_for_failures_in_force_and_holds_a_n
     world.commit(&shop(1));
     world.pass();
     (world.terms.is_gated, world.terms.closed) = (true, Some("it is Friday"));
-    assert_eq!(held(&world), None);
+    assert!(held(&world).is_none() && world.plan().stands_by);
+    world.terms.is_manual = true;
+    assert_eq!(held(&world), Some(HoldReason::Approval));
+    world.terms.is_manual = false;
     world.live("web").health = Health::Degraded;
     assert_eq!(world.pass(), ["page"]);
     world.commit(&shop(2));
     assert_eq!(held(&world), Some(HoldReason::Window));
+}
+
+#[test]
+fn an_approval_is_not_for_a_new_object_that_has_no_step_for_now() {
+    let mut world = World::of(&[("web", "", 1), ("old", "", 1)]);
+    (world.terms.is_gated, world.terms.is_manual) = (true, true);
+    let shown = [("web", "", 2), ("bad", "wave: x", 1)];
+    world.commit(&shown);
+    let approved = world.plan().held.unwrap().digest;
+    world.commit(&[&shown[..], &[("evil", "movedFrom: {name: nope}", 1)]].concat());
+    assert_ne!(world.plan().held.unwrap().digest, approved);
 }

@@ -90,7 +90,7 @@ fn what_was_never_renamed_is_not_renamed_back_onto_the_volumes_that_were_left() 
     ]);
     world.live("www").has_left_volumes = true;
     world.commit(&[("api", "", 1), ("db", "", 1), ("web", "", 1)]);
-    assert_eq!(world.finish(), ["web", "-www"]);
+    assert_eq!(world.finish(), ["web -www"]);
 }
 
 #[test]
@@ -102,7 +102,18 @@ fn a_former_name_that_is_not_there_holds_a_revision_that_takes_away_one_of_that_
     assert!(held.message.contains("Service default/b goes"), "{held:?}");
     assert_eq!(world.finish(), NOTHING);
     world.released.push(release(&held));
-    assert_eq!(world.finish(), ["d", "-b"]);
+    assert_eq!(world.finish(), ["d -b"]);
+}
+
+#[test]
+fn a_fault_elsewhere_does_not_let_a_doubtful_former_name_pass() {
+    let with = |last| [("api", "", 1), ("db", "", 1), last];
+    let mut world = World::of(&with(("b", "", 1)));
+    let typo = with(("d", "movedFrom: {name: c}", 1));
+    world.commit(&[&typo[..], &[("bad", "wave: x", 1)]].concat());
+    assert_eq!(world.finish(), NOTHING);
+    world.commit(&typo);
+    assert!(world.plan().is_blocked);
 }
 
 #[test]
@@ -115,4 +126,11 @@ fn a_hook_keeps_its_runs_when_it_gets_its_old_name_back() {
     assert_eq!(staged.lifecycle.former(&staged.key).unwrap().name, "new");
     let number = staged.spec.pointer("/run/env/KELSON_RELEASE").unwrap();
     assert_eq!(number, (generation + 1).to_string());
+
+    // As the kernel renames it. To take `movedFrom` out again is no reason for another run.
+    world.pass();
+    let new = world.live("new").key.clone();
+    world.observed.remove(&new);
+    assert_eq!(world.finish(), NOTHING);
+    assert_eq!(world.live("old").lifecycle.moved_from, None);
 }

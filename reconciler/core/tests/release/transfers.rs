@@ -59,7 +59,11 @@ fn stays(reads: Reads, seen: char, sync: Sync, held: Option<HoldReason>) -> bool
 
 #[test]
 fn nothing_goes_while_a_source_of_the_same_repository_cannot_fetch() {
-    for reason in [HoldReason::Unreachable, HoldReason::RepositoryMissing] {
+    for reason in [
+        HoldReason::Unreachable,
+        HoldReason::BadCredentials,
+        HoldReason::RepositoryMissing,
+    ] {
         let stays = |reads, seen| stays(reads, seen, Sync::Unknown, Some(reason.clone()));
         assert!(stays(Reads::TheSameBranch, 'a') && stays(Reads::AnotherAddress, 'a'));
         assert!(!stays(Reads::AnotherAddress, 'f'), "it is another one");

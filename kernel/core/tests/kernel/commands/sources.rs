@@ -2,6 +2,7 @@
 
 use kelson_kernel_core::access::Place;
 use kelson_kernel_core::command::{Command, SetClusterVersion};
+use kelson_kernel_core::report::object_status;
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared::{MAX_SOURCES, SOURCE as KIND};
@@ -14,6 +15,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::reason::KeptReason;
 use kelson_model::request::{Accept, RecordFate, RemoveObject, SetField, SourceReport};
 use kelson_model::source::Kept;
+use kelson_model::time::WallTime;
 use serde_json::{Value, json};
 
 use crate::world::{
@@ -223,6 +225,7 @@ fn an_approval_lets_one_plan_through_once() {
 #[test]
 fn consent_is_given_up_without_approval_and_not_changed() {
     let mut world = with_shop(json!({"approve": "manual"}));
+    accept(&mut world, SHOP, Vec::new());
     let plan = Digest::of(b"plan");
     let approval = order(SHOP, Order::Approve(plan.clone()));
     world.done(Command::SetOverride(approval));
@@ -240,6 +243,7 @@ fn consent_is_given_up_without_approval_and_not_changed() {
     world.done(approved);
     let other = with(&mut world, Some(b"other"), Vec::new());
     world.refused(other);
+    assert_eq!(refusal(&mut world, SHOP, vec![web("a")]), Code::StalePlan);
     let none = with(&mut world, None, Vec::new());
     world.done(none);
     assert_eq!(refusal(&mut world, SHOP, vec![web("a")]), Code::StalePlan);
@@ -250,7 +254,7 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
     let mut world = with_shop(json!({}));
     let environments = [
         ("staging", json!({})),
-        ("prod", json!({"after": "staging"})),
+        ("prod", json!({"after": "staging", "soak": "1s"})),
     ];
     world.commit(
         environments
@@ -275,13 +279,23 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
         soak,
         ..order(prod, Order::Promote(revision.clone()))
     });
+    let told = |world: &World| {
+        let key = ObjectKey::new("Environment", ns("default"), "prod");
+        object_status(&world.state, &world.object(&key)).message
+    };
     for health in [Health::Healthy, Health::Progressing, Health::Healthy] {
         world.done(fate(health));
+        let next = match world.state.sources[staging].healthy() {
+            Some((_, since)) => format!("is promoted at {}", WallTime(since.0 + 1000)),
+            None => format!("is not promoted while it is Progressing in {staging}"),
+        };
+        assert!(told(&world).unwrap().contains(&next), "{:?}", told(&world));
         world.wait(600);
         assert_eq!(world.refused(promote.clone()).code, Code::OverrideRefused);
     }
     world.wait(600);
     world.done(promote);
+    assert_eq!(told(&world), None);
     world.commit(
         vec![declaring("Environment", "prod", json!({}))],
         Vec::new(),

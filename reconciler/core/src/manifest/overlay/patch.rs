@@ -150,6 +150,10 @@ pub(super) fn json(document: &mut Node, patch: &Node, budget: &mut Budget) -> Re
         let value = match op {
             "add" => field("value")?.clone(),
             "copy" => at(document, field("from")?)?,
+            "move" if is_within(path, field("from")?) => {
+                let message = "nothing can be moved into itself".to_owned();
+                return Err(wrong(path, message, "name a path outside of `from`"));
+            }
             "move" => take(document, field("from")?)?,
             "replace" => take(document, path).and(field("value").cloned())?,
             "remove" => {
@@ -197,6 +201,13 @@ fn holder<'a>(document: &'a mut Node, path: &Node) -> Option<(&'a mut Content, S
         };
     }
     Some((&mut node.content, last))
+}
+
+/// Whether one pointer leads below another.
+fn is_within(path: &Node, other: &Node) -> bool {
+    let both = path.as_text().zip(other.as_text());
+    let rest = both.and_then(|(path, other)| path.strip_prefix(other));
+    rest.is_some_and(|rest| rest.starts_with('/'))
 }
 
 fn take(document: &mut Node, path: &Node) -> Result<Node, Flaw> {

@@ -13,6 +13,7 @@ use crate::diff::as_kept;
 use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
 use crate::plan::comparison::Comparison;
+use crate::plan::moves::MOVED_FROM;
 use crate::plan::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
 use crate::plan::sum::Sum;
 use crate::plan::transfer::is_orphan;
@@ -53,7 +54,8 @@ pub(super) fn add_steps<'a>(
     for hook in hooks(loaded, compared).filter(|hook| !left.contains(&hook.key)) {
         let key = &hook.key;
         let has_run = (observed.get(key)).is_some_and(|live| stamp::is_for(live, &content));
-        let is_changed = steps.get(key).is_some_and(is_change);
+        let step = steps.get(key);
+        let is_changed = step.is_some_and(|it| is_change(it) && !is_of_former_name(it));
         if has_run && !is_changed {
             continue;
         }
@@ -78,6 +80,12 @@ pub(super) fn add_steps<'a>(
         content,
         hooks: due,
     })
+}
+
+/// Whether a step changes `movedFrom` and no more, as the one after a name was given back does.
+fn is_of_former_name(step: &Step) -> bool {
+    let mut fields = step.fields.iter();
+    !step.fields.is_empty() && fields.all(|it| it.path.starts_with(MOVED_FROM))
 }
 
 /// Says how the hooks of a plan are staged, once it is known whose turn it is.
@@ -116,6 +124,10 @@ pub(super) fn stamp(
 fn hooks<'a>(loaded: &'a Loaded, compared: &Comparison) -> impl Iterator<Item = &'a DesiredObject> {
     let hooks = compared.hooks.iter().filter_map(|key| loaded.object(key));
     hooks.map(|object| &object.desired)
+}
+
+pub(super) fn has_one_for_failures(loaded: &Loaded, compared: &Comparison) -> bool {
+    hooks(loaded, compared).any(|it| it.lifecycle.hook == Some(Hook::OnFailure))
 }
 
 /// The step of a hook whose manifest has not changed.

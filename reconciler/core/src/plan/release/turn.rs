@@ -26,6 +26,7 @@ pub fn release(
     {
         return plan;
     }
+    plan.stands_by = hooks::has_one_for_failures(loaded, compared);
     let due = hooks::add_steps(&mut plan, loaded, compared, context);
     if plan.has_changes() {
         put_off(&mut plan, loaded, compared, context);

@@ -1,0 +1,35 @@
+//! What an environment waits for that comes after another.
+
+use kelson_model::object::Health;
+use kelson_model::overrides::Order;
+use kelson_model::quantity::Millis;
+use kelson_model::reason::HoldReason;
+use kelson_model::view::Explanation;
+
+use super::line;
+use crate::state::State;
+
+/// The revision that is next to be promoted to a source, and when.
+pub(crate) fn explain_promotion(state: &State, source: &str) -> Option<Explanation> {
+    let spec = state.declaration(source)?;
+    let before = state.sources.get(&spec.before(source)?)?;
+    let next = before.applied.as_ref()?;
+    let mut overrides = state.sources.get(source)?.overrides.iter();
+    if overrides.any(|it| matches!(&it.order, Order::Promote(it) if it == next)) {
+        return None;
+    }
+    let (short, name) = (next.short(), &before.name);
+    let message = match before.soaked(spec.soak.unwrap_or(Millis(0))) {
+        Some((_, due)) => format!(
+            "{short} is promoted at {due} if it stays healthy in {name}; `kelson promote` does not wait"
+        ),
+        None if before.health() == Health::Suspended => {
+            format!("{short} is not promoted while {name} is pinned, or changed by hand")
+        }
+        None => format!(
+            "{short} is not promoted while it is {} in {name}",
+            before.health()
+        ),
+    };
+    Some(line(HoldReason::Promotion.word(), message))
+}

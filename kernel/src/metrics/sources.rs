@@ -1,0 +1,172 @@
+//! What `/metrics` says of sources and of drift.
+//!
+//! *Guarantees:* it is made anew for each scrape, so a source or a hold that has gone leaves no
+//! line. *Assumes:* whoever scrapes may read all namespaces, as the names of sources tell of them.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use kelson_kernel_core::{State, report};
+use kelson_model::drift::Severity;
+use kelson_model::history::Outcome;
+use kelson_model::id::Revision;
+use kelson_model::overrides::Order;
+use kelson_model::time::WallTime;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+
+use super::{Label, Number, count, named};
+use crate::kernel::Kernel;
+
+type Numbers = Family<Vec<(&'static str, String)>, Number>;
+
+/// What has come of the fetches of this member, by source.
+#[derive(Default)]
+pub(crate) struct Fetches(Mutex<BTreeMap<String, Tally>>);
+
+#[derive(Clone, Copy, Default)]
+struct Tally {
+    last_good: Option<WallTime>,
+    failed: u64,
+}
+
+impl Fetches {
+    /// A fetch has ended; sources that have gone are forgotten.
+    pub(crate) fn note(&self, kernel: &Kernel, source: &str, is_good: bool) {
+        let (state, now) = (kernel.state(), kernel.wall());
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !all.contains_key(source) {
+            all.retain(|name, _| is_fetched(&state, name));
+        }
+        let tally = all.entry(source.to_owned()).or_default();
+        if is_good {
+            tally.last_good = Some(now);
+        } else {
+            tally.failed = tally.failed.saturating_add(1);
+        }
+    }
+
+    fn read(&self, state: &State, to: &mut Registry) {
+        let help = "When the repository of a source was last fetched without a failure";
+        let good = numbers(to, "source_fetched_timestamp_seconds", help);
+        let help = "Fetches that have failed, by source";
+        let failed = Family::<Label, Counter>::default();
+        let failed = named(to, "source_failed_fetches", help, failed);
+        let all = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        for (source, tally) in all.into_iter().filter(|(it, _)| is_fetched(state, it)) {
+            if let Some(at) = tally.last_good {
+                set(&good, &[("source", source.as_str())], at.0 / 1000);
+            }
+            let label = [("source", source)];
+            failed.get_or_create(&label).inc_by(tally.failed);
+        }
+    }
+}
+
+/// Whether a source is declared with a repository of its own.
+fn is_fetched(state: &State, source: &str) -> bool {
+    state.declaration(source).is_some_and(|it| it.git.is_some())
+}
+
+/// All that is said now.
+pub(super) fn read(kernel: &Kernel, fetches: &Fetches) -> Registry {
+    let (state, mut registry) = (kernel.state(), Registry::with_prefix("kelson"));
+    read_sources(&state, kernel.wall(), &mut registry);
+    read_drift(&state, &mut registry);
+    // Only the leader fetches: what a former one knows would look like fetches that have stopped.
+    if kernel.member().is_leader() {
+        fetches.read(&state, &mut registry);
+    }
+    registry
+}
+
+fn read_sources(state: &State, now: WallTime, to: &mut Registry) {
+    let syncs = numbers(to, "source_sync", "1 for the sync that a source has");
+    let healths = numbers(to, "source_health", "1 for the health that a source has");
+    let holds = numbers(to, "source_held", "1 for each hold of a source");
+    let help = "Faults that keep something of the newest revision of a source back";
+    let faults = numbers(to, "source_faults", help);
+    let overrides = numbers(to, "source_overrides", "Overrides in force, by kind");
+    let help = "Since when the applied revision of a source stands";
+    let applied = numbers(to, "source_applied_timestamp_seconds", help);
+    let since = applied_since(state);
+    for (record, sync) in report::sources_with_sync(state, now) {
+        let source = ("source", record.name.as_str());
+        let (sync, health) = (format!("{sync:?}"), format!("{:?}", record.health()));
+        set(&syncs, &[source, ("sync", sync.as_str())], 1);
+        set(&healths, &[source, ("health", health.as_str())], 1);
+        for held in record.holds.iter().chain(&record.held) {
+            let planned = held.reason.is_planned().to_string();
+            let reason = ("reason", held.reason.word());
+            set(&holds, &[source, reason, ("planned", planned.as_str())], 1);
+        }
+        let keeping_back = record.errors.iter().filter(|it| it.keeps_back());
+        set(&faults, &[source], count(keeping_back.count()));
+        let mut kinds: BTreeMap<&str, u64> = BTreeMap::new();
+        for one in record.in_force(now) {
+            *kinds.entry(kind_of(&one.order)).or_default() += 1;
+        }
+        for (kind, number) in kinds {
+            set(&overrides, &[source, ("kind", kind)], number);
+        }
+        if let Some((revision, at)) = since.get(record.name.as_str())
+            && record.applied.as_ref() == Some(*revision)
+        {
+            set(&applied, &[source], at.0 / 1000);
+        }
+    }
+}
+
+fn kind_of(order: &Order) -> &'static str {
+    match order {
+        Order::Suspend(_) => "suspend",
+        Order::Pin(_) => "pin",
+        Order::Promote(_) => "promote",
+        Order::Approve(_) => "approve",
+    }
+}
+
+/// The revision that each source has applied last, and when the first part of it was, as far as
+/// the history goes back.
+fn applied_since(state: &State) -> BTreeMap<&str, (&Revision, WallTime)> {
+    let mut since: BTreeMap<&str, (&Revision, WallTime)> = BTreeMap::new();
+    for row in &state.history {
+        let source = row.source.as_str();
+        if row.outcome == Outcome::Removed {
+            since.remove(source);
+        } else if row.outcome == Outcome::Applied
+            && let Some(revision) = &row.revision
+            && since.get(source).is_none_or(|known| known.0 != revision)
+        {
+            since.insert(source, (revision, row.at));
+        }
+    }
+    since
+}
+
+fn read_drift(state: &State, to: &mut Registry) {
+    let drift = numbers(to, "drift_open", "Drift that is open, by severity");
+    let open = report::open_drift(state);
+    for (severity, name) in [
+        (Severity::Low, "low"),
+        (Severity::Medium, "medium"),
+        (Severity::High, "high"),
+    ] {
+        let number = open.iter().filter(|it| **it == severity).count();
+        set(&drift, &[("severity", name)], count(number));
+    }
+}
+
+fn numbers(to: &mut Registry, name: &str, help: &str) -> Numbers {
+    named(to, name, help, Numbers::default())
+}
+
+fn set(numbers: &Numbers, labels: &[(&'static str, &str)], number: u64) {
+    let labels: Vec<_> = labels.iter().map(|it| (it.0, it.1.to_owned())).collect();
+    numbers.get_or_create(&labels).set(number);
+}

@@ -1,0 +1,106 @@
+//! What a plan says of volumes that it leaves behind.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+mod support;
+
+use kelson_model::code::Code;
+use kelson_model::framework::{Description, KindDescription};
+use kelson_model::source::Fault;
+use kelson_reconciler_core::manifest::{Kinds, ParseCache};
+use kelson_reconciler_core::plan::left_volumes;
+use serde_json::json;
+use support::plans::plan_in;
+use support::{accepted_all, load_with};
+
+/// The warnings of a commit, for a kind whose templates stand in a list.
+fn warnings(before: &str, after: &str) -> Vec<Fault> {
+    let description = Description {
+        name: "store".to_owned(),
+        version: "1".to_owned(),
+        kinds: vec![KindDescription {
+            kind: "Store".to_owned(),
+            schema: json!({"type": "object", "properties": {"parts": {"type": "array"}}}),
+            templates: vec!["/parts/*".to_owned()],
+            count: None,
+        }],
+        config_schema: None,
+    };
+    let (kinds, errors) = Kinds::new([("store", &description)]);
+    assert!(errors.is_empty(), "{errors:?}");
+    let load = |text: &str| {
+        let commit = [("db.yaml", text.as_bytes())];
+        let loaded = load_with(&commit, &kinds, &mut ParseCache::default());
+        assert!(loaded.faults.is_empty(), "{:?}", loaded.faults);
+        loaded
+    };
+    let (observed, loaded) = (accepted_all(&load(before)), load(after));
+    let plan = plan_in(&loaded, &observed, &[], false);
+    assert!(plan.has_changes());
+    left_volumes(&plan, &loaded, &observed, &kinds)
+}
+
+/// A manifest with these parts, each with its name and that of its volume, if it has one.
+fn store(parts: &[(&str, Option<&str>)]) -> String {
+    let part = |(name, volume): &(&str, Option<&str>)| {
+        let volumes = volume.map(|it| json!({"name": it, "size": "1Gi", "path": "here"}));
+        json!({"name": name, "run": {"command": "db"}, "volumes": volumes.as_slice()})
+    };
+    let parts: Vec<_> = parts.iter().map(part).collect();
+    let spec = serde_json::to_string(&json!({"parts": parts})).unwrap();
+    format!(
+        "apiVersion: kelson/v1\nkind: Store\nmetadata: {{name: db, namespace: shop}}\nspec: {spec}\n"
+    )
+}
+
+#[test]
+fn a_volume_that_is_renamed_or_removed_is_warned_of() {
+    let before = store(&[("a", Some("data"))]);
+    let renamed = store(&[("a", Some("files"))]);
+    let moved = renamed.replace("name: db", "name: base, lifecycle: {movedFrom: {name: db}}");
+    for (after, is_new) in [
+        (renamed, true),
+        (moved, true),
+        (store(&[("a", None)]), false),
+    ] {
+        let told = warnings(&before, &after);
+        assert_eq!(told.len(), 1, "{after}");
+        let told = &told[0];
+        assert!(told.code == Code::VolumeLeft && !told.keeps_back());
+        assert_eq!(told.file, "db.yaml");
+        assert!(told.message.contains("without the data of volume 'data'"));
+        assert_eq!(told.message.contains("'files' begins empty"), is_new);
+    }
+}
+
+#[test]
+fn a_volume_is_left_although_another_template_has_one_of_its_name() {
+    let before = store(&[("a", Some("data")), ("b", Some("data"))]);
+    let after = store(&[("a", Some("data")), ("b", Some("files"))]);
+    assert_eq!(warnings(&before, &after).len(), 1);
+}
+
+#[test]
+fn a_change_that_keeps_the_data_is_not_warned_of() {
+    let before = store(&[("a", Some("data")), ("b", None)]);
+    for after in [
+        before.replace("1Gi", "2Gi").replace("here", "there"),
+        store(&[("b", None), ("a", Some("data"))]),
+        store(&[("c", Some("data")), ("b", Some("more"))]),
+    ] {
+        assert!(warnings(&before, &after).is_empty(), "{after}");
+    }
+}
+
+#[test]
+fn an_object_that_is_replaced_by_another_or_leaves_its_namespace_is_warned_of() {
+    let before = store(&[("a", Some("data"))]);
+    let elsewhere = "namespace: bank, lifecycle: {movedFrom: {namespace: shop}}";
+    for after in [
+        before.replace("name: db", "name: base"),
+        before.replace("namespace: shop", elsewhere),
+    ] {
+        let told = warnings(&before, &after);
+        assert_eq!(told.len(), 1, "{after}");
+        assert!(told[0].message.contains("leaves volume 'data' behind"));
+    }
+}

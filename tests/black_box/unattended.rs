@@ -1,0 +1,164 @@
+//! What sources and environments do while nobody asks: fetch, tell and promote.
+
+use std::fs;
+use std::io::{ErrorKind, Read as _};
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+
+use kelson_testkit::manifest::{Service, service};
+use kelson_testkit::{Cli, Look, TestRepo, programs, wait_for};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, DEADLINE, file, text};
+
+fn manifest(kind: &str, name: &str, spec: &str) -> String {
+    format!("apiVersion: kelson/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n")
+}
+
+/// Waits until a source has applied a revision, and that has this health.
+fn comes_to(cluster: &Cluster, source: &str, revision: &str, health: &str) {
+    let is_so = |status: &Value| {
+        let mut sources = status["sources"].as_array().into_iter().flatten();
+        sources
+            .any(|it| it["name"] == source && it["applied"] == revision && it["health"] == health)
+    };
+    let what = format!("{revision} is {health} in {source}");
+    cluster.dev.wait_until(&what, DEADLINE, is_so).unwrap();
+}
+
+#[test]
+fn a_source_is_fetched_at_its_interval_and_its_receiver_told_while_the_server_of_another_hangs() {
+    let cluster = Cluster::empty();
+    let declare = |name: &str, spec: &str| {
+        let source = manifest("Source", name, spec);
+        cluster.repo.commit_file(&file(name), source, name).unwrap();
+    };
+    let chat = cluster.dev.data_dir().join("kernel/credentials/chat");
+    fs::create_dir_all(&chat).unwrap();
+    fs::write(chat.join("sources"), "Source/shop\n").unwrap();
+    fs::write(chat.join("command"), "#!/bin/sh\ncat >> heard\n").unwrap();
+    fs::set_permissions(chat.join("command"), fs::Permissions::from_mode(0o755)).unwrap();
+    let remote = TestRepo::init().unwrap();
+    let push = |version: &str| {
+        let web = service("web").instances(0).text(version).yaml();
+        remote.commit_file(&file("web"), web, version).unwrap()
+    };
+    let first = push("one");
+    let url = format!("file://{}", remote.path().display());
+    let notify = "notify: [{to: chat, on: [healthy], template: '${revision} is ${outcome}'}]";
+    declare(
+        "shop",
+        &format!("git: {{url: '{url}', interval: 200ms}}, {notify}"),
+    );
+    comes_to(&cluster, "Source/shop", &first, "Healthy");
+
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    server.set_nonblocking(true).unwrap();
+    let address = server.local_addr().unwrap();
+    declare(
+        "silent",
+        &format!("git: {{url: 'http://{address}/silent'}}"),
+    );
+    let is_asked = || {
+        Ok(match server.accept() {
+            Ok((stream, _)) => Look::Found(stream),
+            Err(error) => Look::NotYet(error.to_string()),
+        })
+    };
+    let mut asking = wait_for("the silent server is asked", DEADLINE, is_asked).unwrap();
+    let second = push("two");
+    comes_to(&cluster, "Source/shop", &second, "Healthy");
+    asking.set_nonblocking(true).unwrap();
+    let end = asking.read_to_end(&mut Vec::new()).map_err(|it| it.kind());
+    assert_eq!(
+        end,
+        Err(ErrorKind::WouldBlock),
+        "shop has waited until the other was given up"
+    );
+
+    let wanted = [first, second].map(|revision| format!("{revision} is healthy"));
+    let is_told = || {
+        let heard = fs::read_to_string(chat.join("heard")).unwrap_or_default();
+        let all = serde_json::Deserializer::from_str(&heard).into_iter::<Value>();
+        let texts = all
+            .map_while(Result::ok)
+            .map(|it| text(&it, "/text").to_owned());
+        let texts: Vec<String> = texts.collect();
+        Ok(if texts == wanted {
+            Look::Found(())
+        } else {
+            Look::NotYet(heard)
+        })
+    };
+    wait_for(
+        "the receiver has what it wants, and no more",
+        DEADLINE,
+        is_told,
+    )
+    .unwrap();
+}
+
+#[test]
+fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
+    let cluster = Cluster::empty();
+    let (repo, origin) = (&cluster.repo, TestRepo::init().unwrap());
+    repo.git(&["remote", "add", "origin", origin.path().to_str().unwrap()])
+        .unwrap();
+    for (name, more) in [("staging", ""), ("prod", ", after: staging, soak: 500ms")] {
+        let overlay = manifest(
+            "Overlay",
+            name,
+            &format!("bases: [base], namespace: {name}"),
+        );
+        repo.write(&file(name), overlay).unwrap();
+        let environment = manifest("Environment", name, &format!("overlay: {name}{more}"));
+        repo.write(&file(&format!("env-{name}")), environment)
+            .unwrap();
+    }
+    let commit = |web: Service| cluster.commit("base/web", &web);
+    let address = Some(cluster.dev.address().to_owned());
+    let clone = Cli::new(programs::kelson().unwrap(), address, repo.path());
+    let tag = ["promote", "staging", "--git", "live"];
+    let tagged = || [repo, &origin].map(|it| it.resolve("refs/tags/live").unwrap());
+
+    let good = commit(service("web").instances(0));
+    comes_to(&cluster, "Environment/prod", &good, "Healthy");
+    clone.ok(&tag).unwrap();
+    assert_eq!(tagged(), [good.as_str(); 2]);
+
+    // It takes longer to fail than to soak.
+    let bad = commit(service("web").args(["--unhealthy"]).progress_deadline("2s"));
+    comes_to(&cluster, "Environment/staging", &bad, "Degraded");
+    let refused = clone.run(&tag).unwrap();
+    assert_eq!(refused.code, Some(5), "{refused}");
+    assert_eq!(tagged(), [good.as_str(); 2]);
+
+    let mended = commit(service("web").instances(0).text("mended"));
+    comes_to(&cluster, "Environment/prod", &mended, "Healthy");
+    let history = clone
+        .ok(&["history", "--env", "prod", "-o", "json"])
+        .unwrap();
+    assert!(
+        history.contains(&good) && !history.contains(&bad),
+        "{history}"
+    );
+    clone.ok(&tag).unwrap();
+    assert_eq!(tagged(), [mended.as_str(); 2]);
+
+    // What staging is taken back to, or what is mended there by hand, is not on trial.
+    let ok = |line: &str| clone.ok(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    ok(&format!("pin {good} --env staging --reason bisecting"));
+    comes_to(&cluster, "Environment/staging", &good, "Suspended");
+    assert!(ok("why Environment/prod").contains("is not promoted while"));
+    ok("unpin --env staging");
+    comes_to(&cluster, "Environment/staging", &mended, "Healthy");
+    ok("suspend --env staging --reason hotfix");
+    ok("set web -n staging spec.stop.grace=7s");
+    comes_to(&cluster, "Environment/staging", &mended, "Suspended");
+    assert_eq!(
+        ok("history --env prod -o json")
+            .matches("overridden")
+            .count(),
+        2
+    );
+}
