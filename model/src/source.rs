@@ -324,7 +324,16 @@ impl SourceRecord {
 
     /// The worst of its objects, as far as that is told.
     pub fn health(&self) -> Health {
-        self.fate.map_or(Health::Progressing, |fate| fate.health)
+        match self.fate {
+            None => Health::Progressing,
+            Some(_) if self.is_off_trial() => Health::Healthy,
+            Some(fate) => fate.health,
+        }
+    }
+
+    /// Whether it does well, but pinned or changed by hand, so that nothing soaks in it.
+    pub fn is_off_trial(&self) -> bool {
+        self.fate.is_some_and(|it| it.health == Health::Suspended)
     }
 
     /// The applied revision, where it does well, and since when.

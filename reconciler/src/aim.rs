@@ -139,8 +139,8 @@ impl Aiming {
         }
     }
 
-    /// The promotion that is due, where one is.
-    pub(crate) fn promotion(
+    /// The promotion that is due, where one is. None leads back to an older commit.
+    pub(crate) async fn promotion(
         &mut self,
         record: &SourceRecord,
         spec: &SourceSpec,
@@ -157,6 +157,18 @@ impl Aiming {
         if now < due {
             self.wake_at(due);
             return None;
+        }
+        let last = record.in_force(now).find_map(|it| match &it.order {
+            Order::Promote(last) => Some(last.clone()),
+            Order::Suspend(_) | Order::Pin(_) | Order::Approve(_) => None,
+        });
+        if let Some(last) = last {
+            let (git, next) = (Arc::clone(&self.git), revision.clone());
+            // A commit that is not fetched yet is no older one.
+            let is_older = blocking(move || git.is_ancestor(&next, &last).unwrap_or(false));
+            if is_older.await.ok()? {
+                return None;
+            }
         }
         Some(SetOverride {
             source: record.name.clone(),

@@ -63,9 +63,10 @@ impl Fates {
                 (Health::Degraded, format!("{} is Degraded", worst.key))
             }
             (Some(Progress::Faulty), _) => (Health::Degraded, "it has errors".to_owned()),
-            (Some(Progress::Released), None) if is_no_trial(record, mirror, now) => {
-                (Health::Suspended, String::new())
-            }
+            (Some(Progress::Released), None) if is_off_trial(record, mirror, now) => (
+                Health::Suspended,
+                "all its objects do well, pinned or changed by hand".to_owned(),
+            ),
             (Some(Progress::Released), None) => {
                 (Health::Healthy, "all its objects do well".to_owned())
             }
@@ -73,7 +74,7 @@ impl Fates {
                 (Health::Progressing, String::new())
             }
         };
-        if health == record.health() {
+        if health == record.fate.map_or(Health::Progressing, |fate| fate.health) {
             return Ok(());
         }
         let fate = RecordFate {
@@ -91,14 +92,12 @@ impl Fates {
 
 /// Whether an environment that another comes after runs something else than its branch asks for.
 /// Then nothing soaks: a mend by hand says nothing of the revision, and a pin is no release.
-fn is_no_trial(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> bool {
+fn is_off_trial(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> bool {
     let is_pinned = (record.in_force(now)).any(|it| matches!(it.order, Order::Pin(_)));
     let is_changed = (mirror.by_hand().values()).any(|it| is_ours(it, &record.name));
     let comes_after = |other: &SourceRecord| {
         let before = mirror.declaration(&other.name).before(&other.name);
         before.as_ref() == Some(&record.name)
     };
-    // A pin has ended, and what follows it is held.
-    let stays = record.health() == Health::Suspended && record.observed != record.applied;
-    (is_pinned || is_changed || stays) && mirror.sources().any(comes_after)
+    (is_pinned || is_changed) && mirror.sources().any(comes_after)
 }

@@ -216,7 +216,10 @@ impl Reconciler {
             None => self.voice.branch.clone_from(&record.branch),
         }
         if is_known
-            && let Some(due) = self.aiming.promotion(record, &spec, &self.mirror, now)
+            && let Some(due) = self
+                .aiming
+                .promotion(record, &spec, &self.mirror, now)
+                .await
             && self
                 .submitter
                 .change(Request::SetOverride(due))

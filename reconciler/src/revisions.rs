@@ -129,6 +129,9 @@ impl Revisions {
             Err(error) => {
                 let applied = applied.short();
                 tracing::info!(%error, applied, "what is applied cannot be read from git");
+                if error.may_pass() {
+                    return Ok(None);
+                }
                 None
             }
         };

@@ -148,17 +148,30 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     // What staging is taken back to, or what is mended there by hand, is not on trial.
     let ok = |line: &str| clone.ok(&line.split(' ').collect::<Vec<_>>()).unwrap();
     ok(&format!("pin {good} --env staging --reason bisecting"));
-    comes_to(&cluster, "Environment/staging", &good, "Suspended");
-    assert!(ok("why Environment/prod").contains("is not promoted while"));
+    comes_to(&cluster, "Environment/staging", &good, "Healthy");
+    assert!(ok("why Environment/prod").contains("is pinned, or"));
+    ok("wait Environment/staging");
     ok("unpin --env staging");
     comes_to(&cluster, "Environment/staging", &mended, "Healthy");
-    ok("suspend --env staging --reason hotfix");
+    let promotions = ok("history --env prod -o json")
+        .matches("overridden")
+        .count();
+    assert_eq!(promotions, 2);
+    let reporting = service("web")
+        .instances(0)
+        .text("reports")
+        .lifecycle("drift: report");
+    let reported = commit(reporting);
+    comes_to(&cluster, "Environment/prod", &reported, "Healthy");
     ok("set web -n staging spec.stop.grace=7s");
-    comes_to(&cluster, "Environment/staging", &mended, "Suspended");
-    assert_eq!(
-        ok("history --env prod -o json")
-            .matches("overridden")
-            .count(),
-        2
-    );
+    let refused = || {
+        let promoted = clone.run(&["promote", "prod"])?;
+        let is_refused = promoted.stderr.contains("changed by hand");
+        Ok(if is_refused {
+            Look::Found(())
+        } else {
+            Look::NotYet(promoted.to_string())
+        })
+    };
+    wait_for("staging is off trial", DEADLINE, refused).unwrap();
 }

@@ -62,9 +62,8 @@ impl Sources<'_> {
             // What follows, such as a promotion, goes by what the kernel has been told.
             let is_whole =
                 self.named.is_some() && question.target.is_none() && question.limit.is_none();
-            let is_untold = is_whole
-                && question.what == Wanted::Healthy
-                && !matches!(source.health, Health::Healthy | Health::Suspended);
+            let is_untold =
+                is_whole && question.what == Wanted::Healthy && source.health != Health::Healthy;
             report.source = Some(source);
             verdict = match judge(report, &question)? {
                 Verdict::Yes if is_untold => {

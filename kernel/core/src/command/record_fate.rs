@@ -25,19 +25,20 @@ pub(super) fn apply(state: &mut State, context: &Context, command: &RecordFate) 
     };
     let mut record = SourceRecord::clone(record);
     let before = record.fate.map_or(Health::Unknown, |fate| fate.settled);
-    let outcome = match health {
-        Health::Healthy => Some(Outcome::Healthy),
-        Health::Degraded => Some(Outcome::Degraded),
-        Health::Progressing | Health::Suspended | Health::Missing | Health::Unknown => None,
+    let (outcome, settled) = match health {
+        // One that is off trial does well too.
+        Health::Healthy | Health::Suspended => (Some(Outcome::Healthy), Health::Healthy),
+        Health::Degraded => (Some(Outcome::Degraded), Health::Degraded),
+        Health::Progressing | Health::Missing | Health::Unknown => (None, before),
     };
     // A task that is replaced makes no row.
-    if let Some(outcome) = outcome.filter(|_| before != *health) {
+    if let Some(outcome) = outcome.filter(|_| before != settled) {
         state.push_history(context.happening(source, Some(revision), outcome, message));
     }
     record.fate = Some(Fate {
         health: *health,
         since: context.wall,
-        settled: outcome.map_or(before, |_| *health),
+        settled,
     });
     state.put_source(record);
     context.done(None)

@@ -1,6 +1,5 @@
 //! What an environment waits for that comes after another.
 
-use kelson_model::object::Health;
 use kelson_model::overrides::Order;
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
@@ -23,8 +22,10 @@ pub(crate) fn explain_promotion(state: &State, source: &str) -> Option<Explanati
         Some((_, due)) => format!(
             "{short} is promoted at {due} if it stays healthy in {name}; `kelson promote` does not wait"
         ),
-        None if before.health() == Health::Suspended => {
-            format!("{short} is not promoted while {name} is pinned, or changed by hand")
+        None if before.is_off_trial() => {
+            format!(
+                "{short} is not promoted while {name} is pinned, or has what `kelson drift` lists as changed by hand"
+            )
         }
         None => format!(
             "{short} is not promoted while it is {} in {name}",

@@ -9,6 +9,7 @@ use kelson_model::source::Fault;
 
 use super::file::Outcome;
 use super::flaw::Flaw;
+use super::lines::Lines;
 use super::tree::{Content, Node, Position, Range};
 
 /// Largest pointer of git-lfs, in bytes.
@@ -28,7 +29,7 @@ pub(crate) fn of_text(text: &str) -> Option<Flaw> {
     let is_pointer =
         text.len() <= MAX_POINTER && text.starts_with("version https://git-lfs.github.com/spec/");
     is_pointer.then(|| {
-        let first = text.lines().next().unwrap_or_default().chars().count();
+        let first = Lines::new(text).get(1).chars().count();
         let range = Range {
             start: Position::new(1, 1),
             end: Position::new(1, first + 1),
