@@ -64,7 +64,7 @@ pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
         }),
         section("Evicted", review.evictions(), |it| vec![stop(it)]),
         steps(StepKind::Delete),
-        section("Warnings", doubted, |it| fault('!', it)),
+        section("Warnings of policies", doubted, |it| fault('!', it)),
         section("Warnings", warnings, |it| fault('!', it)),
         steps(StepKind::Update),
         steps(StepKind::Create),
