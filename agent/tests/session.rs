@@ -6,7 +6,7 @@ use crate::support;
 use kelson_agent::{Agent, ShutdownMode, run_agent};
 use kelson_model::id::Index;
 use kelson_model::task::TaskState;
-use kelson_proto::v1::{LogRequest, LogWindow, SessionEnd, kernel_message};
+use kelson_proto::v1::{Goodbye, LogRequest, LogWindow, SessionEnd, kernel_message};
 use support::{FakeKernel, Seen, config, is_alive, script, start, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -208,6 +208,21 @@ async fn an_agent_that_was_told_of_one_member_finds_the_others_when_that_one_is_
     let has_heard = |seen: &Seen| (seen.heartbeats > beats + 2).then_some(());
     first.wait("two answers", has_heard).await;
     first.break_session();
+    second.wait_attached(1).await;
+    agent.stop(ShutdownMode::StopTasks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_goes_to_the_member_that_the_only_one_it_knew_names_as_it_ends() {
+    let (first, second) = (FakeKernel::start().await, FakeKernel::start().await);
+    let directory = tempfile::tempdir().unwrap();
+    let agent = start(directory.path(), &first).await;
+    first.wait_attached(1).await;
+    first.send(kernel_message::Message::Goodbye(Goodbye {
+        message: "this member ends".to_owned(),
+        end: SessionEnd::Unavailable.into(),
+        members: vec![second.address.replace("http://", "")],
+    }));
     second.wait_attached(1).await;
     agent.stop(ShutdownMode::StopTasks).await;
 }

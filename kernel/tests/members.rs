@@ -404,6 +404,26 @@ async fn only_with_a_majority_leases_are_renewed_and_who_has_none_sends_its_agen
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_ends_tells_its_agents_where_the_others_are() {
+    let peers = start().trio().await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (end, ends) = tokio::sync::oneshot::channel::<()>();
+    let kernel = peers[leader(&peers).await].kernel.clone();
+    let ends = async { drop(ends.await) };
+    tokio::spawn(kelson_kernel::api::run_api(kernel, listener, ends));
+    // It sends no heartbeat, so that no answer to one can tell it.
+    let (session, _) = Session::attach(&address, 0).await;
+    drop(end);
+    let goodbye = session.goodbye().await;
+    assert_eq!(goodbye.end(), v1::SessionEnd::Unavailable);
+    assert_eq!(
+        goodbye.members,
+        peers.each_ref().map(|one| one.address.clone())
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_a_member_says_what_it_has_to_whoever_asks_for_no_more() {
     let mut peers: Vec<Peer> = start().trio().await.into();
     let alone = peers.remove(0);

@@ -243,9 +243,7 @@ impl Attachment {
                         if let Some(end) = beats.answer(renewed.number) {
                             self.lease.keep(begun, end);
                         }
-                        if !renewed.members.is_empty() {
-                            self.learn(&renewed.members);
-                        }
+                        self.learn(&renewed.members);
                         self.replace.send_replace(renewed.replace);
                         self.authorities.send_if_modified(|known| {
                             let told = Index(renewed.authorities);
@@ -273,7 +271,8 @@ impl Attachment {
         }
     }
 
-    /// Takes up where members are now; what cannot be kept is told again with the next session.
+    /// Takes up where members are now, unless none is named; what cannot be kept is told again with
+    /// the next session.
     fn learn(&self, members: &[String]) {
         let Ok(told) = Addresses::new(members) else {
             return;
@@ -316,7 +315,10 @@ impl Attachment {
             kernel_message::Message::Attached(_) | kernel_message::Message::Renewed(_) => {
                 return Err(SessionError::Protocol);
             }
-            kernel_message::Message::Goodbye(goodbye) => return Err(goodbye.into()),
+            kernel_message::Message::Goodbye(goodbye) => {
+                self.learn(&goodbye.members);
+                return Err(goodbye.into());
+            }
             kernel_message::Message::Log(request) => {
                 readers.request(&self.layout, request, output);
                 return Ok(());

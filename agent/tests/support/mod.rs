@@ -368,6 +368,7 @@ impl Agents for FakeKernel {
                     .send(Ok(say(kernel_message::Message::Goodbye(v1::Goodbye {
                         message,
                         end: end.into(),
+                        members: Vec::new(),
                     }))))
                     .await;
                 return;

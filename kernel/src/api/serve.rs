@@ -35,7 +35,7 @@ pub async fn run_api(
 }
 
 /// Serves the API on a listener until `shutdown` is done. Over TLS, further machines join by what
-/// `trust` holds.
+/// `trust` holds. At the end, agents are told where the other members are.
 ///
 /// # Errors
 /// The listener failed.
@@ -64,6 +64,11 @@ pub async fn serve_api(
     }
     let grpc = grpc.prepare().into_axum_router();
     let metrics = kernel.metrics().clone();
+    let own = kernel.clone();
+    let shutdown = async move {
+        shutdown.await;
+        own.sessions().send_away(&own.addresses());
+    };
     let router = http::routes(kernel.clone())
         .merge(grpc)
         .fallback(http::no_such_route)

@@ -34,6 +34,8 @@ pub(crate) struct Ending {
     pub(crate) end: SessionEnd,
     /// The same for people.
     pub(crate) message: String,
+    /// Where members are; empty where the agent may come back to this one.
+    members: Vec<String>,
 }
 
 impl Ending {
@@ -42,6 +44,7 @@ impl Ending {
         Self {
             end,
             message: message.into(),
+            members: Vec::new(),
         }
     }
 
@@ -60,6 +63,7 @@ impl Ending {
         Down::Goodbye(v1::Goodbye {
             message: self.message,
             end: v1::SessionEnd::from(self.end).into(),
+            members: self.members,
         })
     }
 }
@@ -279,6 +283,18 @@ impl Sessions {
     /// All sessions.
     pub(crate) fn all(&self) -> Vec<Arc<Session>> {
         self.lock().values().cloned().collect()
+    }
+
+    /// Sends all agents to these members: one may have joined since their last heartbeat, and be
+    /// all that is left when this one has ended.
+    pub(crate) fn send_away(&self, members: &[String]) {
+        let ending = Ending {
+            members: members.to_vec(),
+            ..Ending::new(SessionEnd::Unavailable, "this member ends")
+        };
+        for session in self.all() {
+            session.cut(ending.clone());
+        }
     }
 
     /// How many there are.

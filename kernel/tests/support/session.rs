@@ -89,6 +89,17 @@ impl Session {
         self.up.send(beat).await.is_ok()
     }
 
+    /// Waits for the last word.
+    pub(crate) async fn goodbye(mut self) -> v1::Goodbye {
+        loop {
+            let down = tokio::time::timeout(DEADLINE, self.down.next()).await;
+            let said = down.unwrap().unwrap().unwrap().message;
+            if let Some(v1::kernel_message::Message::Goodbye(goodbye)) = said {
+                return goodbye;
+            }
+        }
+    }
+
     /// Waits for a word about the lease: the heartbeat that is answered, or why the session ends.
     pub(crate) async fn lease(&mut self) -> Result<u64, v1::SessionEnd> {
         loop {
