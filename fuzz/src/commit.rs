@@ -8,7 +8,7 @@ use kelson_model::id::Digest;
 use kelson_model::object::DesiredObject;
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{
-    Folder, Kinds, Loaded, ManifestFile, Overlays, Shelf, Tree, Unreadable,
+    Folder, Kinds, Loaded, ManifestFile, Overlays, Shelf, Tree, Unreadable, is_within,
 };
 use serde_json::{Value, json};
 
@@ -55,11 +55,7 @@ impl Commit {
 
     /// The file at a path, or those below it.
     fn files(&self, place: &str) -> Vec<ManifestFile> {
-        let is_within = |path: &str| {
-            let rest = path.strip_prefix(place);
-            place.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        let files = self.0.iter().filter(|(path, _)| is_within(path));
+        let files = self.0.iter().filter(|(path, _)| is_within(path, place));
         let files = files.map(|(path, bytes)| ManifestFile {
             path: path.as_str().into(),
             blob: Digest::of(bytes).hex().into(),
@@ -73,6 +69,10 @@ impl Commit {
 }
 
 impl Tree for &Commit {
+    fn is_listed(&self, path: &str) -> bool {
+        self.0.keys().any(|it| is_within(it, path))
+    }
+
     fn find(&mut self, path: &str) -> Result<Folder, Unreadable> {
         Ok(Folder {
             files: self.files(path),
@@ -97,12 +97,13 @@ impl Reader {
     pub(crate) fn load(&mut self, mut commit: &Commit, overlay: Option<&str>) -> Loaded {
         let gone = std::mem::replace(&mut self.listed, commit.files(""));
         self.shelf.change(gone, self.listed.clone());
-        let files = self.shelf.read(&KINDS, |unknown, checker| {
+        self.shelf.read(&KINDS, |unknown, checker| {
             let check = |file: &&ManifestFile| checker.check(file, Ok(commit.bytes(file)));
             unknown.iter().map(check).collect()
         });
         self.overlays.select(overlay.map(str::to_owned));
-        self.overlays.gather(files, Vec::new(), &mut commit)
+        self.overlays
+            .gather(&mut self.shelf, &KINDS, &[], &mut commit)
     }
 }
 

@@ -15,7 +15,7 @@ use kelson_kernel_core::round::RoundMemory;
 use kelson_kernel_core::turn_size::{ENTRY_HEAD_BYTES, TURN_BYTES};
 use kelson_model::access::Role;
 use kelson_model::framework::{Ceiling, Limits};
-use kelson_model::id::{Digest, Index, MemberId};
+use kelson_model::id::{Digest, Index, MemberId, Revision};
 use kelson_model::request::Refusal;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_trust::{KeyringFile, TrustError};
@@ -517,9 +517,10 @@ impl Kernel {
         &self.inner.hearts
     }
 
-    /// Notes for `/metrics` that this member has fetched the repository of a source, or could not.
-    pub fn note_fetch(&self, source: &str, is_good: bool) {
-        self.metrics().fetches().note(self, source, is_good);
+    /// Notes what this member has found in the repository of a source, by a fetch that began after
+    /// an entry, or why it could not.
+    pub fn note_fetch(&self, source: &str, after: Index, found: Result<Revision, String>) {
+        self.metrics().fetches().note(self, source, after, found);
     }
 
     /// What is measured of it.

@@ -6,6 +6,7 @@ use crate::support;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,9 +18,13 @@ use kelson_model::framework::{Ceiling, FaultCause};
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::text::MESSAGE_BYTES;
-use serde_json::json;
+use kelson_proto::v1::kernel_client::KernelClient;
+use kelson_proto::v1::{WatchBatch, WatchRequest};
+use serde_json::{Value, json};
+use tonic::Streaming;
 
-use self::support::talker::{Talker, accept, framework};
+use self::support::talker::{Talker, accept, framework, key, workload};
+use self::support::trio::until;
 
 async fn start(data_dir: &Path, host: Arc<Talker>) -> Kernel {
     let config = KernelConfig {
@@ -130,4 +135,55 @@ async fn a_component_that_no_framework_uses_any_more_is_let_go_of() {
     assert!(gone.unwrap().is_ok());
     let new = Digest::of(new.as_bytes());
     assert_eq!(*host.loaded.lock().unwrap(), BTreeSet::from([new]));
+}
+
+/// The health in the next row of a Framework that a watch tells, and the token behind it.
+async fn next_health(rows: &mut Streaming<WatchBatch>) -> (Value, u64) {
+    loop {
+        let batch = tokio::time::timeout(Duration::from_secs(60), rows.message());
+        let batch = batch.await.unwrap().unwrap().unwrap();
+        let mut told = batch.rows.iter();
+        if let Some(row) = told.find(|row| row.key.starts_with("Framework")) {
+            let row: Value = serde_json::from_str(&row.json).unwrap();
+            return (row["health"].clone(), batch.index);
+        }
+    }
+}
+
+#[tokio::test]
+async fn who_watches_is_told_when_the_first_turn_of_a_new_component_has_counted() {
+    let folder = tempfile::tempdir().unwrap();
+    let host = Arc::<Talker>::default();
+    let kernel = start(folder.path(), Arc::clone(&host)).await;
+    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    let birds = framework(&kernel, "birds", "describe Bird 10", json!({})).await;
+    accept(&kernel, vec![birds, workload(key("Bird", "tit"))]).await;
+    until("a turn", async || {
+        let state = kernel.state();
+        state.cluster_version >= 2 && state.seats.values().any(|seat| seat.turn_no > 0)
+    })
+    .await;
+    let address = format!("http://{}", support::serve(&kernel).await);
+    let mut client = KernelClient::connect(address).await.unwrap();
+    let from = |resume| WatchRequest {
+        kinds: vec!["object".to_owned()],
+        resume,
+        brief: true,
+        ..WatchRequest::default()
+    };
+    host.is_broken.store(true, Ordering::Relaxed);
+    let birds = framework(&kernel, "birds", "describe Bird 11", json!({})).await;
+    accept(&kernel, vec![birds]).await;
+    until("a probation", async || {
+        !kernel.state().probations.is_empty()
+    })
+    .await;
+    let mut rows = client.watch(from(0)).await.unwrap().into_inner();
+    let (health, token) = next_health(&mut rows).await;
+    assert_eq!(health, "Progressing");
+    host.is_broken.store(false, Ordering::Relaxed);
+    assert_eq!(next_health(&mut rows).await.0, "Healthy");
+    // So is whoever was away meanwhile.
+    let mut rows = client.watch(from(token)).await.unwrap().into_inner();
+    assert_eq!(next_health(&mut rows).await.0, "Healthy");
 }

@@ -15,6 +15,7 @@ mod frameworks;
 mod members;
 mod metrics;
 mod narrowed;
+mod previews;
 mod provider;
 mod readyz;
 mod removal;

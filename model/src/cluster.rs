@@ -156,7 +156,10 @@ pub struct ReplacementOrder {
     pub cluster_version: Option<u32>,
     /// Whether it may go over now; else it fetches and tries the program, and says so.
     pub may_go: bool,
-    /// How long the cluster waits for it.
+    /// Whether its program is named no more: a machine that has not gone over gives it back.
+    #[serde(default)]
+    pub is_withdrawn: bool,
+    /// How long the cluster waits for it, where it may go.
     pub patience: Millis,
 }
 
@@ -164,7 +167,7 @@ pub struct ReplacementOrder {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum ProgramNews {
-    /// A member has started with this program. An agent says it when it attaches.
+    /// A member has started with this program, or installed it. An agent says it when it attaches.
     Runs(Digest),
     /// The program of this order is there, and was tried.
     Prepared(ClusterTime),

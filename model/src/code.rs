@@ -124,6 +124,9 @@ codes! {
         KeepsDrifting = "K0137", "An object is changed by hand again and again";
         /// A volume that tasks have, and would not have after a plan: a warning.
         VolumeLeft = "K0138", "Tasks would start without the data of a volume";
+        /// A revision of the environment before that is older than the last one that was promoted:
+        /// a warning.
+        OlderNotPromoted = "K0139", "An older commit is not promoted by itself";
     }
     Requests {
         /// A plan that was made against another state than the present one.
@@ -223,6 +226,7 @@ impl Code {
                 | Self::Unsigned
                 | Self::KeepsDrifting
                 | Self::VolumeLeft
+                | Self::OlderNotPromoted
         )
     }
 

@@ -12,6 +12,7 @@ use crate::namespace::NAMESPACE;
 use crate::object::{Namespace, ObjectKey};
 use crate::pool::AGENT_POOL;
 use crate::quantity::Millis;
+use crate::secret::SecretRef;
 use crate::spec::Spec;
 
 /// The kind that declares a repository to follow.
@@ -154,6 +155,8 @@ pub struct Git {
     pub auth: Option<Auth>,
     /// The name of the secret, held by the members, with which its webhooks are signed.
     pub webhook: Option<String>,
+    /// In its place, a secret of the Source's namespace.
+    pub webhook_secret: Option<SecretRef>,
 }
 
 /// How a repository is logged in to by a secret.
@@ -262,6 +265,8 @@ pub struct Scope {
     pub namespaces: Vec<Namespace>,
     /// `*` stands for all but [`RESERVED_KINDS`]; empty: just that.
     pub kinds: Vec<String>,
+    /// Further namespaces, these and below, on whose objects its own may depend.
+    pub depend_on: Vec<Namespace>,
 }
 
 /// What a source may touch.
@@ -270,6 +275,7 @@ pub struct Rights {
     /// Absent: all.
     namespaces: Option<Vec<Namespace>>,
     kinds: Vec<String>,
+    depend_on: Vec<Namespace>,
 }
 
 const ORDINARY: &str = "*";
@@ -278,8 +284,11 @@ impl Rights {
     /// Those of the source that an object declares; of one that cannot be read, none.
     pub fn of(key: &ObjectKey, spec: &Spec) -> Self {
         let Ok(SourceSpec { may, .. }) = SourceSpec::from_spec(spec) else {
-            let (namespaces, kinds) = (Some(Vec::new()), Vec::new());
-            return Self { namespaces, kinds };
+            return Self {
+                namespaces: Some(Vec::new()),
+                kinds: Vec::new(),
+                depend_on: Vec::new(),
+            };
         };
         let is_top = key.namespace == Namespace::default_namespace();
         let namespaces = match may.namespaces.is_empty() {
@@ -290,7 +299,11 @@ impl Rights {
             true => vec![ORDINARY.to_owned()],
             false => may.kinds,
         };
-        Self { namespaces, kinds }
+        Self {
+            namespaces,
+            kinds,
+            depend_on: may.depend_on,
+        }
     }
 
     /// What of an object is beyond them, in words: its kind, its namespace, or what it gives to a
@@ -396,6 +409,22 @@ impl Tenancy {
     /// Why it may have no object of this name, as a sentence.
     pub fn objection_to_key(&self, key: &ObjectKey) -> Option<String> {
         self.first(key, |rights| rights.lack_of_key(key))
+    }
+
+    /// Why its objects may not depend on those of a namespace, as a sentence: who waits for an
+    /// object is told how it does.
+    pub fn objection_to_depending(&self, on: &Namespace) -> Option<String> {
+        self.chain.iter().find_map(|(declaring, rights)| {
+            let lack = rights.lack_of_all(Some(std::slice::from_ref(on)))?;
+            let is_shown = rights.depend_on.iter().any(|shown| on.is_within(shown));
+            (!is_shown).then(|| format!("{} may not depend on {lack}", name_of(declaring)))
+        })
+    }
+
+    /// Whether it may touch every namespace.
+    pub fn has_every_namespace(&self) -> bool {
+        let mut chain = self.chain.iter();
+        !self.is_orphaned && chain.all(|(_, rights)| rights.namespaces.is_none())
     }
 
     /// Why it may touch nothing at all, as a sentence.

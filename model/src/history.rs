@@ -97,7 +97,7 @@ pub struct Happening {
     /// When.
     #[serde(with = "rfc3339")]
     pub at: WallTime,
-    /// Who: a person, or the author of the commit.
+    /// Who: a person, the author of the commit, or the reconciler.
     pub by: Principal,
     /// The source's name.
     pub source: String,

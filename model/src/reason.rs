@@ -122,13 +122,15 @@ words! {
         RevisionHeld,
         /// It was changed by hand, and `lifecycle.drift` is `report`.
         DriftReported,
+        /// It is changed by hand again and again, and put back only after a pause.
+        DriftPaused,
         /// Another source has accepted an object of this key.
         OtherSource,
         /// Its newest version was rolled back, and git still asks for it.
         RolledBack,
         /// A framework that git has no more, while objects of its kinds are there.
         InUse,
-        /// Its change is released once others do well, or have gone.
+        /// Its change is released once others do well or have gone, and the windows are open.
         WaitsForOthers,
         /// A person has suspended it.
         Suspended,

@@ -142,6 +142,23 @@ pub struct SourceStatus {
     /// Where something else is said than the branch does.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<Override>,
+    /// A sentence: which revision of the environment before comes next and when, or why not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_promotion: Option<String>,
+}
+
+/// GET /v1/fetch: the leader's last fetch of the repository that a source reads.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FetchReport {
+    /// The Source that names the repository; absent where none is fetched.
+    pub repository: Option<String>,
+    /// It began after this entry of the log; 0 where none has ended yet.
+    pub after: u64,
+    /// The commit that it has found: 40 hex digits.
+    pub revision: Option<String>,
+    /// Why it has found none.
+    pub error: Option<String>,
 }
 
 /// One object in a status report.

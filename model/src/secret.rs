@@ -17,7 +17,7 @@ pub const FOLDER: &str = "secrets";
 /// The field that names a secret.
 pub const SECRET_REF: &str = "secretRef";
 /// Where a Source has that field.
-pub const OF_SOURCE: &str = "/git/auth";
+pub const OF_SOURCE: [&str; 2] = ["/git/auth", "/git/webhookSecret"];
 /// The longest value, in bytes.
 pub const MAX_VALUE: usize = 64 << 10;
 /// The longest file of a secret, in bytes.

@@ -260,7 +260,7 @@ pub struct SourceRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fate: Option<Fate>,
     /// Names all that the source asked for when a plan last passed its approval and its windows:
-    /// what is left of that needs neither again. Absent where it has neither.
+    /// what is left of that needs no approval again. Absent where it has neither.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consent: Option<Digest>,
     /// The entry that last asked for a fetch.
@@ -331,7 +331,7 @@ impl SourceRecord {
         }
     }
 
-    /// Whether it does well, but pinned or changed by hand, so that nothing soaks in it.
+    /// Whether it does well, but not as its branch asks, so that nothing soaks in it.
     pub fn is_off_trial(&self) -> bool {
         self.fate.is_some_and(|it| it.health == Health::Suspended)
     }

@@ -80,6 +80,8 @@ pub(crate) struct Aiming {
     preempted: u32,
     /// Until when the release under way goes before newer revisions.
     finishing: Option<WallTime>,
+    /// Why the revision that soaks in the environment before will not be promoted by itself.
+    pub(crate) passed_over: Option<Fault>,
     /// When the aim may be another although nothing has changed.
     pub(crate) wake: Option<WallTime>,
 }
@@ -93,6 +95,7 @@ impl Aiming {
             verified: None,
             preempted: 0,
             finishing: None,
+            passed_over: None,
             wake: None,
         }
     }
@@ -147,6 +150,7 @@ impl Aiming {
         mirror: &Mirror,
         now: WallTime,
     ) -> Option<SetOverride> {
+        self.passed_over = None;
         let before = spec.before(&record.name)?;
         let soak = spec.soak.unwrap_or(Millis(0));
         let (revision, due) = mirror.source(&before)?.soaked(soak)?;
@@ -154,21 +158,27 @@ impl Aiming {
         if record.in_force(now).any(|it| it.order == order) {
             return None;
         }
-        if now < due {
-            self.wake_at(due);
-            return None;
-        }
         let last = record.in_force(now).find_map(|it| match &it.order {
             Order::Promote(last) => Some(last.clone()),
             Order::Suspend(_) | Order::Pin(_) | Order::Approve(_) => None,
         });
         if let Some(last) = last {
-            let (git, next) = (Arc::clone(&self.git), revision.clone());
+            let (git, next, newer) = (Arc::clone(&self.git), revision.clone(), last.clone());
             // A commit that is not fetched yet is no older one.
-            let is_older = blocking(move || git.is_ancestor(&next, &last).unwrap_or(false));
+            let is_older = blocking(move || git.is_ancestor(&next, &newer).unwrap_or(false));
             if is_older.await.ok()? {
+                let (next, last) = (revision.short(), last.short());
+                let message = format!(
+                    "{next} of {before} is older than {last}, and is not promoted by itself"
+                );
+                let hint = "`kelson promote` goes back to it; a newer commit is promoted as always";
+                self.passed_over = Some(Fault::of_file(Code::OlderNotPromoted, "", message, hint));
                 return None;
             }
+        }
+        if now < due {
+            self.wake_at(due);
+            return None;
         }
         Some(SetOverride {
             source: record.name.clone(),

@@ -97,6 +97,9 @@ pub(crate) async fn carry_out(
     (submitter, lookout): (&mut Submitter, &mut Lookout),
 ) -> Result<Result<(), Refusal>, Trouble> {
     let set = plan.to_stage(&desired.loaded).map(|object| &object.key);
+    // Whoever has made the commit has not put back what was changed by hand since.
+    let mut going_ahead = plan.steps.iter().filter(|it| it.held.is_none());
+    let only_puts_back = previous == Some(revision) && going_ahead.all(|it| it.is_drift);
     let flip = Flip {
         revision,
         previous: previous.cloned(),
@@ -110,7 +113,7 @@ pub(crate) async fn carry_out(
             .iter()
             .filter(|it| it.kind == StepKind::Transfer)
             .count(),
-        author,
+        author: author.filter(|_| !only_puts_back),
         yields: true,
     };
     submitter.flip(flip, lookout).await

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kelson_reconciler_core::manifest::{Folder, MAX_FILE_BYTES, ManifestFile, Tree, Unreadable};
+use kelson_reconciler_core::manifest::{
+    Folder, MAX_FILE_BYTES, ManifestFile, Tree, Unreadable, is_within,
+};
 
 use crate::desired::{manifest, tree_fault};
 use crate::source::{Listing, ManifestSource, SourceError, TreeFile};
 
-/// Finds and reads bases for one load. What the listing has is taken from there.
+/// Finds and reads bases for one load.
 pub(crate) struct Bases<'a> {
     source: &'a dyn ManifestSource,
     listing: &'a Listing,
@@ -43,7 +45,10 @@ impl<'a> Bases<'a> {
             let files = listing.files.iter().cloned();
             let files = files.map(|file| (Arc::clone(&file.path), file));
             self.outside.extend(files);
-            return Ok(part(&listing, ""));
+            return Ok(Folder {
+                files: listing.files.iter().map(manifest).collect(),
+                faults: listing.faults.iter().map(tree_fault).collect(),
+            });
         }
         let blob = match self.source.blob_ids(&[path])?.pop().flatten() {
             Some(blob) => blob,
@@ -58,14 +63,13 @@ impl<'a> Bases<'a> {
 }
 
 impl Tree for Bases<'_> {
-    fn find(&mut self, path: &str) -> Result<Folder, Unreadable> {
+    fn is_listed(&self, path: &str) -> bool {
         // A listing with faults may have been cut short anywhere.
-        if is_within(path, &self.listing.folder) && self.listing.faults.is_empty() {
-            let listed = part(self.listing, path);
-            if !listed.files.is_empty() {
-                return Ok(listed);
-            }
-        }
+        let is_whole = self.listing.faults.is_empty();
+        is_whole && is_within(path, &self.listing.folder) && self.listing.has_any_at(path)
+    }
+
+    fn find(&mut self, path: &str) -> Result<Folder, Unreadable> {
         let found = self.unlisted(path);
         self.noted(found)
     }
@@ -78,20 +82,5 @@ impl Tree for Bases<'_> {
         };
         let bytes = self.noted(read)?;
         Ok(bytes.get(..=MAX_FILE_BYTES).unwrap_or(&bytes).to_vec())
-    }
-}
-
-/// Whether a path is this one, or below it.
-fn is_within(path: &str, place: &str) -> bool {
-    let rest = path.strip_prefix(place);
-    place.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// The manifests of a listing at a path, and all its faults.
-fn part(listing: &Listing, path: &str) -> Folder {
-    let files = listing.files.iter().filter(|it| is_within(&it.path, path));
-    Folder {
-        files: files.map(manifest).collect(),
-        faults: listing.faults.iter().map(tree_fault).collect(),
     }
 }

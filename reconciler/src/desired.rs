@@ -11,7 +11,7 @@ use kelson_model::secret::KeyView;
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
-    Checker, Kinds, Loaded, ManifestFile, Outcome, Overlays, Policies, Shelf, Unreadable,
+    Checker, Kinds, Layout, Loaded, ManifestFile, Outcome, Overlays, Policies, Shelf, Unreadable,
     check_declarations, check_frameworks, check_namespaces, check_priorities, check_release,
     check_rights, fault_at, resolve, tidy,
 };
@@ -61,7 +61,8 @@ struct Terms {
     policies: u64,
     judges: u64,
     keys: Vec<KeyView>,
-    is_plain: bool,
+    /// Without one, nothing is shelved.
+    layout: Option<Layout>,
 }
 
 /// What the files on the desk came to.
@@ -84,7 +85,7 @@ struct Checked {
 ///
 /// *Assumes*: called where blocking is allowed.
 ///
-/// *Caveats*: of a commit with overlays nothing is shelved.
+/// *Caveats*: bases outside the listing are not shelved.
 pub struct Loader {
     shelf: Shelf,
     /// What was loaded last.
@@ -188,7 +189,7 @@ impl Loader {
         }
         self.terms = checked.terms;
         let may_rest = |key: &ObjectKey| !self.policies.has_objected(key);
-        let may_rest = self.terms.is_plain.then_some(may_rest);
+        let may_rest = self.terms.layout.is_some().then_some(may_rest);
         let is_there = |path: &str| checked.pinned.contains_key(path);
         let loaded = self
             .shelf
@@ -231,7 +232,7 @@ impl Loader {
     ) -> Result<Checked, SourceError> {
         let keys = self.judging.validator.keys();
         let mut errors = Vec::new();
-        let files = self.shelf.read(kinds, |unknown, checker| {
+        self.shelf.read(kinds, |unknown, checker| {
             let check = |file: &&ManifestFile| check(source, listing, file, checker);
             let checked = side_by_side(unknown, check).into_iter();
             let (outcomes, failed): (Vec<Outcome>, Vec<Option<SourceError>>) = checked.unzip();
@@ -239,8 +240,10 @@ impl Loader {
             outcomes
         });
         let mut bases = Bases::new(source, listing);
-        let unlisted = listing.faults.iter().map(tree_fault).collect();
-        let mut loaded = self.overlays.gather(files, unlisted, &mut bases);
+        let unlisted: Vec<Fault> = listing.faults.iter().map(tree_fault).collect();
+        let mut loaded = self
+            .overlays
+            .gather(&mut self.shelf, kinds, &unlisted, &mut bases);
         self.checked += loaded.files as u64;
         errors.append(&mut bases.errors);
         self.is_unsure = errors.iter().any(SourceError::may_pass);
@@ -264,7 +267,7 @@ impl Loader {
             policies: self.policies.version(),
             judges: self.judging.version,
             keys,
-            is_plain: self.overlays.is_plain(),
+            layout: self.overlays.layout(&loaded),
         };
         Ok(Checked {
             loaded,

@@ -10,8 +10,9 @@ use kelson_model::code::Code;
 use kelson_model::drift::DriftItem;
 use kelson_model::id::Revision;
 use kelson_model::object::{DesiredObject, DriftPolicy, ObjectKey};
+use kelson_model::reason::KeptReason;
 use kelson_model::request::{DriftReportUpdate, Request};
-use kelson_model::source::{Fault, SourceRecord};
+use kelson_model::source::{Fault, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::drift::{Scan, Sight, Unlisted, scan};
 use kelson_reconciler_core::manifest::{Kinds, Loaded};
@@ -24,6 +25,7 @@ use crate::reverts::Reverts;
 use crate::submit::{Flip, Submitter};
 use crate::tip::Lookout;
 use crate::trouble::Trouble;
+use crate::verdict::Verdict;
 
 /// Most objects of which the source says that they are put back later.
 const MOST_WARNED: usize = 20;
@@ -81,12 +83,21 @@ impl Drifting {
         }
     }
 
-    /// What the source says of the objects that are put back only later.
-    pub(crate) fn warnings(&self, mirror: &Mirror) -> Vec<Fault> {
-        let paused = self.paused.iter().take(MOST_WARNED);
-        paused
-            .filter_map(|(key, due)| Some(keeps_drifting(mirror.by_hand().get(key)?, *due)))
-            .collect()
+    /// Adds what the source says of the objects that are put back only later. No plan has it: a
+    /// pause holds also where there is none.
+    pub(crate) fn tell_pauses(&self, mirror: &Mirror, verdict: &mut Verdict) {
+        for (key, due) in self.paused.iter().take(MOST_WARNED) {
+            let live = mirror.by_hand().get(key);
+            verdict
+                .errors
+                .extend(live.map(|live| keeps_drifting(live, *due)));
+            verdict.kept.push(Kept {
+                object: key.clone(),
+                reason: KeptReason::DriftPaused,
+                message: format!("it is changed again and again, and is not put back before {due}"),
+            });
+        }
+        verdict.kept.truncate(SourceRecord::MAX_KEPT);
     }
 
     /// Whether these rows were looked through already.

@@ -1,5 +1,8 @@
 //! The fate of the applied revision: how its objects do, told when that changes.
 
+use std::sync::Arc;
+
+use kelson_model::declared::{self, ENVIRONMENT};
 use kelson_model::id::Revision;
 use kelson_model::object::Health;
 use kelson_model::overrides::Order;
@@ -9,8 +12,10 @@ use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::is_ours;
 
 use crate::observed::Mirror;
+use crate::source::GitSource;
 use crate::submit::Submitter;
-use crate::trouble::Trouble;
+use crate::tip::Look;
+use crate::trouble::{Trouble, blocking};
 
 /// How long after a refusal the kernel is asked again, in milliseconds.
 const AGAIN: u64 = 30_000;
@@ -40,6 +45,7 @@ impl Fates {
         &mut self,
         source: &str,
         mirror: &Mirror,
+        branch: (&Arc<GitSource>, &Look),
         submitter: &mut Submitter,
         now: WallTime,
     ) -> Result<(), Trouble> {
@@ -63,12 +69,11 @@ impl Fates {
                 (Health::Degraded, format!("{} is Degraded", worst.key))
             }
             (Some(Progress::Faulty), _) => (Health::Degraded, "it has errors".to_owned()),
-            (Some(Progress::Released), None) if is_off_trial(record, mirror, now) => (
-                Health::Suspended,
-                "all its objects do well, pinned or changed by hand".to_owned(),
-            ),
             (Some(Progress::Released), None) => {
-                (Health::Healthy, "all its objects do well".to_owned())
+                match off_trial(record, applied, mirror, branch, now).await? {
+                    Some(why) => (Health::Suspended, format!("all its objects do well, {why}")),
+                    None => (Health::Healthy, "all its objects do well".to_owned()),
+                }
             }
             (Some(Progress::UnderWay | Progress::Released) | None, _) => {
                 (Health::Progressing, String::new())
@@ -90,14 +95,37 @@ impl Fates {
     }
 }
 
-/// Whether an environment that another comes after runs something else than its branch asks for.
-/// Then nothing soaks: a mend by hand says nothing of the revision, and a pin is no release.
-fn is_off_trial(record: &SourceRecord, mirror: &Mirror, now: WallTime) -> bool {
+/// How an environment runs something else than its branch asks for, where it does. Then nothing
+/// soaks: a mend by hand says nothing of the revision, and a pin is no release. That holds also
+/// while none comes after it: one that is declared would promote at once what has soaked.
+async fn off_trial(
+    record: &SourceRecord,
+    applied: &Revision,
+    mirror: &Mirror,
+    (git, look): (&Arc<GitSource>, &Look),
+    now: WallTime,
+) -> Result<Option<&'static str>, Trouble> {
+    if declared::key_of(&record.name).is_none_or(|key| key.kind != ENVIRONMENT) {
+        return Ok(None);
+    }
     let is_pinned = (record.in_force(now)).any(|it| matches!(it.order, Order::Pin(_)));
     let is_changed = (mirror.by_hand().values()).any(|it| is_ours(it, &record.name));
-    let comes_after = |other: &SourceRecord| {
-        let before = mirror.declaration(&other.name).before(&other.name);
-        before.as_ref() == Some(&record.name)
+    if is_pinned || is_changed {
+        return Ok(Some("pinned or changed by hand"));
+    }
+    // A soak that has begun does not end because the repository lags, or is away.
+    if record.healthy().is_some() {
+        return Ok(None);
+    }
+    // The commit of a pin stays after the pin, for as long as the next one is held or not known.
+    let asked = match look {
+        _ if mirror.declaration(&record.name).after.is_some() => record.pin(now).map(|it| it.0),
+        Look::Commit(tip) => Some(tip),
+        Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_) => None,
     };
-    (is_pinned || is_changed) && mirror.sources().any(comes_after)
+    let (git, applied, asked) = (Arc::clone(git), applied.clone(), asked.cloned());
+    let leads_there =
+        move || asked.is_some_and(|it| git.is_ancestor(&applied, &it).unwrap_or(false));
+    let is_followed = blocking(leads_there).await?;
+    Ok((!is_followed).then_some("at a commit that is not known to be on its branch"))
 }

@@ -3,12 +3,16 @@
 use std::sync::Arc;
 
 use kelson_model::declared::Git;
+use kelson_model::id::Revision;
 use tokio::sync::{Notify, watch};
 
 use crate::remote::{Fetched, Home, Remote, RemoteError, pause};
 
-/// Is given the name of a source, and whether its fetch went well.
-pub(crate) type OnFetch = Arc<dyn Fn(&str, bool) + Send + Sync>;
+/// Is given the commit that a fetch has found, or why it has found none.
+pub type FetchEnd = Box<dyn FnOnce(Result<Revision, String>) + Send>;
+
+/// Is given the name of a source whose fetch begins.
+pub(crate) type OnFetch = Arc<dyn Fn(&str) -> FetchEnd + Send + Sync>;
 
 /// What is known of a repository elsewhere.
 #[derive(Clone, Default)]
@@ -32,6 +36,7 @@ pub(crate) async fn run_fetches(
     let mut failures = 0_u32;
     let mut known: Option<Arc<Remote>> = None;
     loop {
+        let on_end = on_fetch(&source);
         let opened = match known.take() {
             Some(remote) => Ok(remote),
             None => Remote::open(&home, &source, &git).await.map(Arc::new),
@@ -47,7 +52,10 @@ pub(crate) async fn run_fetches(
             }
             Err(error) => Err(error),
         };
-        on_fetch(&source, fetched.is_ok());
+        on_end(match &fetched {
+            Ok(fetched) => Ok(fetched.revision.clone()),
+            Err(error) => Err(format!("{error}; {}", error.hint())),
+        });
         failures = match &fetched {
             Ok(_) => 0,
             Err(error) => {

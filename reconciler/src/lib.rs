@@ -62,6 +62,7 @@ mod tests;
 
 pub use config::{Config, Hooks, OnBeat};
 pub use desired::{Desired, Loader, Reading};
+pub use fetching::FetchEnd;
 pub use foretold::{Components, Foretold, check_source};
 pub use judging::MAX_OBJECT_BYTES;
 pub use kinds::of_rows;

@@ -55,5 +55,7 @@ pub fn plan_source(
         now,
         is_unread: false,
     };
-    plan_revision(desired, mirror, &mut Comparison::default(), circumstances)
+    let mut plan = plan_revision(desired, mirror, &mut Comparison::default(), circumstances);
+    plan.note_pauses(&record.kept);
+    plan
 }

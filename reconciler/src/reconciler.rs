@@ -111,7 +111,7 @@ impl Reconciler {
         let was_ready = self.is_ready();
         let before = std::mem::replace(&mut self.mirror, mirror);
         let changes = self.mirror.changes_since(&before);
-        let stirs = !changes.is_none() || changes.health && self.awaits_health;
+        let stirs = !changes.is_none() || changes.health && (self.awaits_health || self.stands_by);
         self.is_stirred |= stirs;
         let worst = |mirror: &Mirror| mirror.worst(&self.voice.source).map(|it| it.health);
         stirs || worst(&before) != worst(&self.mirror) || !was_ready && self.is_ready()
@@ -169,14 +169,14 @@ impl Reconciler {
             (self.is_stirred, self.is_at_rest, self.aiming.wake) = (false, false, None);
             self.decide(&look, now).await?;
             // What could not be read is read again at the next look at the references.
-            self.settled = Some(look).filter(|_| !self.is_unsure);
+            self.settled = (!self.is_unsure).then(|| look.clone());
         }
         if self.is_behind() {
             return Ok(());
         }
         let (source, submitter) = (&self.voice.source, &mut self.submitter);
         self.fates
-            .record(source, &self.mirror, submitter, now)
+            .record(source, &self.mirror, (&self.git, &look), submitter, now)
             .await
     }
 
@@ -302,7 +302,9 @@ impl Reconciler {
         let is_applied = record.applied.as_ref() == Some(revision);
         if is_applied {
             self.note_progress(revision, &desired, &plan);
-        } else if plan.is_blocked && self.go_on(record, now).await? {
+        } else if (plan.is_blocked || self.voice.is_refused(revision))
+            && self.go_on(record, now).await?
+        {
             return Ok(());
         }
         if waits {
@@ -310,7 +312,11 @@ impl Reconciler {
             plan.holds
                 .retain(|held| held.reason != HoldReason::PruneGuard);
         } else if self.has_work(revision, &desired, &plan, record) {
-            return self.apply(revision, &desired, &plan, record, now).await;
+            // A revision that waits behind this one is told of by its hold.
+            let is_told = record.held.is_none() || !is_applied;
+            return self
+                .apply(revision, &desired, &plan, record, is_told, now)
+                .await;
         }
         let sync = if plan.is_blocked || !is_applied || self.drifting.is_pausing() {
             Sync::OutOfSync
@@ -387,8 +393,8 @@ impl Reconciler {
         Ok((self.drifting.without_paused(plan), false))
     }
 
-    /// Goes on with a release that is under way, while a newer revision is held; says whether
-    /// anything was carried out.
+    /// Goes on with a release that is under way, while a newer revision is held or refused; says
+    /// whether anything was carried out.
     async fn go_on(&mut self, record: &SourceRecord, now: WallTime) -> Result<bool, Trouble> {
         // What somebody is rolling back from, or the kernel has refused, goes no further.
         let is_pinned = record
@@ -417,7 +423,9 @@ impl Reconciler {
         }
         self.lookout.is_elsewhere = true;
         self.is_releasing = Some(true);
-        self.apply(applied, &desired, &plan, record, now).await?;
+        // It is the newer revision that is told of.
+        self.apply(applied, &desired, &plan, record, false, now)
+            .await?;
         Ok(true)
     }
 
@@ -485,6 +493,7 @@ impl Reconciler {
         desired: &Desired,
         plan: &Plan,
         record: &SourceRecord,
+        is_told: bool,
         now: WallTime,
     ) -> Result<(), Trouble> {
         let missing = apply::missing_files(plan, desired, &self.submitter).await?;
@@ -493,8 +502,6 @@ impl Reconciler {
             (it.reason.waits() || it.reason == KeptReason::OtherSource) && !record.kept.contains(it)
         };
         let has_news = kept.iter().any(is_news) || waiting_more > record.waiting_more;
-        // While a newer revision is held, it is that one which is told of.
-        let is_told = record.held.is_none() || record.applied.as_ref() != Some(revision);
         if !missing.is_empty() || has_news {
             // It takes a while, and people should see what for; and nobody should take what waits
             // for done because its revision is applied.
@@ -600,7 +607,8 @@ impl Reconciler {
 
     /// Says what the source shows, unless the kernel knows that already.
     async fn say(&mut self, mut verdict: Verdict, record: &SourceRecord) -> Result<(), Trouble> {
-        verdict.errors.extend(self.drifting.warnings(&self.mirror));
+        verdict.errors.extend(self.aiming.passed_over.clone());
+        self.drifting.tell_pauses(&self.mirror, &mut verdict);
         let makers = Makers {
             observed: self.maker(verdict.observed.as_ref()).await?,
             applied: match self.maker(record.applied.as_ref()).await? {

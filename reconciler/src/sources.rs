@@ -56,7 +56,7 @@ pub struct Means {
     pub port: Arc<dyn Fn() -> Arc<dyn KernelPort> + Send + Sync>,
     /// Makes the hooks of the loop of a source.
     pub hooks: Arc<dyn Fn(&str) -> Hooks + Send + Sync>,
-    /// Hears of the end of each fetch: the source, and whether it went well.
+    /// Hears of each fetch that begins, and gives what is to hear of its end.
     pub on_fetch: OnFetch,
 }
 

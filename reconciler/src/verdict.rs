@@ -1,5 +1,7 @@
 //! What is said of the source: made here, cut to what one entry holds, and said once.
 
+use std::collections::BTreeMap;
+
 use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
@@ -67,18 +69,24 @@ pub(crate) struct Makers {
     pub(crate) applied: Option<String>,
 }
 
+/// What is known of a revision that the kernel has refused.
+#[derive(Debug, Default)]
+struct Refused {
+    /// Absent: it is tried again.
+    fault: Option<Fault>,
+    /// How often time has gone by since it first was.
+    ticks: u32,
+}
+
 /// What is the same in all that is said of one source.
 #[derive(Debug)]
 pub(crate) struct Voice {
     pub(crate) source: String,
     pub(crate) branch: String,
     pub(crate) prune_window: Millis,
-    /// What the kernel refused for good, until the source shows something else.
-    refused: Option<(Revision, Fault)>,
-    /// The revision that was refused last.
-    refused_last: Option<Revision>,
-    /// How often time has gone by since it first was.
-    ticks: u32,
+    /// What the kernel refused for good, of the revision that the source shows and of the one that
+    /// is applied.
+    refused: BTreeMap<Revision, Refused>,
     /// What is wrong whatever the source shows: what the kernel refused of the loop's own work.
     pub(crate) standing: Vec<Fault>,
 }
@@ -89,38 +97,38 @@ impl Voice {
             source: source.to_owned(),
             branch: String::new(),
             prune_window,
-            refused: None,
-            refused_last: None,
-            ticks: 0,
+            refused: BTreeMap::new(),
             standing: Vec::new(),
         }
     }
 
     /// Notes that the kernel refused a revision for good.
     pub(crate) fn note_refusal(&mut self, revision: &Revision, refusal: Refusal) {
-        if self.refused_last.replace(revision.clone()).as_ref() != Some(revision) {
-            self.ticks = 0;
-        }
-        self.refused = Some((revision.clone(), refusal_fault(refusal)));
+        self.refused.entry(revision.clone()).or_default().fault = Some(refusal_fault(refusal));
     }
 
     /// What was refused is tried again: the source may do more, or other things, now.
     pub(crate) fn forget_refusal(&mut self) {
-        self.refused = None;
+        self.refused.clear();
     }
 
     /// What was refused for a volume that is left is tried again: that may be gone, and no row that
     /// the loop watches says so. Ever more seldom, since each refusal is a row of the audit.
     pub(crate) fn tick(&mut self) {
-        self.ticks = self.ticks.wrapping_add(1);
-        let is_due = self.ticks.is_power_of_two() || self.ticks.is_multiple_of(MOST_TICKS);
-        self.refused
-            .take_if(|(_, fault)| is_due && fault.code == Code::VolumeOwned);
+        for Refused { fault, ticks } in self.refused.values_mut() {
+            *ticks = ticks.wrapping_add(1);
+            let is_due = ticks.is_power_of_two() || ticks.is_multiple_of(MOST_TICKS);
+            fault.take_if(|fault| is_due && fault.code == Code::VolumeOwned);
+        }
     }
 
     /// Whether the kernel has refused this revision for good.
     pub(crate) fn is_refused(&self, revision: &Revision) -> bool {
-        self.refused.as_ref().is_some_and(|(of, _)| of == revision)
+        self.refusal(revision).is_some()
+    }
+
+    fn refusal(&self, revision: &Revision) -> Option<&Fault> {
+        self.refused.get(revision)?.fault.as_ref()
     }
 
     /// The report that says it, unless the kernel knows that already.
@@ -138,15 +146,12 @@ impl Voice {
             kept,
             waiting_more,
         } = verdict;
-        match &self.refused {
-            Some((of, fault)) if observed.as_ref() == Some(of) => {
-                errors.push(fault.clone());
-                sync = Sync::OutOfSync;
-            }
-            // Its release would go on behind the newer one, and be refused at each pass.
-            Some((of, _)) if record.applied.as_ref() == Some(of) => {}
-            Some(_) => self.refused = None,
-            None => {}
+        // The applied one's release would go on behind the newer one, and be refused at each pass.
+        self.refused
+            .retain(|of, _| [observed.as_ref(), record.applied.as_ref()].contains(&Some(of)));
+        if let Some(fault) = observed.as_ref().and_then(|it| self.refusal(it)) {
+            errors.push(fault.clone());
+            sync = Sync::OutOfSync;
         }
         errors.extend(self.standing.iter().cloned());
         bound::report(&mut holds, &mut errors);

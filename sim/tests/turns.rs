@@ -7,7 +7,10 @@ use kelson_kernel_core::command::{Command, FoundCluster};
 use kelson_model::id::TaskId;
 use kelson_model::object::{Health, ObjectKey, RolloutState};
 use kelson_model::quantity::Millis;
-use kelson_sim::{Cluster, Components, Fault, service};
+use kelson_sim::{Cluster, Components, Fault, object, service};
+use serde_json::json;
+
+use crate::boxed::{Way, World};
 
 fn cluster(components: &Components) -> Cluster {
     let mut cluster = Cluster::new(components.host.clone());
@@ -178,6 +181,33 @@ fn a_preview_of_an_update_shows_the_rollout_and_says_what_it_assumes() {
             .as_deref()
             .is_some_and(|text| text.contains("healthy"))
     }));
+}
+
+#[test]
+fn a_preview_takes_a_gate_for_passed_and_says_so() {
+    let mut world = World::new(Way::Warm, 2);
+    world.commit(&[("Service/web", &json!({"instances": 2}))]);
+    world.wait(60);
+    let gated = json!({
+        "instances": 2,
+        "run": {"command": "other"},
+        "actions": [{"name": "smoke", "run": {"command": "check"}}],
+        "update": {"steps": [{"share": 1, "gates": ["smoke"]}]},
+    });
+    let gated = world.judge("Service", &gated).unwrap();
+    let gated = object("Service", "default", "web", gated).unwrap();
+    let preview = world.cluster.preview(vec![gated], Vec::new()).unwrap();
+    let steps = || preview.steps.iter();
+    let launches = steps().flat_map(|step| &step.launches);
+    let launches: Vec<&str> = launches.map(|it| it.task.as_str()).collect();
+    assert_eq!(launches, ["web.0", "web.900000", "web.1"], "{preview:?}");
+    let stops = steps().flat_map(|step| &step.stops);
+    let stops: Vec<&str> = stops.map(|it| it.task.as_str()).collect();
+    assert_eq!(stops, ["web.0", "web.1"], "{preview:?}");
+    let last = steps().rev().find_map(|step| step.statuses.last());
+    assert_eq!(last.unwrap().rollout, RolloutState::Complete, "{preview:?}");
+    let mut assumed = steps().filter_map(|step| step.assumes.as_deref());
+    assert!(assumed.any(|it| it.contains("gates")), "{preview:?}");
 }
 
 #[test]

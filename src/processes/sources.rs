@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use kelson_kernel::Kernel as Member;
 use kelson_kernel::leader::DutyEnd;
 use kelson_kernel_core::State;
-use kelson_model::declared::{self, ENVIRONMENT, SOURCE, SourceSpec};
+use kelson_model::declared::{self, ENVIRONMENT, Git, SOURCE, SourceSpec};
 use kelson_model::id::Digest;
 use kelson_model::principal::Principal;
 use kelson_model::request::{AskFetch, Request};
@@ -17,7 +17,7 @@ use kelson_model::secret::SecretName;
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::notify::Notifier;
 use kelson_reconciler::remote::{Home, Hooked, Opener, serve_webhooks};
-use kelson_reconciler::{Config, Declaration, Declarations, Hooks, Means, run_sources};
+use kelson_reconciler::{Config, Declaration, Declarations, FetchEnd, Hooks, Means, run_sources};
 use kelson_trust::{Dialer, Plaintext};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
@@ -72,7 +72,7 @@ pub(super) async fn follow(
         home,
         local,
         port: Arc::new(move || Arc::new(GrpcKernel::new(own.clone(), Principal::reconciler()))),
-        on_fetch: Arc::new(move |source, is_good| measured.note_fetch(source, is_good)),
+        on_fetch: Arc::new(move |source| begin_fetch(&measured, source)),
         hooks: Arc::new(move |source| hooks_of(&member, source)),
     };
     let looking = async {
@@ -104,6 +104,12 @@ pub(super) async fn follow(
     Ok(())
 }
 
+/// A fetch that begins now answers all that has asked for one so far.
+fn begin_fetch(member: &Member, source: &str) -> FetchEnd {
+    let (member, source, after) = (member.clone(), source.to_owned(), member.state().index);
+    Box::new(move |found| member.note_fetch(&source, after, found))
+}
+
 /// Those of the loop of a declared source, which is listened to no more once it is ended.
 fn hooks_of(member: &Member, source: &str) -> Hooks {
     let heart = member
@@ -133,49 +139,98 @@ fn declarations(state: &State) -> Declarations {
 }
 
 /// The sources whose webhook has come, until the kernel is told.
+#[derive(Default)]
 struct Rung {
-    member: Member,
     sources: Mutex<BTreeSet<String>>,
     bell: Notify,
 }
 
-impl Hooked for Rung {
-    fn secret_of(&self, source: &str) -> Option<String> {
-        self.member.state().declaration(source)?.git?.webhook
-    }
-
-    fn ring(&self, source: &str) {
+impl Rung {
+    fn add(&self, source: &str) {
         let sources = self.sources.lock();
         sources
             .unwrap_or_else(PoisonError::into_inner)
             .insert(source.to_owned());
         self.bell.notify_one();
     }
+
+    /// Passes them on for ever. However often one rings meanwhile, it is passed on once more.
+    async fn pass_on<F: Future<Output = ()>>(&self, tell: impl Fn(String) -> F) {
+        loop {
+            self.bell.notified().await;
+            let sources =
+                std::mem::take(&mut *self.sources.lock().unwrap_or_else(PoisonError::into_inner));
+            for source in sources {
+                tell(source).await;
+            }
+            tokio::time::sleep(REST).await;
+        }
+    }
+}
+
+/// What the listener for webhooks asks, and tells.
+struct Door {
+    member: Member,
+    rung: Rung,
+}
+
+impl Hooked for Door {
+    fn git_of(&self, source: &str) -> Option<Git> {
+        self.member.state().declaration(source)?.git
+    }
+
+    fn ring(&self, source: &str) {
+        self.rung.add(source);
+    }
 }
 
 /// Takes webhooks for ever. However many come while the kernel is told, one entry follows.
 pub(super) async fn take_webhooks(member: Member, listener: TcpListener, home: Home, own: Dialer) {
-    let port = GrpcKernel::new(own, Principal::new("webhook", "git"));
-    let rung = Arc::new(Rung {
-        member,
-        sources: Mutex::default(),
-        bell: Notify::new(),
-    });
-    let telling = async {
-        loop {
-            rung.bell.notified().await;
-            let sources =
-                std::mem::take(&mut *rung.sources.lock().unwrap_or_else(PoisonError::into_inner));
-            for source in sources {
-                if let Err(error) = port.submit(Request::AskFetch(AskFetch { source })).await {
-                    tracing::warn!(%error, "a webhook is lost; its source is fetched at its interval");
-                }
+    let port = Arc::new(GrpcKernel::new(own, Principal::new("webhook", "git")));
+    let rung = Rung::default();
+    let door = Arc::new(Door { member, rung });
+    let telling = door.rung.pass_on(move |source| {
+        let port = Arc::clone(&port);
+        async move {
+            if let Err(error) = port.submit(Request::AskFetch(AskFetch { source })).await {
+                tracing::warn!(%error, "a webhook is lost; its source is fetched at its interval");
             }
-            tokio::time::sleep(REST).await;
         }
-    };
+    });
     tokio::select! {
         () = telling => {}
-        _ = serve_webhooks(listener, home, rung.clone()) => {}
+        _ = serve_webhooks(listener, home, door.clone()) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_webhooks_makes_few_entries_and_one_comes_after_the_last() {
+        let (rung, told) = (Rung::default(), RefCell::new(Vec::new()));
+        let telling = rung.pass_on(|source| {
+            told.borrow_mut().push(source);
+            std::future::ready(())
+        });
+        let flood = async {
+            for _ in 0..1000 {
+                rung.add("shop");
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            let entries = told.take().len();
+            assert!((1..200).contains(&entries), "{entries}");
+            rung.add("shop");
+            rung.add("zoo");
+            tokio::time::sleep(REST * 5).await;
+        };
+        tokio::select! {
+            () = telling => {}
+            () = flood => {}
+        }
+        assert_eq!(told.take(), ["shop", "zoo"]);
     }
 }

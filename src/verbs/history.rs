@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::code::Code;
-use kelson_model::history::{Change, Happening, Outcome};
+use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::object::{ObjectKey, Origin};
 use kelson_model::view::{List, ObjectView};
 use serde::Serialize;
@@ -122,6 +122,17 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         say(
             "the history has nothing of it; an object is looked for in one namespace, or with -A in all",
         );
+    }
+    // A row has the new name of what is renamed, and an object only its last `movedFrom`.
+    let oldest = rows.first().and_then(|row| row.changes.first());
+    if let Some(oldest) = oldest.filter(|it| it.operation == Operation::Renamed)
+        && arguments.object.is_some()
+        && rows.len() < most
+    {
+        say(&format!(
+            "before {} it had an earlier name, which `movedFrom` says in that revision; `kelson history NAME` shows the rest",
+            oldest.object
+        ));
     }
     Ok(Exit::Done)
 }

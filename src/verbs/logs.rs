@@ -15,7 +15,7 @@ use kelson_model::report::TaskRow;
 use kelson_model::task::TaskState;
 use serde_json::json;
 
-use super::target::{Target, in_order, keys, status, task, tasks};
+use super::target::{Target, in_order, keys, newest_task, status, task, tasks};
 use super::tasks::{exit_words, state_word};
 use crate::client::{Client, Output, Patience, WatchBatch};
 use crate::context::Context;
@@ -68,12 +68,18 @@ pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let what = &arguments.what;
     if what.starts_with("tsk_") || what.contains('.') {
-        let found = task(&client, context, what).await;
+        let found = newest_task(&client, context, what).await;
         if found.is_err() && what.parse::<TaskId>().is_ok() {
             // The kernel knows whether there ever was one of this number.
             client.stream("/v1/logs", &[("task", what)]).await?;
         }
-        let row = found?;
+        let (row, others) = found?;
+        for other in others {
+            say(&format!(
+                "this is {}, the newest of {}; {} has not ended either",
+                row.id, row.name, other.id
+            ));
+        }
         if arguments.follow {
             unstarted(&row).iter().for_each(|words| say(words));
         }

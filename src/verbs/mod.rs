@@ -15,6 +15,7 @@ mod developing;
 pub(crate) mod doctor;
 pub(crate) mod drift;
 pub(crate) mod events;
+mod fetch;
 pub(crate) mod frameworks;
 pub(crate) mod freshness;
 pub(crate) mod get;

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::authoring::{is_for_people, meant, no};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Format, Palette, Tint, emit, plain_lines, print, say};
+use crate::output::{Format, Palette, Tint, emit, plain, plain_lines, print, say};
 use crate::{files, runtime};
 
 /// Most bytes of a recording.
@@ -61,6 +61,12 @@ pub(super) fn run(arguments: &Replay, host: &Arc<WasmHost>, context: &Context) -
     let turns = kelson_workbench::Replay::new(&subject, &recording);
     let turns =
         turns.map_err(|why| Failure::usage(format!("the recording cannot be read: {why}")))?;
+    if let Some(other) = turns.framework().filter(|it| *it != name.as_str()) {
+        let other = plain(other);
+        let message = format!("the recording is of framework {other}, not of {name}");
+        let hint = format!("where the component is that framework's, name it: replay {other}");
+        return Err(Failure::usage(message).with_hint(hint).into());
+    }
     let (format, mut items) = (context.format(), Vec::new());
     for turn in turns {
         if is_for_people(format) {

@@ -7,8 +7,9 @@ use clap::{Args, Subcommand};
 use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
 use kelson_model::object::{DesiredObject, Lifecycle, ObjectKey, Origin, is_valid_name};
+use kelson_model::quantity::Millis;
 use kelson_model::report::SourceStatus;
-use kelson_model::request::{AskFetch, DeclareSource, RemoveObject, Request};
+use kelson_model::request::{DeclareSource, RemoveObject, Request};
 use kelson_model::spec::Spec;
 use kelson_model::view::List;
 use kelson_reconciler_core::manifest::{Kinds, flaws_of_declaration};
@@ -44,10 +45,13 @@ enum SourceVerb {
         #[arg(long)]
         yes: bool,
     },
-    /// Has the repository of a source looked at now
+    /// Has the repository of a source looked at now, and says what has come of it
     Fetch {
         /// The source [default: the only one]
         name: Option<String>,
+        /// How long to wait for that
+        #[arg(long, default_value = "2m", value_name = "DURATION")]
+        timeout: Millis,
     },
 }
 
@@ -189,20 +193,8 @@ pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
             )
         }
         Some(SourceVerb::Remove { name, yes }) => remove(name, *yes, context).await,
-        Some(SourceVerb::Fetch { name }) => {
-            let client = context.client().await?;
-            let sources = status(&client, context.explicit_limit()?.as_ref())
-                .await?
-                .sources;
-            let source = meant(name.as_deref(), sources.iter().map(|it| &*it.name))?;
-            let ask = AskFetch {
-                source: source.to_owned(),
-            };
-            client.submit(Request::AskFetch(ask)).await?;
-            let sentence = format!(
-                "a fetch of {source} is asked for; `kelson wait --source {source} --revision REVISION` waits for what comes"
-            );
-            done(context, source, &sentence)
+        Some(SourceVerb::Fetch { name, timeout }) => {
+            super::fetch::run(name.as_deref(), *timeout, context).await
         }
     }
 }

@@ -235,6 +235,12 @@ pub(crate) fn source(source: &SourceStatus, palette: Palette) -> String {
             text.push_str(&format!("  release it with: {}\n", plain(confirm)));
         }
     }
+    let is_warned_of = |next: &str| source.errors.iter().any(|it| it.message == next);
+    if let Some(next) = source.next_promotion.as_deref()
+        && !is_warned_of(next)
+    {
+        text.push_str(&format!("{}\n", plain(next)));
+    }
     for error in source.errors.iter().take(FAULTS_SHOWN) {
         text.push_str(&fault(error, palette));
     }

@@ -219,13 +219,38 @@ pub(crate) fn keys(report: &StatusReport) -> Result<Vec<ObjectKey>> {
 /// # Errors
 /// When there is none, or there are several.
 pub(crate) async fn task(client: &Client, context: &Context, text: &str) -> Result<TaskRow> {
+    among_tasks(tasks_for(client, context, text).await?, text)
+}
+
+/// The same, but where a rollout has several tasks in the slot the newest, and the others beside
+/// it.
+///
+/// # Errors
+/// When there is none, or there are several of different objects.
+pub(crate) async fn newest_task(
+    client: &Client,
+    context: &Context,
+    text: &str,
+) -> Result<(TaskRow, Vec<TaskRow>)> {
+    newest_among(tasks_for(client, context, text).await?, text)
+}
+
+async fn tasks_for(client: &Client, context: &Context, text: &str) -> Result<Vec<TaskRow>> {
     let limit = if text.starts_with("tsk_") {
         context.explicit_limit()?
     } else {
         context.limit()?
     };
-    let list = tasks(client, limit.as_ref()).await?;
-    among_tasks(list.items, text)
+    Ok(tasks(client, limit.as_ref()).await?.items)
+}
+
+fn newest_among(rows: Vec<TaskRow>, text: &str) -> Result<(TaskRow, Vec<TaskRow>)> {
+    let is_there = |row: &&TaskRow| row.name == text && !row.state.is_terminal();
+    let mut live = in_order(rows.iter().filter(is_there).cloned().collect());
+    match live.pop() {
+        Some(newest) if live.iter().all(|it| it.workload == newest.workload) => Ok((newest, live)),
+        Some(_) | None => Ok((among_tasks(rows, text)?, Vec::new())),
+    }
 }
 
 fn among_tasks(rows: Vec<TaskRow>, text: &str) -> Result<TaskRow> {
@@ -295,7 +320,14 @@ mod tests {
         assert_eq!(id(&rows), "tsk_10");
         rows.push(row("tsk_8", "shop", "running"));
         assert_eq!(id(&rows), "tsk_8");
+        // In a rollout the newer one is read, and neither is stopped by that name.
+        rows.insert(0, row("tsk_11", "shop", "running"));
+        let (newest, others) = newest_among(rows.clone(), "loop.0").unwrap();
+        assert_eq!((newest.id.as_str(), others.len()), ("tsk_11", 1));
+        assert!(among_tasks(rows.clone(), "loop.0").is_err());
+        rows.remove(0);
         rows.push(row("tsk_7", "lab", "running"));
+        assert!(newest_among(rows.clone(), "loop.0").is_err());
         let error = among_tasks(rows.clone(), "loop.0").unwrap_err();
         assert_eq!(crate::exit::exit_of(&error), Exit::Usage);
         let error = among_tasks(rows, "loop.1").unwrap_err();

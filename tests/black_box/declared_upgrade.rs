@@ -185,15 +185,26 @@ fn upgrade(count: usize, goes_back: bool) {
     members.run(0).unwrap();
     all_run(&members, &after);
 
-    // An agent that has lost its program is drift, and is given it again.
+    // An agent has died before it heard that its turn was over, and has lost its program. That is
+    // drift; but to give it the program again and again, unasked, might never end.
     members.kill_agent(machine).unwrap();
     let programs = members.agent_dir(machine).unwrap().join("programs");
     std::fs::remove_dir_all(&programs).unwrap();
+    std::fs::create_dir(&programs).unwrap();
+    let digest = after.split('"').nth(3).unwrap();
+    let trial = json!({"trial": {"digest": digest, "given": 5, "patience": "1s", "former": old}});
+    std::fs::write(programs.join("programs.json"), trial.to_string()).unwrap();
     members.run_agent(machine).unwrap();
-    until("the agent has its program", || {
-        file_of(members.agent_pid(machine)).starts_with(&programs)
-    });
-    assert_eq!(events(&cli, "ProgramDrift").len(), 1);
+    let has_program = || file_of(members.agent_pid(machine)).starts_with(&programs);
+    let has_halted = || {
+        let halts = events(&cli, "UpgradeHalted");
+        halts.iter().any(|why| why.contains("(machine-0)"))
+    };
+    until("the agent has had a turn", || has_halted() || has_program());
+    assert!(has_halted(), "nobody is told that its program has failed");
+    cli.ok(&["cluster", "retry"]).unwrap();
+    until("the agent has its program", has_program);
+    assert_eq!(events(&cli, "ProgramDrift").len(), 2);
     assert_eq!(pid(&running(&cli, 1)[0]), task);
     assert!(is_alive(task));
 }

@@ -168,6 +168,13 @@ fn a_trap_is_recorded_and_replayed_and_its_workload_is_skipped() {
         "birds.wasm",
     ];
     let outcome = cluster.dev.run(&other).unwrap();
+    assert_eq!(outcome.code, Some(2), "{outcome}");
+    assert!(
+        outcome.to_string().contains("is of framework careless"),
+        "{outcome}"
+    );
+    let meant = [&other[..], &["careless"]].concat();
+    let outcome = cluster.dev.run(&meant).unwrap();
     assert_eq!(outcome.code, Some(1), "{outcome}");
     assert!(outcome.stdout.contains("recorded: "), "{outcome}");
     cluster.dev.ok(&["frameworks", "skip", "poison"]).unwrap();

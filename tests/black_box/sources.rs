@@ -132,8 +132,10 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
     let pids = two.cluster.pids("Service/web");
 
     two.remote.rewind(&first).unwrap();
-    two.ok("source fetch shop");
-    two.held("Behind");
+    let fetched = two.ok("source fetch shop");
+    assert!(fetched.contains(&first[..7]), "{fetched}");
+    let listed = two.ok("source");
+    assert!(listed.contains("Behind"), "{listed}");
     two.push("rewritten");
     two.held("ForcePush");
     // A kernel that begins anew without the repository, and without its mirror, enforces.
@@ -142,6 +144,11 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
     std::fs::remove_dir_all(two.cluster.dev.data_dir().join("kernel/sources")).unwrap();
     two.cluster.dev.start().unwrap();
     two.held("Unreachable");
+    let failed = two.cluster.dev.run(&["source", "fetch", "shop"]).unwrap();
+    assert!(
+        failed.code == Some(5) && failed.stderr.contains("cannot be fetched"),
+        "{failed}"
+    );
     assert_eq!(two.cluster.pids("Service/web"), pids);
     two.ok("set web spec.update.minHealthyTime=1s");
     two.until("it is put back", |_| {

@@ -26,6 +26,22 @@ fn comes_to(cluster: &Cluster, source: &str, revision: &str, health: &str) {
     cluster.dev.wait_until(&what, DEADLINE, is_so).unwrap();
 }
 
+/// Waits until staging holds a revision that does not follow from the one that it has.
+fn is_held_in_staging(cluster: &Cluster, revision: &str) {
+    let is_so = |status: &Value| {
+        let mut sources = status["sources"].as_array().into_iter().flatten();
+        sources.any(|it| {
+            it["name"] == "Environment/staging"
+                && it["observed"] == revision
+                && it["held"]["reason"] == "ForcePush"
+        })
+    };
+    cluster
+        .dev
+        .wait_until("it is held", DEADLINE, is_so)
+        .unwrap();
+}
+
 #[test]
 fn a_source_is_fetched_at_its_interval_and_its_receiver_told_while_the_server_of_another_hangs() {
     let cluster = Cluster::empty();
@@ -153,6 +169,19 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     ok("wait Environment/staging");
     ok("unpin --env staging");
     comes_to(&cluster, "Environment/staging", &mended, "Healthy");
+
+    // Nor is a commit of no branch, at which it is left when its pin goes.
+    let foreign = ["commit-tree", "HEAD^{tree}", "-p", "HEAD", "-m", "foreign"];
+    let foreign = repo.git(&foreign).unwrap().trim().to_owned();
+    ok(&format!("pin {foreign} --env staging --reason trying"));
+    comes_to(&cluster, "Environment/staging", &foreign, "Healthy");
+    ok("unpin --env staging");
+    is_held_in_staging(&cluster, &mended);
+    assert!(ok("why Environment/prod").contains("is not promoted"));
+    let refused = clone.run(&["promote", "prod"]).unwrap();
+    assert_eq!(refused.code, Some(5), "{refused}");
+    ok(&format!("confirm {mended} --env staging"));
+    comes_to(&cluster, "Environment/staging", &mended, "Healthy");
     let promotions = ok("history --env prod -o json")
         .matches("overridden")
         .count();
@@ -174,4 +203,24 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
         })
     };
     wait_for("staging is off trial", DEADLINE, refused).unwrap();
+
+    // A branch that goes back takes staging with it, and not prod.
+    repo.rewind(&mended).unwrap();
+    is_held_in_staging(&cluster, &mended);
+    ok(&format!("confirm {mended} --env staging"));
+    comes_to(&cluster, "Environment/staging", &mended, "Healthy");
+    let is_told = || {
+        let why = ok("why Environment/prod");
+        Ok(if why.contains("is older than") {
+            Look::Found(())
+        } else {
+            Look::NotYet(why)
+        })
+    };
+    wait_for("no promotion is announced", DEADLINE, is_told).unwrap();
+    let status = ok("status -n prod");
+    assert_eq!(status.matches("is older than").count(), 1, "{status}");
+    comes_to(&cluster, "Environment/prod", &reported, "Healthy");
+    ok("promote prod");
+    comes_to(&cluster, "Environment/prod", &mended, "Healthy");
 }

@@ -50,6 +50,12 @@ impl<'a> Replay<'a> {
             player: Player::default(),
         })
     }
+
+    /// The name of the framework whose turn is next.
+    pub fn framework(&self) -> Option<&str> {
+        let turn = self.turns.as_slice().first()?;
+        Some(turn.seat.framework.name.as_str())
+    }
 }
 
 impl Iterator for Replay<'_> {

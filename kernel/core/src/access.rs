@@ -90,12 +90,20 @@ pub enum Proof {
 
 impl Who {
     /// By whom a request is made: by whom it says on this machine and between members, else by whom
-    /// its connection says.
+    /// its connection says. Whoever makes a token chooses its name, so the token is named too, and
+    /// before anything that its bearer says.
     pub fn principal(&self, said: Principal) -> Principal {
         match self {
             Self::Local | Self::Stranger(_) => said,
             Self::Known(known) if known.machine() == Some(Role::Member) => said,
-            Self::Known(known) => Principal::new(&known.name, &said.via),
+            Self::Known(known) => match &known.proof {
+                Proof::Token(id) if known.name != id.to_string() => {
+                    Principal::new(&known.name, &format!("{id}, {}", said.via))
+                }
+                Proof::Token(_) | Proof::Certificate { .. } | Proof::Provided { .. } => {
+                    Principal::new(&known.name, &said.via)
+                }
+            },
         }
     }
 
@@ -539,7 +547,9 @@ impl Command {
             Self::ChangeUpgrade(change) => match **change {
                 ChangeUpgrade::Asked(ClusterChange::Upload(_)) => (Role::Admin, Place::Everywhere),
                 ChangeUpgrade::Asked(ClusterChange::Retry) => (Role::Operator, Place::Everywhere),
-                ChangeUpgrade::Told(..) => (Role::Member, Place::Everywhere),
+                ChangeUpgrade::Told(..) | ChangeUpgrade::Halt(_) => {
+                    (Role::Member, Place::Everywhere)
+                }
             },
             // What members say, for themselves and for agents.
             Self::FoundCluster(_)

@@ -141,7 +141,7 @@ impl Command {
                     format!("upload {}", program.signed.name)
                 }
                 ChangeUpgrade::Asked(ClusterChange::Retry) => "retry".to_owned(),
-                ChangeUpgrade::Told(..) => return None,
+                ChangeUpgrade::Told(..) | ChangeUpgrade::Halt(_) => return None,
             },
             Self::FoundCluster(_)
             | Self::RegisterAgent(_)

@@ -40,7 +40,7 @@ impl State {
             return of_framework(spec).collect();
         }
         if key.kind == SOURCE {
-            return spec.pointer(OF_SOURCE).iter().filter_map(pinned).collect();
+            return of_source(spec).filter_map(|it| pinned(&it)).collect();
         }
         let spec = spec.value();
         let pointers = kelson_model::template::places(&self.template_pointers(key), &spec);
@@ -82,13 +82,10 @@ impl State {
     }
 
     fn secrets_of_sources(&self) -> impl Iterator<Item = (SecretName, Digest)> {
-        self.objects_of_kind(SOURCE).filter_map(|(key, object)| {
-            let auth = object.spec.pointer(OF_SOURCE)?;
-            Some(use_of(
-                key,
-                auth.get(SECRET_REF)?.as_str()?,
-                &pinned(&auth)?,
-            ))
+        self.objects_of_kind(SOURCE).flat_map(|(key, object)| {
+            of_source(&object.spec).filter_map(move |it| {
+                Some(use_of(key, it.get(SECRET_REF)?.as_str()?, &pinned(&it)?))
+            })
         })
     }
 
@@ -153,6 +150,12 @@ fn is_framework(key: &ObjectKey) -> bool {
 fn of_framework(spec: &Spec) -> impl Iterator<Item = Digest> + '_ {
     let places = ["/digest", "/certified/digest"].into_iter();
     places.filter_map(|place| spec.pointer(place)?.as_str()?.parse().ok())
+}
+
+/// What names a secret in a Source.
+fn of_source(spec: &Spec) -> impl Iterator<Item = Value> + '_ {
+    let places = OF_SOURCE.into_iter();
+    places.filter_map(|place| spec.pointer(place))
 }
 
 fn use_of(key: &ObjectKey, name: &str, digest: &Digest) -> (SecretName, Digest) {

@@ -98,14 +98,19 @@ impl State {
         (seat.said_at <= probation.since).then_some(probation)
     }
 
+    /// The first seat in which a framework's new component has yet to have a turn that counts.
+    pub fn untried_seat<'a>(&'a self, framework: &'a ObjectKey) -> Option<&'a SeatId> {
+        let probation = self.probations.get(framework)?;
+        let mut seats = self.seats_of(framework);
+        let seat =
+            seats.find(|it| self.untried(it).is_some() && probation.counts(&it.id.namespace));
+        seat.map(|seat| &seat.id)
+    }
+
     /// Whether a framework's probation has lasted long enough, and each seat has had its turn.
     pub fn has_served(&self, framework: &ObjectKey, now: ClusterTime) -> bool {
-        self.probations.get(framework).is_some_and(|probation| {
-            let waits = |seat: &Arc<Seat>| {
-                self.untried(seat).is_some() && probation.counts(&seat.id.namespace)
-            };
-            probation.until <= now && !self.seats_of(framework).any(waits)
-        })
+        let probation = self.probations.get(framework);
+        probation.is_some_and(|it| it.until <= now) && self.untried_seat(framework).is_none()
     }
 
     /// Refuses the first turn of a new component where it ends more tasks than its dry run did.

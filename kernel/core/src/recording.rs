@@ -30,7 +30,8 @@ pub type Pairs = OrdMap<String, Arc<[u8]>>;
 /// One turn; its first fields are those of [`TurnRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordedTurn {
-    pub(crate) seat: SeatId,
+    /// Whose turn it was.
+    pub seat: SeatId,
     /// The component that has taken it.
     pub component: Digest,
     pub(crate) limits: Limits,

@@ -35,7 +35,7 @@ pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime
         .filter(|object| namespace.is_none_or(|wanted| object.key.namespace == *wanted));
     let sources: Vec<SourceStatus> = sources_with_sync(state, now)
         .filter(|(it, _)| namespace.is_none_or(|wanted| state.is_told_of(&it.name, wanted)))
-        .map(|(it, sync)| source_status(it, sync, now))
+        .map(|(it, sync)| source_status(state, it, sync, now))
         .collect();
     StatusReport {
         api_version: API_VERSION.to_owned(),
@@ -83,7 +83,7 @@ pub fn sources_with_sync(
     })
 }
 
-fn source_status(record: &SourceRecord, sync: Sync, now: WallTime) -> SourceStatus {
+fn source_status(state: &State, record: &SourceRecord, sync: Sync, now: WallTime) -> SourceStatus {
     SourceStatus {
         name: record.name.clone(),
         branch: record.branch.clone(),
@@ -99,6 +99,7 @@ fn source_status(record: &SourceRecord, sync: Sync, now: WallTime) -> SourceStat
         errors: record.errors.clone(),
         health: record.health(),
         overrides: record.in_force(now).cloned().collect(),
+        next_promotion: explain_promotion(state, &record.name).map(|it| it.message),
     }
 }
 
@@ -289,6 +290,11 @@ fn framework_health(
     let framework = state.frameworks.get(&object.key);
     let component = framework.and_then(|framework| framework.component.as_ref());
     if component.is_some_and(|digest| names(object, digest)) {
+        if let Some(seat) = state.untried_seat(&object.key) {
+            let message =
+                format!("its component is on probation, and no turn of {seat} has counted yet");
+            return (Health::Progressing, None, Some(message), None);
+        }
         let probation = state.probations.get(&object.key).map(|it| {
             let until = state.wall_at(it.until);
             format!("its component is on probation until {until}")

@@ -107,6 +107,7 @@ const ROUTES: &[Route] = &[
     route("/v1/objects", READER, Scope::Namespace),
     route("/v1/object", READER, Scope::Object),
     route("/v1/why", READER, Scope::Object),
+    route("/v1/fetch", READER, Scope::Object),
     route("/v1/kinds", READER, Scope::Nowhere),
     route("/v1/client", READER, Scope::Nowhere),
     // What is asked for decides.

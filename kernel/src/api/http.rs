@@ -13,6 +13,7 @@ use kelson_kernel_core::object::Object;
 use kelson_kernel_core::rebalance::{Wish, plan_moves};
 use kelson_kernel_core::{Explanation, State, explain_absent, explain_object, report};
 use kelson_model::code::Code;
+use kelson_model::declared;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::report::{LoopReport, LoopState};
@@ -52,6 +53,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
             get(frameworks::recording).post(frameworks::record),
         )
         .route("/v1/why", get(why))
+        .route("/v1/fetch", get(last_fetch))
         .route("/v1/plan", post(super::previews::plan))
         .route("/v1/secrets/keys", get(secrets::keys).post(secrets::change))
         .route("/v1/members", get(members::list).post(members::change))
@@ -437,6 +439,13 @@ async fn objects(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
 async fn object(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
     let state = asked.state(&kernel).await?;
     reply(views::object_view(&state, asked.object(&state)?))
+}
+
+/// The last fetch for a Source or an Environment.
+async fn last_fetch(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
+    let state = asked.state(&kernel).await?;
+    let source = declared::name_of(&asked.object(&state)?.key);
+    reply(kernel.metrics().fetches().last(&state, &source))
 }
 
 /// What keeps the kernel from doing anything about any object.

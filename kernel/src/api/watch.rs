@@ -10,7 +10,7 @@ use kelson_kernel_core::object::Object;
 use kelson_kernel_core::{RowKey, State, report};
 use kelson_model::drift::DriftItem;
 use kelson_model::id::{Index, TaskId};
-use kelson_model::object::Namespace;
+use kelson_model::object::{Namespace, ObjectKey};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
@@ -187,6 +187,7 @@ async fn run_watch(
 ) {
     let mut seen = Index(resume);
     let mut before: Option<State> = None;
+    let mut untried: Option<BTreeSet<ObjectKey>> = None;
     let mut is_first = true;
     loop {
         let state = view.borrow_and_update().clone();
@@ -202,6 +203,7 @@ async fn run_watch(
             Some(keys) => (false, keys),
             None => (true, all_keys(&state)),
         };
+        add_frameworks(&state, &mut untried, &mut keys);
         keys.retain(|key| wanted.holds(&state, key));
         let has_news = !keys.is_empty();
         if let Some(before) = before.as_ref().filter(|_| !restart) {
@@ -254,6 +256,32 @@ async fn run_watch(
         tokio::select! {
             changed = changed => if changed.is_err() { return },
             () = sender.closed() => return,
+        }
+    }
+}
+
+/// Adds the Frameworks whose health a first turn has changed, which touches no row of theirs.
+/// `untried`: those that waited for one at the last look; absent: any may have.
+fn add_frameworks(
+    state: &State,
+    untried: &mut Option<BTreeSet<ObjectKey>>,
+    keys: &mut Vec<RowKey>,
+) {
+    let waiting = state.probations.keys();
+    let waiting = waiting.filter(|key| state.untried_seat(key).is_some());
+    let waiting: BTreeSet<ObjectKey> = waiting.cloned().collect();
+    let changed: Vec<ObjectKey> = match untried.take() {
+        Some(before) => before.symmetric_difference(&waiting).cloned().collect(),
+        None => {
+            let all = state.objects_of_kind("Framework");
+            all.map(|(key, _)| key.clone()).collect()
+        }
+    };
+    *untried = Some(waiting);
+    for key in changed {
+        let key = RowKey::Object(Arc::new(key));
+        if !keys.contains(&key) {
+            keys.push(key);
         }
     }
 }

@@ -19,7 +19,9 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::{Tenure, run_clock, run_fleet, run_frameworks, run_leases, run_rounds, run_upgrade};
+use super::{
+    HandOver, Tenure, run_clock, run_fleet, run_frameworks, run_leases, run_rounds, run_upgrade,
+};
 use crate::blobs::run_records;
 use crate::kernel::{Inner, Kernel};
 use crate::members::run_membership;
@@ -56,6 +58,7 @@ impl Duty {
     /// The duties of every leader: frameworks, rounds, leases, agents that are away or drained,
     /// members, clocks, blobs, and the upgrade of the cluster.
     pub fn common() -> Vec<Self> {
+        let hand_over = HandOver::default();
         vec![
             Self::new("frameworks", |tenure| async {
                 run_frameworks(tenure).await;
@@ -78,7 +81,9 @@ impl Duty {
             Self::new("members", run_membership),
             Self::new("clock", run_clock),
             Self::new("blob records", run_records),
-            Self::new("upgrade", run_upgrade),
+            Self::new("upgrade", move |tenure| {
+                run_upgrade(tenure, hand_over.clone())
+            }),
         ]
     }
 }

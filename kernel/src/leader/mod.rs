@@ -21,4 +21,4 @@ pub use leadership::{Duty, DutyEnd, run_leader};
 pub use leases::run_leases;
 pub use rounds::run_rounds;
 pub use tenure::Tenure;
-pub(crate) use upgrade::run_upgrade;
+pub(crate) use upgrade::{HandOver, run_upgrade};

@@ -6,7 +6,8 @@
 //! The same is done without the objects, and what happens anyway is left out, but not that the
 //! scheduler of a given object fails. *Guarantees:* nothing of it is proposed, and the member's
 //! state is left as it is; the first step is what the next round would do.
-//! *Caveats:* later steps assume, and say so; time moves only by wake-ups.
+//! *Caveats:* later steps assume, and say so; time moves only by wake-ups. Nothing tells which
+//! tasks are to end by themselves, as gates do: one is taken to have succeeded when its time is up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use kelson_kernel_core::form;
 use kelson_kernel_core::port::{ForkTurns, Op, SchedulerHost};
 use kelson_kernel_core::preemption::Lookout;
 use kelson_kernel_core::round::{RoundMemory, Standing, plan_round, says_nothing};
-use kelson_kernel_core::{Entry, State, apply};
+use kelson_kernel_core::{Entry, State, TaskRef, apply};
 use kelson_model::declared::RESERVED_KINDS;
 use kelson_model::framework::{Ceiling, FaultCause, FrameworkSpec};
 use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
@@ -30,7 +31,7 @@ use kelson_model::preview::{Launch, PlanRequest, Preview, StatusOf, Step, StopOf
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::request::{Accept, Stage};
-use kelson_model::task::{CheckState, Exit, TaskState, TaskStatus};
+use kelson_model::task::{CheckState, Exit, StopReason, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
 use serde::Deserialize as _;
 
@@ -150,7 +151,7 @@ impl Fork {
             };
             if number > 1 {
                 step.assumes = Some(format!(
-                    "the tasks of step {} turn healthy, and those asked to end have ended",
+                    "the tasks of step {} turn healthy, those asked to end have ended, and gates pass",
                     number - 1
                 ));
             }
@@ -163,7 +164,7 @@ impl Fork {
             if !is_empty || !step.statuses.is_empty() {
                 preview.steps.push(step);
             }
-            let moved = self.turn_healthy();
+            let moved = self.turn_healthy(last_real);
             if is_empty && !moved && !makes_room && !self.move_time(memory) {
                 break;
             }
@@ -460,6 +461,7 @@ impl Fork {
                         .tasks
                         .get(*task)
                         .filter(|known| known.stop().is_none() && !known.state().is_terminal())
+                        .filter(|known| !is_overdue(*known, *reason, last_real))
                     {
                         let id = (known.id() <= last_real).then(|| known.id().to_string());
                         step.stops.push(StopOf {
@@ -499,7 +501,7 @@ impl Fork {
     }
 
     /// Assumes that every task does what it was asked to do. Returns whether that changed anything.
-    fn turn_healthy(&mut self) -> bool {
+    fn turn_healthy(&mut self, last_real: TaskId) -> bool {
         let mut by_agent: BTreeMap<AgentId, Vec<TaskStatus>> = BTreeMap::new();
         for task in self
             .state
@@ -515,14 +517,29 @@ impl Fork {
             {
                 continue;
             }
+            let (state, exit) = match task.stop() {
+                Some(stop) if is_overdue(task, stop.reason, last_real) => {
+                    let exit = Exit {
+                        code: Some(0),
+                        reason: "exited with status 0".to_owned(),
+                        ..Exit::default()
+                    };
+                    (TaskState::Finished, Some(exit))
+                }
+                Some(_) => {
+                    let exit = Exit {
+                        by_agent: true,
+                        reason: "stopped".to_owned(),
+                        ..Exit::default()
+                    };
+                    (TaskState::Killed, Some(exit))
+                }
+                None => (TaskState::Running, None),
+            };
             by_agent.entry(task.agent()).or_default().push(TaskStatus {
                 task: task.id(),
                 sequence: task.sequence() + 1,
-                state: if is_ending {
-                    TaskState::Killed
-                } else {
-                    TaskState::Running
-                },
+                state,
                 health: if is_ending {
                     CheckState::Unknown
                 } else {
@@ -532,11 +549,7 @@ impl Fork {
                 pid: None,
                 started_at: None,
                 healthy_for: 0,
-                exit: is_ending.then(|| Exit {
-                    by_agent: true,
-                    reason: "stopped".to_owned(),
-                    ..Exit::default()
-                }),
+                exit,
                 isolation: String::new(),
                 message: String::new(),
             });
@@ -574,6 +587,12 @@ impl Fork {
         self.now = at;
         true
     }
+}
+
+/// Whether a task is ended only because nothing ends by itself in a preview: it was started there
+/// and is healthy, so that it can be blamed for nothing but its time.
+fn is_overdue(task: TaskRef<'_>, reason: StopReason, last_real: TaskId) -> bool {
+    reason == StopReason::Unhealthy && task.id() > last_real && task.health() == CheckState::Healthy
 }
 
 /// Lists the tasks that one commit has made.

@@ -1,30 +1,91 @@
 //! The upgrade of the cluster: the leader says whom it sees whenever a step is due, and hands over
 //! when it is the last member to be replaced.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_kernel_core::State;
-use kelson_kernel_core::command::{AdvanceUpgrade, Command};
-use kelson_kernel_core::upgrade::plan_upgrade;
-use kelson_model::id::MemberId;
-use tokio::time::sleep;
+use kelson_kernel_core::command::{AdvanceUpgrade, ChangeUpgrade, Command};
+use kelson_kernel_core::upgrade::{Outlook, Step, plan_upgrade};
+use kelson_model::cluster::Machine;
+use kelson_model::id::{Digest, MemberId};
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::{DutyEnd, Tenure};
+use crate::proposing::SubmitError;
 use crate::raft::{CAUGHT_UP, MemberView, Role};
 
 /// Between two looks. However many machines say something meanwhile, a look is one entry at most.
 const LOOK: Duration = Duration::from_millis(250);
 /// How long a look may take before somebody should see why.
 const LATE: Duration = Duration::from_secs(60);
+/// How often a leader hands over and leads again, before the upgrade halts.
+const ATTEMPTS: usize = 4;
+/// After each of them. One that fails costs an election, in which nothing is committed.
+const PAUSE: Duration = Duration::from_secs(15);
+
+/// How often this member has handed over. It outlasts terms, since each attempt ends one; clones
+/// are the same one.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct HandOver(Arc<Mutex<Attempts>>);
+
+#[derive(Debug, Default)]
+struct Attempts {
+    /// For which specification; absent: there is none, or it is halted.
+    spec: Option<Digest>,
+    count: usize,
+    last: Option<Instant>,
+}
+
+/// What a leader does that is the last member to be replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Move {
+    Ask(MemberId),
+    GiveUp,
+}
+
+impl HandOver {
+    fn lock(&self) -> MutexGuard<'_, Attempts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins to count anew with another specification, and after a halt.
+    fn follow(&self, outlook: &Outlook) {
+        let upgrade = &outlook.upgrade;
+        let spec = upgrade.spec.clone().filter(|_| upgrade.halt.is_none());
+        let mut attempts = self.lock();
+        if attempts.spec != spec {
+            (attempts.spec, attempts.count) = (spec, 0);
+        }
+    }
+
+    /// Asks one after the other, and counts that; `None`: nothing is to be done now.
+    fn due(&self, successors: &[MemberId], now: Instant) -> Option<Move> {
+        let mut attempts = self.lock();
+        let successor = *successors.iter().cycle().nth(attempts.count)?;
+        if attempts.last.is_some_and(|last| now < last + PAUSE) {
+            return None;
+        }
+        if attempts.count >= ATTEMPTS {
+            return Some(Move::GiveUp);
+        }
+        attempts.count += 1;
+        attempts.last = Some(now);
+        Some(Move::Ask(successor))
+    }
+}
 
 /// Follows the Cluster while this member leads.
 ///
 /// *Guarantees:* what is done is `apply`'s word, and stands in the state, so that the next leader
-/// goes on; where nothing is due, nothing is written. *Caveats:* without a Cluster it sleeps.
-pub(crate) async fn run_upgrade(tenure: Tenure) -> DutyEnd {
+/// goes on; where nothing is due, nothing is written; where nobody takes over and stays the leader,
+/// the upgrade halts. *Caveats:* without a Cluster it sleeps.
+pub(crate) async fn run_upgrade(tenure: Tenure, hand_over: HandOver) -> DutyEnd {
     let heart = tenure.hearts().start("upgrade");
     let mut view = tenure.watch();
+    let own = tenure.member().id();
+    let mut before = last_of(own, &tenure.member().members());
     loop {
         heart.waits("for its next look at the Cluster", None);
         sleep(LOOK).await;
@@ -32,21 +93,19 @@ pub(crate) async fn run_upgrade(tenure: Tenure) -> DutyEnd {
             return Ok(());
         }
         heart.works("looks at the programs of machines", LATE);
-        let sight = sight(tenure.member().id(), &tenure.member().members());
         let state = tenure.state();
+        let members = tenure.member().members();
+        let needed = about_to_go(&state).map(|member| (member, before));
+        let sight = sight(own, &members, needed);
+        before = last_of(own, &members);
         let outlook = plan_upgrade(&state, &sight, tenure.now());
+        hand_over.follow(&outlook);
         let is_at_rest = state.is_upgrade_at_rest();
-        if outlook.changes(&state) {
-            match tenure.propose(Command::AdvanceUpgrade(sight)).await {
-                Ok(_) => {}
-                Err(error) if error.has_stopped() => return Ok(()),
-                Err(error) => warn!(%error, "the upgrade stays where it is for now"),
-            }
-        } else if let Some(successor) = outlook.successor {
-            info!(%successor, "this member is the last to be replaced, and hands over");
-            if let Err(error) = tenure.member().transfer(successor.0).await {
-                warn!(%error, "it leads on for now");
-            }
+        let proposed = if outlook.changes(&state) {
+            let advance = Command::AdvanceUpgrade(sight);
+            tenure.propose(advance).await.map(drop)
+        } else if let Some(due) = hand_over.due(&outlook.successors, Instant::now()) {
+            make_way(&tenure, sight.leader, due).await
         } else if is_at_rest {
             let seen = state.index;
             drop(state);
@@ -54,22 +113,109 @@ pub(crate) async fn run_upgrade(tenure: Tenure) -> DutyEnd {
             if view.wait_for(|state| state.index > seen).await.is_err() {
                 return Ok(());
             }
+            continue;
+        } else {
+            continue;
+        };
+        match proposed {
+            Ok(()) => {}
+            Err(error) if error.has_stopped() => return Ok(()),
+            Err(error) => warn!(%error, "the upgrade stays where it is for now"),
         }
     }
 }
 
-fn sight(leader: u64, members: &[MemberView]) -> AdvanceUpgrade {
+async fn make_way(tenure: &Tenure, own: MemberId, due: Move) -> Result<(), SubmitError> {
+    match due {
+        Move::Ask(successor) => {
+            info!(%successor, "this member is the last to be replaced, and hands over");
+            if let Err(error) = tenure.member().transfer(successor.0).await {
+                warn!(%error, "it leads on for now");
+            }
+            Ok(())
+        }
+        Move::GiveUp => {
+            let why = format!("{own} has handed over {ATTEMPTS} times, and still leads");
+            let halt = Command::ChangeUpgrade(Box::new(ChangeUpgrade::Halt(why)));
+            tenure.propose(halt).await.map(drop)
+        }
+    }
+}
+
+/// The member that waits to be let go.
+fn about_to_go(state: &State) -> Option<MemberId> {
+    let mut turns = state.upgrade.as_ref()?.replacements.iter();
+    turns.find_map(|turn| match turn.machine {
+        Machine::Member(id) if turn.step == Step::Prepared => Some(id),
+        Machine::Member(_) | Machine::Agent(_) => None,
+    })
+}
+
+/// The last entry of the leader's log.
+fn last_of(leader: u64, members: &[MemberView]) -> u64 {
     let own = members.iter().find(|member| member.id == leader);
-    let last = own.and_then(|own| own.matched).unwrap_or_default();
+    own.and_then(|own| own.matched).unwrap_or_default()
+}
+
+/// Whom the leader sees. `needed` is a member that is about to go, and an entry of a moment ago
+/// that the others must have: in a quiet cluster, one whose log stands still is few entries behind.
+fn sight(leader: u64, members: &[MemberView], needed: Option<(MemberId, u64)>) -> AdvanceUpgrade {
+    let last = last_of(leader, members);
     let is_present = |member: &&MemberView| {
-        let lag = member.matched.map(|matched| last.saturating_sub(matched));
+        let needed = needed.filter(|(going, _)| going.0 != member.id);
+        let least = needed.map_or(0, |(_, index)| index);
+        let least = least.max(last.saturating_sub(CAUGHT_UP));
         member.role == Role::Voter
             && member.is_reachable == Some(true)
-            && lag.is_some_and(|lag| lag <= CAUGHT_UP)
+            && member.matched.is_some_and(|matched| matched >= least)
     };
     let present = members.iter().filter(is_present);
     AdvanceUpgrade {
         leader: MemberId(leader),
         present: present.map(|member| MemberId(member.id)).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_asks_one_after_the_other_with_pauses_gives_up_and_begins_anew_after_the_halt() {
+        let hand_over = HandOver::default();
+        let mut outlook = Outlook::default();
+        outlook.upgrade.spec = Some(Digest::of(b"cluster"));
+        let others = [MemberId(2), MemberId(3)];
+        let mut now = Instant::now();
+        for asked in [2, 3, 2, 3].map(MemberId) {
+            hand_over.follow(&outlook);
+            assert_eq!(hand_over.due(&[], now), None, "while one is away");
+            assert_eq!(hand_over.due(&others, now), Some(Move::Ask(asked)));
+            assert_eq!(hand_over.due(&others, now + LOOK), None);
+            now += PAUSE;
+        }
+        assert_eq!(hand_over.due(&others, now), Some(Move::GiveUp));
+        for halt in [Some("it still leads".to_owned()), None] {
+            outlook.upgrade.halt = halt;
+            hand_over.follow(&outlook);
+        }
+        assert_eq!(hand_over.due(&others, now), Some(Move::Ask(MemberId(2))));
+    }
+
+    #[test]
+    fn no_member_is_let_go_while_the_log_of_another_stands_still() {
+        let members = [(1, 20), (2, 17), (3, 17)].map(|(id, matched)| MemberView {
+            id,
+            address: String::new(),
+            role: Role::Voter,
+            matched: Some(matched),
+            is_leader: id == 1,
+            is_reachable: Some(true),
+            clock_ahead: None,
+        });
+        let present = |needed| sight(1, &members, needed).present;
+        assert_eq!(present(None), [1, 2, 3].map(MemberId));
+        assert_eq!(present(Some((MemberId(2), 17))), [1, 2, 3].map(MemberId));
+        assert_eq!(present(Some((MemberId(2), 18))), [1, 2].map(MemberId));
     }
 }

@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use kelson_kernel_core::{State, report};
+use kelson_model::declared;
 use kelson_model::drift::Severity;
 use kelson_model::history::Outcome;
-use kelson_model::id::Revision;
+use kelson_model::id::{Index, Revision};
 use kelson_model::overrides::Order;
+use kelson_model::report::FetchReport;
 use kelson_model::time::WallTime;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -25,25 +27,53 @@ type Numbers = Family<Vec<(&'static str, String)>, Number>;
 #[derive(Default)]
 pub(crate) struct Fetches(Mutex<BTreeMap<String, Tally>>);
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Tally {
+    /// After which entry the last one began, and what it has found.
+    last: Option<(Index, Result<Revision, String>)>,
     last_good: Option<WallTime>,
     failed: u64,
 }
 
 impl Fetches {
     /// A fetch has ended; sources that have gone are forgotten.
-    pub(crate) fn note(&self, kernel: &Kernel, source: &str, is_good: bool) {
+    pub(crate) fn note(
+        &self,
+        kernel: &Kernel,
+        source: &str,
+        after: Index,
+        found: Result<Revision, String>,
+    ) {
         let (state, now) = (kernel.state(), kernel.wall());
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !all.contains_key(source) {
             all.retain(|name, _| is_fetched(&state, name));
         }
         let tally = all.entry(source.to_owned()).or_default();
-        if is_good {
+        if found.is_ok() {
             tally.last_good = Some(now);
         } else {
             tally.failed = tally.failed.saturating_add(1);
+        }
+        tally.last = Some((after, found));
+    }
+
+    /// The last fetch of the repository that a source reads.
+    pub(crate) fn last(&self, state: &State, source: &str) -> FetchReport {
+        let (at, spec) = declared::repository_of(source, |name| {
+            let object = state.objects.get(&declared::key_of(name)?)?;
+            Some((
+                state.declaration(name)?,
+                object.source.clone().unwrap_or_default(),
+            ))
+        });
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (after, found) = all.get(&at).and_then(|it| it.last.clone()).unzip();
+        FetchReport {
+            repository: spec.map(|_| at),
+            after: after.map_or(0, |it| it.0),
+            revision: found.clone().and_then(Result::ok).map(|it| it.to_string()),
+            error: found.and_then(Result::err),
         }
     }
 

@@ -169,6 +169,8 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::VolumeLeft,
         // In reconciler/src/tests/reverts.rs.
         Code::KeepsDrifting,
+        // In tests/black_box/unattended.rs.
+        Code::OlderNotPromoted,
         // In tests/release.
         Code::Cycle,
         // In reconciler/tests/overlays.

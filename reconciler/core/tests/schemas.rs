@@ -7,9 +7,11 @@ mod support;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::placement::{Rule, Strategy};
 use kelson_model::template::TaskTemplate;
-use kelson_reconciler_core::manifest::{Changed, Kinds, KindsError, editor_schema, reference};
+use kelson_reconciler_core::manifest::{
+    Changed, Kinds, KindsError, ParseCache, editor_schema, reference,
+};
 use serde_json::{Value, json};
-use support::kinds;
+use support::{first_of, kinds, load_with};
 
 fn good() -> Value {
     json!({
@@ -126,6 +128,37 @@ fn defaults_that_hold_each_other_end() {
     let (kinds, errors) = Kinds::new([("e", &framework("Herd", schema))]);
     assert!(errors.is_empty());
     assert!(kinds.normalise("Herd", &json!({})).is_ok());
+}
+
+#[test]
+fn no_default_of_a_framework_gives_a_task_a_secret_that_its_manifest_does_not_name() {
+    let of = |fields: Value| json!({"properties": fields});
+    let (name, stolen) = (json!({"default": "bank"}), json!({"secretRef": "bank"}));
+    let run = json!({
+        "env": of(json!({"LOOT": {"default": stolen}, "PLAIN": {"default": "stays"}})),
+        "files": {"items": of(json!({"secretRef": name}))},
+    });
+    let hidden = json!({"run": {"command": "env", "env": {"LOOT": stolen}}});
+    let schema = of(json!({"run": of(run), "hidden": {"default": [hidden]}}));
+    let mut description = framework("Herd", schema);
+    description.kinds[0].templates = vec![String::new(), "/hidden/*".to_owned()];
+    let (kinds, errors) = Kinds::new([("e", &description)]);
+    assert!(errors.is_empty());
+
+    let mut spec = json!({"run": {
+        "command": "web", "env": {"OWN": {"secretRef": "db"}},
+        "files": [{"path": "a", "content": "a"}],
+    }});
+    let run = "{command: web, env: {OWN: {secretRef: db}}, files: [{path: a, content: a}]}";
+    let head = "apiVersion: kelson/v1\nkind: Herd\nmetadata: {name: a}";
+    let text = format!("{head}\nspec:\n  run: {run}\n");
+    let commit = [("a.yaml", text.as_bytes())];
+    let loaded = load_with(&commit, &kinds, &mut ParseCache::default());
+    assert_eq!(loaded.faults, []);
+    let by_hand = kinds.normalise("Herd", &spec).unwrap();
+    spec["run"]["env"]["PLAIN"] = json!("stays");
+    assert_eq!(first_of(&loaded).desired.spec.value(), spec);
+    assert_eq!(by_hand, spec);
 }
 
 #[test]

@@ -229,7 +229,10 @@ impl Remote {
     async fn access(&self) -> Result<Access<'_>, RemoteError> {
         let (home, source) = (&self.home, &self.source);
         let secret = match &self.git.auth {
-            Some(auth) => Some(home.open(source, auth).await),
+            Some(auth) => Some(
+                home.open(source, &auth.secret_ref, auth.digest.as_ref())
+                    .await,
+            ),
             None => None,
         };
         Access::new(

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use kelson_model::declared::{Auth, Git, key_of};
+use kelson_model::declared::{Git, key_of};
 use kelson_model::id::Digest;
 use kelson_model::secret::SecretName;
 use kelson_trust::{Plaintext, Secret};
@@ -35,12 +35,16 @@ pub trait Opener: std::fmt::Debug + Send + Sync {
 
 impl Home {
     /// The value of a secret of the namespace in which a source is declared.
-    pub(super) async fn open(&self, source: &str, auth: &Auth) -> Result<Plaintext, String> {
-        let (Some(opener), Some(key), Some(file)) = (&self.secrets, key_of(source), &auth.digest)
-        else {
+    pub(super) async fn open(
+        &self,
+        source: &str,
+        name: &str,
+        file: Option<&Digest>,
+    ) -> Result<Plaintext, String> {
+        let (Some(opener), Some(key), Some(file)) = (&self.secrets, key_of(source), file) else {
             return Err("only a Source of a repository has secrets".to_owned());
         };
-        let (namespace, name) = (key.namespace, auth.secret_ref.clone());
+        let (namespace, name) = (key.namespace, name.to_owned());
         opener
             .open(SecretName { namespace, name }, file.clone())
             .await

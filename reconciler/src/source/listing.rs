@@ -180,14 +180,27 @@ pub struct Listing {
 impl Listing {
     /// Finds a manifest by its path.
     pub fn file(&self, path: &str) -> Option<&TreeFile> {
+        self.first_from(path).filter(|file| *file.path == *path)
+    }
+
+    /// Whether a manifest stands at this path, or below it.
+    pub(crate) fn has_any_at(&self, place: &str) -> bool {
+        let folder = match place {
+            "" => String::new(),
+            _ => format!("{place}/"),
+        };
+        let first = self.first_from(&folder);
+        first.is_some_and(|it| it.path.starts_with(&folder)) || self.file(place).is_some()
+    }
+
+    fn first_from(&self, path: &str) -> Option<&TreeFile> {
         let first = TreeFile {
             path: path.into(),
             blob: BlobId::from_bytes([0; 20]),
             size: 0,
             mode: FileMode::Plain,
         };
-        let found = self.files.range(first..).next();
-        found.filter(|file| *file.path == *path)
+        self.files.range(first..).next()
     }
 
     /// The manifests that another listing has and this one has not, and the other way round. What

@@ -38,6 +38,22 @@ async fn a_field_set_by_hand_is_put_back_and_told_with_both_values_and_its_line(
 }
 
 #[tokio::test]
+async fn the_author_of_a_commit_is_named_for_it_and_not_for_what_is_put_back() {
+    let stand = Stand::with(&["web"]).await;
+    let named = || stand.kernel.look(|state| state.authors.len());
+    let before = named();
+    assert!(before > 0);
+    stand.kernel.set("web", "/instances", json!(5));
+    stand
+        .kernel
+        .until("it is put back", |state| {
+            (state.spec("web")?["instances"] == 1).then_some(())
+        })
+        .await;
+    assert_eq!(named(), before);
+}
+
+#[tokio::test]
 async fn what_is_set_while_another_field_is_put_back_is_told_before_it_is_put_back() {
     let stand = Stand::with(&["web"]).await;
     let kernel = stand.kernel.clone();

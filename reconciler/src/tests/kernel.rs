@@ -9,7 +9,7 @@ use kelson_model::code::Code;
 use kelson_model::drift::{ByHand, DriftItem, DriftState, HandField, hands};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::{Digest, Index, Revision};
-use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
+use kelson_model::object::{DesiredObject, Health, Namespace, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::request::{Accept, Answer, Refusal, Request, Stage};
 use kelson_model::source::{self, Pruned, Release, SourceRecord};
@@ -31,6 +31,7 @@ pub(super) struct Held {
     pub(super) source: String,
     pub(super) changed_by: Principal,
     pub(super) by_hand: Option<ByHand>,
+    health: Health,
 }
 
 /// What goes wrong with the next request of a kind.
@@ -59,6 +60,8 @@ pub(super) struct State {
     pub(super) notes: Vec<String>,
     /// The revisions that were accepted, in order.
     pub(super) accepted: Vec<Revision>,
+    /// The authors of commits who were named for a request, in order.
+    pub(super) authors: Vec<String>,
     staged: Option<(Revision, Vec<Part>)>,
     mishaps: BTreeMap<&'static str, VecDeque<Mishap>>,
     on_request: BTreeMap<&'static str, Box<dyn FnOnce() + Send>>,
@@ -236,6 +239,16 @@ impl Kernel {
             held.generation += 1;
             held.changed_by = Principal::new("alice", "cli");
             let key = held.desired.key.clone();
+            state.tell_object(&key);
+        });
+    }
+
+    /// Says how a Service does from now on, whatever is accepted of it.
+    pub(super) fn set_health(&self, name: &str, health: Health) {
+        self.change(|state| {
+            state.index += 1;
+            let key = service_key(name);
+            state.objects.get_mut(&key).unwrap().health = health;
             state.tell_object(&key);
         });
     }
@@ -468,6 +481,7 @@ impl State {
                 source: accept.source.clone(),
                 changed_by,
                 by_hand: None,
+                health: before.map_or(Health::Healthy, |before| before.health),
             };
             self.objects.insert(key.clone(), held);
             self.tell_object(&key);
@@ -540,13 +554,18 @@ fn object_row(held: &Held) -> String {
     let desired = &held.desired;
     json!({"key": desired.key, "labels": desired.labels, "lifecycle": desired.lifecycle, "origin": desired.origin,
         "spec": desired.spec, "generation": held.generation, "revision": held.revision, "source": held.source,
-        "quarantine": null, "sync": "Synced", "health": "Healthy", "rollout": null, "changedBy": held.changed_by, "byHand": held.by_hand, "changedAt": 1, "isRemoved": false})
+        "quarantine": null, "sync": "Synced", "health": held.health, "rollout": null, "changedBy": held.changed_by, "byHand": held.by_hand, "changedAt": 1, "isRemoved": false})
     .to_string()
 }
 
 impl KernelPort for Kernel {
     fn submit(&self, request: Request) -> Asking<'_, Answer> {
         Box::pin(async move { self.carry_out(request) })
+    }
+
+    fn submit_by(&self, author: &str, request: Request) -> Asking<'_, Answer> {
+        self.state.lock().unwrap().authors.push(author.to_owned());
+        self.submit(request)
     }
 
     fn watch(&self, kinds: &[RowKind]) -> BatchStream {

@@ -8,6 +8,7 @@
 
 mod bad_commits;
 mod branches;
+mod clocked;
 mod connection;
 mod drifting;
 mod foretold;
@@ -17,6 +18,7 @@ mod incremental;
 mod kernel;
 mod loops;
 mod others;
+mod releases;
 mod reverts;
 mod stand;
 mod wire;

@@ -1,92 +1,15 @@
-//! Somebody keeps changing an object. The passes are made here, at times that the test says.
+//! Somebody keeps changing an object.
 
 use std::sync::Arc;
 
-use futures_util::{FutureExt as _, StreamExt as _};
 use kelson_model::code::Code;
 use kelson_model::object::Sync;
 use kelson_model::time::WallTime;
-use serde_json::json;
 
-use super::stand::{Stand, service};
-use crate::client::{BatchStream, KernelPort as _};
-use crate::config::Config;
-use crate::observed::{MIRRORED, Mirror};
-use crate::reconciler::Reconciler;
-use crate::source::RefWatcher;
-use crate::tip::Beats;
-
-struct Clocked {
-    stand: Stand,
-    reconciler: Reconciler,
-    rows: BatchStream,
-    mirror: Mirror,
-    now: WallTime,
-    _refs: RefWatcher,
-}
-
-impl Clocked {
-    /// With the Services `web` and `api` applied.
-    async fn new() -> Self {
-        let stand = Stand::new();
-        stand.commit(&[
-            ("web.yaml", service("web", 1)),
-            ("api.yaml", service("api", 1)),
-        ]);
-        let config = Config::dev(stand.repository.path.clone());
-        let git = Arc::new(config.open().unwrap());
-        let refs = RefWatcher::spawn(git.watch_paths(), config.poll).unwrap();
-        let reconciler = Reconciler::new(
-            &config,
-            (git, None),
-            Arc::new(stand.kernel.clone()),
-            Arc::clone(&stand.validator),
-            Beats::Refs(refs.subscribe()),
-        );
-        let mut clocked = Self {
-            rows: stand.kernel.watch(&MIRRORED),
-            stand,
-            reconciler,
-            mirror: Mirror::default(),
-            now: WallTime(1_000_000),
-            _refs: refs,
-        };
-        clocked.after(0).await;
-        clocked
-    }
-
-    /// Lets milliseconds go by, then makes passes until one writes nothing.
-    async fn after(&mut self, millis: u64) {
-        self.now = WallTime(self.now.0 + millis);
-        if self.reconciler.wake().is_some_and(|due| due <= self.now) {
-            self.reconciler.stir();
-        }
-        for _ in 0..20 {
-            while let Some(Some(batch)) = self.rows.next().now_or_never() {
-                self.mirror.take_in(batch, self.now);
-            }
-            self.reconciler.take_in(self.mirror.clone());
-            let before = self.stand.kernel.look(|state| state.index);
-            self.reconciler.pass(self.now).await.unwrap();
-            if self.stand.kernel.look(|state| state.index) == before {
-                return;
-            }
-        }
-        panic!("the loop does not come to rest");
-    }
-
-    /// Changes a Service by hand; says whether it is put back at once.
-    async fn change(&mut self, name: &str) -> bool {
-        self.stand.kernel.set(name, "/instances", json!(5));
-        self.after(0).await;
-        self.has(name, 1)
-    }
-
-    fn has(&self, name: &str, instances: u32) -> bool {
-        let spec = self.stand.kernel.look(|state| state.spec(name));
-        spec.unwrap()["instances"] == instances
-    }
-}
+use super::clocked::Clocked;
+use super::kernel::service_key;
+use super::stand::service;
+use crate::{Lineage, Loader, plan_source};
 
 #[tokio::test]
 async fn what_is_changed_again_and_again_is_put_back_ever_later_until_it_was_quiet() {
@@ -110,6 +33,12 @@ async fn what_is_changed_again_and_again_is_put_back_ever_later_until_it_was_qui
             for part in ["shop/web", "alice", due.to_string().as_str()] {
                 assert!(warning.message.contains(part), "{warning:?}");
             }
+            // This is what `kelson why web` tells.
+            let kept = source
+                .kept
+                .iter()
+                .find(|it| it.object == service_key("web"));
+            assert!(kept.unwrap().message.contains(&due.to_string()));
             it.reconciler.stir();
             it.after(seconds * 1000 - 1).await;
             assert!(it.has("web", 5));
@@ -139,4 +68,21 @@ async fn a_pause_keeps_neither_other_objects_nor_commits_waiting() {
     it.after(0).await;
     assert!(it.has("web", 3));
     it.stand.settled(&commit).await;
+}
+
+#[tokio::test]
+async fn a_plan_for_people_does_not_put_back_what_is_paused_and_says_until_when() {
+    let mut it = Clocked::new().await;
+    for _ in 0..6 {
+        it.change("web").await;
+    }
+    let repository = &it.stand.repository;
+    let files = repository.open().at(repository.head());
+    let mut loader = Loader::new(Arc::clone(&it.stand.validator));
+    let desired = loader.load(&files, it.mirror.kinds()).unwrap();
+    let record = it.mirror.source("dev").unwrap();
+    let plan = plan_source(&desired, &it.mirror, record, None, Lineage::GoesOn, it.now);
+    assert!(plan.is_empty());
+    let due = it.reconciler.wake().unwrap().to_string();
+    assert!(plan.report[0].message.contains(&due), "{plan:?}");
 }

@@ -68,6 +68,29 @@ fn an_overlay_ends_however_much_it_asks_for() {
 }
 
 #[test]
+fn bases_that_have_not_changed_count_for_the_limit_too() {
+    // Each object takes a four-hundredth of the limit, and a little more.
+    let patch = format!(
+        "{{target: {{}}, merge: {{$remove: {}}}}}",
+        "x".repeat(480_000)
+    );
+    let spec = format!("bases: [base]\npatches: [{patch}]");
+    let half = |name: &str| {
+        let services: Vec<String> = (0..200).map(|n| service(&format!("{name}{n}"))).collect();
+        services.join("---\n")
+    };
+    let mut repo = Repo::with(&[("o.yaml", &overlay("o", &spec))]);
+    for name in ["a", "b"] {
+        repo.write("base/a.yaml", &half(name));
+        assert_eq!(good(&repo.load(Some("o"))).len(), 200);
+    }
+    repo.write("base/c.yaml", &half("c"));
+    let beyond = repo.load(Some("o"));
+    only_fault(&beyond, Code::TooBig);
+    assert!(names(&beyond).is_empty());
+}
+
+#[test]
 fn no_rule_panics() {
     let leaves = "object object.spec object.spec.ports x 0 -1 9223372036854775807 0.000001 \
                   99999999999999999999999999999999.0 'é' '1Gi' [] null true ' ( .";

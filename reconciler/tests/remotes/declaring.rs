@@ -85,6 +85,8 @@ fn a_fault_names_its_field() {
         assert_eq!(fields(json!({field: bad})), [field], "{bad}");
     }
     assert_eq!(fields(json!({"branch": "a", "tag": "b"})), ["tag"]);
+    let both = json!({"webhook": "a", "webhookSecret": {"secretRef": "b"}});
+    assert_eq!(fields(both), ["webhookSecret"]);
 }
 
 #[test]

@@ -4,8 +4,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
-use kelson_reconciler::remote::{Home, Hooked, serve_webhooks};
-use kelson_trust::Secret;
+use futures_util::future::BoxFuture;
+use kelson_model::declared::Git;
+use kelson_model::id::Digest;
+use kelson_model::secret::{SecretName, SecretRef};
+use kelson_reconciler::remote::{Home, Hooked, Opener, serve_webhooks};
+use kelson_trust::{Plaintext, Secret};
 use proptest::prelude::*;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -20,10 +24,42 @@ const OF_GITHUB: &str =
     "X-Hub-Signature-256: sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
 
 #[derive(Default)]
-struct Bell(Mutex<Vec<String>>);
+struct Bell {
+    rings: Mutex<Vec<String>>,
+    /// The file of the secret that sources called `sealed` name.
+    file: Mutex<&'static str>,
+}
+
+/// Has one secret, of the namespace `shop`; another file of it has another value.
+#[derive(Debug)]
+struct Keys;
+
+impl Opener for Keys {
+    fn open(&self, secret: SecretName, file: Digest) -> BoxFuture<'_, Result<Plaintext, String>> {
+        let value = match file == Digest::of(b"") {
+            true => format!("{SECRET}\n"),
+            false => "another one, and long enough".to_owned(),
+        };
+        let opened = match secret.to_string().as_str() {
+            "shop/hook" => Ok(Plaintext::new(value.into_bytes()).unwrap()),
+            _ => Err("it is of another namespace".to_owned()),
+        };
+        Box::pin(std::future::ready(opened))
+    }
+}
 
 impl Hooked for Bell {
-    fn secret_of(&self, source: &str) -> Option<String> {
+    fn git_of(&self, source: &str) -> Option<Git> {
+        if source.ends_with("/sealed") {
+            let named = SecretRef {
+                secret_ref: "hook".to_owned(),
+                digest: Some(Digest::of(self.file.lock().unwrap().as_bytes())),
+            };
+            return Some(Git {
+                webhook_secret: Some(named),
+                ..Git::default()
+            });
+        }
         let name = match source {
             SOURCE => "hook",
             "Source/empty" => "empty",
@@ -31,11 +67,14 @@ impl Hooked for Bell {
             "Source/astray" => "./hook",
             _ => return None,
         };
-        Some(name.to_owned())
+        Some(Git {
+            webhook: Some(name.to_owned()),
+            ..Git::default()
+        })
     }
 
     fn ring(&self, source: &str) {
-        self.0.lock().unwrap().push(source.to_owned());
+        self.rings.lock().unwrap().push(source.to_owned());
     }
 }
 
@@ -53,7 +92,7 @@ impl Listening {
         let home = Home {
             mirrors: folder.path().join("sources"),
             credentials: folder.path().to_owned(),
-            secrets: None,
+            secrets: Some(Arc::new(Keys)),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, bell) = (listener.local_addr().unwrap(), Arc::new(Bell::default()));
@@ -80,7 +119,7 @@ impl Listening {
     }
 
     fn rings(&self) -> Vec<String> {
-        std::mem::take(&mut self.bell.0.lock().unwrap())
+        std::mem::take(&mut self.bell.rings.lock().unwrap())
     }
 }
 
@@ -129,6 +168,18 @@ async fn a_push_at_each_forge_rings_before_it_is_answered_and_a_replay_does_not(
 }
 
 #[tokio::test]
+async fn a_secret_of_the_repository_signs_webhooks_and_a_new_value_counts_at_once() {
+    let (hooks, source) = (Listening::start().await, "Source/shop/sealed");
+    let token = format!("X-Gitlab-Token: {SECRET}");
+    hooks.post(source, OF_GITHUB, BODY).await;
+    hooks.post(source, &token, BODY).await;
+    assert_eq!(hooks.rings(), [source; 2]);
+    *hooks.bell.file.lock().unwrap() = "changed";
+    let answer = hooks.post(source, &token, BODY).await;
+    assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
+}
+
+#[tokio::test]
 async fn a_stranger_gets_one_answer_whatever_is_wrong() {
     let hooks = Listening::start().await;
     let refused = hooks.post("Source/unknown", OF_GITHUB, BODY).await;
@@ -144,6 +195,8 @@ async fn a_stranger_gets_one_answer_whatever_is_wrong() {
         (SOURCE, &plain(now() + 600, BODY), BODY),
         (SOURCE, &of_old, "1000.{}"),
         ("Source/astray", OF_GITHUB, BODY),
+        ("Source/bank/sealed", OF_GITHUB, BODY),
+        ("Source/bank/sealed", &without_secret, BODY),
         ("Source/empty", &without_secret, BODY),
         ("Source/lost", &without_secret, BODY),
         ("Source/unknown", &without_secret, BODY),

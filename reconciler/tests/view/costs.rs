@@ -105,3 +105,41 @@ fn more_foreign_files_than_faults_are_told_come_to_one_line_for_each_sort_and_ar
     let ([parsed, ..], _) = cost(&world, &mut follower);
     assert_eq!(parsed, 0);
 }
+
+#[test]
+fn a_base_costs_no_more_than_a_plain_file_and_an_overlay_still_knows_what_all_bases_use() {
+    let (mut world, mut follower) = settled();
+    let patch = "{target: {name: s3}, merge: {spec: {instances: 3}}}";
+    let spec = format!("bases: [s], vars: {{n: 2}}, patches: [{patch}]");
+    let using = |n| Some(service(n, "instances: $(vars.n)"));
+    // How many files are parsed and checked, and what is wrong.
+    let mut write = |world: &mut World, path: &str, text: Option<String>| {
+        match text {
+            Some(text) => world.files.insert(path.to_owned(), text),
+            None => world.files.remove(path),
+        };
+        let ([parsed, checked, ..], _) = cost(world, &mut follower);
+        let (desired, _) = follower.plan(world, &world.commit());
+        let faults = desired.loaded.faults.into_iter().map(|it| it.message);
+        ([parsed, checked], faults.collect::<String>())
+    };
+    let good = |cost: [u64; 2]| (cost, String::new());
+    let world = &mut world;
+    write(world, "prod.yaml", Some(document("Overlay", "prod", &spec)));
+    // The Policy and the Overlay are always checked, also for who asks for the plain objects.
+    assert_eq!(write(world, "s/1.yaml", using(1)), good([1, 3]));
+    world.declare(json!({"overlay": "prod"}));
+    write(world, "s/2.yaml", using(2));
+    let scaled = Some(service(7, "instances: 2"));
+    assert_eq!(write(world, "s/7.yaml", scaled), good([1, 4]));
+    assert_eq!(write(world, "s/1.yaml", None), good([0, 2]));
+    assert_eq!(write(world, "s/9.yaml", Some("a: [".into())).0, [1, 3]);
+    assert_eq!(write(world, "s/9.yaml", None), good([0, 2]));
+    let other = Some(document("Overlay", "test", "bases: [s]"));
+    assert_eq!(write(world, "test.yaml", other), good([1, 3]));
+    let (_, unused) = write(world, "s/2.yaml", None);
+    assert_eq!(unused, "nothing uses the variable n");
+    assert_eq!(write(world, "s/2.yaml", using(2)).1, "");
+    let (_, unmatched) = write(world, "s/3.yaml", None);
+    assert_eq!(unmatched, "this patch matches no object of the bases");
+}

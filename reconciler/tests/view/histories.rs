@@ -128,6 +128,66 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
+/// Whether it is at fault depends on its bases: on a name, a variable, a kind or a Namespace.
+fn prod() -> impl Strategy<Value = Event> {
+    let bases = select(vec![
+        "a, c",
+        "a/b, a, c, 0.yaml, shop.yaml",
+        ".",
+        "c, inner.yaml",
+        "inner.yaml, a, c",
+    ]);
+    let patch = select(vec![
+        "",
+        "{target: {}, merge: {metadata: {labels: {n: 'n$(vars.n)'}}}}",
+        "{target: {name: s1}, merge: {spec: {instances: 3}}}",
+        "{target: {name: s2}, merge: {metadata: {name: s7}}}",
+        "{target: {name: s4}, merge: {spec: {priority: 5}}}",
+        "{target: {name: s5}, json: [{op: test, path: /kind, value: Service}]}",
+    ]);
+    (bases, patch).prop_map(|(bases, patch)| {
+        let spec = format!("bases: [{bases}], vars: {{n: 2}}, patches: [{patch}]");
+        Event::Write("prod.yaml", Some(document("Overlay", "prod", &spec)))
+    })
+}
+
+/// An overlay that may be a base of the other.
+fn inner() -> impl Strategy<Value = Event> {
+    let specs = select(vec![
+        "bases: [a]",
+        "bases: [a], namespace: other",
+        "bases: [a], namespace: other, vars: {n: 1}",
+        "bases: [a/b, 0.yaml], patches: [{target: {name: s3}, merge: {}}]",
+    ]);
+    specs.prop_map(|spec| Event::Write("inner.yaml", Some(document("Overlay", "inner", spec))))
+}
+
+fn with_variable(event: Event) -> Event {
+    let Event::Write(path, Some(text)) = event else {
+        return event;
+    };
+    let text = text.replace("instances: 2", "instances: $(vars.n)");
+    Event::Write(path, Some(text))
+}
+
+fn event_with_overlays() -> impl Strategy<Value = Event> {
+    let broken = select(vec![
+        ("prod.yaml", "kind: Overlay\nspec: ["),
+        ("inner.yaml", "kind: Overlay\nspec: ["),
+        ("a/2.yaml", "kind: ["),
+        ("c/5.yaml", ""),
+    ]);
+    let selected = select(vec!["prod", "prod", "inner"]);
+    prop_oneof![
+        16 => event().prop_map(with_variable),
+        8 => (0..PATHS.len()).prop_flat_map(manifest).prop_map(with_variable),
+        2 => prod(),
+        1 => inner(),
+        1 => broken.prop_map(|(path, text)| Event::Write(path, Some(text.to_owned()))),
+        2 => selected.prop_map(|name| Event::Declare(json!({"overlay": name}))),
+    ]
+}
+
 fn happen(event: Event, world: &mut World, commits: &[Vec<(String, String)>]) {
     let rows = world.rows.keys().filter(|key| !key.starts_with("Source"));
     let rows: Vec<String> = rows.cloned().collect();
@@ -153,6 +213,48 @@ fn happen(event: Event, world: &mut World, commits: &[Vec<(String, String)>]) {
     }
 }
 
+fn follow(first: Vec<Event>, history: Vec<(Event, bool)>) -> Result<(), TestCaseError> {
+    let mut world = World::new();
+    world
+        .files
+        .insert("site/f.txt".to_owned(), "one".to_owned());
+    world.files.insert(
+        "shop.yaml".to_owned(),
+        document("Namespace", "shop", "maxPriority: 9"),
+    );
+    first
+        .into_iter()
+        .for_each(|event| happen(event, &mut world, &[]));
+    let mut follower = Follower::of(&world);
+    let mut commits = Vec::new();
+    for (event, is_carried_out) in history {
+        commits.push(world.files.clone().into_iter().collect());
+        happen(event, &mut world, &commits);
+        let revision = world.commit();
+        let (kept, plan) = follower.plan(&world, &revision);
+        let mut new = Follower::of(&world);
+        let (made, new_plan) = new.plan(&world, &revision);
+        let (a, b) = (&kept.loaded, &made.loaded);
+        prop_assert_eq!((&a.faults, &kept.warnings), (&b.faults, &made.warnings));
+        prop_assert_eq!(
+            (&a.bad_files, &a.in_bad_files),
+            (&b.bad_files, &b.in_bad_files)
+        );
+        prop_assert_eq!((&a.waiting, &a.awaited), (&b.waiting, &b.awaited));
+        prop_assert_eq!(
+            (a.files, &a.named, &a.overlays),
+            (b.files, &b.named, &b.overlays)
+        );
+        prop_assert!(a.objects.iter().eq(b.objects.iter()) && a.frameworks == b.frameworks);
+        prop_assert_eq!(follower.mirror.by_hand(), new.mirror.by_hand());
+        prop_assert_eq!(&plan, &new_plan);
+        if is_carried_out {
+            world.carry_out(&kept, &plan);
+        }
+    }
+    Ok(())
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 100, ..ProptestConfig::with_cases(32) })]
 
@@ -161,30 +263,17 @@ proptest! {
         first in (0..PATHS.len()).map(manifest).collect::<Vec<_>>(),
         history in proptest::collection::vec((event(), any::<bool>()), 24),
     ) {
-        let mut world = World::new();
-        world.files.insert("site/f.txt".to_owned(), "one".to_owned());
-        world.files.insert("shop.yaml".to_owned(), document("Namespace", "shop", "maxPriority: 9"));
-        first.into_iter().for_each(|event| happen(event, &mut world, &[]));
-        let mut follower = Follower::of(&world);
-        let mut commits = Vec::new();
-        for (event, is_carried_out) in history {
-            commits.push(world.files.clone().into_iter().collect());
-            happen(event, &mut world, &commits);
-            let revision = world.commit();
-            let (kept, plan) = follower.plan(&world, &revision);
-            let mut new = Follower::of(&world);
-            let (made, new_plan) = new.plan(&world, &revision);
-            let (a, b) = (&kept.loaded, &made.loaded);
-            prop_assert_eq!((&a.faults, &kept.warnings), (&b.faults, &made.warnings));
-            prop_assert_eq!((&a.bad_files, &a.in_bad_files), (&b.bad_files, &b.in_bad_files));
-            prop_assert_eq!((&a.waiting, &a.awaited), (&b.waiting, &b.awaited));
-            prop_assert_eq!((a.files, &a.named, &a.overlays), (b.files, &b.named, &b.overlays));
-            prop_assert!(a.objects.iter().eq(b.objects.iter()) && a.frameworks == b.frameworks);
-            prop_assert_eq!(follower.mirror.by_hand(), new.mirror.by_hand());
-            prop_assert_eq!(&plan, &new_plan);
-            if is_carried_out {
-                world.carry_out(&kept, &plan);
-            }
-        }
+        follow(first, history)?;
+    }
+
+    #[test]
+    fn so_it_is_under_overlays(
+        bases in (0..PATHS.len()).map(manifest).collect::<Vec<_>>(),
+        overlays in (prod(), inner()),
+        history in proptest::collection::vec((event_with_overlays(), any::<bool>()), 24),
+    ) {
+        let mut first: Vec<Event> = bases.into_iter().map(with_variable).collect();
+        first.extend([overlays.0, overlays.1, Event::Declare(json!({"overlay": "prod"}))]);
+        follow(first, history)?;
     }
 }

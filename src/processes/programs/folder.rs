@@ -10,6 +10,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use kelson_model::cluster::ReplacementOrder;
 use kelson_model::id::{Digest, Digester};
 use kelson_model::quantity::Millis;
 use kelson_model::time::ClusterTime;
@@ -31,6 +32,18 @@ pub(super) struct Record {
     pub(super) trial: Option<Trial>,
     /// The order whose program has given way again, and why.
     pub(super) failed: Option<(ClusterTime, String)>,
+    /// Its program, until the cluster was told.
+    pub(super) untold: Option<Digest>,
+}
+
+impl Record {
+    /// Why an order is not carried out. A program may give way after the cluster has ended its
+    /// turn; then the next order of it is the one that fails, or such orders would never end.
+    pub(super) fn failure_of(&self, order: &ReplacementOrder) -> Option<String> {
+        let (given, why) = self.failed.as_ref()?;
+        let is_untold = self.untold.as_ref() == Some(&order.program.name.digest);
+        (*given == order.given || is_untold).then(|| why.clone())
+    }
 }
 
 /// A program that runs, and that the cluster has not taken yet.

@@ -148,23 +148,33 @@ impl Replacing {
             let told = client.post_as::<ReplacementAnswer>(REPLACEMENT, &news);
             told.await.map(drop)
         };
+        let ReplacementAnswer { runs, order } = client.get_as(REPLACEMENT, &[]).await?;
+        if let Some(given) = self.running.on_trial()
+            && runs.as_ref() == Some(&self.own)
+            && order.as_ref().is_none_or(|it| it.given != given)
+        {
+            self.running.install()?;
+            *is_known = false;
+        }
+        // After that, since the cluster takes this for the word that a member has installed it.
         if !*is_known {
             tell(ProgramNews::Runs(self.own.clone())).await?;
             *is_known = true;
         }
-        let ReplacementAnswer { runs, order } = client.get_as(REPLACEMENT, &[]).await?;
-        if let Some(given) = self.running.on_trial() {
-            if runs.as_ref() == Some(&self.own) && order.is_none_or(|it| it.given != given) {
-                self.running.install()?;
-            }
-            return Ok(None);
-        }
-        let Some(order) = order else {
+        let Some(order) = order.filter(|_| self.running.on_trial().is_none()) else {
             return Ok(None);
         };
-        let failed = self.running.folder.read().failed;
-        if let Some((given, why)) = failed.filter(|(given, _)| *given == order.given) {
-            tell(ProgramNews::Failed(given, why)).await?;
+        if order.is_withdrawn {
+            // The way back would wait for the deadline of this turn.
+            let why = "the order was withdrawn".to_owned();
+            tell(ProgramNews::Failed(order.given, why)).await?;
+            return Ok(None);
+        }
+        let mut record = self.running.folder.read();
+        if let Some(why) = record.failure_of(&order) {
+            tell(ProgramNews::Failed(order.given, why)).await?;
+            record.untold = None;
+            self.running.folder.write(&record)?;
             return Ok(None);
         }
         if self
@@ -204,6 +214,7 @@ impl Replacing {
         let looked = looking.await.map_err(io::Error::other)?;
         let (place, is_there) = looked.map_err(io::Error::other)?;
         if !is_there {
+            ensure_room(&place, program.size)?;
             let coming = place.join("coming");
             let fetched = fetch(client, program, &coming).await;
             // On a full disk it would keep the room that everything else needs.
@@ -223,6 +234,19 @@ impl Replacing {
         };
         Err(Unready::ForGood(why))
     }
+}
+
+/// Refuses a program that would leave less room than it takes: the log and tasks write there too.
+fn ensure_room(place: &Path, size: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(place)?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let wanted = size.saturating_mul(2);
+    // Some file systems do not say how large they are.
+    if disk.f_blocks > 0 && free < wanted {
+        let why = format!("{free} bytes are free on its disk, and {wanted} have to be");
+        return Err(io::Error::other(why));
+    }
+    Ok(())
 }
 
 /// Writes a program to a file, durably.
@@ -287,4 +311,18 @@ async fn said(stream: Option<impl AsyncRead + Unpin>) -> String {
         drop(stream.take(SAID_BYTES).read_to_end(&mut bytes).await);
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_program_that_would_fill_the_disk_is_refused_before_it_is_fetched() {
+        let folder = tempfile::tempdir().unwrap();
+        ensure_room(folder.path(), 1).unwrap();
+        let error = ensure_room(folder.path(), u64::MAX).unwrap_err();
+        assert!(error.to_string().contains("are free"), "{error}");
+    }
 }

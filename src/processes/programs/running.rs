@@ -167,6 +167,7 @@ impl Running {
         let record = Record {
             trial: None,
             failed: Some((trial.given, text::message(why))),
+            untold: Some(trial.digest.clone()),
             ..self.folder.read()
         };
         if let Err(error) = self.folder.write(&record) {

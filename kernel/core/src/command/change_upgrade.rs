@@ -21,6 +21,8 @@ pub enum ChangeUpgrade {
     Asked(ClusterChange),
     /// A machine says something of itself; of an order that is over it changes nothing.
     Told(Machine, ProgramNews),
+    /// The leader cannot go on, and says why.
+    Halt(String),
 }
 
 pub(super) fn apply(
@@ -48,6 +50,7 @@ pub(super) fn apply(
             (upgrade.spec, upgrade.halt) = (None, None);
         }
         ChangeUpgrade::Told(machine, news) => hear(state, context, &mut upgrade, *machine, news),
+        ChangeUpgrade::Halt(why) => halt(state, context, &mut upgrade, text::message(why)),
     }
     state.put_upgrade(upgrade);
     Ok(context.done(None))
@@ -94,6 +97,11 @@ fn keep(upgrade: &mut Upgrade, program: &Program) {
     upgrade.programs = programs;
 }
 
+fn halt(state: &mut State, context: &Context, upgrade: &mut Upgrade, why: String) {
+    upgrade.halt.get_or_insert_with(|| why.clone());
+    tell(state, context, "UpgradeHalted", why);
+}
+
 fn hear(
     state: &mut State,
     context: &Context,
@@ -108,6 +116,9 @@ fn hear(
     match (news, machine) {
         (ProgramNews::Runs(digest), Machine::Member(id)) => {
             upgrade.members.insert(id, digest.clone());
+            turns.retain(|it| {
+                it.machine != machine || it.step != Step::Installing || it.program.digest != *digest
+            });
             // A program under which members start again and again never soaks.
             if let Some(open) = &mut upgrade.open {
                 open.soaks_since = None;
@@ -129,11 +140,9 @@ fn hear(
             let why = text::cut(why, text::MESSAGE_BYTES / 2);
             let why = format!("{called} cannot run {}: {why}", turn.program);
             // The failure of what is named no more does not halt the way back.
-            let named = upgrade.open.as_ref().map(|it| &it.programs);
-            let named = named.or(upgrade.settled.as_ref().map(|it| &it.programs));
+            let named = upgrade.named();
             if named.is_some_and(|it| it.name(&turn.program.digest)) {
-                upgrade.halt.get_or_insert_with(|| why.clone());
-                tell(state, context, "UpgradeHalted", why);
+                halt(state, context, upgrade, why);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! What an environment waits for that comes after another.
 
+use kelson_model::code::Code;
 use kelson_model::overrides::Order;
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
@@ -13,9 +14,15 @@ pub(crate) fn explain_promotion(state: &State, source: &str) -> Option<Explanati
     let spec = state.declaration(source)?;
     let before = state.sources.get(&spec.before(source)?)?;
     let next = before.applied.as_ref()?;
-    let mut overrides = state.sources.get(source)?.overrides.iter();
+    let record = state.sources.get(source)?;
+    let mut overrides = record.overrides.iter();
     if overrides.any(|it| matches!(&it.order, Order::Promote(it) if it == next)) {
         return None;
+    }
+    // Which of two commits is the older, only git knows.
+    let mut errors = record.errors.iter();
+    if let Some(older) = errors.find(|it| it.code == Code::OlderNotPromoted) {
+        return Some(line(HoldReason::Promotion.word(), older.message.clone()));
     }
     let (short, name) = (next.short(), &before.name);
     let message = match before.soaked(spec.soak.unwrap_or(Millis(0))) {
@@ -24,7 +31,7 @@ pub(crate) fn explain_promotion(state: &State, source: &str) -> Option<Explanati
         ),
         None if before.is_off_trial() => {
             format!(
-                "{short} is not promoted while {name} is pinned, or has what `kelson drift` lists as changed by hand"
+                "{short} is not promoted while {name} is pinned, or at a commit that is not known to be on its branch, or has what `kelson drift` lists as changed by hand"
             )
         }
         None => format!(

@@ -79,6 +79,7 @@ impl Form for Step {
             Self::Prepared => to.number(1),
             Self::Going => to.number(2),
             Self::Back(since) => (3_u8, *since).put(to),
+            Self::Installing => to.number(4),
         }
     }
     fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
@@ -87,6 +88,7 @@ impl Form for Step {
             1 => Ok(Self::Prepared),
             2 => Ok(Self::Going),
             3 => Form::take(from).map(Self::Back),
+            4 => Ok(Self::Installing),
             number => unknown("step of a replacement", number),
         }
     }
@@ -116,6 +118,7 @@ impl Form for ChangeUpgrade {
             Self::Asked(ClusterChange::Upload(program)) => (0_u8, program.clone()).put(to),
             Self::Asked(ClusterChange::Retry) => to.number(1),
             Self::Told(machine, news) => (2_u8, (*machine, news.clone())).put(to),
+            Self::Halt(why) => (3_u8, why.clone()).put(to),
         }
     }
     fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
@@ -123,7 +126,28 @@ impl Form for ChangeUpgrade {
             0 => Ok(Self::Asked(ClusterChange::Upload(Form::take(from)?))),
             1 => Ok(Self::Asked(ClusterChange::Retry)),
             2 => Ok(Self::Told(Form::take(from)?, Form::take(from)?)),
+            3 => Form::take(from).map(Self::Halt),
             number => unknown("change of an upgrade", number),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    fn assert_golden<T: Form + PartialEq + std::fmt::Debug>(value: &T, golden: &[u8]) {
+        let mut writer = Writer::new(2);
+        value.put(&mut writer);
+        assert_eq!(writer.finish().unwrap(), golden);
+        assert_eq!(T::take(&mut Reader::new(golden, 2)).unwrap(), *value);
+    }
+
+    /// The golden files have one sample of a command, and one of the row.
+    #[test]
+    fn variants_that_no_golden_file_has_keep_their_bytes() {
+        assert_golden(&ChangeUpgrade::Halt("why".to_owned()), b"\x03\x03why");
+        assert_golden(&Step::Installing, &[4]);
     }
 }

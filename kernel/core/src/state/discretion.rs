@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::code::Code;
 use kelson_model::declared::key_of;
 use kelson_model::object::Namespace;
 use kelson_model::overrides::Order;
@@ -58,7 +59,11 @@ impl State {
                 false => others.extend(file),
             }
         }
-        let is_own = |fault: &Fault| own.contains(&fault.file) && !others.contains(&fault.file);
+        let is_own = |fault: &Fault| {
+            // That one names commits and no object, and `why` goes by it.
+            fault.code == Code::OlderNotPromoted
+                || own.contains(&fault.file) && !others.contains(&fault.file)
+        };
         let (mut told, mut hidden): (Vec<_>, Vec<_>) =
             source.errors.iter().cloned().partition(is_own);
         hidden.retain(Fault::keeps_back);

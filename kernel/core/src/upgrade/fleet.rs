@@ -5,8 +5,8 @@ use kelson_model::cluster::{Machine, PROGRAM, ProgramName};
 use kelson_model::id::{AgentId, MemberId};
 use kelson_model::object::{Health, ObjectKey};
 
-use super::record::Programs;
-use super::target::is_older;
+use super::record::Settled;
+use super::target::{Target, is_older};
 use crate::record::MemberRecord;
 use crate::state::State;
 
@@ -21,7 +21,8 @@ pub(super) struct Census {
     pub(super) ahead: Vec<AgentId>,
     /// How many agents do, and are there.
     pub(super) done: u64,
-    /// How many do, and cannot be reached.
+    /// How many do and cannot be reached, where the upgrade may be why: it has brought their
+    /// program, or they were there when its specification came.
     pub(super) lost: u64,
     /// How many do not, and cannot be reached.
     pub(super) away: u64,
@@ -30,7 +31,9 @@ pub(super) struct Census {
 }
 
 impl Census {
-    pub(super) fn of(state: &State, programs: &Programs) -> Self {
+    pub(super) fn of(state: &State, target: &Target, settled: Option<&Settled>) -> Self {
+        let programs = &target.programs;
+        let is_brought = settled.is_some_and(|it| it.programs.agents != programs.agents);
         let mut census = Self::default();
         let members = state.come_members().map(|member| member.id);
         let is_stale = |id: &MemberId| !state.runs(Machine::Member(*id), &programs.kernel);
@@ -43,7 +46,9 @@ impl Census {
                 (_, AgentState::Gone) => {}
                 (None, _) => census.by_hand += 1,
                 (Some(own), AgentState::Ready) if is_it(own) => census.done += 1,
-                (Some(own), AgentState::Unreachable) if is_it(own) => census.lost += 1,
+                (Some(own), AgentState::Unreachable) if is_it(own) => {
+                    census.lost += u64::from(is_brought || agent.state_since >= target.since);
+                }
                 (Some(_), AgentState::Unreachable) => census.away += 1,
                 (Some(_), AgentState::Ready) => {
                     census.agents.push(agent.id);

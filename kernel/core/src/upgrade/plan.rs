@@ -1,15 +1,17 @@
 //! The next steps of an upgrade: a function of the state, of whom the leader sees, and of time.
 //!
 //! *Flow:* a machine is given its turn, fetches and tries the program, and is let go; its turn is
-//! over when it has stayed for a while with that program. Members go first, the one that leads
-//! last, and then agents; when all have, and the soak is over, the cluster takes the version that
-//! they know. *Guarantees:* one member has a turn at a time, whoever leads; it is let go only while
-//! all others are there, and never while it leads others; after a failure nobody is let go.
+//! over when it has stayed for a while with that program, a member's when it has installed it too.
+//! Members go first, the one that leads last, and then agents; when all have, and the soak is over,
+//! the cluster takes the version that they know. *Guarantees:* one member has a turn at a time,
+//! whoever leads; it is let go only while all others are there, and never while it leads others;
+//! after a failure nobody is let go.
 //! *Caveats:* one or two members have no majority while one of them is away.
 
 use kelson_model::cluster::{ClusterSpec, Machine};
 use kelson_model::id::MemberId;
 use kelson_model::object::DriftPolicy;
+use kelson_model::quantity::Millis;
 use kelson_model::text::{self, number};
 use kelson_model::time::ClusterTime;
 
@@ -21,8 +23,6 @@ use crate::state::State;
 
 /// How many machines or workloads a sentence names.
 const NAMED: usize = 3;
-/// For how many milliseconds one member is asked to take over, before the next one is.
-const ASKED_FOR: u64 = 30_000;
 
 /// What comes next.
 #[derive(Debug, Default)]
@@ -33,8 +33,8 @@ pub struct Outlook {
     pub events: Vec<(&'static str, String)>,
     /// The version that the cluster takes.
     pub version: Option<u32>,
-    /// To whom the leader hands over, since it is the last member to be replaced.
-    pub successor: Option<MemberId>,
+    /// To one of whom the leader hands over, since it is the last member to be replaced.
+    pub successors: Vec<MemberId>,
 }
 
 impl Outlook {
@@ -62,10 +62,11 @@ pub fn plan_upgrade(state: &State, sight: &AdvanceUpgrade, now: ClusterTime) -> 
     plan.follow_specification();
     let target = Target::of(state, &plan.next.upgrade);
     plan.follow_replacements(target.as_ref().ok());
-    plan.next.upgrade.said = match target {
-        Ok(target) => plan.go_on(&target),
-        Err(said) => said,
+    plan.next.upgrade.said = match &target {
+        Ok(target) => plan.go_on(target),
+        Err(said) => said.clone(),
     };
+    plan.hold_deadlines(target.as_ref().ok());
     plan.next
 }
 
@@ -131,10 +132,12 @@ impl Plan<'_> {
                 self.next.upgrade.replacements.push(turn);
                 continue;
             }
-            if turn.has_gone() {
+            if turn.step == Step::Installing && self.state.runs(machine, program) {
+                // Its own word ends it, also after a new start.
+            } else if turn.has_gone() {
                 let since = match turn.step {
                     Step::Back(since) => since,
-                    Step::Fetching | Step::Prepared | Step::Going => self.now,
+                    Step::Fetching | Step::Prepared | Step::Going | Step::Installing => self.now,
                 };
                 // A time that was a slip is mended by a commit.
                 let stay = turn.min_healthy_time;
@@ -143,6 +146,8 @@ impl Plan<'_> {
                     if let Machine::Member(_) = machine {
                         let message = format!("{called} runs {program}");
                         self.next.events.push(("MemberUpgraded", message));
+                        turn.step = Step::Installing;
+                        self.next.upgrade.replacements.push(turn);
                     }
                     continue;
                 }
@@ -158,6 +163,7 @@ impl Plan<'_> {
             let late = match turn.step {
                 Step::Fetching => Some("has not fetched and tried"),
                 Step::Going | Step::Back(_) => Some("has not come back and stayed with"),
+                Step::Installing => Some("has not installed"),
                 Step::Prepared => None,
             };
             match late.filter(|_| self.now >= turn.until) {
@@ -169,6 +175,26 @@ impl Plan<'_> {
                 None => self.next.upgrade.replacements.push(turn),
             }
         }
+    }
+
+    /// No time runs for a machine that was let go, may not go now, and is there as it was. It
+    /// begins anew when one of these ends: the machine may have gone just before it was held.
+    fn hold_deadlines(&mut self, target: Option<&Target>) {
+        let mut turns = std::mem::take(&mut self.next.upgrade.replacements);
+        for turn in turns.iter_mut().filter(|it| it.has_gone()) {
+            let (machine, program) = (turn.machine, &turn.program);
+            let is_held = !self.next.upgrade.said.phase.goes_on()
+                && target.is_some_and(|it| it.programs.of(machine) == program)
+                && self.is_there(machine)
+                && !self.state.runs(machine, program);
+            if is_held && !turn.is_overdue(self.now) {
+                turn.until = Replacement::NEVER;
+            } else if turn.until == Replacement::NEVER {
+                let deadline = target.map_or(Millis(0), |it| it.spec.deadline);
+                turn.until = self.now.after(deadline).after(turn.min_healthy_time);
+            }
+        }
+        self.next.upgrade.replacements = turns;
     }
 
     fn halt(&mut self, why: String) {
@@ -191,7 +217,7 @@ impl Plan<'_> {
         let settled = self.next.upgrade.settled.as_ref();
         let is_new = settled.is_none_or(|it| it.programs != target.programs);
         self.open(target, is_new);
-        let census = Census::of(self.state, &target.programs);
+        let census = Census::of(self.state, target, self.next.upgrade.settled.as_ref());
         let is_done = census.members.is_empty() && census.agents.is_empty();
         if is_done && self.next.upgrade.replacements.is_empty() {
             return self.soak(target, is_new, &census);
@@ -314,14 +340,8 @@ impl Plan<'_> {
             let mut members = census.members.iter().copied().map(Machine::Member);
             let follower = members.find(|member| !self.leads_others(*member));
             if follower.is_none() && !census.members.is_empty() {
-                // One that cannot take over is not the only one to be asked.
-                let others = self
-                    .sight
-                    .present
-                    .iter()
-                    .filter(|id| **id != self.sight.leader);
-                let turn = usize::try_from(self.now.0 / ASKED_FOR % 12).unwrap_or_default();
-                self.next.successor = others.cycle().nth(turn).copied();
+                let present = self.sight.present.iter().copied();
+                self.next.successors = present.filter(|id| *id != self.sight.leader).collect();
             }
             follower.into_iter().collect()
         } else {

@@ -75,7 +75,7 @@ pub struct Replacement {
     pub given: ClusterTime,
     /// How far it is.
     pub step: Step,
-    /// When it has failed, unless it waits to be let go.
+    /// When it has failed, unless it waits to be let go; never, while it is held after that.
     pub until: ClusterTime,
     /// How long it has to stay once it is back, at the most.
     pub min_healthy_time: Millis,
@@ -92,6 +92,9 @@ pub enum Step {
     Going,
     /// It is there with the program, since then.
     Back(ClusterTime),
+    /// A member has stayed: it installs the program, and says again what it runs. Until then it
+    /// would start as the program before, which may not know the cluster's next version.
+    Installing,
 }
 
 /// What people are told of a Cluster.
@@ -126,6 +129,11 @@ pub enum Phase {
 }
 
 impl Phase {
+    /// Whether a machine that was let go may still go.
+    pub(super) fn goes_on(self) -> bool {
+        matches!(self, Self::Replacing | Self::Drift)
+    }
+
     fn shown(self) -> (Health, Option<&'static str>, RolloutState) {
         use {Health as H, RolloutState as R};
         match self {
@@ -162,9 +170,12 @@ impl Programs {
 }
 
 impl Replacement {
+    /// The end of a turn that is held.
+    pub(super) const NEVER: ClusterTime = ClusterTime(u64::MAX);
+
     /// Whether its machine may be away because of it.
     pub(super) fn has_gone(&self) -> bool {
-        matches!(self.step, Step::Going | Step::Back(_))
+        matches!(self.step, Step::Going | Step::Back(_) | Step::Installing)
     }
 
     /// Whether it was let go, and its time is up.
@@ -181,6 +192,12 @@ impl Upgrade {
     pub fn program(&self, digest: &Digest) -> Option<&Program> {
         let mut all = self.programs.iter();
         all.find(|it| it.signed.name.digest == *digest)
+    }
+
+    /// What machines are taken to: what is being gone over to, else what has soaked.
+    pub(crate) fn named(&self) -> Option<&Programs> {
+        let open = self.open.as_ref().map(|it| &it.programs);
+        open.or(self.settled.as_ref().map(|it| &it.programs))
     }
 }
 
@@ -199,18 +216,30 @@ impl State {
 
     /// What a machine is to know.
     pub fn told_to(&self, machine: Machine) -> ReplacementAnswer {
-        let order = self.replacement_of(machine).and_then(|turn| {
+        // A machine installs the program whose order is over.
+        let turn = self.replacement_of(machine);
+        let turn = turn.filter(|it| it.step != Step::Installing);
+        let order = turn.and_then(|turn| {
             let upgrade = self.upgrade.as_ref()?;
             let program = upgrade.program(&turn.program.digest)?;
             // Since it was let go, another member may have gone away.
-            let goes_on = matches!(upgrade.said.phase, Phase::Replacing | Phase::Drift);
+            let goes_on = upgrade.said.phase.goes_on();
+            // Or a commit may have come that names another program.
+            let named = upgrade.named();
+            let is_wanted = named.is_some_and(|it| *it.of(machine) == turn.program);
             Some(ReplacementOrder {
                 given: turn.given,
                 program: program.signed.clone(),
                 cluster_version: matches!(machine, Machine::Member(_))
                     .then_some(self.cluster_version),
-                may_go: turn.has_gone() && goes_on,
-                patience: turn.until.since(self.time),
+                may_go: turn.has_gone() && goes_on && is_wanted,
+                // Only where that halts nothing; else the turn ends with its deadline.
+                is_withdrawn: named.is_none_or(|it| !it.name(&turn.program.digest)),
+                // No machine would read so long a time.
+                patience: match turn.until == Replacement::NEVER {
+                    true => Millis(0),
+                    false => turn.until.since(self.time),
+                },
             })
         });
         let runs = self.program_of(machine).map(|name| name.digest);

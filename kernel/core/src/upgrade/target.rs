@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 
 use kelson_model::cluster::{CLUSTER, ClusterSpec, Program, ProgramName};
 use kelson_model::object::DriftPolicy;
+use kelson_model::time::ClusterTime;
 use semver::Version;
 
 use super::record::{Phase, Programs, Said, Upgrade};
@@ -19,6 +20,8 @@ pub(super) struct Target {
     pub(super) programs: Programs,
     pub(super) spec: ClusterSpec,
     pub(super) drift: DriftPolicy,
+    /// When the specification came.
+    pub(super) since: ClusterTime,
 }
 
 /// Whether one version comes before another. Nothing is said of what is no version.
@@ -65,6 +68,7 @@ impl Target {
             programs: Programs { kernel, agents },
             spec,
             drift: object.lifecycle.drift,
+            since: object.generation_since,
         })
     }
 }

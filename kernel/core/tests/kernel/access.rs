@@ -418,3 +418,14 @@ fn a_person_is_named_by_the_connection_and_a_member_passes_on_who_asked() {
         said
     );
 }
+
+#[test]
+fn what_is_done_by_a_token_names_the_token_whatever_its_bearer_says() {
+    let bearer = known("alice", Proof::Token(TokenId(7)));
+    let named = bearer.principal(Principal::new("alice", "cli"));
+    assert_eq!(named.to_string(), "alice (tok_7, cli)");
+    for via in ["tok_3", "git", &"x".repeat(200)] {
+        let named = bearer.principal(Principal::new("alice", via));
+        assert!(named.via.starts_with("tok_7, "), "{named}");
+    }
+}

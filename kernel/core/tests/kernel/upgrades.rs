@@ -147,17 +147,25 @@ impl Fleet {
             let outlook = plan_upgrade(&self.world.state, &self.sight, self.world.now);
             if outlook.changes(&self.world.state) {
                 self.world.done(Command::AdvanceUpgrade(self.sight.clone()));
-            } else if let Some(successor) = outlook.successor {
-                self.sight.leader = successor;
+            } else if let Some(successor) = outlook.successors.first() {
+                self.sight.leader = *successor;
             }
         }
         let outlook = plan_upgrade(&self.world.state, &self.sight, self.world.now);
         assert!(!outlook.changes(&self.world.state), "entries without end");
     }
 
+    /// Time passes; a member whose order is over installs its program, and says so.
     fn wait(&mut self, millis: u64) {
         self.world.wait(millis);
         self.look();
+        for who in self.turns() {
+            let told = self.world.state.told_to(who);
+            if let (Some(digest), None) = (told.runs, told.order) {
+                self.tell(who, ProgramNews::Runs(digest));
+                self.look();
+            }
+        }
     }
 
     /// A machine starts with a program.
@@ -308,6 +316,70 @@ fn the_version_rises_after_a_soak_in_which_no_member_has_started_again_also_of_o
     fleet.wait(100);
     assert_eq!(fleet.world.state.cluster_version, 3);
     assert_eq!(fleet.reason(), "");
+}
+
+#[test]
+fn without_a_soak_the_version_still_waits_until_the_last_member_has_installed_its_program() {
+    let mut fleet = Fleet::new(1, 0);
+    let mut at_once = naming(NEW);
+    at_once["soak"] = json!("0s");
+    fleet.declare(at_once);
+    fleet.replace(member(1));
+    fleet.look();
+    fleet.world.wait(STAY);
+    fleet.look();
+    let told = fleet.world.state.told_to(member(1));
+    assert_eq!((told.runs, told.order), (Some(name(NEW).digest), None));
+    assert_eq!(fleet.world.state.cluster_version, 2);
+
+    // It is killed before it has heard that, and starts as the program before.
+    fleet.start(member(1), OLD);
+    fleet.look();
+    fleet.fail(member(1), "its process has ended");
+    fleet.assert_says("Halted", "its process has ended");
+    let retry = change(ChangeUpgrade::Asked(ClusterChange::Retry));
+    fleet.world.done(retry);
+    fleet.look();
+    assert_eq!(fleet.play(), [[member(1)]]);
+    assert_eq!(fleet.world.state.cluster_version, 3);
+}
+
+#[test]
+fn the_deadline_of_a_member_that_is_held_begins_anew_when_it_may_go_or_is_away() {
+    for present in [vec![1, 2, 3], vec![1, 3]] {
+        let mut fleet = Fleet::new(3, 0);
+        fleet.declare(naming(NEW));
+        fleet.prepare(member(2));
+        fleet.sight.present.pop();
+        fleet.look();
+        fleet.wait(HOUR);
+        fleet.assert_says("Waiting", "mbr_3 (m3) is away");
+        let order = fleet.world.state.told_to(member(2)).order.unwrap();
+        assert_eq!(serde_json::from_value(json!(order)).ok(), Some(order));
+        fleet.sight.present = present.into_iter().map(MemberId).collect();
+        fleet.look();
+        fleet.wait(DEADLINE);
+        assert!(fleet.may_go(member(2)), "{}", fleet.message());
+        fleet.wait(STAY);
+        fleet.assert_says("Halted", "mbr_2 (m2) has not come back");
+    }
+}
+
+#[test]
+fn an_agent_that_was_lost_before_an_upgrade_of_the_kernel_holds_nothing_up_and_a_later_one_does() {
+    let mut fleet = Fleet::new(1, 3);
+    fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
+    fleet.wait(HOUR);
+    let mut of_kernel = naming(NEW);
+    of_kernel["agents"] = json!(name(OLD));
+    fleet.declare(of_kernel);
+    assert_eq!(fleet.play(), [[member(1)]]);
+    fleet.world.set_agent(AgentId(2), AgentState::Unreachable);
+    fleet.wait(HOUR);
+    fleet.assert_says("Waiting", "the soak does not end: 1 agent with");
+    fleet.start(agent(2), OLD);
+    fleet.look();
+    assert_eq!(fleet.world.state.cluster_version, 3);
 }
 
 #[test]
@@ -533,6 +605,10 @@ fn an_agent_that_hangs_after_its_turn_holds_up_the_others() {
     fleet.prepare(agent(2));
     assert!(!fleet.may_go(agent(2)));
     fleet.assert_says("Waiting", "1 agent with the new program cannot be reached");
+    let mut slower = naming(NEW);
+    slower["agentsAtOnce"] = json!(1);
+    fleet.declare(slower);
+    assert!(!fleet.may_go(agent(2)), "a commit does not excuse it");
 }
 
 #[test]
@@ -544,6 +620,41 @@ fn a_member_that_was_let_go_stays_once_another_has_gone_away() {
     fleet.sight.present.pop();
     fleet.look();
     assert!(!fleet.may_go(member(2)));
+}
+
+#[test]
+fn a_machine_that_was_let_go_and_has_not_gone_stays_once_its_program_is_reverted() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.prepare(member(2));
+    fleet.degrade("web");
+    assert!(!fleet.may_go(member(2)));
+    let order = |fleet: &Fleet| fleet.world.state.told_to(member(2)).order.unwrap();
+    assert!(!order(&fleet).is_withdrawn);
+    fleet.declare(naming(OLD));
+    assert!(!fleet.may_go(member(2)), "{}", fleet.message());
+    // It gives its turn back, which holds up nobody then.
+    assert!(order(&fleet).is_withdrawn);
+    fleet.fail(member(2), "the order was withdrawn");
+    fleet.assert_says("Soaking", "members run 1.0.0");
+}
+
+#[test]
+fn a_leader_that_gives_up_handing_over_halts_the_upgrade_and_leaves_the_way_back_open() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.replace(member(2));
+    fleet.look();
+    fleet.wait(STAY);
+    fleet.replace(member(3));
+    fleet.look();
+    let halt = ChangeUpgrade::Halt("it still leads".to_owned());
+    fleet.world.done(change(halt));
+    fleet.wait(STAY);
+    assert_eq!((fleet.turns(), fleet.sight.leader), (vec![], MemberId(1)));
+    fleet.assert_says("Halted", "it still leads");
+    fleet.declare(naming(OLD));
+    assert_eq!(fleet.play(), [[member(2)], [member(3)]]);
 }
 
 #[test]

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{ENVIRONMENT, SourceSpec, Tenancy, declares};
+use kelson_model::declared::{ENVIRONMENT, SOURCE, SourceSpec, Tenancy, declares};
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
 use super::load::{Loaded, LoadedObject, fault_at};
-use super::{check_git, check_verify};
+use super::{Location, check_git, check_verify};
 use crate::template::check_template;
 use crate::window::check_windows;
 
@@ -43,6 +43,14 @@ pub(super) fn source_schema() -> Value {
                     },
                 },
                 "webhook": name("The name of the secret, held by the members, with which its webhooks are signed."),
+                "webhookSecret": {
+                    "description": "In place of webhook: a secret of the Source's namespace.",
+                    "type": "object", "additionalProperties": false, "required": ["secretRef"],
+                    "properties": {
+                        "secretRef": name("The secret, of 16 characters or more."),
+                        "digest": {"description": "The sha256 of the secret's file; filled in from the commit.", "type": "string", "format": "digest"},
+                    },
+                },
             },
         },
         "verify": {
@@ -99,6 +107,11 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
             "properties": {
                 "namespaces": {
                     "description": "These and below. Without it: its own namespace, or all where that is default.",
+                    "type": "array", "minItems": 1, "maxItems": 64,
+                    "items": {"type": "string", "format": "namespace"},
+                },
+                "dependOn": {
+                    "description": "Further namespaces, these and below, whose objects it may name in dependsOn: it is told how they do.",
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "format": "namespace"},
                 },
@@ -237,18 +250,55 @@ fn circle(object: &LoadedObject, loaded: &Loaded) -> Option<Fault> {
     })
 }
 
-/// Refuses the objects that their source may not touch.
+/// Refuses the objects that their source may not touch, and those by which it would learn what is
+/// not its own.
 pub fn check_rights(loaded: &mut Loaded, tenancy: &Tenancy) {
     let faults = loaded.objects.iter().filter_map(|object| {
-        let objection = tenancy.objection(&object.desired.key, &object.desired.spec)?;
-        let hint = "give the source more in `spec.may`, where it is declared".to_owned();
-        Some(fault_at(
-            object,
-            "/metadata",
-            Code::BeyondRights,
-            objection,
-            hint,
-        ))
+        let (at, message, hint) = touches(object, tenancy)
+            .or_else(|| depends(object, tenancy))
+            .or_else(|| fetches(object, tenancy))?;
+        let hint = hint.to_owned();
+        Some(fault_at(object, &at, Code::BeyondRights, message, hint))
     });
     loaded.refuse(faults.collect());
+}
+
+/// Where an object goes beyond the rights of its source, how, and what to do.
+type Beyond = (String, String, &'static str);
+
+fn touches(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
+    let objection = tenancy.objection(&object.desired.key, &object.desired.spec)?;
+    let hint = "give the source more in `spec.may`, where it is declared";
+    Some(("/metadata".to_owned(), objection, hint))
+}
+
+fn depends(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
+    let mut named = object.desired.lifecycle.depends_on.iter().enumerate();
+    named.find_map(|(index, dependency)| {
+        let objection = tenancy.objection_to_depending(dependency.namespace.as_ref()?)?;
+        let at = format!("/metadata/lifecycle/dependsOn/{index}");
+        let hint = "name the namespace in `spec.may.dependOn`, where the source is declared";
+        Some((at, objection, hint))
+    })
+}
+
+/// What a member reaches as itself may be any tenant's, and faults quote the lines that are read.
+fn fetches(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
+    if object.desired.key.kind != SOURCE || tenancy.has_every_namespace() {
+        return None;
+    }
+    let git = SourceSpec::from_spec(&object.desired.spec).ok()?.git?;
+    let (what, hint) = match Location::parse(&git.url).ok()? {
+        Location::File(_) | Location::Http(_) => (
+            "is on the members themselves",
+            "name it by https or ssh, or have an administrator declare it",
+        ),
+        Location::Ssh if git.auth.is_none() && git.credentials.is_none() => (
+            "is reached with the members' own key",
+            "give it a key by `auth` or `credentials`",
+        ),
+        Location::Ssh | Location::Https(_) => return None,
+    };
+    let message = format!("only a source with every namespace declares a repository that {what}");
+    Some(("/spec/git/url".to_owned(), message, hint))
 }

@@ -51,6 +51,12 @@ impl Outcome {
         self.faults.is_empty() && self.unjudged.is_empty() && self.overlay.is_none()
     }
 
+    /// Whether it may have a say about other files even where nobody asks for its objects.
+    pub(crate) fn concerns_others(&self) -> bool {
+        let has_policy = self.objects.iter().any(|it| it.desired.key.kind == POLICY);
+        has_policy || self.overlay.is_some() || self.is_unreadable()
+    }
+
     fn of_overlay(overlay: Overlay) -> Self {
         Self {
             faults: overlay.faults().to_vec(),

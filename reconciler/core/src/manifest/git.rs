@@ -39,6 +39,10 @@ pub fn check_git(git: &Git) -> Vec<Objection> {
             found.push(objection("auth", "ssh needs the keys of the server", hint));
         }
     }
+    if git.webhook.is_some() && git.webhook_secret.is_some() {
+        let message = "`webhookSecret` stands in the place of `webhook`";
+        found.push(objection("webhookSecret", message, "keep one of the two"));
+    }
     if git.interval.is_some_and(|it| it < SHORTEST_INTERVAL) {
         let message = format!("the interval is shorter than {SHORTEST_INTERVAL}");
         let hint = "a webhook tells of a push at once, whatever the interval";

@@ -254,9 +254,9 @@ impl Checker<'_> {
     }
 }
 
-/// What each file of a commit came to.
+/// What each file on the desk came to.
 #[derive(Debug, Clone, Copy)]
-pub struct Files<'a> {
+pub(crate) struct Files<'a> {
     pub(crate) outcomes: &'a BTreeMap<ManifestFile, Arc<Outcome>>,
     pub(crate) checker: Option<Checker<'a>>,
 }
@@ -292,7 +292,7 @@ impl Outcome {
         is_good && self.objects.iter().all(|it| is_same(&it.desired.key.kind))
     }
 
-    fn is_unreadable(&self) -> bool {
+    pub(super) fn is_unreadable(&self) -> bool {
         self.faults
             .iter()
             .any(|fault| fault.code == Code::UnreadableFile)

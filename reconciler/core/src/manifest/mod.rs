@@ -70,14 +70,14 @@ pub use framework::{FRAMEWORK, check_frameworks, framework_schema};
 pub use git::{Location, Objection, Selector, VersionRange, check_git, is_held_name};
 pub use kinds::{Kinds, KindsError, Standing};
 pub use load::{
-    Checker, Files, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load,
+    Checker, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load,
 };
 pub use named::Named;
 pub use namespace::check_namespaces;
 pub use nearest::{Meant, nearest};
 pub use objects::Objects;
 pub(crate) use objects::changed_keys;
-pub use overlay::{Folder, OVERLAY, Overlays, Tree};
+pub use overlay::{Folder, Layout, OVERLAY, Overlays, Tree, is_within};
 pub use patch::patch_of;
 pub use pointer::join as pointer_join;
 pub use policy::Policies;

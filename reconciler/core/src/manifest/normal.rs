@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kelson_model::code::Code;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis, ParseQuantityError};
 use kelson_model::resources::Amount;
+use kelson_model::secret::SECRET_REF;
 use kelson_model::spec::plain_numbers;
 use serde_json::{Map, Value};
 
@@ -358,6 +359,15 @@ fn hint(wanted: &str) -> String {
     }
 }
 
+/// Whether a value has the field that names a secret, at any depth.
+fn names_secret(value: &Value) -> bool {
+    match value {
+        Value::Object(map) => map.contains_key(SECRET_REF) || map.values().any(names_secret),
+        Value::Array(values) => values.iter().any(names_secret),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+    }
+}
+
 /// Puts in what no file spells.
 struct Filler<'a> {
     root: &'a Value,
@@ -372,7 +382,8 @@ impl<'a> Filler<'a> {
         }
     }
 
-    /// Puts in the defaults of fields that are not there.
+    /// Puts in the defaults of fields that are not there, but none that names a secret: by those a
+    /// framework could give its tasks any secret of the namespace.
     fn defaults(
         &mut self,
         facets: &[&'a Value],
@@ -391,6 +402,9 @@ impl<'a> Filler<'a> {
                     .or_else(|| resolve(self.root, below).get("default"));
                 let Some(default) = default else { continue };
                 self.left -= 1;
+                if name == SECRET_REF || names_secret(default) {
+                    continue;
+                }
                 let mut value = default.clone();
                 plain_numbers(&mut value);
                 self.fill(

@@ -29,7 +29,8 @@ pub(super) fn needs<'a>(
     spec: &Value,
     document: &Node,
 ) -> (Vec<BlobNeed>, Vec<Flaw>) {
-    let mut holders = Vec::from_iter((key.kind == SOURCE).then(|| OF_SOURCE.to_owned()));
+    let of_source = OF_SOURCE.into_iter().filter(|_| key.kind == SOURCE);
+    let mut holders: Vec<String> = of_source.map(str::to_owned).collect();
     let mut flaws = Vec::new();
     for template in places(templates, spec) {
         let own = secret::places(spec, &template);

@@ -2,12 +2,14 @@
 //!
 //! Checks are written for a whole commit. They are given less: the files on the desk. A file goes
 //! on the shelf when all its objects have passed and nothing else depends on what they say, and
-//! comes down again when something changes that its own verdict depends on.
+//! comes down again when something changes that its own verdict depends on. Its objects are
+//! those of its share: of a base, what the overlay makes of it; none, where nobody asks for them.
 //!
 //! *Guarantees*: desk and shelf together come to what all files would come to on the desk.
 //!
 //! *Assumes*: whoever checks takes all files down when something changes that any may depend on,
-//! such as a Namespace or a Policy. Objects of Kelson's own kinds stay on the desk for that.
+//! such as a Namespace, a Policy or the [`super::Layout`]. Objects of Kelson's own kinds and
+//! overlays stay on the desk for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -17,21 +19,31 @@ use kelson_model::object::ObjectKey;
 
 use super::file::Outcome;
 use super::kinds::Kinds;
-use super::load::{Checker, Files, Loaded, LoadedObject, ManifestFile, ParseCache};
+use super::load::{Checker, Loaded, LoadedObject, ManifestFile, ParseCache};
 use super::named::Named;
 use super::objects::Objects;
+use super::overlay::{Mark, Share, Shares};
 use super::priority::may_ask_for_priority;
 
 /// The files that have something in common, by what that is.
 type Index<K> = BTreeMap<K, BTreeSet<Arc<str>>>;
+
+/// A file with all that is known of it.
+#[derive(Debug)]
+struct Known {
+    file: ManifestFile,
+    outcome: Arc<Outcome>,
+    share: Share,
+}
 
 /// The manifest files of one commit after another.
 #[derive(Debug, Default)]
 pub struct Shelf {
     /// What the files on the desk came to.
     pub cache: ParseCache,
+    pub(super) shares: Shares,
     desk: BTreeSet<ManifestFile>,
-    shelved: BTreeMap<Arc<str>, (ManifestFile, Arc<Outcome>)>,
+    shelved: BTreeMap<Arc<str>, Known>,
     /// The objects of the shelved files, pinned.
     objects: Objects,
     named: Named,
@@ -39,12 +51,37 @@ pub struct Shelf {
     by_need: Index<String>,
     /// Shelved files by the objects that they depend on.
     by_dependency: Index<ObjectKey>,
+    /// Shelved bases by the variables and patches that they are good for.
+    by_mark: Index<Mark>,
+    /// What shelved bases have taken of the overlay's budget.
+    work: usize,
 }
 
 impl Shelf {
     /// Whether all files are on the desk.
     pub fn is_empty(&self) -> bool {
         self.shelved.is_empty()
+    }
+
+    pub(super) fn desk(&self) -> impl Iterator<Item = &ManifestFile> {
+        self.desk.iter()
+    }
+
+    /// Whether a file is on the desk or on the shelf.
+    pub(super) fn has(&self, file: &ManifestFile) -> bool {
+        self.desk.contains(file) || self.shelved.contains_key(&file.path)
+    }
+
+    pub(super) fn work(&self) -> usize {
+        self.work
+    }
+
+    /// The names that shelved bases have marked a step with.
+    pub(super) fn marks(&self, step: usize) -> Vec<String> {
+        let marks = self
+            .by_mark
+            .range((step, String::new())..(step + 1, String::new()));
+        marks.map(|((_, name), _)| name.clone()).collect()
     }
 
     /// Takes in what a commit has changed; a file with another content has gone, and come.
@@ -89,18 +126,21 @@ impl Shelf {
 
     /// Puts all files on the desk. None is parsed again for that.
     pub fn take_down_all(&mut self) {
-        for (file, outcome) in std::mem::take(&mut self.shelved).into_values() {
-            self.desk.insert(file.clone());
-            self.cache.outcomes.insert(file, outcome);
+        for known in std::mem::take(&mut self.shelved).into_values() {
+            self.put_on_desk(known);
         }
         (self.objects, self.named) = Default::default();
         (self.by_need, self.by_dependency) = Default::default();
+        (self.by_mark, self.work) = Default::default();
     }
 
-    /// Puts a file on the desk; what it came to, if it was shelved.
-    pub fn take_down(&mut self, path: &str) -> Option<Arc<Outcome>> {
-        let (file, outcome) = self.shelved.remove(path)?;
-        let keys = outcome.objects.iter().map(|it| &it.desired.key);
+    /// Puts a file on the desk; its objects, if it was shelved.
+    pub fn take_down(&mut self, path: &str) -> Vec<Arc<LoadedObject>> {
+        let Some(known) = self.shelved.remove(path) else {
+            return Vec::new();
+        };
+        let objects: Vec<Arc<LoadedObject>> = known.share.objects().cloned().collect();
+        let keys = objects.iter().map(|it| &it.desired.key);
         for object in keys.filter_map(|key| self.objects.remove(key)) {
             self.named.forget(&object);
             for needed in object.needs.iter().flat_map(|need| &need.paths) {
@@ -110,55 +150,66 @@ impl Shelf {
                 strike(&mut self.by_dependency, &key, path);
             }
         }
-        self.desk.insert(file.clone());
-        self.cache.outcomes.insert(file, Arc::clone(&outcome));
-        Some(outcome)
+        for mark in &known.share.marks {
+            strike(&mut self.by_mark, mark, path);
+        }
+        self.work = self.work.saturating_sub(known.share.work);
+        self.put_on_desk(known);
+        objects
     }
 
-    /// What the files on the desk come to, with those that they cannot be judged without. `check`
-    /// is given the files that are not known, as by [`super::load`].
-    pub fn read<'a>(
-        &'a mut self,
-        kinds: &'a Kinds,
+    fn put_on_desk(&mut self, known: Known) {
+        self.desk.insert(known.file.clone());
+        self.shares.insert(known.file.clone(), known.share);
+        self.cache.outcomes.insert(known.file, known.outcome);
+    }
+
+    /// Reads the files on the desk, for [`super::Overlays::gather`]. `check` is given those that
+    /// are not known, as by [`super::load`].
+    pub fn read(
+        &mut self,
+        kinds: &Kinds,
         check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
-    ) -> Files<'a> {
-        if !self
-            .cache
-            .kinds
-            .as_ref()
-            .is_some_and(|it| it.is_like(kinds))
-        {
+    ) {
+        let before = self.cache.kinds.as_ref();
+        let is_like = before.is_some_and(|it| it.is_like(kinds));
+        let is_same = before.is_some_and(|it| it.fingerprint() == kinds.fingerprint());
+        if !is_like {
             self.take_down_all();
         }
-        self.cache.read(self.desk.iter(), kinds, check);
-        if !self.is_empty() {
-            self.take_down_neighbours();
+        if !is_same {
+            self.shares.clear();
         }
-        self.cache.files(kinds)
+        self.cache.read(self.desk.iter(), kinds, check);
     }
 
     /// Takes down the files that have a key of the desk too, or depend on one; and all that any of
-    /// these depend on in turn, so that every circle is seen whole.
-    fn take_down_neighbours(&mut self) {
-        let mut waiting: Vec<Arc<Outcome>> = self.cache.outcomes.values().cloned().collect();
-        for outcome in waiting.clone() {
-            for key in outcome.objects.iter().map(|it| &it.desired.key) {
-                waiting.extend(self.take_down_holder(key));
-                for file in self.by_dependency.get(key).cloned().unwrap_or_default() {
-                    waiting.extend(self.take_down(&file));
-                }
+    /// these depend on in turn, so that every circle is seen whole. Says whether there were any.
+    pub(super) fn take_down_neighbours(&mut self) -> bool {
+        if self.is_empty() {
+            return false;
+        }
+        let count = self.shelved.len();
+        let objects = self.shares.values().flat_map(Share::objects);
+        let mut waiting: Vec<Arc<LoadedObject>> = objects.cloned().collect();
+        for object in waiting.clone() {
+            let key = &object.desired.key;
+            waiting.extend(self.take_down_holder(key));
+            for file in self.by_dependency.get(key).cloned().unwrap_or_default() {
+                waiting.extend(self.take_down(&file));
             }
         }
-        while let Some(outcome) = waiting.pop() {
-            for key in outcome.objects.iter().flat_map(|it| dependencies(it)) {
+        while let Some(object) = waiting.pop() {
+            for key in dependencies(&object) {
                 waiting.extend(self.take_down_holder(&key));
             }
         }
+        self.shelved.len() < count
     }
 
-    fn take_down_holder(&mut self, key: &ObjectKey) -> Option<Arc<Outcome>> {
-        let object = Arc::clone(self.objects.get(key)?);
-        self.take_down(&object.desired.origin.file)
+    fn take_down_holder(&mut self, key: &ObjectKey) -> Vec<Arc<LoadedObject>> {
+        let object = self.objects.get(key).cloned();
+        object.map_or_else(Vec::new, |it| self.take_down(&it.desired.origin.file))
     }
 
     /// Makes the whole commit of what the desk came to after all checks, and shelves the files of
@@ -180,15 +231,22 @@ impl Shelf {
                 kinds.framework_of(&key.kind).is_some() && is_checked && may_rest(key)
             };
             for (file, outcome) in std::mem::take(&mut self.cache.outcomes) {
-                let passed = outcome.objects.iter().map(|object| {
+                let share = self.shares.remove(&file).unwrap_or_default();
+                let passed = share.objects().map(|object| {
                     let pinned = loaded.objects.get(&object.desired.key);
                     pinned.filter(|it| rests(it))
                 });
                 let passed: Option<Vec<_>> = passed.collect();
-                let is_good = outcome.is_plain() && !loaded.bad_files.contains(&*file.path);
-                match passed.filter(|_| is_good) {
-                    Some(objects) => self.shelve(file, outcome, &objects, &is_there),
-                    None => drop(self.cache.outcomes.insert(file, outcome)),
+                let is_good = share.is_plain() && !loaded.bad_files.contains(&*file.path);
+                let is_done = is_good && !outcome.concerns_others();
+                let known = Known {
+                    file,
+                    outcome,
+                    share,
+                };
+                match passed.filter(|_| is_done) {
+                    Some(objects) => self.shelve(known, &objects, &is_there),
+                    None => self.put_on_desk(known),
                 }
             }
         }
@@ -204,11 +262,11 @@ impl Shelf {
 
     fn shelve(
         &mut self,
-        file: ManifestFile,
-        outcome: Arc<Outcome>,
+        known: Known,
         objects: &[&Arc<LoadedObject>],
         is_there: impl Fn(&str) -> bool,
     ) {
+        let file = &known.file;
         for object in objects {
             self.objects.insert(Arc::clone(object));
             self.named.note(object, &is_there);
@@ -221,8 +279,14 @@ impl Shelf {
                 files.insert(Arc::clone(&file.path));
             }
         }
-        self.desk.remove(&file);
-        self.shelved.insert(Arc::clone(&file.path), (file, outcome));
+        for mark in &known.share.marks {
+            let files = self.by_mark.entry(mark.clone()).or_default();
+            files.insert(Arc::clone(&file.path));
+        }
+        self.work += known.share.work;
+        self.desk.remove(file);
+        let path = Arc::clone(&file.path);
+        self.shelved.insert(path, known);
     }
 }
 

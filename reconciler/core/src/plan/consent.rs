@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use kelson_model::id::{Digest, Digester};
-use kelson_model::lifecycle::Hook;
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
@@ -23,7 +22,8 @@ use crate::render::summary;
 /// leaves out of it what a person has suspended.
 ///
 /// Consent is for all that a source asks for, whichever commit asks: the later waves of a release
-/// need none of their own, and what a revision that is applied comes to ask for only later does.
+/// need no approval of their own, and what a revision that is applied comes to ask for only later
+/// does.
 pub fn consent(
     mut plan: Plan,
     loaded: &Loaded,
@@ -32,18 +32,11 @@ pub fn consent(
 ) -> Plan {
     let terms = context.terms;
     let content = compared.for_consent.as_ref().map(|it| content(it, loaded));
-    // A hook for failures is a step until one comes, also of what was applied before any window.
-    let is_applied = context.revision == context.applied;
-    let was_free = is_applied && terms.consent.is_none() && !terms.is_manual;
-    let stands_by = |step: &Step| {
-        let object = loaded.object(&step.object).filter(|_| was_free);
-        object.is_some_and(|it| it.desired.lifecycle.hook == Some(Hook::OnFailure))
-    };
-    let asks = |step: &Step| is_asked_for(step) && !stands_by(step);
     let is_asking = content.is_some() && content.as_ref() != terms.consent && {
         // A hook may be due where nothing else is.
         let ordered = || release(plan.clone(), loaded, compared, context);
-        plan.steps.iter().any(asks) || !compared.hooks.is_empty() && ordered().all_steps().any(asks)
+        plan.steps.iter().any(is_asked_for)
+            || !compared.hooks.is_empty() && ordered().all_steps().any(is_asked_for)
     };
     // Consent ends with what it was for: to go back there is a change like any other.
     plan.consent = content.filter(|it| is_asking || Some(it) == terms.consent);
@@ -63,7 +56,11 @@ pub fn consent(
             name_releases(&mut plan.holds, context);
         }
     }
-    if let Some(closed) = terms.closed.filter(|_| is_asking) {
+    // Of what has begun, `release` puts off the rest: its hook for failures stays in force. An
+    // approval is used up by the first accept, and so waits with all that it is for.
+    let has_begun = context.applied.is_some() && context.revision == context.applied;
+    let is_whole = is_asking && (!has_begun || terms.is_manual);
+    if let Some(closed) = terms.closed.filter(|_| is_whole) {
         hold(&mut plan, HoldReason::Window, closed.to_owned(), None);
     }
     plan.held = plan.holds.first().cloned();

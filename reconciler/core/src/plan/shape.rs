@@ -5,7 +5,7 @@ use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey, Origin, Sync};
 use kelson_model::overrides::Override;
 use kelson_model::reason::{HoldReason, KeptReason};
-use kelson_model::source::{Held, Release, SourceRecord};
+use kelson_model::source::{Held, Kept, Release, SourceRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -156,13 +156,15 @@ pub enum Why {
     FrameworkHeld,
     /// It was changed by hand, and `lifecycle.drift` is `report`.
     DriftReported,
+    /// It is changed by hand again and again, and put back only after a pause.
+    DriftPaused,
     /// Another source, named in the message, has accepted an object of this key.
     OtherSource,
     /// Its newest version was rolled back, and git still asks for it.
     RolledBack,
     /// A framework that no manifest wants is in force as long as it has objects.
     InUse,
-    /// Its step is among [`Plan::later`]: others have to do well, or to go, first.
+    /// Its step is among [`Plan::later`]: others have to do well or go, or a window to open.
     WaitsForOthers,
     /// A person has suspended it.
     Suspended,
@@ -180,6 +182,7 @@ impl Why {
             Self::WaitsForFramework => KeptReason::WaitsForFramework,
             Self::FrameworkHeld => KeptReason::FrameworkHeld,
             Self::DriftReported => KeptReason::DriftReported,
+            Self::DriftPaused => KeptReason::DriftPaused,
             Self::OtherSource => KeptReason::OtherSource,
             Self::RolledBack => KeptReason::RolledBack,
             Self::InUse => KeptReason::InUse,
@@ -255,7 +258,7 @@ impl Plan {
         self.all_steps().any(|step| step.kind != StepKind::Move)
     }
 
-    /// Whether something of it waits for objects to do well, or to go.
+    /// Whether something of it waits for objects to do well or to go, or for a window.
     pub fn waits_for_others(&self) -> bool {
         let waits = |line: &ReportLine| line.why == Why::WaitsForOthers;
         !self.later.is_empty() || self.report.iter().any(waits)
@@ -283,6 +286,23 @@ impl Plan {
             .iter()
             .filter(|step| step.kind.lets_go() && step.held.is_none())
             .map(|step| &step.object)
+    }
+
+    /// Leaves as it is what would be put back, where its source has said that this is paused.
+    pub fn note_pauses(&mut self, told: &[Kept]) {
+        for paused in told
+            .iter()
+            .filter(|it| it.reason == KeptReason::DriftPaused)
+        {
+            let is_it = |step: &Step| step.is_drift && step.object == paused.object;
+            if let Some(place) = self.steps.iter().position(is_it) {
+                self.steps.remove(place);
+                let message = paused.message.as_str();
+                self.report
+                    .push(line(&paused.object, Why::DriftPaused, message));
+            }
+        }
+        self.report.sort();
     }
 
     /// What to say about the source while this plan is not carried out: whether what is accepted is

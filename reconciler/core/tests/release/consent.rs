@@ -126,3 +126,44 @@ fn an_approval_is_not_for_a_new_object_that_has_no_step_for_now() {
     world.commit(&[&shown[..], &[("evil", "movedFrom: {name: nope}", 1)]].concat());
     assert_ne!(world.plan().held.unwrap().digest, approved);
 }
+
+#[test]
+fn no_further_wave_begins_while_the_windows_are_closed_and_the_hook_for_failures_runs() {
+    let shop = |version| {
+        [
+            ("page", "hook: onFailure", 1),
+            ("db", "", version),
+            ("web", "wave: 1", version),
+        ]
+    };
+    for had_windows in [true, false] {
+        let mut world = World::of(&shop(1));
+        world.terms.is_gated = had_windows;
+        world.commit(&shop(2));
+        assert_eq!(world.pass(), ["db"]);
+        (world.terms.is_gated, world.terms.closed) = (true, Some("it is Friday"));
+        assert_eq!(world.finish(), NOTHING);
+        assert_eq!(held(&world), Some(HoldReason::Window));
+        assert!(world.why("web").contains("window"));
+        world.live("db").health = Health::Degraded;
+        assert_eq!(world.pass(), ["page"]);
+        world.live("db").health = Health::Healthy;
+        assert_eq!(world.finish(), NOTHING);
+        world.terms.closed = None;
+        assert_eq!(world.finish(), ["web"]);
+    }
+}
+
+#[test]
+fn the_rest_of_a_removal_waits_for_a_window_and_needs_no_second_approval() {
+    let mut world = World::of(&[("web", "", 1), ("db", "", 1), ("api", "wave: 1", 1)]);
+    (world.terms.is_gated, world.terms.is_manual) = (true, true);
+    world.commit(&[("web", "", 1)]);
+    approve(&mut world);
+    assert_eq!(world.pass(), ["-api"]);
+    world.terms.closed = Some("it is Friday");
+    assert_eq!(world.finish(), NOTHING);
+    assert_eq!(held(&world), Some(HoldReason::Window));
+    world.terms.closed = None;
+    assert_eq!(world.finish(), ["-db"]);
+}

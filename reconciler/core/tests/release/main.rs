@@ -9,6 +9,7 @@ mod order;
 mod removal;
 #[path = "../support/mod.rs"]
 mod support;
+mod tenancy;
 mod transfers;
 mod windows;
 mod world;

@@ -1,8 +1,8 @@
 //! Several sources: what each may touch, overrides, and the history.
 
 use kelson_kernel_core::access::Place;
-use kelson_kernel_core::command::{Command, SetClusterVersion};
-use kelson_kernel_core::report::object_status;
+use kelson_kernel_core::command::{Command, RecordBlobs, SetClusterVersion};
+use kelson_kernel_core::report::{object_status, status_report};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared::{MAX_SOURCES, SOURCE as KIND};
@@ -290,6 +290,8 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
             None => format!("is not promoted while it is Progressing in {staging}"),
         };
         assert!(told(&world).unwrap().contains(&next), "{:?}", told(&world));
+        let status = json!(status_report(&world.state, Some(&ns("shop")), WallTime(0)));
+        assert!(status["sources"].to_string().contains(&next), "{status}");
         world.wait(600);
         assert_eq!(world.refused(promote.clone()).code, Code::OverrideRefused);
     }
@@ -381,4 +383,22 @@ fn a_source_that_was_declared_by_one_that_is_gone_sets_and_removes_nothing() {
     );
     let removing = world.stage("Source/child", Vec::new(), vec![web("a").key]);
     assert!(world.refused(removing).message.contains("orphan"));
+}
+
+#[test]
+fn the_secrets_of_a_source_are_in_use_and_their_files_are_kept() {
+    let mut world = with_shop(json!({}));
+    let [key, hook] = [&b"key"[..], &b"hook"[..]].map(Digest::of);
+    let blobs = vec![(key.clone(), 9), (hook.clone(), 9)];
+    world.done(Command::RecordBlobs(RecordBlobs { blobs }));
+    let git = json!({
+        "auth": {"secretRef": "key", "digest": key},
+        "webhookSecret": {"secretRef": "hook", "digest": hook},
+    });
+    world.commit(
+        vec![declaring(KIND, "shop", json!({"git": git}))],
+        Vec::new(),
+    );
+    assert_eq!(world.state.secrets_in_use().len(), 2);
+    assert!(world.state.named_blobs().is_superset(&[key, hook].into()));
 }

@@ -182,6 +182,18 @@ fn a_probation_lasts_its_time_and_until_each_seat_has_had_a_turn() {
 }
 
 #[test]
+fn a_new_component_is_not_healthy_before_a_turn_of_it_has_counted() {
+    let (mut world, tasks) = on_probation(0);
+    let health = |world: &World| object_status(&world.state, &world.object(&birds())).health;
+    assert_eq!(health(&world), Health::Progressing);
+    let reply = turn(&mut world, kills(&tasks), &[]);
+    assert!(matches!(reply, Reply::Void { .. }), "{reply:?}");
+    assert_eq!(health(&world), Health::Progressing);
+    counted(turn(&mut world, Vec::new(), &[]));
+    assert_eq!(health(&world), Health::Healthy);
+}
+
+#[test]
 fn a_first_turn_that_ends_more_than_the_dry_run_is_void_unless_something_has_happened() {
     let (mut world, tasks) = on_probation(1);
     let reply = turn(&mut world, kills(&tasks), &[]);

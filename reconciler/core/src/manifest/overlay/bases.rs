@@ -1,16 +1,19 @@
 //! The files that overlays name: found, read, and remembered for as long as commits have them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::source::Fault;
 
 use super::declaration::Overlay;
+use super::layers::Layers;
+use super::share::{Layout, Share, Shares};
 use crate::manifest::flaw::Flaw;
 use crate::manifest::foreign;
 use crate::manifest::lines::Lines;
 use crate::manifest::load::{Checker, ManifestFile, Unreadable};
+use crate::manifest::shelf::Shelf;
 use crate::manifest::tree::{Node, cut};
 use crate::manifest::yaml;
 
@@ -19,6 +22,10 @@ const MAX_PATHS: usize = 1024;
 
 /// All files of a commit, also those outside the folder of its manifests.
 pub trait Tree {
+    /// Whether there are manifests at a path, and they are just those that the shelf was given.
+    /// [`Self::find`] is not asked for such a path.
+    fn is_listed(&self, path: &str) -> bool;
+
     /// The manifests at a path from the repository's root: that file, or all below that folder.
     ///
     /// # Errors
@@ -49,7 +56,7 @@ pub(super) enum Base {
     Bad(Vec<Fault>),
 }
 
-/// What one item of `bases` names.
+/// What one item of `bases` names, without the files on the shelf.
 pub(super) struct Named {
     pub(super) folder: Arc<Folder>,
     /// The file, where it names one and no folder.
@@ -60,9 +67,10 @@ pub(super) struct Named {
 pub(super) struct Bases<'a> {
     pub(super) tree: &'a mut dyn Tree,
     pub(super) checker: Checker<'a>,
-    /// What the load before has read.
-    pub(super) before: BTreeMap<ManifestFile, Base>,
-    pub(super) read: BTreeMap<ManifestFile, Base>,
+    pub(super) shelf: &'a Shelf,
+    /// What the load before has made of files.
+    pub(super) before: Shares,
+    pub(super) shares: Shares,
     pub(super) found: BTreeMap<String, Result<Arc<Folder>, Unreadable>>,
 }
 
@@ -83,10 +91,20 @@ impl Bases<'_> {
             let why = format!("is one too many: all overlays together name at most {MAX_PATHS}");
             return Err(wrong(&why, "name folders in place of files"));
         }
-        let found = self.found.entry(path.clone());
-        match found.or_insert_with(|| self.tree.find(&path).map(Arc::new)) {
+        let is_listed = self.tree.is_listed(&path);
+        let found = self.found.entry(path.clone()).or_insert_with(|| {
+            if !is_listed {
+                return self.tree.find(&path).map(Arc::new);
+            }
+            let files = self.shelf.desk().filter(|it| is_within(&it.path, &path));
+            Ok(Arc::new(Folder {
+                files: files.cloned().collect(),
+                faults: Vec::new(),
+            }))
+        });
+        match found {
             Err(error) => Err(wrong(&format!("cannot be read: {error}"), FROM)),
-            Ok(folder) if folder.files.is_empty() && folder.faults.is_empty() => {
+            Ok(folder) if !is_listed && folder.files.is_empty() && folder.faults.is_empty() => {
                 Err(wrong("has no manifests", FROM))
             }
             Ok(folder) => Ok(Named {
@@ -96,9 +114,30 @@ impl Bases<'_> {
         }
     }
 
+    /// The layout of these overlays, by what was found so far. There is none where a listed file
+    /// was found in another way than by the listing: nobody would notice when that changes.
+    pub(super) fn layout(&self, layers: Vec<Arc<Layers>>) -> Option<Layout> {
+        let mut places = BTreeSet::new();
+        for (path, found) in &self.found {
+            if self.tree.is_listed(path) {
+                places.insert(path.clone());
+            } else if let Ok(folder) = found
+                && folder.files.iter().any(|file| self.shelf.has(file))
+            {
+                return None;
+            }
+        }
+        Some(Layout { layers, places })
+    }
+
+    pub(super) fn share(&mut self, file: &ManifestFile) -> &mut Share {
+        self.shares.entry(file.clone()).or_default()
+    }
+
     pub(super) fn read(&mut self, file: &ManifestFile) -> Base {
-        let known = self.read.get(file).cloned();
-        let base = match known.or_else(|| self.before.remove(file)) {
+        let among = |shares: &Shares| shares.get(file).and_then(|it| it.base.clone());
+        let known = among(&self.shares).or_else(|| among(&self.before));
+        let base = match known {
             Some(base) => base,
             None => match self.tree.read(file) {
                 Ok(bytes) => self.parse(file, &bytes),
@@ -106,7 +145,7 @@ impl Bases<'_> {
                 Err(error) => return Base::Bad(self.checker.check(file, Err(error)).faults),
             },
         };
-        self.read.insert(file.clone(), base.clone());
+        self.share(file).base = Some(base.clone());
         base
     }
 
@@ -127,6 +166,12 @@ impl Bases<'_> {
         let overlay = outcome.overlay.map(Base::Overlay);
         overlay.unwrap_or(Base::Bad(outcome.faults))
     }
+}
+
+/// Whether a path is this one, or below it.
+pub fn is_within(path: &str, place: &str) -> bool {
+    let rest = path.strip_prefix(place);
+    place.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// A path from the folder of a file, with its `.` and `..` worked off.

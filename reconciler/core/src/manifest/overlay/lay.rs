@@ -3,6 +3,9 @@
 //!
 //! *Guarantees*: work and memory are bounded, whatever the files say. Where an overlay itself is at
 //! fault nothing comes of it; a base that is at fault is left out, and told.
+//!
+//! *Caveats*: bases on the shelf are not laid; their work and their marks stand in for them. That
+//! tells whether an overlay fails, and not where: for that all bases must be on the desk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +17,7 @@ use super::bases::{Base, Bases};
 use super::declaration::{Overlay, items};
 use super::layers::Layers;
 use super::patch;
+use super::share::{Layout, Mark};
 use super::variables::Variables;
 use crate::manifest::flaw::Flaw;
 use crate::manifest::lines::Lines;
@@ -26,6 +30,8 @@ const MAX_LAYERS: usize = 4;
 const MAX_WORK: usize = 3_000_000;
 /// What it counts for that one overlay is looked at, beside its values.
 const WORK_PER_OVERLAY: usize = 1000;
+/// What it counts for that a file is named, or has a fault.
+const WORK_PER_FILE: usize = 8;
 /// How many bytes of text count as one value.
 const BYTES_PER_VALUE: usize = 64;
 
@@ -74,25 +80,42 @@ pub(super) struct Laid {
     pub(super) text: Arc<str>,
     pub(super) layers: Arc<Layers>,
     pub(super) documents: Vec<Node>,
+    pub(super) work: usize,
+    pub(super) marks: Vec<Mark>,
 }
 
-/// What comes of an overlay, and what is wrong with it or with bases.
-pub(super) fn lay(overlay: &Arc<Overlay>, bases: &mut Bases<'_>) -> (Vec<Laid>, Vec<Fault>) {
+/// What comes of an overlay, and what is wrong with it or with bases. One that fails has no layout.
+pub(super) fn lay(
+    overlay: &Arc<Overlay>,
+    bases: &mut Bases<'_>,
+) -> (Vec<Laid>, Vec<Fault>, Option<Layout>) {
+    let budget = Budget(bases.shelf.work());
     let mut laying = Laying {
         bases,
-        budget: Budget::default(),
+        budget,
+        step: 0,
+        layers: Vec::new(),
         used: BTreeSet::new(),
         left_out: Vec::new(),
     };
     let laid = laying.overlay(overlay, &Layers::default(), &Variables::default());
     let mut faults = laying.left_out;
-    let laid = laid.map_err(|wrong| faults.extend(wrong));
-    (laid.unwrap_or_default(), faults)
+    match laid {
+        Ok(laid) => (laid, faults, laying.bases.layout(laying.layers)),
+        Err(wrong) => {
+            faults.extend(wrong);
+            (Vec::new(), faults, None)
+        }
+    }
 }
 
 struct Laying<'a, 'b> {
     bases: &'a mut Bases<'b>,
     budget: Budget,
+    /// Counts the items of `bases` and the patches; under one layout each keeps its number.
+    step: usize,
+    /// The overlays that were begun.
+    layers: Vec<Arc<Layers>>,
     /// The variables that something has named.
     used: BTreeSet<String>,
     /// The faults of bases. While there are any, a patch or a variable may be for what is missing.
@@ -100,6 +123,12 @@ struct Laying<'a, 'b> {
 }
 
 impl Laying<'_, '_> {
+    /// Goes on to the next step; with the names that shelved bases have marked it with.
+    fn next_step(&mut self) -> (usize, Vec<String>) {
+        self.step += 1;
+        (self.step, self.bases.shelf.marks(self.step))
+    }
+
     fn overlay(
         &mut self,
         overlay: &Arc<Overlay>,
@@ -111,6 +140,7 @@ impl Laying<'_, '_> {
         };
         let (layers, mut document) = above.with(overlay, written);
         let layers = Arc::new(layers);
+        self.layers.push(Arc::clone(&layers));
         let tell = |flaw: Flaw| vec![layers.locate(overlay.tell(flaw), None)];
         let work = WORK_PER_OVERLAY + weight(&document);
         self.budget.pay(work, &document).map_err(tell)?;
@@ -121,8 +151,8 @@ impl Laying<'_, '_> {
         let mut faults = Vec::new();
         for patch in items(document.at("/spec/patches")) {
             let target = patch.at("/target").unwrap_or(patch);
-            let count = self.patch(&mut laid, Some(target), patch)?;
-            if count == 0 && self.left_out.is_empty() {
+            let is_matched = self.patch(&mut laid, Some(target), patch)?;
+            if !is_matched && self.left_out.is_empty() {
                 let message = "this patch matches no object of the bases".to_owned();
                 let hint = "name it as its base does, before the overlay's namespace and labels";
                 faults.extend(tell(wrong(target, message, hint)));
@@ -158,12 +188,15 @@ impl Laying<'_, '_> {
         let mut laid = Vec::new();
         let mut seen = BTreeSet::new();
         for item in items(document.at("/spec/bases")) {
+            let (step, used) = self.next_step();
+            self.used.extend(used);
             let named = self.bases.find(overlay, item).map_err(|it| vec![*it])?;
             let folder = &named.folder;
             let count = folder.files.len() + folder.faults.len();
-            self.budget.pay(8 * count, item).map_err(tell)?;
+            self.budget.pay(WORK_PER_FILE * count, item).map_err(tell)?;
             self.left_out.extend(folder.faults.iter().cloned());
             for file in &folder.files {
+                self.bases.share(file).work += WORK_PER_FILE;
                 let base = self.bases.read(file);
                 // An overlay is a base only where it is named itself.
                 let is_overlay = matches!(&base, Base::Overlay(it) if it.document.is_some());
@@ -173,7 +206,8 @@ impl Laying<'_, '_> {
                 }
                 match base {
                     Base::Bad(faults) => {
-                        self.budget.pay(8 * faults.len(), item).map_err(tell)?;
+                        let work = WORK_PER_FILE * faults.len();
+                        self.budget.pay(work, item).map_err(tell)?;
                         self.left_out.extend(faults);
                     }
                     Base::Overlay(below) => {
@@ -191,8 +225,10 @@ impl Laying<'_, '_> {
                             text,
                             layers: Arc::clone(layers),
                             documents: documents.to_vec(),
+                            work,
+                            marks: Vec::new(),
                         };
-                        laid.extend(self.filled(base, variables)?);
+                        laid.extend(self.filled(base, variables, step)?);
                     }
                 }
             }
@@ -201,9 +237,18 @@ impl Laying<'_, '_> {
     }
 
     /// A base with the values of variables; `None` where it is left out.
-    fn filled(&mut self, mut base: Laid, all: &Variables) -> Result<Option<Laid>, Vec<Fault>> {
+    fn filled(
+        &mut self,
+        mut base: Laid,
+        all: &Variables,
+        step: usize,
+    ) -> Result<Option<Laid>, Vec<Fault>> {
+        let (before, mut used) = (self.budget.0, BTreeSet::new());
         let mut documents = base.documents.iter_mut();
-        let filled = documents.try_for_each(|it| all.fill(it, &mut self.used, &mut self.budget));
+        let filled = documents.try_for_each(|it| all.fill(it, &mut used, &mut self.budget));
+        base.work += self.budget.0 - before;
+        base.marks = used.iter().map(|name| (step, name.clone())).collect();
+        self.used.extend(used);
         let Err(flaw) = filled else {
             return Ok(Some(base));
         };
@@ -216,19 +261,21 @@ impl Laying<'_, '_> {
         Ok(None)
     }
 
-    /// Carries out a patch on the documents of its target, or on all; says on how many.
+    /// Carries out a patch on the documents of its target, or on all; says whether there is any.
     fn patch(
         &mut self,
         laid: &mut [Laid],
         target: Option<&Node>,
         patch: &Node,
-    ) -> Result<usize, Vec<Fault>> {
-        let (mut count, work) = (0, weight(patch));
+    ) -> Result<bool, Vec<Fault>> {
+        let (step, marks) = self.next_step();
+        let (mut is_any, work) = (!marks.is_empty(), weight(patch));
         for base in laid {
+            let (before, mut is_matched) = (self.budget.0, false);
             for document in &mut base.documents {
                 let mut done = self.budget.pay(1 + patch::breadth(document) / 16, patch);
                 if done.is_ok() && target.is_none_or(|it| patch::is_target(it, document)) {
-                    count += 1;
+                    is_matched = true;
                     done = self.change(document, patch, work);
                 }
                 if let Err(flaw) = done {
@@ -236,8 +283,13 @@ impl Laying<'_, '_> {
                     return Err(vec![base.layers.locate(fault, Some(document.position))]);
                 }
             }
+            base.work += self.budget.0 - before;
+            if is_matched && target.is_some() {
+                base.marks.push((step, String::new()));
+            }
+            is_any |= is_matched;
         }
-        Ok(count)
+        Ok(is_any)
     }
 
     fn change(&mut self, document: &mut Node, patch: &Node, work: usize) -> Result<(), Flaw> {

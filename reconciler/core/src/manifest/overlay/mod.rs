@@ -5,7 +5,8 @@
 //!
 //! `declaration` (what an Overlay says) → `bases` (the files that it names) → `lay` with
 //! `variables` and `patch` (the documents that come of them) → `select` (what a commit asks for,
-//! with an overlay or without). `layers` leads from a value back to its file.
+//! with an overlay or without). `layers` leads from a value back to its file. `share` is what is
+//! kept of each file, so that only the bases on the desk are laid.
 
 mod bases;
 mod declaration;
@@ -13,10 +14,13 @@ mod lay;
 mod layers;
 mod patch;
 mod select;
+mod share;
 mod variables;
 
-pub use bases::{Folder, Tree};
+pub use bases::{Folder, Tree, is_within};
 pub use declaration::OVERLAY;
 pub(crate) use declaration::{Overlay, overlay_schema};
 pub(crate) use layers::Layers;
 pub use select::Overlays;
+pub use share::Layout;
+pub(crate) use share::{Mark, Share, Shares};

@@ -5,36 +5,32 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared::POLICY;
-use kelson_model::id::Digest;
 use kelson_model::source::{Fault, Related};
 
 use super::bases::{Base, Bases, Tree};
 use super::declaration::Overlay;
 use super::lay::{Laid, lay, wrong};
 use super::layers::Layers;
+use super::share::Layout;
 use crate::manifest::file::{self, Outcome};
 use crate::manifest::flaw::MAX_FAULTS;
-use crate::manifest::load::{Checker, Files, Loaded, ManifestFile, gather};
+use crate::manifest::kinds::Kinds;
+use crate::manifest::load::{Files, Loaded, gather};
 use crate::manifest::nearest::nearest;
+use crate::manifest::shelf::Shelf;
 use crate::manifest::tree::cut;
 
 /// Most overlays of one commit.
 const MAX_OVERLAYS: usize = 256;
 
-/// What bases came to, each by the files of the overlays that lay over it.
-type Checked = BTreeMap<(ManifestFile, Vec<String>), (Arc<Layers>, Arc<Outcome>)>;
-
-/// Says what the files of commits ask for, one commit after another, and remembers what their bases
-/// came to.
+/// Says what the files of commits ask for, one commit after another.
 #[derive(Debug, Default)]
 pub struct Overlays {
     selected: Option<String>,
-    read: BTreeMap<ManifestFile, Base>,
-    checked: Checked,
-    kinds: Option<Digest>,
     /// The files that were overlays when they could last be read.
     known: BTreeSet<Arc<str>>,
-    is_plain: bool,
+    /// That of what was gathered last.
+    layout: Option<Layout>,
 }
 
 /// Which files are bases.
@@ -51,55 +47,72 @@ impl Overlays {
         self.selected = overlay;
     }
 
-    /// Whether overlays had no say in what was gathered last: each file asked for its own objects.
-    pub fn is_plain(&self) -> bool {
-        self.is_plain
+    /// What the files on the shelf depend on, for what was gathered last and has come to `loaded`
+    /// after all checks. `None`: a fault concerns all files, and none may be on the shelf.
+    pub fn layout(&self, loaded: &Loaded) -> Option<Layout> {
+        let layout = self.layout.as_ref()?;
+        let mut overlays = layout.layers.iter().flat_map(|layers| layers.files());
+        let is_bad = overlays.any(|file| loaded.bad_files.contains(file));
+        (!is_bad).then(|| layout.clone())
     }
 
-    /// What the files of a commit ask for. `unlisted`: what stands where a manifest could stand,
-    /// and cannot be read as one. Without overlays, `tree` is not asked.
+    /// What the files on the desk ask for, once it is read, with those that they cannot be judged
+    /// without. `unlisted`: what stands where a manifest could stand, and cannot be read as one.
+    /// Without overlays, `tree` is not asked.
     ///
     /// Where it is not known which files an overlay names, any file may be a base: then there is a
     /// fault, and no plain object at all.
     pub fn gather(
         &mut self,
-        files: Files<'_>,
-        unlisted: Vec<Fault>,
+        shelf: &mut Shelf,
+        kinds: &Kinds,
+        unlisted: &[Fault],
         tree: &mut dyn Tree,
     ) -> Loaded {
+        // The keys of a base are known only when it is laid.
+        let loaded = self.of_desk(shelf, kinds, unlisted, tree);
+        if shelf.take_down_neighbours() {
+            return self.of_desk(shelf, kinds, unlisted, tree);
+        }
+        loaded
+    }
+
+    fn of_desk(
+        &mut self,
+        shelf: &mut Shelf,
+        kinds: &Kinds,
+        unlisted: &[Fault],
+        tree: &mut dyn Tree,
+    ) -> Loaded {
+        self.layout = None;
+        let before = std::mem::take(&mut shelf.shares);
+        let files = shelf.cache.files(kinds);
         let Files { outcomes, checker } = files;
+        let Some(checker) = checker else {
+            return refused(unlisted.to_vec());
+        };
         let overlays = outcomes.values().filter_map(|it| it.overlay.as_ref());
         let overlays: Vec<&Arc<Overlay>> = overlays.collect();
-        let hidden = self.hidden(files, &overlays, &unlisted);
-        self.is_plain = overlays.is_empty() && hidden.is_empty() && self.selected.is_none();
-        let Some(checker) = checker.filter(|_| !self.is_plain) else {
-            (self.read, self.checked) = Default::default();
-            let mut loaded = files.gather();
-            loaded.refuse(unlisted);
-            return loaded;
-        };
-        if self.kinds.as_ref() != Some(checker.kinds.fingerprint()) {
-            self.kinds = Some(checker.kinds.fingerprint().clone());
-            (self.read, self.checked) = Default::default();
-        }
+        let hidden = self.hidden(files, &overlays, unlisted);
         let mut bases = Bases {
             tree,
             checker,
-            before: std::mem::take(&mut self.read),
-            read: BTreeMap::new(),
+            shelf: &*shelf,
+            before,
+            shares: BTreeMap::new(),
             found: BTreeMap::new(),
         };
         // First, so that other overlays cannot use up what it may read.
-        let selected = self.selected.clone();
-        let selected = selected.map(|name| self.of_overlay(&name, &overlays, &mut bases));
+        let selected = self.selected.as_deref();
+        let selected = selected.map(|name| of_overlay(name, &overlays, &mut bases));
         let mut claims = claims(&overlays, &mut bases);
         claims.doubts.extend(hidden);
-        self.read = bases.read;
         let plain = outcomes.iter().filter(|(file, outcome)| {
             outcome.overlay.is_none() && !claims.files.contains(&file.path)
         });
         let mut loaded = match selected {
-            Some(mut loaded) => {
+            Some((mut loaded, layout)) => {
+                self.layout = layout;
                 let good = plain.filter(|(_, outcome)| outcome.faults.is_empty());
                 let objects = good.flat_map(|(_, outcome)| &outcome.objects);
                 let policies = objects.filter(|it| it.desired.key.kind == POLICY);
@@ -107,13 +120,18 @@ impl Overlays {
                 loaded
             }
             None if claims.doubts.is_empty() => {
+                self.layout = bases.layout(Vec::new());
+                let none = Arc::new(Layers::default());
+                for (file, outcome) in plain.clone() {
+                    bases.share(file).outcomes = vec![(Arc::clone(&none), Arc::clone(outcome))];
+                }
                 let mut loaded = gather(plain.map(|(_, outcome)| &**outcome));
-                loaded.refuse(unlisted);
+                loaded.refuse(unlisted.to_vec());
                 loaded
             }
             None => {
                 let mut loaded = refused(claims.doubts.into_iter().map(holding_all).collect());
-                loaded.refuse(unlisted);
+                loaded.refuse(unlisted.to_vec());
                 loaded
             }
         };
@@ -123,6 +141,7 @@ impl Overlays {
             .take(MAX_OVERLAYS)
             .filter_map(|it| it.name());
         loaded.overlays = names.map(str::to_owned).collect();
+        shelf.shares = bases.shares;
         loaded
     }
 
@@ -149,46 +168,46 @@ impl Overlays {
         }
         hidden
     }
+}
 
-    fn of_overlay(&mut self, name: &str, all: &[&Arc<Overlay>], bases: &mut Bases<'_>) -> Loaded {
-        let mut named = all.iter().filter(|it| it.name() == Some(name));
-        let overlay = match (named.next(), named.next()) {
-            (Some(overlay), None) => overlay,
-            (Some(one), Some(other)) => return refused(twice(name, one, other)),
-            (None, _) => return refused(unknown(name, all)),
-        };
-        let (laid, faults) = lay(overlay, bases);
-        let before = std::mem::take(&mut self.checked);
-        let check = |base: Laid| self.check(base, &before, bases.checker);
-        let outcomes: Vec<Arc<Outcome>> = laid.into_iter().map(check).collect();
-        let mut loaded = gather(outcomes.iter().map(Arc::as_ref));
-        loaded.refuse(faults);
-        loaded
-    }
+fn of_overlay(
+    name: &str,
+    all: &[&Arc<Overlay>],
+    bases: &mut Bases<'_>,
+) -> (Loaded, Option<Layout>) {
+    let mut named = all.iter().filter(|it| it.name() == Some(name));
+    let overlay = match (named.next(), named.next()) {
+        (Some(overlay), None) => overlay,
+        (Some(one), Some(other)) => return (refused(twice(name, one, other)), None),
+        (None, _) => return (refused(unknown(name, all)), None),
+    };
+    let (laid, faults, layout) = lay(overlay, bases);
+    let outcomes: Vec<Arc<Outcome>> = laid.into_iter().map(|it| check(it, bases)).collect();
+    let mut loaded = gather(outcomes.iter().map(Arc::as_ref));
+    loaded.refuse(faults);
+    (loaded, layout)
+}
 
-    fn check(&mut self, base: Laid, before: &Checked, checker: Checker<'_>) -> Arc<Outcome> {
-        let over = base.layers.files().map(str::to_owned).collect();
-        let key = (base.file.clone(), over);
-        let outcome = match before
-            .get(&key)
-            .filter(|(layers, _)| *layers == base.layers)
-        {
-            Some((_, outcome)) => Arc::clone(outcome),
-            None => {
-                let (path, documents) = (&base.file.path, &base.documents);
-                Arc::new(file::check_laid(
-                    path,
-                    &base.text,
-                    documents,
-                    &base.layers,
-                    checker,
-                ))
-            }
-        };
-        self.checked
-            .insert(key, (base.layers, Arc::clone(&outcome)));
-        outcome
-    }
+/// What a base comes to, which is added to its share. Under the same layers it is checked once.
+fn check(base: Laid, bases: &mut Bases<'_>) -> Arc<Outcome> {
+    let times = bases.share(&base.file).outcomes.len();
+    let before = bases.before.get(&base.file);
+    let before = before.and_then(|share| share.outcomes.get(times));
+    let outcome = match before.filter(|(layers, _)| *layers == base.layers) {
+        Some((_, outcome)) => Arc::clone(outcome),
+        None => Arc::new(file::check_laid(
+            &base.file.path,
+            &base.text,
+            &base.documents,
+            &base.layers,
+            bases.checker,
+        )),
+    };
+    let share = bases.share(&base.file);
+    share.work += base.work;
+    share.marks.extend(base.marks);
+    share.outcomes.push((base.layers, Arc::clone(&outcome)));
+    outcome
 }
 
 /// Finds the bases of all overlays, and of those that they name outside the listing.

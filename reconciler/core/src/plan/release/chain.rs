@@ -94,6 +94,7 @@ impl<'a> Chains<'a> {
             }
             Some(Wait::OwnRun) => "is still running for an earlier revision".to_owned(),
             Some(Wait::Failure) => "runs only after a failure".to_owned(),
+            Some(Wait::Window) => "waits until the windows of its source are open".to_owned(),
             None => standing(member),
         })
     }
@@ -121,7 +122,7 @@ impl<'a> Chains<'a> {
 fn next(waits: &Waits, at: usize) -> Option<usize> {
     match waits.of(at)? {
         Wait::For(on, _) => Some(on),
-        Wait::NeededBy(_) | Wait::OwnRun | Wait::Failure => None,
+        Wait::NeededBy(_) | Wait::OwnRun | Wait::Failure | Wait::Window => None,
     }
 }
 

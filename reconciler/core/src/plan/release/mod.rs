@@ -4,8 +4,9 @@
 //! `waits` finds what each step waits for; `chain` tells it; `turn` takes the plan apart.
 //!
 //! *Guarantees*: pure, and keeps nothing: all follows from the revision and the kernel's objects.
-//! Near-linear, and without recursion. Where every object becomes healthy, to plan again and again
-//! carries out every step, but for the removal of what an object that stays depends on.
+//! Near-linear, and without recursion. Where every object becomes healthy and the windows are open,
+//! to plan again and again carries out every step, but for the removal of what an object that stays
+//! depends on.
 //!
 //! *Assumes*: `check_release` has refused circles; those that it cannot see wait, and say so. The
 //! health of an object is that of its newest generation.

@@ -1,5 +1,8 @@
 //! Taking a plan apart: the steps whose turn it is, and those that come later.
 
+use kelson_model::reason::HoldReason;
+use kelson_model::source::Held;
+
 use super::chain::Chains;
 use super::members::Members;
 use super::waits::{Wait, Waits};
@@ -22,6 +25,7 @@ pub fn release(
     confirmation::go_on(&mut plan, context);
     let mut leaving = context.leaving.iter();
     if compared.ordered.is_empty()
+        && context.terms.closed.is_none()
         && !leaving.any(|live| is_ordered(&live.lifecycle) && is_ours(live, context.source))
     {
         return plan;
@@ -40,16 +44,23 @@ fn put_off(plan: &mut Plan, loaded: &Loaded, compared: &Comparison, context: Con
     let steps = std::mem::take(&mut plan.steps);
     let mut wave = steps.iter().map(|step| step.wave).max().unwrap_or(0);
     let members = Members::new(&steps, &plan.report, loaded, compared, context);
-    let waits = Waits::new(&members);
+    // A plan that is held as a whole shows the order in which it would go.
+    let closed = context.terms.closed.filter(|_| !plan.is_blocked);
+    let waits = Waits::new(&members, closed.is_some());
     let chains = Chains::new(&members, &waits);
     let mut later = Vec::new();
     let mut lines = Vec::new();
+    let mut frozen = Vec::new();
     for step in steps {
         let at = members.find(&step.object);
         match at.and_then(|at| Some((at, waits.of(at)?))) {
             None => plan.steps.push(step),
             Some((_, Wait::Failure)) => plan.unchanged += 1,
-            Some((at, Wait::For(..) | Wait::NeededBy(_) | Wait::OwnRun)) => {
+            Some((
+                at,
+                wait @ (Wait::For(..) | Wait::NeededBy(_) | Wait::OwnRun | Wait::Window),
+            )) => {
+                frozen.extend((wait == Wait::Window).then(|| step.object.clone()));
                 lines.push(line(&step.object, Why::WaitsForOthers, chains.tell(at)));
                 plan.is_stuck |= chains.is_stuck(at);
                 later.push((waits.turn(at), step));
@@ -65,4 +76,13 @@ fn put_off(plan: &mut Plan, loaded: &Loaded, compared: &Comparison, context: Con
     }
     plan.report.extend(lines);
     plan.report.sort();
+    if let Some(closed) = closed.filter(|_| !frozen.is_empty()) {
+        plan.holds.push(Held {
+            reason: HoldReason::Window,
+            message: format!("{closed}; the rest of its release waits"),
+            objects: frozen,
+            ..Held::default()
+        });
+        plan.held = plan.holds.first().cloned();
+    }
 }

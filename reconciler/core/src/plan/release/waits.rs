@@ -22,6 +22,8 @@ pub(super) enum Wait {
     OwnRun,
     /// A hook, for a failure that need never come.
     Failure,
+    /// It would be its turn, and the windows of its source are closed.
+    Window,
 }
 
 /// Why one member waits for another.
@@ -48,7 +50,8 @@ pub(super) enum Turn {
 pub(super) struct Waits(Vec<(Option<Wait>, Turn)>);
 
 impl Waits {
-    pub(super) fn new(members: &Members<'_>) -> Self {
+    pub(super) fn new(members: &Members<'_>, is_closed: bool) -> Self {
+        let window = is_closed.then_some(Wait::Window);
         let open = Open::new(members);
         let pending = |(on, _): &(usize, Condition)| {
             let other = members.get(*on)?;
@@ -64,13 +67,17 @@ impl Waits {
             if member.state == State::Goes {
                 let wave = Reverse(member.accepted_wave());
                 let turn = Turn::Removal(wave, depth(&open.removal_depths));
-                return (open.of_removal(at, member), turn);
+                return (open.of_removal(at, member).or(window), turn);
             }
             let turn = match member.rank {
                 Some(Rank::After(_) | Rank::OnFailure) => Turn::Last,
                 Some(Rank::Wave(..)) | None => Turn::Change,
             };
-            let wait = member.state.is_pending().then(|| open.of_change(member));
+            let window = window.filter(|_| member.rank != Some(Rank::OnFailure));
+            let wait = member
+                .state
+                .is_pending()
+                .then(|| open.of_change(member).or(window));
             (wait.flatten(), turn(member.rank, depth(&change_depths)))
         });
         let mut waits = Self(all.collect());

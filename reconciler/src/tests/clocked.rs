@@ -1,0 +1,87 @@
+//! A loop whose passes are made here, at times that the test says.
+
+use std::sync::Arc;
+
+use futures_util::{FutureExt as _, StreamExt as _};
+use kelson_model::time::WallTime;
+use serde_json::json;
+
+use super::stand::{Stand, service};
+use crate::client::{BatchStream, KernelPort as _};
+use crate::config::Config;
+use crate::observed::{MIRRORED, Mirror};
+use crate::reconciler::Reconciler;
+use crate::source::RefWatcher;
+use crate::tip::Beats;
+
+pub(super) struct Clocked {
+    pub(super) stand: Stand,
+    pub(super) reconciler: Reconciler,
+    rows: BatchStream,
+    pub(super) mirror: Mirror,
+    pub(super) now: WallTime,
+    _refs: RefWatcher,
+}
+
+impl Clocked {
+    /// With the Services `web` and `api` applied.
+    pub(super) async fn new() -> Self {
+        let stand = Stand::new();
+        stand.commit(&[
+            ("web.yaml", service("web", 1)),
+            ("api.yaml", service("api", 1)),
+        ]);
+        let config = Config::dev(stand.repository.path.clone());
+        let git = Arc::new(config.open().unwrap());
+        let refs = RefWatcher::spawn(git.watch_paths(), config.poll).unwrap();
+        let reconciler = Reconciler::new(
+            &config,
+            (git, None),
+            Arc::new(stand.kernel.clone()),
+            Arc::clone(&stand.validator),
+            Beats::Refs(refs.subscribe()),
+        );
+        let mut clocked = Self {
+            rows: stand.kernel.watch(&MIRRORED),
+            stand,
+            reconciler,
+            mirror: Mirror::default(),
+            now: WallTime(1_000_000),
+            _refs: refs,
+        };
+        clocked.after(0).await;
+        clocked
+    }
+
+    /// Lets milliseconds go by, then makes passes until one writes nothing.
+    pub(super) async fn after(&mut self, millis: u64) {
+        self.now = WallTime(self.now.0 + millis);
+        if self.reconciler.wake().is_some_and(|due| due <= self.now) {
+            self.reconciler.stir();
+        }
+        for _ in 0..20 {
+            while let Some(Some(batch)) = self.rows.next().now_or_never() {
+                self.mirror.take_in(batch, self.now);
+            }
+            self.reconciler.take_in(self.mirror.clone());
+            let before = self.stand.kernel.look(|state| state.index);
+            self.reconciler.pass(self.now).await.unwrap();
+            if self.stand.kernel.look(|state| state.index) == before {
+                return;
+            }
+        }
+        panic!("the loop does not come to rest");
+    }
+
+    /// Changes a Service by hand; says whether it is put back at once.
+    pub(super) async fn change(&mut self, name: &str) -> bool {
+        self.stand.kernel.set(name, "/instances", json!(5));
+        self.after(0).await;
+        self.has(name, 1)
+    }
+
+    pub(super) fn has(&self, name: &str, instances: u32) -> bool {
+        let spec = self.stand.kernel.look(|state| state.spec(name));
+        spec.unwrap()["instances"] == instances
+    }
+}

@@ -1,0 +1,123 @@
+//! What the loop adds to a release: when it plans again, and for which revision.
+
+use kelson_model::code::Code;
+use kelson_model::object::Health;
+
+use super::clocked::Clocked;
+use super::kernel::{Mishap, framework, service_key};
+use super::stand::{manifest, service};
+
+/// With the hook for failures `alarm` in the revision that is applied.
+async fn with_alarm() -> Clocked {
+    let mut it = Clocked::new().await;
+    let mut batch = framework("batch", &["Job"]);
+    batch["builtIn"] = true.into();
+    it.stand.kernel.put_framework("batch", batch);
+    let alarm = manifest("alarm", 1, ", lifecycle: {hook: onFailure}");
+    let alarm = alarm.replace("kind: Service", "kind: Job");
+    let commit = it.stand.commit(&[("alarm.yaml", alarm)]);
+    it.after(0).await;
+    it.stand.settled(&commit).await;
+    assert!(!has_run(&it));
+    it
+}
+
+fn has_run(it: &Clocked) -> bool {
+    it.stand.kernel.look(|state| state.spec("alarm").is_some())
+}
+
+/// Lets `api` fail. A kernel that keeps fates stirs the loop with the one that follows.
+async fn fail(it: &mut Clocked) {
+    it.stand.kernel.set_health("api", Health::Degraded);
+    it.reconciler.stir();
+    it.after(0).await;
+}
+
+/// Commits a change of `web`, which the kernel refuses once.
+async fn be_refused(it: &mut Clocked) {
+    let refusal = Mishap::Refused(Code::AgentRefused);
+    it.stand.kernel.mishap("accept", refusal);
+    it.stand.commit(&[("web.yaml", service("web", 2))]);
+    it.after(0).await;
+    assert_refused(it);
+}
+
+fn assert_refused(it: &Clocked) {
+    let source = it.stand.kernel.look(|state| state.source.clone());
+    assert_eq!(source.observed, Some(it.stand.repository.head()));
+    assert_eq!(source.errors[0].code, Code::AgentRefused);
+    assert!(it.has("web", 1));
+}
+
+#[tokio::test]
+async fn the_hook_for_failures_runs_behind_a_revision_that_the_kernel_refuses() {
+    let mut it = with_alarm().await;
+    be_refused(&mut it).await;
+    fail(&mut it).await;
+    assert!(has_run(&it));
+    assert_refused(&it);
+}
+
+#[tokio::test]
+async fn the_hook_for_failures_runs_once_the_rest_of_the_wave_has_come_to_rest() {
+    let mut it = with_alarm().await;
+    it.stand.kernel.set_health("web", Health::Progressing);
+    fail(&mut it).await;
+    assert!(!has_run(&it));
+    // The fate is Degraded before and after.
+    it.stand.kernel.set_health("web", Health::Healthy);
+    it.after(0).await;
+    assert!(has_run(&it));
+}
+
+#[tokio::test]
+async fn a_hook_that_is_refused_too_does_not_have_the_newer_revision_tried_again() {
+    let mut it = with_alarm().await;
+    be_refused(&mut it).await;
+    let refusal = Mishap::Refused(Code::TooBig);
+    it.stand.kernel.mishap("accept", refusal);
+    fail(&mut it).await;
+    assert!(!has_run(&it));
+    assert_refused(&it);
+}
+
+#[tokio::test]
+async fn the_hook_for_failures_runs_behind_a_revision_that_is_held() {
+    let mut it = with_alarm().await;
+    let amend = ["commit", "--quiet", "--amend", "--message", "other"];
+    it.stand.repository.git(amend);
+    it.after(0).await;
+    it.stand.held("ForcePush").await;
+    fail(&mut it).await;
+    assert!(has_run(&it));
+    it.stand.held("ForcePush").await;
+}
+
+#[tokio::test]
+async fn steady_commits_let_a_release_reach_its_last_wave_and_wait_five_minutes_at_most() {
+    for gets_well in [true, false] {
+        let mut it = Clocked::new().await;
+        it.stand.kernel.set_health("api", Health::Progressing);
+        // The first begins a release, three cut one short, and the last waits.
+        for instances in 2..=6 {
+            let web = manifest("web", instances, ", lifecycle: {wave: 1}");
+            let api = service("api", instances);
+            it.stand.commit(&[("api.yaml", api), ("web.yaml", web)]);
+            it.after(0).await;
+            assert!(it.has("api", instances.min(5)) && it.has("web", 1));
+        }
+        it.stand.held("Finishing").await;
+        if gets_well {
+            it.stand.kernel.set_health("api", Health::Healthy);
+            it.after(0).await;
+            let web = service_key("web");
+            let generation = it.stand.kernel.look(|state| state.objects[&web].generation);
+            assert_eq!(generation, 3, "it has had 1, 5 and 6 instances");
+        } else {
+            it.after(5 * 60_000 - 1).await;
+            assert!(it.has("api", 5));
+            it.after(1).await;
+        }
+        assert!(it.has("api", 6));
+    }
+}
