@@ -394,12 +394,15 @@ async fn only_with_a_majority_leases_are_renewed_and_who_has_none_sends_its_agen
     let (mut of_leader, _) = Session::attach(&peers[at].address, attached.agent).await;
     assert!(of_leader.say_beat(1).await);
     assert_eq!(of_leader.lease().await, Ok(1));
+    let addresses: Vec<String> = peers.iter().map(|one| one.address.clone()).collect();
     let alone = peers.remove(at);
     for peer in peers {
         peer.stop().await;
     }
     assert!(of_leader.say_beat(2).await);
-    assert_eq!(of_leader.lease().await, Err(v1::SessionEnd::Unavailable));
+    let goodbye = of_leader.goodbye().await;
+    assert_eq!(goodbye.end(), v1::SessionEnd::Unavailable);
+    assert_eq!(goodbye.members, addresses);
     drop(alone);
 }
 

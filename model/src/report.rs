@@ -139,6 +139,9 @@ pub struct SourceStatus {
     /// The worst of its objects.
     #[serde(default)]
     pub health: Health,
+    /// Whether it is an environment that does well, but not as its branch asks: nothing soaks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_off_trial: bool,
     /// Where something else is said than the branch does.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<Override>,

@@ -331,6 +331,10 @@ impl SourceRecord {
         }
     }
 
+    /// What may be so of one that is off trial, behind its name: the kernel keeps no more.
+    pub const OFF_TRIAL: &str = "is pinned, or at a commit that is not known to be on its branch, \
+        or has what `kelson drift` lists as changed by hand";
+
     /// Whether it does well, but not as its branch asks, so that nothing soaks in it.
     pub fn is_off_trial(&self) -> bool {
         self.fate.is_some_and(|it| it.health == Health::Suspended)

@@ -3,6 +3,7 @@
 //! A suspension goes before a pin, a pin before a promotion, and that before the tip. Whichever it
 //! is has to be in the repository, and signed as the source demands.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::code::Code;
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 use crate::fetching::News;
 use crate::hold::{self, held};
 use crate::observed::Mirror;
-use crate::remote::{RemoteError, Verified};
+use crate::remote::{Remote, RemoteError, Verified};
 use crate::source::GitSource;
 use crate::tip::Look;
 use crate::trouble::{Trouble, blocking};
@@ -72,8 +73,8 @@ pub(crate) struct Target {
 pub(crate) struct Aiming {
     git: Arc<GitSource>,
     pub(crate) upstream: Option<Upstream>,
-    /// A revision that could not be had, until there is news.
-    lacking: Option<(Revision, RemoteError)>,
+    /// The revisions that could not be had, until there is news.
+    lacking: BTreeMap<Revision, RemoteError>,
     /// What was found of a revision that comes after another.
     verified: Option<(Revision, Option<Revision>, Verified)>,
     /// How many releases in a row were cut short.
@@ -91,7 +92,7 @@ impl Aiming {
         Self {
             git,
             upstream,
-            lacking: None,
+            lacking: BTreeMap::new(),
             verified: None,
             preempted: 0,
             finishing: None,
@@ -102,7 +103,7 @@ impl Aiming {
 
     /// What could not be had, or verified, is tried again.
     pub(crate) fn forget_failures(&mut self) {
-        self.lacking = None;
+        self.lacking.clear();
         self.verified
             .take_if(|(.., it)| matches!(it, Verified::Not(_)));
     }
@@ -130,6 +131,49 @@ impl Aiming {
         }
     }
 
+    /// Whether what is read is what the repository has: a mirror may be empty, or old.
+    pub(crate) fn is_fetched(&self) -> bool {
+        let upstream = self.upstream.as_ref();
+        upstream.is_none_or(|it| matches!(it.news.borrow().fetched, Some(Ok(_))))
+    }
+
+    fn remote(&self) -> Option<Arc<Remote>> {
+        let upstream = self.upstream.as_ref();
+        upstream.and_then(|it| it.news.borrow().remote.clone())
+    }
+
+    /// Whether a commit can be read here.
+    pub(crate) async fn has(&self, revision: &Revision) -> Result<bool, Trouble> {
+        let (git, wanted) = (Arc::clone(&self.git), revision.clone());
+        blocking(move || git.commit(&wanted).is_ok()).await
+    }
+
+    /// Brings a commit that the mirror lacks.
+    async fn bring(&mut self, remote: &Remote, revision: &Revision) -> Result<(), RemoteError> {
+        if let Some(error) = self.lacking.get(revision) {
+            return Err(error.clone());
+        }
+        let brought = remote.ensure(revision).await;
+        if let Err(error) = &brought {
+            self.lacking.insert(revision.clone(), error.clone());
+        }
+        brought
+    }
+
+    /// Whether a commit is here, or can be brought; `None`: the news of a fetch has to come first.
+    async fn finds(&mut self, revision: &Revision) -> Option<bool> {
+        if self.has(revision).await.ok()? {
+            return Some(true);
+        }
+        let Some(remote) = self.remote() else {
+            return Some(false);
+        };
+        if !self.is_fetched() {
+            return None;
+        }
+        Some(self.bring(&remote, revision).await.is_ok())
+    }
+
     /// Who has signed a revision, where that was looked at.
     pub(crate) fn signer(&self, revision: Option<&Revision>) -> Option<&str> {
         match self
@@ -142,7 +186,7 @@ impl Aiming {
         }
     }
 
-    /// The promotion that is due, where one is. None leads back to an older commit.
+    /// The promotion that is due, where one is. None leads to a commit that may be an older one.
     pub(crate) async fn promotion(
         &mut self,
         record: &SourceRecord,
@@ -159,22 +203,37 @@ impl Aiming {
             return None;
         }
         let last = record.in_force(now).find_map(|it| match &it.order {
-            Order::Promote(last) => Some(last.clone()),
+            Order::Promote(last) => Some((last, it.at)),
             Order::Suspend(_) | Order::Pin(_) | Order::Approve(_) => None,
         });
-        if let Some(last) = last {
+        let doubt = if !self.finds(revision).await? {
+            Some("is not in the repository".to_owned())
+        } else if let Some((last, at)) = last {
+            let has_last = self.finds(last).await?;
             let (git, next, newer) = (Arc::clone(&self.git), revision.clone(), last.clone());
-            // A commit that is not fetched yet is no older one.
-            let is_older = blocking(move || git.is_ancestor(&next, &newer).unwrap_or(false));
-            if is_older.await.ok()? {
-                let (next, last) = (revision.short(), last.short());
-                let message = format!(
-                    "{next} of {before} is older than {last}, and is not promoted by itself"
-                );
-                let hint = "`kelson promote` goes back to it; a newer commit is promoted as always";
-                self.passed_over = Some(Fault::of_file(Code::OlderNotPromoted, "", message, hint));
-                return None;
+            let is_older = blocking(move || {
+                if has_last {
+                    return git.is_ancestor(&next, &newer);
+                }
+                // It may be gone for good. What was made after it was promoted is not before it.
+                let made = git.commit(&next).map(|it| u64::try_from(it.time));
+                made.map(|seconds| seconds.unwrap_or(0) <= at.0 / 1000)
+            });
+            let last = last.short();
+            match is_older.await.ok()? {
+                Ok(false) => None,
+                Ok(true) if has_last => Some(format!("is older than {last}")),
+                Ok(true) | Err(_) => Some(format!("may be older than {last}, which is not found")),
             }
+        } else {
+            None
+        };
+        if let Some(doubt) = doubt {
+            let next = revision.short();
+            let message = format!("{next} of {before} {doubt}, and is not promoted by itself");
+            let hint = "`kelson promote` goes to it; a newer commit is promoted as always";
+            self.passed_over = Some(Fault::of_file(Code::OlderNotPromoted, "", message, hint));
+            return None;
         }
         if now < due {
             self.wake_at(due);
@@ -328,26 +387,18 @@ impl Aiming {
 
     /// Follows a target once the mirror has its commit, and that is signed as it has to be.
     async fn vouch(&mut self, mut target: Target, record: &SourceRecord) -> Result<Aim, Trouble> {
-        let Some(Upstream { news, verify, .. }) = &self.upstream else {
+        let Some(verify) = self.upstream.as_ref().map(|it| it.verify.clone()) else {
             return Ok(Aim::Follow(Box::new(target)));
         };
-        let Some(remote) = news.borrow().remote.clone() else {
+        let Some(remote) = self.remote() else {
             return Ok(Aim::Wait);
         };
         let revision = target.revision.clone();
         let stop = |held| Ok(stand(Some(revision.clone()), Sync::OutOfSync, held));
-        let (git, wanted) = (Arc::clone(&self.git), revision.clone());
-        if blocking(move || git.commit(&wanted)).await?.is_err() {
-            let known = self.lacking.take().filter(|(of, _)| *of == revision);
-            let error = match known {
-                Some((_, error)) => Some(error),
-                None => remote.ensure(&revision).await.err(),
-            };
-            if let Some(error) = error {
-                let held = hold::unfetched(&error);
-                self.lacking = Some((revision.clone(), error));
-                return stop(held);
-            }
+        if !self.has(&revision).await?
+            && let Err(error) = self.bring(&remote, &revision).await
+        {
+            return stop(hold::unfetched(&error));
         }
         let is_applied = record.applied.as_ref() == Some(&revision);
         let since = record.applied.clone().filter(|_| !is_applied);
@@ -356,7 +407,7 @@ impl Aiming {
             known.filter(|(of, after, _)| *of == revision && (is_applied || *after == since));
         let verified = match known {
             Some((.., verified)) => verified,
-            None => match remote.verify(verify, &revision, since.as_ref()).await {
+            None => match remote.verify(&verify, &revision, since.as_ref()).await {
                 Ok(verified) => verified,
                 Err(error) => Verified::Not(error.to_string()),
             },
@@ -375,11 +426,7 @@ impl Aiming {
 
     /// Keeps a revision that is applied in the mirror, whatever becomes of its branch.
     pub(crate) async fn keep(&self, revision: &Revision) {
-        let remote = self
-            .upstream
-            .as_ref()
-            .and_then(|it| it.news.borrow().remote.clone());
-        if let Some(remote) = remote
+        if let Some(remote) = self.remote()
             && let Err(error) = remote.keep(revision).await
         {
             tracing::warn!(%error, "the applied revision is not kept in the mirror");

@@ -31,6 +31,15 @@ pub(crate) enum Progress {
     Released,
 }
 
+/// What a pass has seen of the branch.
+#[derive(Clone, Copy)]
+pub(crate) struct Branch<'a> {
+    pub(crate) git: &'a Arc<GitSource>,
+    pub(crate) look: &'a Look,
+    /// Whether that is what the repository shows, and not only a mirror that may be old.
+    pub(crate) is_fetched: bool,
+}
+
 /// What the loop knows of the applied revision.
 #[derive(Debug, Default)]
 pub(crate) struct Fates {
@@ -45,7 +54,7 @@ impl Fates {
         &mut self,
         source: &str,
         mirror: &Mirror,
-        branch: (&Arc<GitSource>, &Look),
+        branch: Branch<'_>,
         submitter: &mut Submitter,
         now: WallTime,
     ) -> Result<(), Trouble> {
@@ -102,7 +111,7 @@ async fn off_trial(
     record: &SourceRecord,
     applied: &Revision,
     mirror: &Mirror,
-    (git, look): (&Arc<GitSource>, &Look),
+    branch: Branch<'_>,
     now: WallTime,
 ) -> Result<Option<&'static str>, Trouble> {
     if declared::key_of(&record.name).is_none_or(|key| key.kind != ENVIRONMENT) {
@@ -113,19 +122,22 @@ async fn off_trial(
     if is_pinned || is_changed {
         return Ok(Some("pinned or changed by hand"));
     }
-    // A soak that has begun does not end because the repository lags, or is away.
-    if record.healthy().is_some() {
-        return Ok(None);
-    }
     // The commit of a pin stays after the pin, for as long as the next one is held or not known.
-    let asked = match look {
-        _ if mirror.declaration(&record.name).after.is_some() => record.pin(now).map(|it| it.0),
+    let is_promoted = mirror.declaration(&record.name).after.is_some();
+    let asked = match branch.look {
+        _ if is_promoted => record.pin(now).map(|it| it.0),
         Look::Commit(tip) => Some(tip),
         Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_) => None,
     };
-    let (git, applied, asked) = (Arc::clone(git), applied.clone(), asked.cloned());
+    // A soak that has begun ends only where the repository shows a branch without its commit. That
+    // may be a replica which lags; it may as well be somebody who has taken the commit back.
+    let soaks = record.healthy().is_some();
+    if asked == Some(applied) || soaks && (is_promoted || !branch.is_fetched || asked.is_none()) {
+        return Ok(None);
+    }
+    let (git, applied, asked) = (Arc::clone(branch.git), applied.clone(), asked.cloned());
     let leads_there =
-        move || asked.is_some_and(|it| git.is_ancestor(&applied, &it).unwrap_or(false));
+        move || asked.is_some_and(|it| git.is_ancestor(&applied, &it).unwrap_or(soaks));
     let is_followed = blocking(leads_there).await?;
     Ok((!is_followed).then_some("at a commit that is not known to be on its branch"))
 }

@@ -24,11 +24,12 @@ pub(crate) struct News {
 }
 
 /// Fetches for ever: at the interval, and at once when the bell rings. However often it rings
-/// during a fetch, one more follows.
+/// during a fetch, one more follows. Where there is an objection, that is all that comes of each,
+/// and the mirror is not opened.
 pub(crate) async fn run_fetches(
     home: Home,
     source: String,
-    git: Git,
+    (git, objection): (Git, Option<RemoteError>),
     bell: Arc<Notify>,
     news: watch::Sender<News>,
     on_fetch: OnFetch,
@@ -37,9 +38,10 @@ pub(crate) async fn run_fetches(
     let mut known: Option<Arc<Remote>> = None;
     loop {
         let on_end = on_fetch(&source);
-        let opened = match known.take() {
-            Some(remote) => Ok(remote),
-            None => Remote::open(&home, &source, &git).await.map(Arc::new),
+        let opened = match (objection.clone(), known.take()) {
+            (Some(objection), _) => Err(objection),
+            (None, Some(remote)) => Ok(remote),
+            (None, None) => Remote::open(&home, &source, &git).await.map(Arc::new),
         };
         let fetched = match opened {
             Ok(remote) => {

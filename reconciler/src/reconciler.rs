@@ -7,7 +7,7 @@ use kelson_model::object::Sync;
 use kelson_model::overrides::Order;
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::request::Request;
-use kelson_model::source::{Kept, SourceRecord};
+use kelson_model::source::{Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Comparison, Plan, ReportLine, Step, Why};
 use kelson_reconciler_core::window::closed;
@@ -20,7 +20,7 @@ use crate::client::KernelPort;
 use crate::config::Config;
 use crate::desired::Desired;
 use crate::drifting::Drifting;
-use crate::fate::{Fates, Progress};
+use crate::fate::{Branch, Fates, Progress};
 use crate::hold;
 use crate::observed::Mirror;
 use crate::others::Others;
@@ -163,6 +163,8 @@ impl Reconciler {
     /// Looks at the whole and carries out what follows.
     #[tracing::instrument(name = "pass", skip_all, fields(source = self.voice.source, revision = tracing::field::Empty))]
     pub(crate) async fn pass(&mut self, now: WallTime) -> Result<(), Trouble> {
+        // Before the look, which is then as new as that fetch.
+        let is_fetched = self.aiming.is_fetched();
         let look = self.lookout.look().await?;
         if self.is_stirred || self.settled.as_ref() != Some(&look) {
             // Whatever stirs from here on is for the next pass.
@@ -175,8 +177,13 @@ impl Reconciler {
             return Ok(());
         }
         let (source, submitter) = (&self.voice.source, &mut self.submitter);
+        let branch = Branch {
+            git: &self.git,
+            look: &look,
+            is_fetched,
+        };
         self.fates
-            .record(source, &self.mirror, (&self.git, &look), submitter, now)
+            .record(source, &self.mirror, branch, submitter, now)
             .await
     }
 
@@ -229,6 +236,9 @@ impl Reconciler {
             self.stir();
             return Ok(());
         }
+        if let Some(opens) = closed(&spec.windows, now).and_then(|it| it.opens) {
+            self.aiming.wake_at(opens);
+        }
         match self
             .aiming
             .aim(look, record, (&spec, &self.mirror), now)
@@ -236,21 +246,9 @@ impl Reconciler {
         {
             Aim::Follow(target) => {
                 tracing::Span::current().record("revision", target.revision.short());
-                if let Some(opens) = closed(&spec.windows, now).and_then(|it| it.opens) {
-                    self.aiming.wake_at(opens);
-                }
                 self.follow(*target, record, now).await
             }
-            Aim::Stand(verdict) => {
-                let is_unverified = verdict
-                    .holds
-                    .iter()
-                    .any(|it| it.reason == HoldReason::Unverified);
-                if is_unverified && self.go_on(record, now).await? {
-                    return Ok(());
-                }
-                self.stand_still(verdict, record, now).await
-            }
+            Aim::Stand(verdict) => self.stand_still(verdict, record, now).await,
             Aim::Wait => {
                 self.look_for_drift(record, now).await?;
                 self.enforce(record, now).await.map(drop)
@@ -258,15 +256,23 @@ impl Reconciler {
         }
     }
 
-    /// Nothing new is applied: what is accepted is enforced, and why is said.
+    /// No new revision is applied: the release of the applied one goes on, unless the source may
+    /// do nothing; what is accepted is enforced, and why is said.
     async fn stand_still(
         &mut self,
         verdict: Verdict,
         record: &SourceRecord,
         now: WallTime,
     ) -> Result<(), Trouble> {
-        let verdict = verdict.still_wanting(record);
+        let verdict = Verdict {
+            is_stopped: true,
+            ..verdict.still_wanting(record)
+        };
         self.look_for_drift(record, now).await?;
+        let stops = |it: &Held| matches!(it.reason, HoldReason::Suspended | HoldReason::Orphaned);
+        if !verdict.holds.iter().any(stops) && self.go_on(record, now).await? {
+            return Ok(());
+        }
         self.enforce_or_say(verdict, record, now).await
     }
 
@@ -300,11 +306,10 @@ impl Reconciler {
         let (mut plan, waits) = self.plan(revision, &desired, record, lineage, now).await?;
         self.awaits_health = plan.waits_for_others();
         let is_applied = record.applied.as_ref() == Some(revision);
+        let is_stopped = plan.is_blocked || self.voice.is_refused(revision);
         if is_applied {
             self.note_progress(revision, &desired, &plan);
-        } else if (plan.is_blocked || self.voice.is_refused(revision))
-            && self.go_on(record, now).await?
-        {
+        } else if is_stopped && self.go_on(record, now).await? {
             return Ok(());
         }
         if waits {
@@ -334,6 +339,7 @@ impl Reconciler {
             waiting_more,
             holds: plan.holds.into_iter().chain(target.held).collect(),
             errors: faults.cloned().chain(target.warning).collect(),
+            is_stopped,
         };
         self.is_at_rest = [sync, record.sync] == [Sync::Synced; 2]
             && verdict.errors.is_empty()
@@ -407,6 +413,10 @@ impl Reconciler {
         let Some(applied) = applied.filter(|applied| !self.voice.is_refused(applied)) else {
             return Ok(false);
         };
+        // What is remembered of it is not enough: its files are read when their turn comes.
+        if !self.aiming.has(applied).await? {
+            return Ok(false);
+        }
         let Some(desired) = self.revisions.places(applied, &self.mirror).await? else {
             return Ok(false);
         };
@@ -502,7 +512,10 @@ impl Reconciler {
             (it.reason.waits() || it.reason == KeptReason::OtherSource) && !record.kept.contains(it)
         };
         let has_news = kept.iter().any(is_news) || waiting_more > record.waiting_more;
-        if !missing.is_empty() || has_news {
+        let previous = record.applied.as_ref();
+        // What was refused of the one before would be taken for a fault of this one.
+        let ends_refusal = previous.is_some_and(|it| self.voice.is_refused(it));
+        if !missing.is_empty() || has_news || ends_refusal {
             // It takes a while, and people should see what for; and nobody should take what waits
             // for done because its revision is applied.
             let verdict = Verdict {
@@ -517,6 +530,7 @@ impl Reconciler {
                 holds: plan.holds.clone(),
                 kept,
                 waiting_more,
+                is_stopped: false,
             };
             if is_told {
                 self.say(verdict, record).await?;
@@ -524,7 +538,6 @@ impl Reconciler {
             let (submitter, lookout) = (&self.submitter, &mut self.lookout);
             apply::upload(&self.git, revision, desired, missing, submitter, lookout).await?;
         }
-        let previous = record.applied.as_ref();
         let author = self.authors.of(&self.git, Some(revision)).await?;
         let ways = (&mut self.submitter, &mut self.lookout);
         let mirror = &self.mirror;

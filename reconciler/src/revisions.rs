@@ -129,7 +129,8 @@ impl Revisions {
             Err(error) => {
                 let applied = applied.short();
                 tracing::info!(%error, applied, "what is applied cannot be read from git");
-                if error.may_pass() {
+                // The mirror of a new leader may be about to get it.
+                if error.may_pass() || matches!(error, SourceError::NoSuchRevision { .. }) {
                     return Ok(None);
                 }
                 None

@@ -5,12 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_model::declared::{self, Git, SourceSpec, Verify};
+use kelson_model::declared::{self, Git, SourceSpec, Tenancy, Verify};
 use kelson_model::id::Index;
-use kelson_model::object;
+use kelson_model::object::{self, ObjectKey};
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{Request, SourceReport};
 use kelson_model::source::{Held, SourceRecord};
+use kelson_model::spec::Spec;
+use kelson_reconciler_core::manifest::objection_to_fetching;
+use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
@@ -20,7 +23,7 @@ use crate::config::{Config, Hooks};
 use crate::fetching::{News, OnFetch, run_fetches};
 use crate::hold::{self, held};
 use crate::mirroring::Mirroring;
-use crate::remote::{Home, Remote, sweep};
+use crate::remote::{Home, Remote, RemoteError, sweep};
 use crate::sync::run_loop;
 use crate::verdict::Verdict;
 
@@ -82,6 +85,7 @@ impl Drop for Owned {
 
 struct Fetcher {
     git: Git,
+    objection: Option<RemoteError>,
     bell: Arc<Notify>,
     news: watch::Receiver<News>,
     task: Owned,
@@ -96,9 +100,9 @@ struct Follower {
 /// Follows the declared sources for as long as they are told.
 ///
 /// *Flow*: a loop begins with its declaration, begins anew when that names another repository or
-/// overlay, and ends with it. *Guarantees*: no source waits for another's repository; a loop that
-/// cannot begin says why, and is tried again. All loops share one copy of the kernel's rows, and
-/// of its kinds.
+/// overlay, and ends with it. *Guarantees*: no source waits for another's repository; none is
+/// fetched, or read, beyond the rights that its declarer has now; a loop that cannot begin says
+/// why, and is tried again. All loops share one copy of the kernel's rows, and of its kinds.
 pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declarations>) {
     let mut fetchers: BTreeMap<String, Fetcher> = BTreeMap::new();
     let mut followers: BTreeMap<String, Follower> = BTreeMap::new();
@@ -108,7 +112,12 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
         let all = declarations.borrow_and_update().clone();
         rows.take_if(|rows| all.is_empty() || rows.has_ended());
         let git_of = |name: &str| all.get(name)?.spec.git.as_ref();
-        fetchers.retain(|name, it| git_of(name) == Some(&it.git) && !it.task.0.is_finished());
+        let objections = objections(&all);
+        fetchers.retain(|name, it| {
+            git_of(name) == Some(&it.git)
+                && objections.get(name) == it.objection.as_ref()
+                && !it.task.0.is_finished()
+        });
         followers.retain(|name, follower| {
             let is_fed = match &follower.reads.0 {
                 Repository::Of(source, ..) => fetchers.contains_key(source),
@@ -128,7 +137,7 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
             swept = Some(kept.clone());
         }
         for (name, git) in kept {
-            let begin = |name: &String| fetcher(&means, name, git);
+            let begin = |name: &String| fetcher(&means, name, git, objections.get(name).cloned());
             fetchers.entry(name).or_insert_with_key(begin);
         }
         for (name, declaration) in &all {
@@ -168,14 +177,39 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
     }
 }
 
-fn fetcher(means: &Means, name: &str, git: Git) -> Fetcher {
+/// Why repositories are not fetched, by their Source. That its manifest has passed is not enough:
+/// the kernel keeps fields that a later one ignores, and rights are taken away.
+fn objections(all: &Declarations) -> BTreeMap<String, RemoteError> {
+    let rights = all.iter().filter_map(|(name, it)| {
+        let given = Spec::from(json!({"may": it.spec.may}));
+        Some((declared::key_of(name)?, (given, it.owner.as_str())))
+    });
+    let rights: BTreeMap<ObjectKey, (Spec, &str)> = rights.collect();
+    let find = |key: &ObjectKey| rights.get(key).map(|(given, owner)| (given, Some(*owner)));
+    let objections = all.iter().filter_map(|(name, it)| {
+        let declarer = Tenancy::of(&it.owner, find);
+        let (message, hint) = objection_to_fetching(it.spec.git.as_ref()?, declarer.as_ref())?;
+        let objection = match Tenancy::of(name, find).and_then(|own| own.orphaned()) {
+            Some(why) => RemoteError::Orphaned(why),
+            None => RemoteError::Declared {
+                field: "url",
+                message,
+                hint: hint.to_owned(),
+            },
+        };
+        Some((name.clone(), objection))
+    });
+    objections.collect()
+}
+
+fn fetcher(means: &Means, name: &str, git: Git, objection: Option<RemoteError>) -> Fetcher {
     let on_fetch = Arc::clone(&means.on_fetch);
     let bell = Arc::new(Notify::new());
     let (sender, news) = watch::channel(News::default());
     let fetches = run_fetches(
         means.home.clone(),
         name.to_owned(),
-        git.clone(),
+        (git.clone(), objection.clone()),
         Arc::clone(&bell),
         sender,
         on_fetch,
@@ -183,6 +217,7 @@ fn fetcher(means: &Means, name: &str, git: Git) -> Fetcher {
     let task = Owned(tokio::spawn(fetches));
     Fetcher {
         git,
+        objection,
         bell,
         news,
         task,

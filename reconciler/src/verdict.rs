@@ -25,6 +25,8 @@ pub(crate) struct Verdict {
     pub(crate) errors: Vec<Fault>,
     pub(crate) kept: Vec<Kept>,
     pub(crate) waiting_more: u32,
+    /// Whether `observed` does not go ahead, so that the release of the applied revision counts.
+    pub(crate) is_stopped: bool,
 }
 
 impl Verdict {
@@ -145,6 +147,7 @@ impl Voice {
             mut errors,
             kept,
             waiting_more,
+            is_stopped,
         } = verdict;
         // The applied one's release would go on behind the newer one, and be refused at each pass.
         self.refused
@@ -152,6 +155,17 @@ impl Voice {
         if let Some(fault) = observed.as_ref().and_then(|it| self.refusal(it)) {
             errors.push(fault.clone());
             sync = Sync::OutOfSync;
+        }
+        if let Some(applied) = &record.applied
+            && is_stopped
+            && observed != record.applied
+            && let Some(fault) = self.refusal(applied)
+        {
+            let (applied, why) = (applied.short(), &fault.message);
+            errors.push(Fault {
+                message: format!("the release of {applied}, which is applied, is refused: {why}"),
+                ..fault.clone()
+            });
         }
         errors.extend(self.standing.iter().cloned());
         bound::report(&mut holds, &mut errors);

@@ -13,6 +13,7 @@ use kelson_model::object::{Health, ObjectKey};
 use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::quantity::Millis;
 use kelson_model::request::Request;
+use kelson_model::source::SourceRecord;
 use kelson_model::view::ObjectView;
 
 use super::history;
@@ -254,6 +255,11 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
                 .await?
         }
     };
+    if from.is_off_trial && !arguments.force {
+        let message = format!("{} {}", from.name, SourceRecord::OFF_TRIAL);
+        let hint = "end that, or say --force";
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+    }
     let applied = from.applied.as_deref();
     let Some(applied) = applied.filter(|_| arguments.force || from.health == Health::Healthy)
     else {

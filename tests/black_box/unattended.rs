@@ -166,6 +166,9 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     ok(&format!("pin {good} --env staging --reason bisecting"));
     comes_to(&cluster, "Environment/staging", &good, "Healthy");
     assert!(ok("why Environment/prod").contains("is pinned, or"));
+    let refused = clone.run(&tag).unwrap();
+    assert_eq!(refused.code, Some(5), "{refused}");
+    assert_eq!(tagged(), [mended.as_str(); 2]);
     ok("wait Environment/staging");
     ok("unpin --env staging");
     comes_to(&cluster, "Environment/staging", &mended, "Healthy");

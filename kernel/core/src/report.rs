@@ -98,6 +98,7 @@ fn source_status(state: &State, record: &SourceRecord, sync: Sync, now: WallTime
         holds: record.holds.clone(),
         errors: record.errors.clone(),
         health: record.health(),
+        is_off_trial: record.is_off_trial(),
         overrides: record.in_force(now).cloned().collect(),
         next_promotion: explain_promotion(state, &record.name).map(|it| it.message),
     }

@@ -67,7 +67,8 @@ pub async fn serve_api(
     let own = kernel.clone();
     let shutdown = async move {
         shutdown.await;
-        own.sessions().send_away(&own.addresses());
+        own.sessions()
+            .send_away("this member ends", &own.addresses());
     };
     let router = http::routes(kernel.clone())
         .merge(grpc)

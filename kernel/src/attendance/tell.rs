@@ -65,10 +65,8 @@ pub async fn run_attendance(kernel: Kernel) {
                 tracing::debug!(why, "the leader was not told of agents");
                 if since.elapsed() >= lease / 2 {
                     tracing::warn!(why, "this member sends its agents elsewhere");
-                    for session in kernel.sessions().all() {
-                        let message = "this member reaches no leader: attach to another one";
-                        session.cut(Ending::new(SessionEnd::Unavailable, message));
-                    }
+                    let message = "this member reaches no leader: attach to another one";
+                    kernel.sessions().send_away(message, &kernel.addresses());
                     in_vain = None;
                 } else {
                     kernel.sessions().unheard.put_back(beats);

@@ -1,13 +1,12 @@
 //! The upgrade of the cluster: the leader says whom it sees whenever a step is due, and hands over
-//! when it is the last member to be replaced.
+//! when it is the next member to go.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kelson_kernel_core::State;
 use kelson_kernel_core::command::{AdvanceUpgrade, ChangeUpgrade, Command};
-use kelson_kernel_core::upgrade::{Outlook, Step, plan_upgrade};
-use kelson_model::cluster::Machine;
+use kelson_kernel_core::upgrade::{Outlook, plan_upgrade};
 use kelson_model::id::{Digest, MemberId};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -38,7 +37,7 @@ struct Attempts {
     last: Option<Instant>,
 }
 
-/// What a leader does that is the last member to be replaced.
+/// What a leader does that is the next member to go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Move {
     Ask(MemberId),
@@ -85,7 +84,7 @@ pub(crate) async fn run_upgrade(tenure: Tenure, hand_over: HandOver) -> DutyEnd 
     let heart = tenure.hearts().start("upgrade");
     let mut view = tenure.watch();
     let own = tenure.member().id();
-    let mut before = last_of(own, &tenure.member().members());
+    let mut lookout = Lookout::default();
     loop {
         heart.waits("for its next look at the Cluster", None);
         sleep(LOOK).await;
@@ -95,10 +94,10 @@ pub(crate) async fn run_upgrade(tenure: Tenure, hand_over: HandOver) -> DutyEnd 
         heart.works("looks at the programs of machines", LATE);
         let state = tenure.state();
         let members = tenure.member().members();
-        let needed = about_to_go(&state).map(|member| (member, before));
-        let sight = sight(own, &members, needed);
-        before = last_of(own, &members);
-        let outlook = plan_upgrade(&state, &sight, tenure.now());
+        let plan = |sight: &AdvanceUpgrade| plan_upgrade(&state, sight, tenure.now());
+        let Some((sight, outlook)) = lookout.look(own, &members, plan) else {
+            continue;
+        };
         hand_over.follow(&outlook);
         let is_at_rest = state.is_upgrade_at_rest();
         let proposed = if outlook.changes(&state) {
@@ -128,7 +127,7 @@ pub(crate) async fn run_upgrade(tenure: Tenure, hand_over: HandOver) -> DutyEnd 
 async fn make_way(tenure: &Tenure, own: MemberId, due: Move) -> Result<(), SubmitError> {
     match due {
         Move::Ask(successor) => {
-            info!(%successor, "this member is the last to be replaced, and hands over");
+            info!(%successor, "this member is the next to be replaced, and hands over");
             if let Err(error) = tenure.member().transfer(successor.0).await {
                 warn!(%error, "it leads on for now");
             }
@@ -142,13 +141,31 @@ async fn make_way(tenure: &Tenure, own: MemberId, due: Move) -> Result<(), Submi
     }
 }
 
-/// The member that waits to be let go.
-fn about_to_go(state: &State) -> Option<MemberId> {
-    let mut turns = state.upgrade.as_ref()?.replacements.iter();
-    turns.find_map(|turn| match turn.machine {
-        Machine::Member(id) if turn.step == Step::Prepared => Some(id),
-        Machine::Member(_) | Machine::Agent(_) => None,
-    })
+/// Takes two looks to let a member go. The first finds that due; by the second, the others must
+/// have all that the log had then, and so the entry that has made it due. In a quiet cluster,
+/// nothing else shows a member whose log stands still: it is few entries behind.
+#[derive(Debug, Default)]
+struct Lookout {
+    /// Whom the look before would have let go, and where the log ended then.
+    needed: Option<(MemberId, u64)>,
+}
+
+impl Lookout {
+    /// Whom the leader sees, and what comes of it; `None`: the next look says.
+    fn look(
+        &mut self,
+        leader: u64,
+        members: &[MemberView],
+        plan: impl FnOnce(&AdvanceUpgrade) -> Outlook,
+    ) -> Option<(AdvanceUpgrade, Outlook)> {
+        let needed = self.needed.take();
+        let sight = sight(leader, members, needed);
+        let outlook = plan(&sight);
+        let checked = needed.map(|(going, _)| going);
+        let unchecked = outlook.lets_go.filter(|going| Some(*going) != checked);
+        self.needed = unchecked.map(|going| (going, last_of(leader, members)));
+        unchecked.is_none().then_some((sight, outlook))
+    }
 }
 
 /// The last entry of the leader's log.
@@ -157,8 +174,8 @@ fn last_of(leader: u64, members: &[MemberView]) -> u64 {
     own.and_then(|own| own.matched).unwrap_or_default()
 }
 
-/// Whom the leader sees. `needed` is a member that is about to go, and an entry of a moment ago
-/// that the others must have: in a quiet cluster, one whose log stands still is few entries behind.
+/// Whom the leader sees. `needed` is a member that is about to go, and an entry that the others
+/// must have.
 fn sight(leader: u64, members: &[MemberView], needed: Option<(MemberId, u64)>) -> AdvanceUpgrade {
     let last = last_of(leader, members);
     let is_present = |member: &&MemberView| {
@@ -204,18 +221,32 @@ mod tests {
 
     #[test]
     fn no_member_is_let_go_while_the_log_of_another_stands_still() {
-        let members = [(1, 20), (2, 17), (3, 17)].map(|(id, matched)| MemberView {
-            id,
-            address: String::new(),
-            role: Role::Voter,
-            matched: Some(matched),
-            is_leader: id == 1,
-            is_reachable: Some(true),
-            clock_ahead: None,
-        });
-        let present = |needed| sight(1, &members, needed).present;
-        assert_eq!(present(None), [1, 2, 3].map(MemberId));
-        assert_eq!(present(Some((MemberId(2), 17))), [1, 2, 3].map(MemberId));
-        assert_eq!(present(Some((MemberId(2), 18))), [1, 2].map(MemberId));
+        let mut lookout = Lookout::default();
+        // Whom a look lets go, where logs end so. The second member may, if all are there.
+        let mut look = |is_prepared: bool, [first, second, third]: [u64; 3]| {
+            let members = [(1, first), (2, second), (3, third)].map(|(id, matched)| MemberView {
+                id,
+                address: String::new(),
+                role: Role::Voter,
+                matched: Some(matched),
+                is_leader: id == 1,
+                is_reachable: Some(true),
+                clock_ahead: None,
+            });
+            let plan = |sight: &AdvanceUpgrade| Outlook {
+                lets_go: (is_prepared && sight.present.len() == 3).then_some(MemberId(2)),
+                ..Outlook::default()
+            };
+            let seen = lookout.look(1, &members, plan);
+            seen.and_then(|(_, outlook)| outlook.lets_go)
+        };
+        // The disk of the third hangs while the second fetches, whose word is entry 18.
+        assert_eq!(look(false, [17, 17, 17]), None);
+        for _ in 0..4 {
+            assert_eq!(look(true, [18, 18, 17]), None);
+        }
+        // It writes again. In a busy cluster, it need not have what has come since the last look.
+        assert_eq!(look(true, [30, 30, 25]), None);
+        assert_eq!(look(true, [40, 40, 35]), Some(MemberId(2)));
     }
 }

@@ -286,11 +286,11 @@ impl Sessions {
     }
 
     /// Sends all agents to these members: one may have joined since their last heartbeat, and be
-    /// all that is left when this one has ended.
-    pub(crate) fn send_away(&self, members: &[String]) {
+    /// the only one that is of use to them.
+    pub(crate) fn send_away(&self, message: &str, members: &[String]) {
         let ending = Ending {
             members: members.to_vec(),
-            ..Ending::new(SessionEnd::Unavailable, "this member ends")
+            ..Ending::new(SessionEnd::Unavailable, message)
         };
         for session in self.all() {
             session.cut(ending.clone());

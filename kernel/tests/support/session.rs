@@ -89,13 +89,14 @@ impl Session {
         self.up.send(beat).await.is_ok()
     }
 
-    /// Waits for the last word.
+    /// Waits for the last word, before which no lease is renewed.
     pub(crate) async fn goodbye(mut self) -> v1::Goodbye {
         loop {
             let down = tokio::time::timeout(DEADLINE, self.down.next()).await;
-            let said = down.unwrap().unwrap().unwrap().message;
-            if let Some(v1::kernel_message::Message::Goodbye(goodbye)) = said {
-                return goodbye;
+            match down.unwrap().unwrap().unwrap().message.unwrap() {
+                v1::kernel_message::Message::Renewed(renewed) => panic!("{renewed:?}"),
+                v1::kernel_message::Message::Goodbye(goodbye) => return goodbye,
+                _ => {}
             }
         }
     }

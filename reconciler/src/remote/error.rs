@@ -21,6 +21,9 @@ pub enum RemoteError {
         /// What to do.
         hint: String,
     },
+    /// It takes rights that came through a source which is gone; the sentence says which.
+    #[error("{0}")]
+    Orphaned(String),
     /// What the member holds under the name cannot be used.
     #[error("the credentials `{name}` {problem}")]
     Credentials {
@@ -79,6 +82,7 @@ impl RemoteError {
     pub fn reason(&self) -> HoldReason {
         match self {
             Self::Unborn => HoldReason::Unborn,
+            Self::Orphaned(_) => HoldReason::Orphaned,
             Self::NoSuchRef(_) | Self::NoSuchCommit(_) => HoldReason::BranchMissing,
             Self::Credentials { .. } | Self::Denied => HoldReason::BadCredentials,
             Self::Declared { .. }
@@ -95,6 +99,7 @@ impl RemoteError {
     pub fn hint(&self) -> String {
         match self {
             Self::Declared { hint, .. } => hint.clone(),
+            Self::Orphaned(_) => "`kelson drift orphans` lists it".to_owned(),
             Self::Credentials { name, .. } => format!(
                 "mend credentials/{name}/ in the data folder of each member: see \
                  docs/gitops/remotes.md"

@@ -26,12 +26,25 @@ pub(super) struct Clocked {
 impl Clocked {
     /// With the Services `web` and `api` applied.
     pub(super) async fn new() -> Self {
+        Self::of(Stand::new(), "dev").await
+    }
+
+    /// The same for an Environment, whose fate is kept.
+    pub(super) async fn of_environment() -> Self {
         let stand = Stand::new();
+        stand.kernel.put_environment("staging");
+        Self::of(stand, "Environment/staging").await
+    }
+
+    async fn of(stand: Stand, source: &str) -> Self {
         stand.commit(&[
             ("web.yaml", service("web", 1)),
             ("api.yaml", service("api", 1)),
         ]);
-        let config = Config::dev(stand.repository.path.clone());
+        let config = Config {
+            source: source.to_owned(),
+            ..Config::dev(stand.repository.path.clone())
+        };
         let git = Arc::new(config.open().unwrap());
         let refs = RefWatcher::spawn(git.watch_paths(), config.poll).unwrap();
         let reconciler = Reconciler::new(

@@ -62,6 +62,8 @@ pub(super) struct State {
     pub(super) accepted: Vec<Revision>,
     /// The authors of commits who were named for a request, in order.
     pub(super) authors: Vec<String>,
+    /// Otherwise it refuses them, as a kernel of the version before.
+    keeps_fates: bool,
     staged: Option<(Revision, Vec<Part>)>,
     mishaps: BTreeMap<&'static str, VecDeque<Mishap>>,
     on_request: BTreeMap<&'static str, Box<dyn FnOnce() + Send>>,
@@ -214,6 +216,27 @@ impl Kernel {
         });
     }
 
+    /// Has an Environment that `dev` has declared, and keeps fates from now on.
+    pub(super) fn put_environment(&self, name: &str) {
+        let key = ObjectKey::new("Environment", Namespace::default_namespace(), name);
+        let desired = json!({"key": key, "spec": {}, "origin": {"file": "env.yaml", "line": 1}});
+        let held = Held {
+            desired: serde_json::from_str(&desired.to_string()).unwrap(),
+            generation: 1,
+            revision: "0".repeat(40).parse().unwrap(),
+            source: "dev".to_owned(),
+            changed_by: Principal::reconciler(),
+            by_hand: None,
+            health: Health::Healthy,
+        };
+        self.change(|state| {
+            state.index += 1;
+            state.keeps_fates = true;
+            state.objects.insert(key.clone(), held);
+            state.tell_object(&key);
+        });
+    }
+
     /// Changes a field of a specification by hand.
     pub(super) fn set(&self, name: &str, pointer: &str, value: Value) {
         self.change(|state| {
@@ -310,8 +333,7 @@ impl Kernel {
                 .get_mut(name)
                 .and_then(|mishaps| mishaps.pop_front())
         };
-        // This kernel keeps no fates, as one of the version before.
-        if let Request::RecordFate(_) = request {
+        if name == "fate" && !self.look(|state| state.keeps_fates) {
             return Ok(refused(Code::NotKnownYet));
         }
         match mishap {
@@ -381,6 +403,15 @@ impl State {
                 self.tell_source();
                 None
             }
+            Request::RecordFate(fate) => {
+                self.source.fate = Some(source::Fate {
+                    health: fate.health,
+                    since: WallTime(1),
+                    settled: Health::Healthy,
+                });
+                self.tell_source();
+                None
+            }
             Request::RecordDrift(update) => {
                 assert!(update.is_delta);
                 self.ledger.retain(|known| {
@@ -406,7 +437,6 @@ impl State {
             | Request::SetOverride(_)
             | Request::DeclareSource(_)
             | Request::RemoveObject(_)
-            | Request::RecordFate(_)
             | Request::AskFetch(_)
             | Request::CallFramework(_) => Some(refused(Code::UnreadableRequest)),
         };

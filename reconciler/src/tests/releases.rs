@@ -94,6 +94,43 @@ async fn the_hook_for_failures_runs_behind_a_revision_that_is_held() {
 }
 
 #[tokio::test]
+async fn the_hook_for_failures_runs_while_the_branch_is_missing() {
+    let mut it = with_alarm().await;
+    let delete = ["update-ref", "-d", "refs/heads/main"];
+    it.stand.repository.git(delete);
+    it.after(0).await;
+    it.stand.held("BranchMissing").await;
+    fail(&mut it).await;
+    assert!(has_run(&it));
+    it.stand.held("BranchMissing").await;
+}
+
+#[tokio::test]
+async fn a_hook_that_is_refused_behind_a_newer_revision_is_told_until_that_one_may_go() {
+    let mut it = with_alarm().await;
+    let applied = it.stand.repository.head();
+    let amend = ["commit", "--quiet", "--amend", "--message", "other"];
+    it.stand.repository.git(amend);
+    it.after(0).await;
+    let refusal = Mishap::Refused(Code::TooBig);
+    it.stand.kernel.mishap("accept", refusal);
+    fail(&mut it).await;
+    let errors = it.stand.kernel.look(|state| state.source.errors.clone());
+    assert_eq!(errors.len(), 1);
+    assert_eq!(errors[0].code, Code::TooBig);
+    assert!(errors[0].message.contains(applied.short()));
+    // Whoever waits for the newer one would take it for refused.
+    let (kernel, (told, meanwhile)) = (it.stand.kernel.clone(), std::sync::mpsc::channel());
+    it.stand.kernel.on("accept", move || {
+        told.send(kernel.look(|state| state.source.errors.len()))
+            .unwrap();
+    });
+    it.stand.kernel.confirm("ForcePush");
+    it.after(0).await;
+    assert_eq!(meanwhile.try_recv(), Ok(0));
+}
+
+#[tokio::test]
 async fn steady_commits_let_a_release_reach_its_last_wave_and_wait_five_minutes_at_most() {
     for gets_well in [true, false] {
         let mut it = Clocked::new().await;

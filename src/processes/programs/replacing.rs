@@ -53,17 +53,28 @@ pub(crate) enum Cue {
 }
 
 impl Cue {
-    async fn wait(&mut self) {
-        let has_come = match self {
+    /// Waits for a turn, or until the cluster has forgotten what runs here; says whether it knows.
+    async fn wait(&mut self) -> bool {
+        let is_known = match self {
             Self::Member(id, states) => {
-                let has_turn = |state: &State| state.replacement_of(Machine::Member(*id)).is_some();
-                states.wait_for(has_turn).await.is_ok()
+                let id = *id;
+                let is_meant = |state: &State| {
+                    state.replacement_of(Machine::Member(id)).is_some()
+                        || state.awaits_program_of(id)
+                };
+                let state = states.wait_for(is_meant).await;
+                state.ok().map(|state| !state.awaits_program_of(id))
             }
-            Self::Agent(turns) => turns.wait_for(|has_turn| *has_turn).await.is_ok(),
+            Self::Agent(turns) => turns
+                .wait_for(|has_turn| *has_turn)
+                .await
+                .ok()
+                .map(|_| true),
         };
-        if !has_come {
+        match is_known {
+            Some(is_known) => is_known,
             // The process is ending, and what has ended says why.
-            std::future::pending().await
+            None => std::future::pending().await,
         }
     }
 }
@@ -126,7 +137,7 @@ impl Replacing {
         let mut is_known = matches!(cue, Cue::Agent(_));
         loop {
             if is_known && this.running.on_trial().is_none() {
-                cue.wait().await;
+                is_known = cue.wait().await;
             }
             match this.step(&mut is_known).await {
                 Ok(Some(order)) => return order,

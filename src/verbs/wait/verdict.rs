@@ -5,7 +5,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use kelson_model::code::Code;
 use kelson_model::object::{Health, Namespace, ObjectKey, RolloutState, Sync};
-use kelson_model::reason::KeptReason;
+use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::report::{ObjectStatus, SourceStatus, Standing, StatusReport};
 use kelson_model::source::{Fault, Kept};
 use kelson_reconciler_core::manifest::FRAMEWORK;
@@ -250,7 +250,8 @@ fn failure(
 /// How a framework that is held is released.
 const UNHOLD: &str = "do what the message says and commit it: `kelson why Framework/NAME` tells when the framework goes ahead";
 
-/// What is accepted without an object that waits for the framework of its kind.
+/// What is accepted without an object that waits: for the framework of its kind, or for its turn,
+/// which does not come while the windows are closed.
 fn waits_for_framework(
     source: &SourceStatus,
     objects: &[&ObjectStatus],
@@ -268,12 +269,18 @@ fn waits_for_framework(
         let target = question.target;
         is_here && target.is_none_or(|target| target.is(&object.kind, &object.name))
     };
+    let mut holds = source.holds.iter();
+    let window = holds.find(|held| held.reason == HoldReason::Window);
+    let not_yet = |why: String| match window {
+        Some(held) => Verdict::Held(format!("the release is held: {}", held.message), None),
+        None => Verdict::NotYet(why),
+    };
     let mut waiting = source.kept.iter().filter(|kept| kept.reason.waits());
     if let Some(kept) = waiting.find(is_meant) {
         let why = format!("{}: {}", kept.object, kept.message);
         return Some(match kept.reason {
             KeptReason::FrameworkHeld => Verdict::FrameworkHeld(why, UNHOLD.to_owned()),
-            _ => Verdict::NotYet(why),
+            _ => not_yet(why),
         });
     }
     // What waits and is not listed may be any object that is not of the wanted revision.
@@ -281,7 +288,7 @@ fn waits_for_framework(
     let may_be = objects.is_empty() || !objects.iter().all(is_in);
     (source.waiting_more > 0 && may_be).then(|| {
         let more = source.waiting_more;
-        Verdict::NotYet(format!("{more} more objects wait"))
+        not_yet(format!("{more} more objects wait"))
     })
 }
 

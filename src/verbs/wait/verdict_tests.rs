@@ -65,6 +65,21 @@ fn what_waits_behind_a_failure_is_not_waited_for_unless_the_mend_is_what_waits()
 }
 
 #[test]
+fn what_waits_in_a_release_that_a_window_has_frozen_is_held_and_what_is_released_is_not() {
+    let api = json!({"kind": "Service", "namespace": "shop", "name": "api"});
+    let held = json!({"reason": "Window", "confirm": null, "message": "it is Friday"});
+    let kept = json!([{"object": api, "reason": "WaitsForOthers", "message": ""}]);
+    let source = json!({"sync": "OutOfSync", "held": held, "holds": [held], "kept": kept});
+    let report = report(source, json!({}));
+    for target in [None, Some("api")] {
+        let verdict = asked(&report, target, Wanted::Healthy);
+        let is_held = matches!(&verdict, Verdict::Held(why, None) if why.contains("Friday"));
+        assert!(is_held, "{verdict:?}");
+    }
+    assert_eq!(asked(&report, Some("web"), Wanted::Healthy), Verdict::Yes);
+}
+
+#[test]
 fn a_revision_that_asks_for_nothing_is_in_once_it_is_applied() {
     let empty = |source: serde_json::Value| {
         let mut report = report(source, json!({}));

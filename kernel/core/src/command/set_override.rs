@@ -120,7 +120,7 @@ fn check_promotion(
     }
     let message = match healthy {
         Some(_) => format!("{short} has not been healthy in {before} for {soak}"),
-        None if record.is_off_trial() => format!("{before} is pinned, or changed by hand"),
+        None if record.is_off_trial() => format!("{before} {}", SourceRecord::OFF_TRIAL),
         None => format!("{short} is not healthy in {before}"),
     };
     Err(refused(message, "wait for it, or say --force"))

@@ -4,6 +4,7 @@ use kelson_model::code::Code;
 use kelson_model::overrides::Order;
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
+use kelson_model::source::SourceRecord;
 use kelson_model::view::Explanation;
 
 use super::line;
@@ -31,7 +32,8 @@ pub(crate) fn explain_promotion(state: &State, source: &str) -> Option<Explanati
         ),
         None if before.is_off_trial() => {
             format!(
-                "{short} is not promoted while {name} is pinned, or at a commit that is not known to be on its branch, or has what `kelson drift` lists as changed by hand"
+                "{short} is not promoted while {name} {}",
+                SourceRecord::OFF_TRIAL
             )
         }
         None => format!(

@@ -5,7 +5,7 @@ use kelson_model::cluster::{Machine, PROGRAM, ProgramName};
 use kelson_model::id::{AgentId, MemberId};
 use kelson_model::object::{Health, ObjectKey};
 
-use super::record::Settled;
+use super::record::Upgrade;
 use super::target::{Target, is_older};
 use crate::record::MemberRecord;
 use crate::state::State;
@@ -31,12 +31,18 @@ pub(super) struct Census {
 }
 
 impl Census {
-    pub(super) fn of(state: &State, target: &Target, settled: Option<&Settled>) -> Self {
+    pub(super) fn of(state: &State, target: &Target, upgrade: &Upgrade) -> Self {
         let programs = &target.programs;
-        let is_brought = settled.is_some_and(|it| it.programs.agents != programs.agents);
+        let is_brought = match &upgrade.settled {
+            Some(settled) => settled.programs.agents != programs.agents,
+            None => upgrade.open.as_ref().is_some_and(|open| open.has_begun),
+        };
         let mut census = Self::default();
         let members = state.come_members().map(|member| member.id);
-        let is_stale = |id: &MemberId| !state.runs(Machine::Member(*id), &programs.kernel);
+        // The state still has what was forgotten in this step.
+        let is_stale = |id: &MemberId| {
+            !upgrade.members.contains_key(id) || !state.runs(Machine::Member(*id), &programs.kernel)
+        };
         census.members.extend(members.filter(is_stale));
         let (wanted, digest) = (&programs.agents, programs.agents.digest.to_string());
         for agent in state.agents.values() {
@@ -82,6 +88,13 @@ impl State {
         };
         let version = version.clone();
         Some(ProgramName { version, digest })
+    }
+
+    /// Whether a member has yet to say what it runs, or to say it again.
+    pub fn awaits_program_of(&self, id: MemberId) -> bool {
+        let upgrade = self.upgrade.as_ref();
+        upgrade.is_none_or(|it| !it.members.contains_key(&id))
+            && self.called(Machine::Member(id)).is_some()
     }
 
     pub(super) fn runs(&self, machine: Machine, program: &ProgramName) -> bool {

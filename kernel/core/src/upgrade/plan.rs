@@ -33,8 +33,10 @@ pub struct Outlook {
     pub events: Vec<(&'static str, String)>,
     /// The version that the cluster takes.
     pub version: Option<u32>,
-    /// To one of whom the leader hands over, since it is the last member to be replaced.
+    /// To one of whom the leader hands over, since it is the next member to go.
     pub successors: Vec<MemberId>,
+    /// The member that may go by this, and might not before: it has waited, or was held.
+    pub lets_go: Option<MemberId>,
 }
 
 impl Outlook {
@@ -67,6 +69,9 @@ pub fn plan_upgrade(state: &State, sight: &AdvanceUpgrade, now: ClusterTime) -> 
         Err(said) => said.clone(),
     };
     plan.hold_deadlines(target.as_ref().ok());
+    let before = state.upgrade.as_deref().and_then(Upgrade::free_member);
+    let after = plan.next.upgrade.free_member();
+    plan.next.lets_go = after.filter(|_| after != before);
     plan.next
 }
 
@@ -116,7 +121,12 @@ impl Plan<'_> {
             self.next.events.push(("UpgradeLeft", message.to_owned()));
         }
         (upgrade.spec, upgrade.halt) = (spec, None);
-        upgrade.replacements.retain(|it| !it.is_overdue(self.now));
+        for turn in std::mem::take(&mut upgrade.replacements) {
+            match turn.is_overdue(self.now) {
+                true => upgrade.give_up(&turn),
+                false => upgrade.replacements.push(turn),
+            }
+        }
     }
 
     fn follow_replacements(&mut self, target: Option<&Target>) {
@@ -171,7 +181,7 @@ impl Plan<'_> {
                     self.halt(format!("{called} {late} {program} in time"));
                     self.next.upgrade.replacements.push(turn);
                 }
-                Some(_) => {}
+                Some(_) => self.next.upgrade.give_up(&turn),
                 None => self.next.upgrade.replacements.push(turn),
             }
         }
@@ -217,7 +227,7 @@ impl Plan<'_> {
         let settled = self.next.upgrade.settled.as_ref();
         let is_new = settled.is_none_or(|it| it.programs != target.programs);
         self.open(target, is_new);
-        let census = Census::of(self.state, target, self.next.upgrade.settled.as_ref());
+        let census = Census::of(self.state, target, &self.next.upgrade);
         let is_done = census.members.is_empty() && census.agents.is_empty();
         if is_done && self.next.upgrade.replacements.is_empty() {
             return self.soak(target, is_new, &census);
@@ -229,6 +239,16 @@ impl Plan<'_> {
         }
         if let Some(why) = self.hindrance(is_new, &census) {
             return Phase::Waiting.because(why);
+        }
+        let is_elected = |it: &Replacement| {
+            it.step == Step::Going
+                && it.program == target.programs.kernel
+                && self.leads_others(it.machine)
+        };
+        if self.next.upgrade.replacements.iter().any(is_elected) {
+            self.hand_over();
+            let leader = self.called(Machine::Member(self.sight.leader));
+            return Phase::Waiting.because(format!("{leader} hands over before it goes"));
         }
         self.let_go(&target.spec);
         self.give_turns(target, &census, is_drift);
@@ -299,6 +319,11 @@ impl Plan<'_> {
         worse.or(lost).or_else(|| self.state.losses().held())
     }
 
+    fn hand_over(&mut self) {
+        let present = self.sight.present.iter().copied();
+        self.next.successors = present.filter(|id| *id != self.sight.leader).collect();
+    }
+
     fn let_go(&mut self, spec: &ClusterSpec) {
         let upgrade = &mut self.next.upgrade;
         let turns = upgrade.replacements.iter_mut();
@@ -340,8 +365,7 @@ impl Plan<'_> {
             let mut members = census.members.iter().copied().map(Machine::Member);
             let follower = members.find(|member| !self.leads_others(*member));
             if follower.is_none() && !census.members.is_empty() {
-                let present = self.sight.present.iter().copied();
-                self.next.successors = present.filter(|id| *id != self.sight.leader).collect();
+                self.hand_over();
             }
             follower.into_iter().collect()
         } else {

@@ -199,6 +199,34 @@ impl Upgrade {
         let open = self.open.as_ref().map(|it| &it.programs);
         open.or(self.settled.as_ref().map(|it| &it.programs))
     }
+
+    /// Whether the machine of a turn may go now. Since it was let go, another member may have gone
+    /// away, or a commit may have come that names another program.
+    fn may_go(&self, turn: &Replacement) -> bool {
+        let named = self.named();
+        let is_wanted = named.is_some_and(|it| *it.of(turn.machine) == turn.program);
+        turn.has_gone() && self.said.phase.goes_on() && is_wanted
+    }
+
+    /// The member that may go now.
+    pub(super) fn free_member(&self) -> Option<MemberId> {
+        self.replacements
+            .iter()
+            .find_map(|turn| match turn.machine {
+                Machine::Member(id) => self.may_go(turn).then_some(id),
+                Machine::Agent(_) => None,
+            })
+    }
+
+    /// Follows from a turn that ends overdue. A member that has said its program on trial would
+    /// start as the one before, so the cluster's version waits until it says again what it runs.
+    pub(super) fn give_up(&mut self, turn: &Replacement) {
+        if let Machine::Member(id) = turn.machine
+            && self.members.get(&id) == Some(&turn.program.digest)
+        {
+            self.members.remove(&id);
+        }
+    }
 }
 
 impl State {
@@ -216,23 +244,21 @@ impl State {
 
     /// What a machine is to know.
     pub fn told_to(&self, machine: Machine) -> ReplacementAnswer {
-        // A machine installs the program whose order is over.
+        // A machine installs the program whose order is over. One that is the program before again
+        // needs the order, to say that it has failed.
         let turn = self.replacement_of(machine);
-        let turn = turn.filter(|it| it.step != Step::Installing);
+        let turn =
+            turn.filter(|it| it.step != Step::Installing || !self.runs(machine, &it.program));
         let order = turn.and_then(|turn| {
             let upgrade = self.upgrade.as_ref()?;
             let program = upgrade.program(&turn.program.digest)?;
-            // Since it was let go, another member may have gone away.
-            let goes_on = upgrade.said.phase.goes_on();
-            // Or a commit may have come that names another program.
             let named = upgrade.named();
-            let is_wanted = named.is_some_and(|it| *it.of(machine) == turn.program);
             Some(ReplacementOrder {
                 given: turn.given,
                 program: program.signed.clone(),
                 cluster_version: matches!(machine, Machine::Member(_))
                     .then_some(self.cluster_version),
-                may_go: turn.has_gone() && goes_on && is_wanted,
+                may_go: upgrade.may_go(turn),
                 // Only where that halts nothing; else the turn ends with its deadline.
                 is_withdrawn: named.is_none_or(|it| !it.name(&turn.program.digest)),
                 // No machine would read so long a time.

@@ -20,6 +20,8 @@ use serde_json::{Value, json};
 
 use crate::world::{World, desired, machine, ns, service, spec, through_snapshot};
 
+mod setbacks;
+
 /// Version 1.0.0 knows cluster version 2, and each after it one more, up to 8.0.0.
 const OLD: u32 = 1;
 const NEW: u32 = 2;
@@ -102,6 +104,15 @@ struct Fleet {
 impl Fleet {
     /// Members and agents that run the old program, which has soaked; the new one is uploaded.
     fn new(members: u64, agents: u64) -> Self {
+        let mut fleet = Self::undeclared(members, agents);
+        fleet.declare(naming(OLD));
+        fleet.wait(HOUR);
+        assert_eq!(fleet.reason(), "");
+        fleet
+    }
+
+    /// The same before there has been a Cluster.
+    fn undeclared(members: u64, agents: u64) -> Self {
         let present = (1..=members).map(MemberId).collect();
         let leader = MemberId(1);
         let mut fleet = Self {
@@ -120,9 +131,6 @@ impl Fleet {
         (1..=agents).for_each(|id| fleet.start(agent(id), OLD));
         fleet.sign(OLD);
         fleet.sign(NEW);
-        fleet.declare(naming(OLD));
-        fleet.wait(HOUR);
-        assert_eq!(fleet.reason(), "");
         fleet
     }
 
@@ -594,7 +602,10 @@ fn one_agent_that_is_ahead_sends_no_other_ahead_of_the_members() {
 
 #[test]
 fn an_agent_that_hangs_after_its_turn_holds_up_the_others() {
-    let mut fleet = Fleet::new(1, 4);
+    assert_a_hanging_agent_holds_up_the_others(Fleet::new(1, 4));
+}
+
+fn assert_a_hanging_agent_holds_up_the_others(mut fleet: Fleet) {
     fleet.declare(naming(NEW));
     for who in [member(1), agent(1)] {
         fleet.replace(who);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{ENVIRONMENT, SOURCE, SourceSpec, Tenancy, declares};
+use kelson_model::declared::{ENVIRONMENT, Git, SOURCE, SourceSpec, Tenancy, declares};
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
@@ -282,12 +282,25 @@ fn depends(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
     })
 }
 
-/// What a member reaches as itself may be any tenant's, and faults quote the lines that are read.
 fn fetches(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
-    if object.desired.key.kind != SOURCE || tenancy.has_every_namespace() {
+    if object.desired.key.kind != SOURCE {
         return None;
     }
     let git = SourceSpec::from_spec(&object.desired.spec).ok()?.git?;
+    let (message, hint) = objection_to_fetching(&git, Some(tenancy))?;
+    Some(("/spec/git/url".to_owned(), message, hint))
+}
+
+/// Why a repository is not fetched for the source that declares it, and what to do; one that is
+/// gone has no rights. What a member reaches as itself may be any tenant's, and faults quote the
+/// lines that are read.
+pub fn objection_to_fetching(
+    git: &Git,
+    declarer: Option<&Tenancy>,
+) -> Option<(String, &'static str)> {
+    if declarer.is_some_and(Tenancy::has_every_namespace) {
+        return None;
+    }
     let (what, hint) = match Location::parse(&git.url).ok()? {
         Location::File(_) | Location::Http(_) => (
             "is on the members themselves",
@@ -300,5 +313,5 @@ fn fetches(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
         Location::Ssh | Location::Https(_) => return None,
     };
     let message = format!("only a source with every namespace declares a repository that {what}");
-    Some(("/spec/git/url".to_owned(), message, hint))
+    Some((message, hint))
 }

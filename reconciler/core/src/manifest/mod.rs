@@ -61,7 +61,7 @@ mod wrong_type;
 mod yaml;
 
 pub use advice::advice;
-pub use declared::{check_declarations, check_rights, flaws_of_declaration};
+pub use declared::{check_declarations, check_rights, flaws_of_declaration, objection_to_fetching};
 pub use editor::editor_schema;
 pub use file::Outcome;
 pub use fix::{Fixed, fix};

@@ -155,6 +155,28 @@ fn no_further_wave_begins_while_the_windows_are_closed_and_the_hook_for_failures
 }
 
 #[test]
+fn the_hold_of_a_frozen_release_is_the_same_however_its_earlier_waves_do() {
+    let shop = |version| {
+        [
+            ("page", "hook: onFailure", 1),
+            ("db", "", version),
+            ("api", "wave: 1", version),
+            ("web", "wave: 2", version),
+        ]
+    };
+    let mut world = World::of(&shop(1));
+    world.commit(&shop(2));
+    assert_eq!(world.pass(), ["db"]);
+    (world.terms.is_gated, world.terms.closed) = (true, Some("it is Friday"));
+    assert_eq!(held(&world), Some(HoldReason::Window));
+    let holds = world.plan().holds;
+    for health in [Health::Healthy, Health::Degraded, Health::Progressing] {
+        world.live("db").health = health;
+        assert_eq!(world.plan().holds, holds, "{health}");
+    }
+}
+
+#[test]
 fn the_rest_of_a_removal_waits_for_a_window_and_needs_no_second_approval() {
     let mut world = World::of(&[("web", "", 1), ("db", "", 1), ("api", "wave: 1", 1)]);
     (world.terms.is_gated, world.terms.is_manual) = (true, true);

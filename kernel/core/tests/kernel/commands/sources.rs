@@ -283,6 +283,9 @@ fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
         let key = ObjectKey::new("Environment", ns("default"), "prod");
         object_status(&world.state, &world.object(&key)).message
     };
+    world.done(fate(Health::Suspended));
+    let off_trial = world.refused(promote.clone()).message;
+    assert!(off_trial.contains("on its branch"), "{off_trial}");
     for health in [Health::Healthy, Health::Progressing, Health::Healthy] {
         world.done(fate(health));
         let next = match world.state.sources[staging].healthy() {

@@ -8,7 +8,7 @@ use super::members::Members;
 use super::waits::{Wait, Waits};
 use super::{confirmation, hooks};
 use crate::manifest::Loaded;
-use crate::order::is_ordered;
+use crate::order::{Rank, is_ordered};
 use crate::plan::comparison::Comparison;
 use crate::plan::shape::{Context, Plan, Why, is_ours, line};
 
@@ -60,7 +60,11 @@ fn put_off(plan: &mut Plan, loaded: &Loaded, compared: &Comparison, context: Con
                 at,
                 wait @ (Wait::For(..) | Wait::NeededBy(_) | Wait::OwnRun | Wait::Window),
             )) => {
-                frozen.extend((wait == Wait::Window).then(|| step.object.clone()));
+                // Whether or not it is its turn: a hold that changes is told anew.
+                let rank = members.get(at).and_then(|member| member.rank);
+                if rank != Some(Rank::OnFailure) && !matches!(wait, Wait::NeededBy(_)) {
+                    frozen.push(step.object.clone());
+                }
                 lines.push(line(&step.object, Why::WaitsForOthers, chains.tell(at)));
                 plan.is_stuck |= chains.is_stuck(at);
                 later.push((waits.turn(at), step));

@@ -1,0 +1,124 @@
+//! Upgrades in which something goes wrong after a machine was let go.
+
+use super::*;
+
+fn retry(fleet: &mut Fleet) {
+    let retry = change(ChangeUpgrade::Asked(ClusterChange::Retry));
+    fleet.world.done(retry);
+    fleet.look();
+}
+
+/// Three members, of which the second was let go, and is held since the third is away.
+fn held() -> Fleet {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.prepare(member(2));
+    fleet.sight.present.pop();
+    fleet.look();
+    fleet
+}
+
+/// Three members, of which the last has said that it runs the new program, and then lost power.
+fn cut_off_on_trial() -> Fleet {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    for id in [2, 3] {
+        fleet.replace(member(id));
+        fleet.look();
+        fleet.wait(STAY);
+    }
+    fleet.replace(member(1));
+    fleet.look();
+    fleet.sight.present.retain(|id| *id != MemberId(1));
+    fleet.look();
+    fleet
+}
+
+/// That member has caught up as the program before, and says so only afterwards.
+#[track_caller]
+fn assert_is_not_shut_out(mut fleet: Fleet) {
+    fleet.wait(HOUR);
+    fleet.sight.present.push(MemberId(1));
+    fleet.look();
+    assert_eq!(fleet.world.state.cluster_version, 2);
+    assert!(fleet.world.state.awaits_program_of(MemberId(1)));
+    fleet.start(member(1), OLD);
+    assert!(!fleet.world.state.awaits_program_of(MemberId(1)));
+    fleet.look();
+    assert_eq!(fleet.play(), [[member(1)]]);
+    fleet.wait(HOUR);
+    assert_eq!(fleet.world.state.cluster_version, 3);
+}
+
+#[test]
+fn after_a_retry_the_version_waits_for_a_member_that_has_lost_power_on_trial() {
+    let mut fleet = cut_off_on_trial();
+    fleet.wait(DEADLINE + STAY);
+    fleet.assert_says("Halted", "mbr_1 (m1) has not come back");
+    retry(&mut fleet);
+    assert_is_not_shut_out(fleet);
+}
+
+#[test]
+fn the_version_waits_for_a_member_whose_trial_has_run_out_while_no_cluster_was_in_git() {
+    let mut fleet = cut_off_on_trial();
+    fleet.world.commit(vec![], vec![key("main")]);
+    fleet.look();
+    fleet.wait(DEADLINE + STAY);
+    fleet.declare(naming(NEW));
+    assert_is_not_shut_out(fleet);
+}
+
+#[test]
+fn a_member_that_could_not_install_its_program_says_so_in_its_turn_and_one_retry_is_enough() {
+    let mut fleet = Fleet::new(1, 0);
+    fleet.declare(naming(NEW));
+    fleet.replace(member(1));
+    fleet.look();
+    for millis in [STAY, DEADLINE] {
+        fleet.world.wait(millis);
+        fleet.look();
+    }
+    fleet.assert_says("Halted", "has not installed");
+    fleet.start(member(1), OLD);
+    assert!(!fleet.may_go(member(1)));
+    fleet.fail(member(1), "its disk is full");
+    retry(&mut fleet);
+    assert_eq!(fleet.play(), [[member(1)]]);
+}
+
+#[test]
+fn a_member_that_was_elected_while_it_was_held_hands_over_before_it_goes() {
+    let mut fleet = held();
+    fleet.sight.leader = MemberId(2);
+    fleet.sight.present.push(MemberId(3));
+    let advance = Command::AdvanceUpgrade(fleet.sight.clone());
+    fleet.world.done(advance);
+    assert!(!fleet.may_go(member(2)));
+    fleet.look();
+    assert_ne!(fleet.sight.leader, MemberId(2));
+    assert!(fleet.may_go(member(2)), "{}", fleet.message());
+}
+
+#[test]
+fn the_leader_knows_beforehand_when_it_lets_a_member_go_also_one_that_was_held() {
+    let lets_go = |it: &Fleet| plan_upgrade(&it.world.state, &it.sight, it.world.now).lets_go;
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    assert_eq!(lets_go(&fleet), None);
+    let given = fleet.world.state.told_to(member(2)).order.unwrap().given;
+    fleet.tell(member(2), ProgramNews::Prepared(given));
+    assert_eq!(lets_go(&fleet), Some(MemberId(2)));
+    fleet.look();
+    assert_eq!(lets_go(&fleet), None);
+
+    let mut fleet = held();
+    assert_eq!(lets_go(&fleet), None);
+    fleet.sight.present.push(MemberId(3));
+    assert_eq!(lets_go(&fleet), Some(MemberId(2)));
+}
+
+#[test]
+fn no_commit_excuses_an_agent_that_hangs_after_its_turn_in_the_first_upgrade() {
+    assert_a_hanging_agent_holds_up_the_others(Fleet::undeclared(1, 4));
+}

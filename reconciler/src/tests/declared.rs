@@ -1,0 +1,76 @@
+//! What is fetched for the sources that the kernel has accepted.
+
+use std::sync::Arc;
+
+use kelson_model::id::{Index, Revision};
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, watch};
+
+use super::stand::{DEADLINE, Stand};
+use crate::client::KernelPort;
+use crate::config::{Config, Hooks};
+use crate::fetching::FetchEnd;
+use crate::remote::Home;
+use crate::sources::{Declaration, Declarations, Means, run_sources};
+
+/// A Source with this address, declared by an Environment with these rights; without any, that one
+/// is gone.
+fn declared(url: &str, may: Option<Value>) -> Declarations {
+    let declaration = |spec: Value, owner: &str| Declaration {
+        spec: serde_json::from_value(spec).unwrap(),
+        owner: owner.to_owned(),
+        asked: Index(0),
+    };
+    let own = declaration(json!({"git": {"url": url}}), "Environment/above");
+    let mut all = Declarations::from([("Source/shop/own".to_owned(), own)]);
+    if let Some(may) = may {
+        let above = declaration(json!({"may": may}), "dev");
+        all.insert("Environment/above".to_owned(), above);
+    }
+    all
+}
+
+#[tokio::test]
+async fn what_is_the_members_own_is_fetched_only_while_who_declares_it_has_every_namespace() {
+    let (stand, folder) = (Stand::new(), tempfile::tempdir().unwrap());
+    let commit = stand.commit(&[("a.txt", "a")]);
+    let on_disk = format!("file://{}", stand.repository.path.display());
+    let (kernel, (ended, mut fetches)) = (stand.kernel.clone(), mpsc::unbounded_channel());
+    let means = Means {
+        home: Home {
+            mirrors: folder.path().join("sources"),
+            credentials: folder.path().join("credentials"),
+            secrets: None,
+        },
+        local: Some(Config::dev(stand.repository.path.clone())),
+        port: Arc::new(move || -> Arc<dyn KernelPort> { Arc::new(kernel.clone()) }),
+        hooks: Arc::new(|_: &str| Hooks::default()),
+        on_fetch: Arc::new(move |_: &str| -> FetchEnd {
+            let ended = ended.clone();
+            Box::new(move |found: Result<Revision, String>| drop(ended.send(found)))
+        }),
+    };
+    let narrow = || Some(json!({"namespaces": ["shop"]}));
+    let (sender, declarations) = watch::channel(declared("ssh://localhost/bank", narrow()));
+    let story = async {
+        let refused = fetches.recv().await.unwrap().unwrap_err();
+        assert!(refused.contains("the members' own key"), "{refused}");
+        sender.send_replace(declared(&on_disk, Some(json!({}))));
+        while fetches.recv().await.unwrap() != Ok(commit.clone()) {}
+        for (may, reason, why) in [
+            (narrow(), "Unreachable", "on the members themselves"),
+            (None, "Orphaned", "is an orphan"),
+        ] {
+            sender.send_replace(declared(&on_disk, may));
+            let held = stand.kernel.until(why, |state| {
+                let held = state.source.held.clone();
+                held.filter(|it| it.message.contains(why))
+            });
+            assert_eq!(held.await.reason.word(), reason);
+        }
+    };
+    tokio::select! {
+        () = run_sources(means, declarations) => panic!("the sources are followed no more"),
+        told = tokio::time::timeout(DEADLINE, story) => told.unwrap(),
+    }
+}
