@@ -3,7 +3,7 @@
 //! A suspension goes before a pin, a pin before a promotion, and that before the tip. Whichever it
 //! is has to be in the repository, and signed as the source demands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
@@ -73,8 +73,11 @@ pub(crate) struct Target {
 pub(crate) struct Aiming {
     git: Arc<GitSource>,
     pub(crate) upstream: Option<Upstream>,
-    /// The revisions that could not be had, until there is news.
+    /// The revisions that could not be had, until time has gone by.
     lacking: BTreeMap<Revision, RemoteError>,
+    /// Those that the repository does not have, until there is news. No promotion asks for them
+    /// again: a rollback would wait behind git each time.
+    absent: BTreeSet<Revision>,
     /// What was found of a revision that comes after another.
     verified: Option<(Revision, Option<Revision>, Verified)>,
     /// How many releases in a row were cut short.
@@ -93,6 +96,7 @@ impl Aiming {
             git,
             upstream,
             lacking: BTreeMap::new(),
+            absent: BTreeSet::new(),
             verified: None,
             preempted: 0,
             finishing: None,
@@ -101,8 +105,14 @@ impl Aiming {
         }
     }
 
-    /// What could not be had, or verified, is tried again.
+    /// There is news: all that has failed is tried again.
     pub(crate) fn forget_failures(&mut self) {
+        self.absent.clear();
+        self.tick();
+    }
+
+    /// Time has gone by: what could not be had, or verified, is tried again.
+    pub(crate) fn tick(&mut self) {
         self.lacking.clear();
         self.verified
             .take_if(|(.., it)| matches!(it, Verified::Not(_)));
@@ -161,17 +171,21 @@ impl Aiming {
     }
 
     /// Whether a commit is here, or can be brought; `None`: the news of a fetch has to come first.
-    async fn finds(&mut self, revision: &Revision) -> Option<bool> {
+    async fn finds(&mut self, revision: &Revision) -> Option<Result<(), RemoteError>> {
         if self.has(revision).await.ok()? {
-            return Some(true);
+            return Some(Ok(()));
         }
-        let Some(remote) = self.remote() else {
-            return Some(false);
+        let Some(remote) = self.remote().filter(|_| !self.absent.contains(revision)) else {
+            return Some(Err(RemoteError::NoSuchCommit(revision.clone())));
         };
         if !self.is_fetched() {
             return None;
         }
-        Some(self.bring(&remote, revision).await.is_ok())
+        let brought = self.bring(&remote, revision).await;
+        if matches!(brought, Err(RemoteError::NoSuchCommit(_))) {
+            self.absent.insert(revision.clone());
+        }
+        Some(brought)
     }
 
     /// Who has signed a revision, where that was looked at.
@@ -206,10 +220,13 @@ impl Aiming {
             Order::Promote(last) => Some((last, it.at)),
             Order::Suspend(_) | Order::Pin(_) | Order::Approve(_) => None,
         });
-        let doubt = if !self.finds(revision).await? {
-            Some("is not in the repository".to_owned())
+        let doubt = if let Err(error) = self.finds(revision).await? {
+            Some(match matches!(error, RemoteError::NoSuchCommit(_)) {
+                true => "is not in the repository".to_owned(),
+                false => format!("cannot be looked for ({error})"),
+            })
         } else if let Some((last, at)) = last {
-            let has_last = self.finds(last).await?;
+            let has_last = self.finds(last).await?.is_ok();
             let (git, next, newer) = (Arc::clone(&self.git), revision.clone(), last.clone());
             let is_older = blocking(move || {
                 if has_last {

@@ -145,7 +145,8 @@ impl Reconciler {
     pub(crate) fn tick(&mut self) {
         if !self.is_at_rest {
             self.voice.tick();
-            self.try_again();
+            self.aiming.tick();
+            self.stir();
         }
     }
 
@@ -264,15 +265,17 @@ impl Reconciler {
         record: &SourceRecord,
         now: WallTime,
     ) -> Result<(), Trouble> {
-        let verdict = Verdict {
-            is_stopped: true,
-            ..verdict.still_wanting(record)
-        };
         self.look_for_drift(record, now).await?;
         let stops = |it: &Held| matches!(it.reason, HoldReason::Suspended | HoldReason::Orphaned);
         if !verdict.holds.iter().any(stops) && self.go_on(record, now).await? {
             return Ok(());
         }
+        let released = record.applied.clone().map(|it| (it, Progress::Released));
+        let is_released = self.fates.progress == released;
+        let verdict = Verdict {
+            is_stopped: true,
+            ..verdict.still_wanting(record, is_released)
+        };
         self.enforce_or_say(verdict, record, now).await
     }
 

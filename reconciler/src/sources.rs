@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use kelson_model::declared::{self, Git, SourceSpec, Tenancy, Verify};
 use kelson_model::id::Index;
-use kelson_model::object::{self, ObjectKey};
+use kelson_model::object::{self, Health, ObjectKey};
 use kelson_model::reason::HoldReason;
-use kelson_model::request::{Request, SourceReport};
+use kelson_model::request::{RecordFate, Request, SourceReport};
 use kelson_model::source::{Held, SourceRecord};
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::objection_to_fetching;
@@ -274,6 +274,17 @@ async fn follow(
         };
         let record = mirror.source(&source).cloned().unwrap_or_default();
         drop(mirror);
+        // Without a loop nobody sees how its objects do, so that nothing may soak.
+        if let Some((applied, _)) = record.healthy() {
+            let fate = RecordFate {
+                source: source.clone(),
+                revision: applied.clone(),
+                health: Health::Progressing,
+                message: String::new(),
+            };
+            // What does not arrive is said again the next time.
+            let _ = port.submit(Request::RecordFate(fate)).await;
+        }
         let report = Request::ReportSource(failure(&source, record, held.clone()));
         if told.as_ref() != Some(&held) && port.submit(report).await.is_ok() {
             told = Some(held);
@@ -285,7 +296,7 @@ async fn follow(
 /// What is said of a source whose loop cannot begin: why, and what was known of it.
 pub(crate) fn failure(source: &str, record: SourceRecord, held: Held) -> SourceReport {
     let verdict = Verdict::held(record.observed.clone(), object::Sync::Unknown, held);
-    let verdict = verdict.still_wanting(&record);
+    let verdict = verdict.still_wanting(&record, false);
     SourceReport {
         source: source.to_owned(),
         branch: record.branch,

@@ -41,11 +41,12 @@ impl Verdict {
     }
 
     /// Goes on saying what the source wants of others, and what is wrong with its files, although
-    /// it cannot read them now: whoever lets go of an object goes by both.
-    pub(crate) fn still_wanting(mut self, record: &SourceRecord) -> Self {
-        let kept = record.kept.iter();
-        let claims = kept.filter(|it| it.reason == KeptReason::OtherSource);
-        self.kept = claims.cloned().collect();
+    /// it cannot read them now: whoever lets go of an object goes by both. So with what waits,
+    /// until all of the applied revision is released: nobody should take that for done.
+    pub(crate) fn still_wanting(mut self, record: &SourceRecord, is_released: bool) -> Self {
+        let stays =
+            |it: &&Kept| it.reason == KeptReason::OtherSource || it.reason.waits() && !is_released;
+        self.kept = record.kept.iter().filter(stays).cloned().collect();
         if !self.kept.is_empty() {
             self.waiting_more = record.waiting_more;
         }

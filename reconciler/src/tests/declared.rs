@@ -6,6 +6,7 @@ use kelson_model::id::{Index, Revision};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 
+use super::clocked::Clocked;
 use super::stand::{DEADLINE, Stand};
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
@@ -72,5 +73,40 @@ async fn what_is_the_members_own_is_fetched_only_while_who_declares_it_has_every
     tokio::select! {
         () = run_sources(means, declarations) => panic!("the sources are followed no more"),
         told = tokio::time::timeout(DEADLINE, story) => told.unwrap(),
+    }
+}
+
+#[tokio::test]
+async fn nothing_soaks_in_an_environment_whose_loop_cannot_begin() {
+    let (it, folder) = (
+        Clocked::of_environment().await,
+        tempfile::tempdir().unwrap(),
+    );
+    let kernel = it.stand.kernel.clone();
+    assert!(kernel.look(|state| state.source.healthy().is_some()));
+    let means = Means {
+        home: Home {
+            mirrors: folder.path().join("sources"),
+            credentials: folder.path().join("credentials"),
+            secrets: None,
+        },
+        local: None,
+        port: Arc::new(move || -> Arc<dyn KernelPort> { Arc::new(kernel.clone()) }),
+        hooks: Arc::new(|_: &str| Hooks::default()),
+        on_fetch: Arc::new(|_: &str| -> FetchEnd { Box::new(|_: Result<Revision, String>| ()) }),
+    };
+    let staging = Declaration {
+        spec: serde_json::from_value(json!({})).unwrap(),
+        owner: "dev".to_owned(),
+        asked: Index(0),
+    };
+    let all = Declarations::from([("Environment/staging".to_owned(), staging)]);
+    let (_sender, declarations) = watch::channel(all);
+    let ended = it.stand.kernel.until("the end of the soak", |state| {
+        state.source.healthy().is_none().then_some(())
+    });
+    tokio::select! {
+        () = run_sources(means, declarations) => panic!("the sources are followed no more"),
+        () = ended => {}
     }
 }

@@ -157,6 +157,14 @@ async fn where_the_last_promoted_commit_is_gone_only_one_that_was_made_since_is_
     assert!(leader.promotes(&next, &gone, EARLY).await);
     assert!(!leader.promotes(&gone, &next, EARLY).await);
     assert!(leader.warning().contains("is not in the repository"));
+    // It is not asked for again until there is news; then a failure is not taken for an answer.
+    std::fs::remove_dir_all(&origin.path).unwrap();
+    leader.aiming.tick();
+    assert!(!leader.promotes(&gone, &next, EARLY).await);
+    assert!(leader.warning().contains("is not in the repository"));
+    leader.aiming.forget_failures();
+    assert!(!leader.promotes(&gone, &next, EARLY).await);
+    assert!(leader.warning().contains("cannot be looked for"));
 }
 
 #[tokio::test]

@@ -106,6 +106,26 @@ async fn the_hook_for_failures_runs_while_the_branch_is_missing() {
 }
 
 #[tokio::test]
+async fn what_waits_is_told_while_the_branch_is_missing_until_the_release_has_ended() {
+    let mut it = Clocked::new().await;
+    let waits = |it: &Clocked| it.stand.kernel.look(|state| state.source.kept.len());
+    it.stand.kernel.set_health("api", Health::Progressing);
+    let web = manifest("web", 2, ", lifecycle: {wave: 1}");
+    let api = service("api", 2);
+    it.stand.commit(&[("api.yaml", api), ("web.yaml", web)]);
+    it.after(0).await;
+    let delete = ["update-ref", "-d", "refs/heads/main"];
+    it.stand.repository.git(delete);
+    it.after(0).await;
+    it.stand.held("BranchMissing").await;
+    assert_eq!(waits(&it), 1);
+    it.stand.kernel.set_health("api", Health::Healthy);
+    it.after(0).await;
+    assert!(it.has("web", 2));
+    assert_eq!(waits(&it), 0);
+}
+
+#[tokio::test]
 async fn a_hook_that_is_refused_behind_a_newer_revision_is_told_until_that_one_may_go() {
     let mut it = with_alarm().await;
     let applied = it.stand.repository.head();

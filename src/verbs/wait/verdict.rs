@@ -271,6 +271,8 @@ fn waits_for_framework(
     };
     let mut holds = source.holds.iter();
     let window = holds.find(|held| held.reason == HoldReason::Window);
+    // Otherwise it is the hold of a newer revision.
+    let window = window.filter(|_| source.observed == source.applied);
     let not_yet = |why: String| match window {
         Some(held) => Verdict::Held(format!("the release is held: {}", held.message), None),
         None => Verdict::NotYet(why),

@@ -80,6 +80,16 @@ fn what_waits_in_a_release_that_a_window_has_frozen_is_held_and_what_is_released
 }
 
 #[test]
+fn the_window_that_holds_a_newer_revision_is_no_hold_of_the_applied_one() {
+    let api = json!({"kind": "Service", "namespace": "shop", "name": "api"});
+    let held = json!({"reason": "Window", "confirm": null, "message": "it is Friday"});
+    let kept = json!([{"object": api, "reason": "WaitsForOthers", "message": ""}]);
+    let source = json!({"observed": "3".repeat(40), "held": held, "holds": [held], "kept": kept});
+    let verdict = asked(&report(source, json!({})), None, Wanted::Healthy);
+    assert!(!matches!(verdict, Verdict::Held(..)), "{verdict:?}");
+}
+
+#[test]
 fn a_revision_that_asks_for_nothing_is_in_once_it_is_applied() {
     let empty = |source: serde_json::Value| {
         let mut report = report(source, json!({}));

@@ -29,6 +29,9 @@ pub(super) enum Fault {
     AgentStopped,
     /// The leader ends at a named place.
     LeaderStruck,
+    /// Each member ends that comes to a place within a long while: for places that a leader seldom
+    /// passes. It is not in the deck.
+    MembersStruck,
     /// Nothing gets to a member, or away from it.
     MemberCutOff,
     /// The same with the leader.
@@ -101,8 +104,8 @@ pub(super) enum Cure {
     Wires,
     /// Room on the disk of a member.
     Room(u8),
-    /// An order that nobody has carried out is taken back.
-    Withdraw(u8),
+    /// The orders that these have not carried out are taken back.
+    Withdraw(Vec<u8>),
     /// A new member comes where one was removed.
     Renew(u8),
     /// A clock is right again.
@@ -128,7 +131,7 @@ fn lasting(dice: &mut Dice, from: u64, to: u64, cure: Cure) -> Option<Ongoing> {
 }
 
 /// Lets something go wrong; `None` where there is nobody whom it could happen to. `point` names the
-/// place where a leader is struck.
+/// place where members are struck.
 pub(super) fn strike(
     fault: Fault,
     point: &str,
@@ -185,11 +188,19 @@ pub(super) fn strike(
             };
             let path = machines.unit(leader)?.faults().join("order");
             fs::write(path, &order)?;
-            let cure = lasting(dice, 3_000, 5_000, Cure::Withdraw(leader));
+            let cure = lasting(dice, 3_000, 5_000, Cure::Withdraw(vec![leader]));
             (
                 format!("the leader {}: {order}", machines.name(leader)),
                 cure,
             )
+        }
+        Fault::MembersStruck => {
+            let order = format!("{point} kill");
+            for member in &members {
+                fs::write(machines.unit(*member)?.faults().join("order"), &order)?;
+            }
+            let cure = lasting(dice, 15_000, 25_000, Cure::Withdraw(members));
+            (format!("all members: {order}"), cure)
         }
         Fault::MemberCutOff
         | Fault::LeaderCutOff
@@ -352,10 +363,11 @@ pub(super) fn cure(cure: &Cure, machines: &mut Machines) -> Result<()> {
         Cure::Room(machine) => {
             drop(fs::remove_file(machines.unit(*machine)?.ballast()));
         }
-        Cure::Withdraw(machine) => {
-            drop(fs::remove_file(
-                machines.unit(*machine)?.faults().join("order"),
-            ));
+        Cure::Withdraw(members) => {
+            for member in members {
+                let order = machines.unit(*member)?.faults().join("order");
+                drop(fs::remove_file(order));
+            }
         }
         Cure::Renew(machine) => machines.unit(*machine)?.renew()?,
         Cure::SetClock(machine) => drop(fs::remove_file(machines.unit(*machine)?.clock())),

@@ -234,6 +234,19 @@ impl Storm {
         lacking.find_map(|(_, fault)| can(fault).then_some(fault))
     }
 
+    /// A place that nobody has hit, although a leader was to be struck at each.
+    fn missed(&mut self) -> Option<String> {
+        let struck = format!("{:?}", Fault::LeaderStruck);
+        let tried = usize::try_from(*self.report.happened.get(&struck)?).ok()?;
+        if tried < self.points.len() {
+            return None;
+        }
+        let noted = self.noted();
+        let is_missed = |point: &&String| noted.get(*point).is_none_or(|count| *count == 0);
+        let missed: Vec<&String> = self.points.iter().filter(is_missed).collect();
+        self.dice.one_of(&missed).cloned()
+    }
+
     fn count(&mut self, name: &str) {
         *self.report.happened.entry(name.to_owned()).or_default() += 1;
     }
@@ -257,7 +270,13 @@ impl Storm {
             self.dice.shuffle(&mut self.deck);
             return Ok(None);
         };
-        let point = self.points.last().cloned().unwrap_or_default();
+        let (fault, point) = match (fault == Fault::LeaderStruck)
+            .then(|| self.missed())
+            .flatten()
+        {
+            Some(point) => (Fault::MembersStruck, point),
+            None => (fault, self.points.last().cloned().unwrap_or_default()),
+        };
         let (machines, ongoing) = (&mut self.machines, &mut self.ongoing);
         let done = faults::strike(fault, &point, machines, ongoing, &mut self.dice)?;
         let Some((what, cure)) = done else {

@@ -33,9 +33,14 @@ pub(super) struct Census {
 impl Census {
     pub(super) fn of(state: &State, target: &Target, upgrade: &Upgrade) -> Self {
         let programs = &target.programs;
-        let is_brought = match &upgrade.settled {
+        let has_begun = upgrade.open.as_ref().is_some_and(|open| open.has_begun);
+        let program = upgrade.program(&programs.agents.digest);
+        let is_brought = |lost| match &upgrade.settled {
             Some(settled) => settled.programs.agents != programs.agents,
-            None => upgrade.open.as_ref().is_some_and(|open| open.has_begun),
+            // What agents ran before is not kept; none was given a program before its signing.
+            None => {
+                has_begun && program.is_some_and(|it| it.signed.signed_at <= state.wall_at(lost))
+            }
         };
         let mut census = Self::default();
         let members = state.come_members().map(|member| member.id);
@@ -53,7 +58,8 @@ impl Census {
                 (None, _) => census.by_hand += 1,
                 (Some(own), AgentState::Ready) if is_it(own) => census.done += 1,
                 (Some(own), AgentState::Unreachable) if is_it(own) => {
-                    census.lost += u64::from(is_brought || agent.state_since >= target.since);
+                    let since = agent.state_since;
+                    census.lost += u64::from(is_brought(since) || since >= target.since);
                 }
                 (Some(_), AgentState::Unreachable) => census.away += 1,
                 (Some(_), AgentState::Ready) => {

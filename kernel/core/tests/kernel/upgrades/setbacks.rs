@@ -122,3 +122,20 @@ fn the_leader_knows_beforehand_when_it_lets_a_member_go_also_one_that_was_held()
 fn no_commit_excuses_an_agent_that_hangs_after_its_turn_in_the_first_upgrade() {
     assert_a_hanging_agent_holds_up_the_others(Fleet::undeclared(1, 4));
 }
+
+#[test]
+fn an_agent_that_is_long_dead_holds_up_neither_the_first_upgrade_nor_its_way_back() {
+    let mut fleet = Fleet::undeclared(3, 5);
+    fleet.world.set_agent(AgentId(5), AgentState::Unreachable);
+    fleet.world.wait(HOUR);
+    fleet.sign(OLD);
+    fleet.sign(NEW);
+    let mut members_only = naming(NEW);
+    members_only["agents"] = json!(name(OLD));
+    for spec in [members_only, naming(OLD)] {
+        fleet.declare(spec);
+        assert_eq!(fleet.play().len(), 3, "{}", fleet.message());
+    }
+    fleet.wait(HOUR);
+    assert_eq!(fleet.reason(), "");
+}
