@@ -6,11 +6,11 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel::{Kernel, KernelConfig, Place, leader, run_components};
+use kelson_kernel::{Kernel, leader, run_components};
 use kelson_kernel_core::port::{
     ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
 };
-use kelson_model::framework::{Ceiling, Description, Limits};
+use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
 use serde_json::json;
@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use tokio::sync::{RwLock, watch};
 use tokio::task::JoinSet;
 
-use crate::support::serve;
 use crate::support::talker::{Talker, accept, framework, key, workload};
+use crate::support::{config, serve};
 
 /// A sandbox on whose forks a scheduler wants three turns, each of which waits for the gate.
 struct Gated {
@@ -112,15 +112,7 @@ async fn one_preview_more_than_32_is_refused_and_one_whose_client_has_left_takes
         gate: RwLock::new(()),
         counts,
     });
-    let config = KernelConfig {
-        data_dir: folder.path().to_owned(),
-        lease: Duration::from_secs(10),
-        built_in: Vec::new(),
-        ceiling: Ceiling::default(),
-        repository: None,
-        seal: None,
-        place: Place::default(),
-    };
+    let config = config(folder.path(), Duration::from_secs(10));
     let kernel = Kernel::start(config, host.clone()).await.unwrap();
     tokio::spawn(run_components(kernel.clone()));
     tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));

@@ -78,7 +78,12 @@ pub(crate) async fn try_start(data_dir: &Path) -> Result<Kernel, KernelError> {
 }
 
 async fn started(data_dir: &Path, lease: Duration) -> Result<Kernel, KernelError> {
-    let config = KernelConfig {
+    Kernel::start(config(data_dir, lease), Arc::new(NoHost)).await
+}
+
+/// That of a kernel which is alone, and has no framework in the box.
+pub(crate) fn config(data_dir: &Path, lease: Duration) -> KernelConfig {
+    KernelConfig {
         data_dir: data_dir.to_owned(),
         lease,
         built_in: Vec::new(),
@@ -86,8 +91,7 @@ async fn started(data_dir: &Path, lease: Duration) -> Result<Kernel, KernelError
         repository: None,
         seal: None,
         place: Place::default(),
-    };
-    Kernel::start(config, Arc::new(NoHost)).await
+    }
 }
 
 /// A request that changes something small.
