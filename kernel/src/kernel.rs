@@ -22,7 +22,7 @@ use kelson_trust::{KeyringFile, TrustError};
 use tokio::sync::watch;
 
 use crate::attendance::Roll;
-use crate::blobs::{BlobError, Blobs, Fetching};
+use crate::blobs::{BlobError, Blobs, Fetching, Handed};
 use crate::blocking::lock_aside;
 use crate::clock::{Clock, WallClock};
 use crate::comparison::{Checkpoints, Difference, ensure_same};
@@ -39,7 +39,6 @@ use crate::raft::{
 };
 use crate::refusals::Refusals;
 use crate::relay::{Links, Relays};
-use crate::removal::Handed;
 use crate::secrets::{Held, Keys};
 use crate::sessions::Sessions;
 
@@ -184,7 +183,7 @@ pub(crate) struct Inner {
     gathering: Gathering,
     /// Which agents are there, while this member leads.
     roll: Mutex<Option<Roll>>,
-    /// How far blobs are handed over for a removal that was asked for.
+    /// How far blobs are handed over for a change of the members that was asked for.
     handed: tokio::sync::Mutex<Handed>,
     hearts: Hearts,
     metrics: Metrics,

@@ -2,12 +2,12 @@
 //! who is dismissed, and people are told of all.
 //!
 //! *Flow:* a machine is admitted by an entry, which gives it an id; the leader adds it as a learner
-//! and lets it vote once it has caught up; whoever is dismissed by an entry is taken out of the
-//! log. *Guarantees:* an id belongs to one data directory and is never given twice; what was begun
-//! goes on under the next leader, since the records say what should be; nobody is dismissed or
-//! taken out while those that stay could not go on (`removal.rs`); a step that cannot be taken
-//! holds up no other. *Caveats:* a member that does not come stays a learner that the leader
-//! cannot reach.
+//! and lets it vote once it has caught up and holds every blob; whoever is dismissed by an entry is
+//! taken out of the log. *Guarantees:* an id belongs to one data directory and is never given
+//! twice; what was begun goes on under the next leader, since the records say what should be;
+//! nobody is dismissed or taken out while those that stay could not go on (`removal.rs`); a step
+//! that cannot be taken holds up no other. *Caveats:* a member that does not come stays a learner
+//! that the leader cannot reach.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use kelson_kernel_core::command::{
 use kelson_kernel_core::form::CLUSTER_VERSION;
 use kelson_kernel_core::record::MemberRecord;
 use kelson_kernel_core::{Reply, State};
+use kelson_model::code::Code;
 use kelson_model::id::MemberId;
 use kelson_model::member::{
     MemberChange, MemberDescription, MemberRequest, MemberRole, MemberRow, MemberState, Supports,
@@ -28,12 +29,12 @@ use kelson_model::request::Refusal;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::blobs::Handed;
 use crate::calm::Calm;
 use crate::kernel::Kernel;
 use crate::leader::{DutyEnd, Tenure};
 use crate::proposing::SubmitError;
 use crate::raft::{ChangeError, MemberView, Role};
-use crate::removal::Handed;
 
 /// The version of this program; of the one that tests upgrade to, a higher one.
 pub const VERSION: &str = match cfg!(feature = "faults") {
@@ -103,6 +104,7 @@ impl Kernel {
                 }
             }
             MemberChange::Promote { member } => {
+                self.ensure_fit_to_vote(member).await?;
                 self.member().promote(member.0).await?;
                 let deed = RecordDeed::Promote(member);
                 self.record_deed(who, asked.principal, deed).await;
@@ -130,6 +132,45 @@ impl Kernel {
                 Ok(member)
             }
         }
+    }
+
+    /// Refuses to let a learner vote that is behind, or lacks a blob. This member must lead.
+    async fn ensure_fit_to_vote(&self, member: MemberId) -> Result<(), MembersError> {
+        self.member().wait_caught_up(member.0).await?;
+        let votes = |one: &MemberView| one.id == member.0 && one.role == Role::Voter;
+        if self.member().members().iter().any(votes) {
+            return Ok(());
+        }
+        // Whoever asks again goes on where this ends.
+        let mut handed = self.handed().lock().await;
+        let prepared = self
+            .prepare_promotion(member, &mut handed, Handed::WHEN_ASKED)
+            .await;
+        if let Err(message) = prepared {
+            let refusal = Refusal {
+                code: Code::MemberRefused.into(),
+                message,
+                hint:
+                    "see that it has room on its disk; it votes by itself once it holds all blobs"
+                        .to_owned(),
+            };
+            return Err(AdmitError::Refused(refusal).into());
+        }
+        *handed = Handed::default();
+        Ok(())
+    }
+
+    /// Has a learner hold every blob: with one more voter, a quorum may be one more too.
+    async fn prepare_promotion(
+        &self,
+        member: MemberId,
+        handed: &mut Handed,
+        patience: Duration,
+    ) -> Result<(), String> {
+        let to = [member.0];
+        let in_time = timeout(patience, self.hand_blobs_to(&to, handed)).await;
+        let held = in_time.unwrap_or_else(|_| Err("it is still fetching blobs".to_owned()));
+        held.map_err(|why| format!("{member} cannot vote yet: {why}"))
     }
 
     /// What this member says of itself.
@@ -180,7 +221,7 @@ fn refused(reply: Reply) -> Refusal {
     match reply {
         Reply::Refused(refusal) => refusal,
         reply => Refusal {
-            code: kelson_model::code::Code::NotForClients.into(),
+            code: Code::NotForClients.into(),
             message: format!("unexpected reply {reply:?}"),
             hint: "this is a defect of the kernel: report it".to_owned(),
         },
@@ -252,7 +293,10 @@ pub async fn run_record(kernel: Kernel) {
 pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
     let heart = tenure.hearts().start("members");
     let mut view = Calm::new(tenure.watch());
-    let mut handed = Handed::default();
+    // By whom it is for, so that one step does not make another begin anew.
+    let mut handed: BTreeMap<MemberId, Handed> = BTreeMap::new();
+    // Why steps have waited at the last look.
+    let mut told: Vec<String> = Vec::new();
     loop {
         heart.works("looks at the members", PATIENCE.saturating_mul(3));
         let state = view.newest();
@@ -266,25 +310,44 @@ pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
             }
         }
         let mut has_changed = false;
+        let mut reasons = Vec::new();
         for step in steps(&state, &members) {
             heart.works("changes the members", PATIENCE.saturating_mul(3));
+            let prepared = match &step {
+                Step::Add(..) | Step::Move(..) => Ok(()),
+                Step::Promote(id) => {
+                    let handed = handed.entry(*id).or_default();
+                    tenure
+                        .prepare_promotion(*id, handed, Handed::AT_A_TIME)
+                        .await
+                }
+                Step::Remove(id) => {
+                    let handed = handed.entry(*id).or_default();
+                    tenure.prepare_removal(*id, handed).await
+                }
+            };
+            if let Err(why) = prepared {
+                if !told.contains(&why) {
+                    warn!(?step, why, "a change of the members waits");
+                }
+                reasons.push(why);
+                continue;
+            }
+            // Blobs take long: a learner may have been dismissed meanwhile, or have died.
+            if !steps(&tenure.state(), &tenure.member().members()).contains(&step) {
+                continue;
+            }
             let outcome = match &step {
                 Step::Add(id, address) => tenure.member().add_learner(id.0, address.clone()).await,
                 Step::Move(id, address) => tenure.member().relocate(id.0, address).await,
                 Step::Promote(id) => tenure.member().promote(id.0).await,
-                Step::Remove(id) => match tenure.prepare_removal(*id, &mut handed).await {
-                    Ok(()) => tenure.member().remove(id.0).await,
-                    Err(why) => {
-                        info!(?step, why, "the member stays for now");
-                        continue;
-                    }
-                },
+                Step::Remove(id) => tenure.member().remove(id.0).await,
             };
             match outcome {
                 Ok(()) => {
                     info!(?step, "the members have changed");
                     // What was held for this change may be lost by the next one.
-                    handed = Handed::default();
+                    handed.clear();
                     has_changed = true;
                     break;
                 }
@@ -293,6 +356,7 @@ pub(crate) async fn run_membership(tenure: Tenure) -> DutyEnd {
                 Err(error) => info!(?step, %error, "the members stay as they are for now"),
             }
         }
+        told = reasons;
         if has_changed {
             continue;
         }

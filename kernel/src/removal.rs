@@ -6,15 +6,15 @@
 //! holds every blob that any member has which answers. *Caveats:* a member that dies right after
 //! that has to be started again.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kelson_kernel_core::State;
 use kelson_model::code::Code;
-use kelson_model::id::{Digest, MemberId};
+use kelson_model::id::MemberId;
 use kelson_model::request::Refusal;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::blobs::Handed;
 use crate::kernel::Kernel;
 use crate::members::{AdmitError, MembersError};
 use crate::raft::{ChangeError, MemberView, ReadError, Role};
@@ -23,18 +23,6 @@ use crate::raft::{ChangeError, MemberView, ReadError, Role};
 const ANSWER: Duration = Duration::from_secs(1);
 /// Between two looks at who does.
 const LOOK: Duration = Duration::from_millis(50);
-/// How long whoever asks for a removal waits for blobs to be handed over.
-const BEFOREHAND: Duration = Duration::from_secs(8);
-/// How long blobs are handed over at a time, before other changes have their turn.
-const HANDING: Duration = Duration::from_secs(20);
-
-/// How far blobs are handed over, from one attempt to the next.
-#[derive(Debug, Default)]
-pub(crate) struct Handed {
-    /// To which voters.
-    to: Vec<u64>,
-    blobs: BTreeSet<Digest>,
-}
 
 impl Kernel {
     /// Refuses to dismiss a member that the others cannot do without. This member must lead.
@@ -81,7 +69,7 @@ impl Kernel {
         // Whoever asks again goes on where this ends.
         let mut handed = self.handed().lock().await;
         let handing = self.hand_blobs_over(member, &mut handed);
-        let why = match timeout(BEFOREHAND, handing).await {
+        let why = match timeout(Handed::WHEN_ASKED, handing).await {
             Ok(Ok(())) => {
                 *handed = Handed::default();
                 // Somebody may have died meanwhile.
@@ -113,7 +101,7 @@ impl Kernel {
             objection.map_or(Ok(()), |refusal| Err(refusal.message))
         };
         look()?;
-        let in_time = timeout(HANDING, self.hand_blobs_over(member, handed)).await;
+        let in_time = timeout(Handed::AT_A_TIME, self.hand_blobs_over(member, handed)).await;
         in_time.map_err(|_| "those that stay are still fetching blobs")??;
         look()
     }
@@ -127,30 +115,7 @@ impl Kernel {
             one.role == Role::Voter && one.id != going.0 && !is_dismissed(&state, one.id)
         };
         let to: Vec<u64> = members.iter().filter(stays).map(|one| one.id).collect();
-        let quorum = to.len() / 2 + 1;
-        if handed.to != to {
-            let blobs = BTreeSet::new();
-            *handed = Handed { to, blobs };
-        }
-        let answering = members.iter().filter(|one| one.is_reachable == Some(true));
-        let (staying, others): (Vec<_>, Vec<_>) = answering.partition(stays);
-        for digest in state.blobs.keys() {
-            if handed.blobs.contains(digest) {
-                continue;
-            }
-            let asked = self.ask_to_hold(digest, &staying, quorum).await;
-            if asked.held < quorum {
-                // One that has it may only have been slow to give it: each is asked itself.
-                let is_lost = asked.without == staying.len()
-                    && self.ask_to_hold(digest, &others, 1).await.without == others.len();
-                if !is_lost {
-                    return Err(format!("too few hold blob {digest}: {}", asked.last));
-                }
-                tracing::warn!(%digest, "no member that answers has this blob");
-            }
-            handed.blobs.insert(digest.clone());
-        }
-        Ok(())
+        self.hand_blobs_to(&to, handed).await
     }
 }
 

@@ -14,9 +14,10 @@ use std::time::Duration;
 use kelson_kernel::{Kernel, KernelConfig, Place, leader, run_components};
 use kelson_kernel_core::port::COMPILATION;
 use kelson_kernel_core::record::Framework;
+use kelson_kernel_core::report::object_status;
 use kelson_model::framework::{Ceiling, FaultCause};
 use kelson_model::id::Digest;
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Health, ObjectKey};
 use kelson_model::text::MESSAGE_BYTES;
 use kelson_proto::v1::kernel_client::KernelClient;
 use kelson_proto::v1::{WatchBatch, WatchRequest};
@@ -186,4 +187,32 @@ async fn who_watches_is_told_when_the_first_turn_of_a_new_component_has_counted(
     // So is whoever was away meanwhile.
     let mut rows = client.watch(from(token)).await.unwrap().into_inner();
     assert_eq!(next_health(&mut rows).await.0, "Healthy");
+}
+
+#[tokio::test]
+async fn a_component_on_probation_is_degraded_for_as_long_as_later_turns_are_void() {
+    let folder = tempfile::tempdir().unwrap();
+    let host = Arc::<Talker>::default();
+    let kernel = start(folder.path(), Arc::clone(&host)).await;
+    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    let birds = framework(&kernel, "birds", "describe Bird 10", json!({})).await;
+    accept(&kernel, vec![birds, workload(key("Bird", "tit"))]).await;
+    until("a turn", async || {
+        let state = kernel.state();
+        state.cluster_version >= 2 && state.seats.values().any(|seat| seat.turn_no > 0)
+    })
+    .await;
+    let birds = framework(&kernel, "birds", "describe Bird 11", json!({})).await;
+    accept(&kernel, vec![birds]).await;
+    let is = |health: Health| {
+        let state = kernel.state();
+        let status = object_status(&state, &state.objects[&key("Framework", "birds")]);
+        !state.probations.is_empty() && status.health == health
+    };
+    until("a turn on probation", async || is(Health::Healthy)).await;
+    host.is_broken.store(true, Ordering::Relaxed);
+    accept(&kernel, vec![workload(key("Bird", "wren"))]).await;
+    until("a void turn is told", async || is(Health::Degraded)).await;
+    host.is_broken.store(false, Ordering::Relaxed);
+    until("a turn counts again", async || is(Health::Healthy)).await;
 }

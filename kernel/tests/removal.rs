@@ -1,4 +1,4 @@
-//! Taking a member out: never so that those who stay cannot go on.
+//! Taking a member out, or letting one vote: never so that the voters cannot go on.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -148,4 +148,38 @@ async fn a_leader_whose_blobs_the_others_cannot_keep_is_not_dismissed() {
     }
     let refusal = refusal(&peers[at], peers[at].id()).await;
     assert!(refusal.message.contains("blob"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_votes_once_it_holds_every_blob_and_a_lost_one_holds_nothing_up() {
+    let start = start();
+    let first = alone(&start).await;
+    let digest = first.kernel.put_blob(b"precious".to_vec()).await.unwrap();
+    let blobs = vec![(Digest::of(b"lost"), 4)];
+    let lost = Command::RecordBlobs(RecordBlobs { blobs });
+    first.kernel.propose(lost).await.unwrap();
+    // Nothing can be written where a folder is.
+    let folder = tempfile::tempdir().unwrap();
+    let in_the_way = folder.path().join(format!("blobs/.{}.part", digest.hex()));
+    std::fs::create_dir_all(&in_the_way).unwrap();
+    let second = start.join_in(&first, "b", folder).await;
+    let member = second.id();
+    until("it follows", async || {
+        let members = first.kernel.member().members();
+        members
+            .iter()
+            .any(|one| one.id == member.0 && one.matched.is_some())
+    })
+    .await;
+    let outcome = change(&first, MemberChange::Promote { member }).await;
+    let is_told = matches!(
+        &outcome,
+        Err(MembersError::Admit(AdmitError::Refused(refusal))) if refusal.message.contains("blob")
+    );
+    assert!(is_told, "{outcome:?}");
+    assert_eq!(voters(&first).len(), 1);
+
+    std::fs::remove_dir(in_the_way).unwrap();
+    until("it votes by itself", async || voters(&first).len() == 2).await;
+    assert!(second.kernel.blobs().has(&digest));
 }

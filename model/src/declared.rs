@@ -83,6 +83,21 @@ pub fn repository_of(
     (at, None)
 }
 
+/// Whether a name is a prefix or lies below it: `host/shop` covers `host/shop.git` and
+/// `host/shop/web`, and neither `host/shopping` nor `host.evil`. A URL with `..` in it is
+/// for whoever reads URLs to refuse.
+pub fn has_prefix(name: &str, prefix: &str) -> bool {
+    let Some(rest) = name.strip_prefix(prefix) else {
+        return false;
+    };
+    let has_host = !prefix.is_empty() && !prefix.trim_end_matches('/').ends_with(':');
+    let is_scp_host = prefix.ends_with(':') && !name.contains("://");
+    let has_path = prefix.split_once("://").is_none_or(|it| it.1.contains('/'));
+    let is_same = rest.is_empty() || has_path && rest == ".git";
+    let ends_here = prefix.ends_with('/') || rest.starts_with('/') || is_same;
+    is_scp_host || has_host && ends_here
+}
+
 /// The specification of a Source or an Environment: the schema of each has some of these fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -267,6 +282,8 @@ pub struct Scope {
     pub kinds: Vec<String>,
     /// Further namespaces, these and below, on whose objects its own may depend.
     pub depend_on: Vec<Namespace>,
+    /// The prefixes of the URLs that Sources below it may have; empty: any.
+    pub urls: Vec<String>,
 }
 
 /// What a source may touch.
@@ -276,6 +293,7 @@ pub struct Rights {
     namespaces: Option<Vec<Namespace>>,
     kinds: Vec<String>,
     depend_on: Vec<Namespace>,
+    urls: Vec<String>,
 }
 
 const ORDINARY: &str = "*";
@@ -288,6 +306,7 @@ impl Rights {
                 namespaces: Some(Vec::new()),
                 kinds: Vec::new(),
                 depend_on: Vec::new(),
+                urls: Vec::new(),
             };
         };
         let is_top = key.namespace == Namespace::default_namespace();
@@ -303,6 +322,7 @@ impl Rights {
             namespaces,
             kinds,
             depend_on: may.depend_on,
+            urls: may.urls,
         }
     }
 
@@ -421,6 +441,17 @@ impl Tenancy {
         })
     }
 
+    /// Why it may declare no Source with this URL, as a sentence that does not repeat it.
+    pub fn objection_to_url(&self, url: &str) -> Option<String> {
+        let (declaring, _) = self.chain.iter().find(|(_, rights)| {
+            !rights.urls.is_empty() && !rights.urls.iter().any(|it| has_prefix(url, it))
+        })?;
+        let name = name_of(declaring);
+        Some(format!(
+            "{name} may not have a repository at this address fetched"
+        ))
+    }
+
     /// Whether it may touch every namespace.
     pub fn has_every_namespace(&self) -> bool {
         let mut chain = self.chain.iter();
@@ -492,6 +523,17 @@ mod tests {
             assert_eq!(key_of(name), Some(object));
         }
         assert_eq!((key_of("dev"), key_of("Service/web")), (None, None));
+    }
+
+    #[test]
+    fn a_prefix_leads_to_no_other_host() {
+        for rest in [".evil/a", "@evil/a", ":8443/a", ".git"] {
+            let url = format!("https://forge{rest}");
+            assert!(!has_prefix(&url, "https://forge"), "{url}");
+        }
+        for prefix in ["https://forge/shop", "git@forge:shop"] {
+            assert!(has_prefix(&format!("{prefix}.git"), prefix), "{prefix}");
+        }
     }
 
     #[test]

@@ -370,6 +370,8 @@ pub enum FaultCause {
     WentBack,
     /// It has no certificate of the level and the signers that its manifest wants.
     NotCertified,
+    /// It is in force and on probation, and the turns of a seat are void just now.
+    Failing,
 }
 
 impl FaultCause {
@@ -383,12 +385,13 @@ impl FaultCause {
             Self::Unconfirmed => "Unconfirmed",
             Self::WentBack => "WentBack",
             Self::NotCertified => "NotCertified",
+            Self::Failing => "Failing",
         }
     }
 
     /// Whether it goes by without anybody doing something about the framework.
     pub fn goes_by(self) -> bool {
-        self == Self::Held
+        matches!(self, Self::Held | Self::Failing)
     }
 
     /// Whether it is [`FaultCause::BadComponent`], which is not written down.

@@ -65,6 +65,8 @@ pub enum Operation {
     Transferred,
     /// It has this name now.
     Renamed,
+    /// It had this name until now; this follows the change that has the new one.
+    Formerly,
 }
 
 impl Operation {

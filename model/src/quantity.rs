@@ -115,33 +115,28 @@ const MAX_MILLIS: u64 = 100 * 365 * 24 * 3_600_000;
 impl FromStr for MilliCpus {
     type Err = ParseQuantityError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let wrong = || {
-            refuse(
-                text,
-                "a number of cpus with at most 3 decimals, such as 0.5 or 2",
-            )
-        };
-        let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
-        let digits = |part: &str| {
-            !part.is_empty() && part.len() <= 12 && part.bytes().all(|b| b.is_ascii_digit())
-        };
-        if !digits(whole) || !digits(decimals) {
-            return Err(wrong());
-        }
-        let significant = decimals.trim_end_matches('0');
-        if significant.len() > 3 {
-            return Err(wrong());
-        }
-        let whole: u64 = whole.parse().map_err(|_| wrong())?;
-        let thousandths: u64 = format!("{significant:0<3}").parse().map_err(|_| wrong())?;
-        match whole
-            .checked_mul(1000)
-            .and_then(|milli| milli.checked_add(thousandths))
-        {
-            Some(milli) if milli <= MAX_MILLI_CPUS => Ok(Self(milli)),
-            _ => Err(wrong()),
-        }
+        thousandths(text, "a number of cpus").map(Self)
     }
+}
+
+/// Reads a number with at most three decimals; `noun` says in an error what it is to be.
+pub(crate) fn thousandths(text: &str, noun: &str) -> Result<u64, ParseQuantityError> {
+    let wrong = || {
+        refuse(
+            text,
+            format!("{noun} with at most 3 decimals, such as 0.5 or 2"),
+        )
+    };
+    let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
+    let digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
+    let significant = decimals.trim_end_matches('0');
+    if !digits(whole) || !digits(decimals) || decimals.len() > 12 || significant.len() > 3 {
+        return Err(wrong());
+    }
+    let milli = format!("{whole}{significant:0<3}").parse::<u64>().ok();
+    milli
+        .filter(|milli| whole.len() <= 12 && *milli <= MAX_MILLI_CPUS)
+        .ok_or_else(|| refuse(text, format!("{noun} up to {}", MilliCpus(MAX_MILLI_CPUS))))
 }
 
 impl fmt::Display for MilliCpus {
@@ -197,12 +192,15 @@ impl FromStr for Bytes {
             .find(|(name, _)| *name == bare)
             .map(|(_, shift)| *shift)
             .ok_or_else(wrong)?;
-        let number: u64 = digits.parse().map_err(|_| wrong())?;
+        if digits.is_empty() {
+            return Err(wrong());
+        }
+        let number = digits.parse::<u64>().ok();
         number
-            .checked_mul(1 << shift)
+            .and_then(|number| number.checked_mul(1 << shift))
             .filter(|bytes| *bytes <= i64::MAX as u64)
             .map(Self)
-            .ok_or_else(wrong)
+            .ok_or_else(|| refuse(text, format!("an amount up to {}Ti", i64::MAX >> 40)))
     }
 }
 
@@ -489,6 +487,24 @@ mod tests {
     fn the_largest_bytes_are_refused_not_wrapped() {
         assert!("18446744073709551615Ti".parse::<Bytes>().is_err());
         assert!("9999999999Ti".parse::<Bytes>().is_err());
+    }
+
+    #[test]
+    fn of_what_is_too_large_the_most_is_told() {
+        for text in [
+            "1000000.001",
+            "18446744073709552",
+            "99999999999999999999999",
+        ] {
+            let wanted = text.parse::<MilliCpus>().unwrap_err().wanted;
+            assert_eq!(wanted, "a number of cpus up to 1000000");
+            let error = text.parse::<crate::resources::Amount>().unwrap_err();
+            assert_eq!(error.wanted, "an amount up to 1000000");
+        }
+        for text in ["8388608Ti", "99999999999999999999999Ki"] {
+            let wanted = text.parse::<Bytes>().unwrap_err().wanted;
+            assert_eq!(wanted, "an amount up to 8388607Ti");
+        }
     }
 
     #[test]

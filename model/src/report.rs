@@ -207,13 +207,18 @@ pub struct ObjectStatus {
 }
 
 impl ObjectStatus {
-    /// Whether it has done its work: its scheduler is content, and its tasks have finished.
+    /// Whether it has done its work: its scheduler is content, and the tasks that it asks for
+    /// have finished. Where it asks for no number, its scheduler says so by the reason `Complete`.
     pub fn is_done(&self) -> bool {
+        let is_over = match self.tasks.desired {
+            0 => self.reason.as_deref() == Some("Complete"),
+            _ => self.tasks.finished > 0,
+        };
         let rollout = self.rollout.map(|rollout| rollout.state);
         self.health == Health::Healthy
             && rollout == Some(RolloutState::Complete)
             && self.tasks.running == 0
-            && self.tasks.finished > 0
+            && is_over
     }
 }
 

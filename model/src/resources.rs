@@ -15,7 +15,7 @@ use serde::ser::{SerializeMap, Serializer};
 use serde::{Deserialize, Serialize};
 
 use crate::agent::Devices;
-use crate::quantity::{Bytes, MilliCpus, ParseQuantityError};
+use crate::quantity::{Bytes, MilliCpus, ParseQuantityError, thousandths};
 
 /// Amounts by name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -55,12 +55,7 @@ impl FromStr for Amount {
     type Err = ParseQuantityError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let read = text.parse::<MilliCpus>();
-        read.map(|milli| Self(milli.0))
-            .map_err(|error| ParseQuantityError {
-                wanted: "an amount with at most 3 decimals, such as 0.5 or 2".to_owned(),
-                ..error
-            })
+        thousandths(text, "an amount").map(Self)
     }
 }
 

@@ -64,7 +64,7 @@ pub enum StopReason {
     ScaledDown,
     /// Its workload was removed.
     Removed,
-    /// Its health check failed too often.
+    /// Its health check failed too often, or it has taken too long.
     Unhealthy,
     /// A person asked for it (`kelson stop`).
     ByHand,

@@ -1,8 +1,6 @@
 //! The fate of the applied revision: how its objects do, told when that changes.
 
-use std::sync::Arc;
-
-use kelson_model::declared::{self, ENVIRONMENT};
+use kelson_model::declared::{self, ENVIRONMENT, MAX_SOURCES};
 use kelson_model::id::Revision;
 use kelson_model::object::Health;
 use kelson_model::overrides::Order;
@@ -12,10 +10,11 @@ use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::is_ours;
 
 use crate::observed::Mirror;
-use crate::source::GitSource;
+use crate::planning::Lineage;
+use crate::revisions::Revisions;
 use crate::submit::Submitter;
 use crate::tip::Look;
-use crate::trouble::{Trouble, blocking};
+use crate::trouble::Trouble;
 
 /// How long after a refusal the kernel is asked again, in milliseconds.
 const AGAIN: u64 = 30_000;
@@ -32,9 +31,8 @@ pub(crate) enum Progress {
 }
 
 /// What a pass has seen of the branch.
-#[derive(Clone, Copy)]
 pub(crate) struct Branch<'a> {
-    pub(crate) git: &'a Arc<GitSource>,
+    pub(crate) revisions: &'a mut Revisions,
     pub(crate) look: &'a Look,
     /// Whether that is what the repository shows, and not only a mirror that may be old.
     pub(crate) is_fetched: bool,
@@ -122,22 +120,35 @@ async fn off_trial(
     if is_pinned || is_changed {
         return Ok(Some("pinned or changed by hand"));
     }
-    // The commit of a pin stays after the pin, for as long as the next one is held or not known.
+    let off = Some("at a commit that is not known to be on its branch");
+    let soaks = record.healthy().is_some();
     let is_promoted = mirror.declaration(&record.name).after.is_some();
-    let asked = match branch.look {
-        _ if is_promoted => record.pin(now).map(|it| it.0),
-        Look::Commit(tip) => Some(tip),
-        Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_) => None,
-    };
+    // The commit of a pin stays after the pin, for as long as the next one is held or not known.
+    if is_promoted && !soaks {
+        let Some((promoted, _)) = record.pin(now) else {
+            return Ok(off);
+        };
+        if branch.revisions.between(applied, promoted).await? != Some(Lineage::GoesOn) {
+            return Ok(off);
+        }
+    }
     // A soak that has begun ends only where the repository shows a branch without its commit. That
     // may be a replica which lags; it may as well be somebody who has taken the commit back.
-    let soaks = record.healthy().is_some();
-    if asked == Some(applied) || soaks && (is_promoted || !branch.is_fetched || asked.is_none()) {
+    if soaks && !branch.is_fetched || is_promoted && !reads_as_the_first(&record.name, mirror) {
         return Ok(None);
     }
-    let (git, applied, asked) = (Arc::clone(branch.git), applied.clone(), asked.cloned());
-    let leads_there =
-        move || asked.is_some_and(|it| git.is_ancestor(&applied, &it).unwrap_or(soaks));
-    let is_followed = blocking(leads_there).await?;
-    Ok((!is_followed).then_some("at a commit that is not known to be on its branch"))
+    let lineage = match branch.look {
+        Look::Commit(tip) => branch.revisions.between(applied, tip).await?,
+        Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_) => None,
+    };
+    let is_followed = lineage.map_or(soaks, |it| it == Lineage::GoesOn);
+    Ok(off.filter(|_| !is_followed))
+}
+
+/// Whether an environment sees the branch from which its promotions come: that of the first one.
+fn reads_as_the_first(source: &str, mirror: &Mirror) -> bool {
+    let before = |it: &String| mirror.declaration(it).before(it);
+    let chain = std::iter::successors(Some(source.to_owned()), before);
+    let first = chain.take(MAX_SOURCES).last();
+    first.is_some_and(|first| mirror.repository(&first) == mirror.repository(source))
 }

@@ -6,7 +6,7 @@ use kelson_model::declared::Git;
 use kelson_model::id::Revision;
 use tokio::sync::{Notify, watch};
 
-use crate::remote::{Fetched, Home, Remote, RemoteError, pause};
+use crate::remote::{Fetched, Home, Reach, Remote, RemoteError, pause};
 
 /// Is given the commit that a fetch has found, or why it has found none.
 pub type FetchEnd = Box<dyn FnOnce(Result<Revision, String>) + Send>;
@@ -29,7 +29,7 @@ pub(crate) struct News {
 pub(crate) async fn run_fetches(
     home: Home,
     source: String,
-    (git, objection): (Git, Option<RemoteError>),
+    (git, reach): (Git, Result<Reach, RemoteError>),
     bell: Arc<Notify>,
     news: watch::Sender<News>,
     on_fetch: OnFetch,
@@ -38,10 +38,13 @@ pub(crate) async fn run_fetches(
     let mut known: Option<Arc<Remote>> = None;
     loop {
         let on_end = on_fetch(&source);
-        let opened = match (objection.clone(), known.take()) {
-            (Some(objection), _) => Err(objection),
-            (None, Some(remote)) => Ok(remote),
-            (None, None) => Remote::open(&home, &source, &git).await.map(Arc::new),
+        let opened = match (reach.clone(), known.take()) {
+            (Err(objection), _) => Err(objection),
+            (Ok(_), Some(remote)) => Ok(remote),
+            (Ok(reach), None) => {
+                let opened = Remote::open(&home, &source, &git).await;
+                opened.map(|remote| Arc::new(remote.reaching(reach)))
+            }
         };
         let fetched = match opened {
             Ok(remote) => {

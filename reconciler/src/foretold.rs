@@ -17,13 +17,14 @@ use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::{Kinds, Loaded, LoadedObject, fault_at};
+use kelson_reconciler_core::observed::Observed;
 use kelson_trust::check_certified;
 use serde::Deserialize as _;
 
 use crate::desired::{Desired, Loader, Reading};
 use crate::kinds;
 use crate::source::{Artifact, ManifestSource, SourceError};
-use crate::validator::{Problem, Validator};
+use crate::validator::{Problem, Validator, before};
 
 /// The sandbox in which components are asked about themselves.
 ///
@@ -40,9 +41,15 @@ pub trait Components: Send + Sync + 'static {
         limits: &Limits,
     ) -> Result<Description, String>;
 
-    /// What a component says against the specification of one object; nothing where it has not
-    /// been described here.
-    fn validate(&self, component: &Digest, kind: &str, spec: &Spec) -> Vec<Problem>;
+    /// What a component says against the specification of one object, and against the change
+    /// from the one before; nothing where it has not been described here.
+    fn validate(
+        &self,
+        component: &Digest,
+        kind: &str,
+        spec: &Spec,
+        before: Option<&Spec>,
+    ) -> Vec<Problem>;
 }
 
 /// A source as it will be read once its frameworks are heard.
@@ -57,17 +64,19 @@ pub struct Foretold {
 /// Reads and checks all manifests of a source. `frameworks` are those that there are; what they
 /// come to with the components of the source follows the kernel's rules: a component that cannot be
 /// used is told, and its framework's object is accepted all the same, with the component before it
-/// in force. For the objects of an overlay, the frameworks of the plain manifests count. Blocks.
+/// in force. For the objects of an overlay, the frameworks of the plain manifests count. `objects`
+/// are those that there are: changes of them are judged too. Blocks.
 ///
 /// # Errors
 /// When the source as a whole cannot be read.
 pub fn check_source(
     source: &dyn ManifestSource,
     frameworks: Vec<FrameworkRow>,
+    objects: Observed,
     components: &Arc<dyn Components>,
     reading: Reading,
 ) -> Result<Foretold, SourceError> {
-    let mut checking = Checking::new(source, components);
+    let mut checking = Checking::new(source, objects, components);
     let overlay = reading.overlay.clone();
     let frameworks = match overlay {
         Some(_) => checking.check(frameworks, None, false)?.1,
@@ -87,9 +96,14 @@ pub(crate) struct Checking<'a> {
 }
 
 impl<'a> Checking<'a> {
-    pub(crate) fn new(source: &'a dyn ManifestSource, components: &Arc<dyn Components>) -> Self {
+    pub(crate) fn new(
+        source: &'a dyn ManifestSource,
+        objects: Observed,
+        components: &Arc<dyn Components>,
+    ) -> Self {
         let asked = Arc::new(Asked {
             rows: RwLock::default(),
+            objects,
             components: Arc::clone(components),
         });
         let loader = Loader::new(asked.clone());
@@ -400,15 +414,27 @@ impl Hearing {
 /// Asks the framework of each kind.
 struct Asked {
     rows: RwLock<Vec<FrameworkRow>>,
+    objects: Observed,
     components: Arc<dyn Components>,
 }
 
 impl Validator for Asked {
     fn validate(&self, key: &ObjectKey, spec: &Spec) -> Vec<Problem> {
+        let known = self.objects.get(key);
+        let old = known.and_then(|it| {
+            let is_by_hand = it.by_hand.is_some();
+            before(
+                spec,
+                &it.spec,
+                is_by_hand,
+                it.generation,
+                it.good_generation,
+            )
+        });
         // Whether it serves the namespace is checked with the manifests.
         self.component(&key.kind)
             .map_or_else(Vec::new, |component| {
-                self.components.validate(&component, &key.kind, spec)
+                self.components.validate(&component, &key.kind, spec, old)
             })
     }
 

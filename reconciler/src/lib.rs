@@ -41,6 +41,7 @@ mod planning;
 mod reconciler;
 /// Repositories elsewhere: fetching them, their signatures, their webhooks.
 pub mod remote;
+mod renames;
 mod reverts;
 mod revisions;
 mod rows;
@@ -73,4 +74,4 @@ pub use planning::{Circumstances, Lineage, plan_revision};
 pub use rows::RowError;
 pub use sources::{Declaration, Declarations, Means, run_sources};
 pub use sync::run_reconciler;
-pub use validator::{Problem, SchemaOnly, Unusable, Validator};
+pub use validator::{Problem, SchemaOnly, Unusable, Validator, before};

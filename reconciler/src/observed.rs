@@ -256,6 +256,8 @@ impl Mirror {
         }
         if let Some(before) = &mut before {
             changes.health = std::mem::replace(&mut before.health, object.health) != object.health;
+            // No plan depends on it.
+            before.good_generation = object.good_generation;
         }
         changes.objects = before.as_ref() != Some(&object);
         self.objects.insert(key, object);
@@ -353,8 +355,8 @@ impl Mirror {
         spec.unwrap_or_default()
     }
 
-    /// The folder of the manifests of a declared source, where its repository names one.
-    pub fn folder(&self, source: &str) -> Option<String> {
+    /// The source whose repository one reads.
+    pub(crate) fn repository(&self, source: &str) -> String {
         let (at, _) = declared::repository_of(source, |name| {
             let object = self.objects.get(&declared::key_of(name)?)?;
             Some((
@@ -362,7 +364,12 @@ impl Mirror {
                 object.source.clone()?,
             ))
         });
-        self.declaration(&at).git?.path
+        at
+    }
+
+    /// The folder of the manifests of a declared source, where its repository names one.
+    pub fn folder(&self, source: &str) -> Option<String> {
+        self.declaration(&self.repository(source)).git?.path
     }
 
     /// What a source may ask for; `None`: it is declared no more.

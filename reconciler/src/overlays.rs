@@ -62,7 +62,7 @@ pub fn check_tree(
     frameworks: Vec<FrameworkRow>,
     components: &Arc<dyn Components>,
 ) -> Result<(Validation, Kinds), SourceError> {
-    let mut checking = Checking::new(source, components);
+    let mut checking = Checking::new(source, Default::default(), components);
     let (plain, frameworks) = checking.check(frameworks, None, true)?;
     let mut all = validation(&plain.desired);
     let loaded = &plain.desired.loaded;

@@ -25,6 +25,7 @@ use crate::hold;
 use crate::observed::Mirror;
 use crate::others::Others;
 use crate::planning::{Circumstances, Lineage, plan_revision};
+use crate::renames::refused_renames;
 use crate::revisions::{Revisions, loaded};
 use crate::source::{GitSource, SourceError};
 use crate::submit::Submitter;
@@ -179,7 +180,7 @@ impl Reconciler {
         }
         let (source, submitter) = (&self.voice.source, &mut self.submitter);
         let branch = Branch {
-            git: &self.git,
+            revisions: &mut self.revisions,
             look: &look,
             is_fetched,
         };
@@ -288,7 +289,7 @@ impl Reconciler {
         let revision = &target.revision;
         self.lookout.is_elsewhere = target.is_chosen;
         let desired = match self.revisions.desired(revision, &self.mirror).await? {
-            Ok(desired) => desired,
+            Ok(desired) => self.voice.with_refusals(desired),
             Err(error) => {
                 let verdict = self.unreadable(&error, revision, record);
                 return self.stand_still(verdict, record, now).await;
@@ -423,6 +424,7 @@ impl Reconciler {
         let Some(desired) = self.revisions.places(applied, &self.mirror).await? else {
             return Ok(false);
         };
+        let desired = self.voice.with_refusals(desired);
         let (plan, _) = self
             .plan(applied, &desired, record, Lineage::GoesOn, now)
             .await?;
@@ -551,7 +553,15 @@ impl Reconciler {
         }
         match done {
             // The next pass says so.
-            Err(refusal) => self.voice.note_refusal(revision, refusal),
+            Err(refusal) => {
+                let faults = refused_renames(&refusal, plan, &desired.loaded, mirror.objects());
+                if !self.voice.note_files(revision, faults) {
+                    self.voice.note_refusal(revision, refusal);
+                } else if previous == Some(revision) {
+                    // Another try is no change of its fate.
+                    self.fates.progress = Some((revision.clone(), Progress::Faulty));
+                }
+            }
             Ok(()) if previous != Some(revision) => {
                 if self.is_releasing.replace(plan.waits_for_others()) == Some(true) {
                     self.aiming.note_preemption();

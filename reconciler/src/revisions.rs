@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::id::Revision;
+use kelson_model::object::ObjectKey;
 use kelson_model::secret::KeyView;
 use kelson_model::source::SourceRecord;
 use kelson_reconciler_core::manifest::Loaded;
@@ -33,6 +34,8 @@ pub(crate) struct Revisions {
     reading: Reading,
     /// The keys that the secrets of `desired` were tried with.
     keys: Vec<KeyView>,
+    /// The objects in bad files of `desired` that the kernel had when that was loaded.
+    unchanged: Vec<ObjectKey>,
 }
 
 impl Revisions {
@@ -48,6 +51,7 @@ impl Revisions {
             lineage: None,
             reading: Reading::default(),
             keys: Vec::new(),
+            unchanged: Vec::new(),
         }
     }
 
@@ -95,6 +99,14 @@ impl Revisions {
         if self.keys != keys {
             (self.keys, self.desired) = (keys, None);
         }
+        let is_there = |key: &ObjectKey| mirror.objects().contains_key(key);
+        // A change of one that has gone since may have been refused, and is no change any more.
+        let gone = self.unchanged.iter().filter(|key| !is_there(key));
+        let kinds: BTreeSet<String> = gone.map(|key| key.kind.clone()).collect();
+        if let Some(loader) = self.loader.as_mut().filter(|_| !kinds.is_empty()) {
+            loader.forget_judgements(&kinds);
+            (self.desired, self.unchanged) = (None, Vec::new());
+        }
         if let Some(desired) = &self.desired
             && desired.revision.as_ref() == Some(revision)
             && !desired.is_unsure
@@ -102,7 +114,11 @@ impl Revisions {
             return Ok(Ok(Arc::clone(desired)));
         }
         let loaded = self.load(revision, mirror).await?.map(Arc::new);
-        self.desired = loaded.as_ref().ok().cloned().or(self.desired.take());
+        if let Ok(desired) = &loaded {
+            let bad = desired.loaded.in_bad_files.keys();
+            self.unchanged = bad.filter(|key| is_there(key)).cloned().collect();
+            self.desired = Some(Arc::clone(desired));
+        }
         Ok(loaded)
     }
 
@@ -181,20 +197,38 @@ impl Revisions {
             return Ok(Lineage::GoesOn);
         };
         let is_other_branch = self.switched_from.as_ref() == Some(&record.applied);
-        if applied == revision || is_other_branch {
+        if is_other_branch {
             return Ok(Lineage::GoesOn);
+        }
+        Ok(match self.between(applied, revision).await? {
+            Some(Lineage::Behind) if !may_lag => Lineage::Rewritten,
+            lineage => lineage.unwrap_or(Lineage::Rewritten),
+        })
+    }
+
+    /// How a revision stands to the applied one in git, for holds and soaks alike; `None`: the
+    /// history cannot be read.
+    pub(crate) async fn between(
+        &mut self,
+        applied: &Revision,
+        revision: &Revision,
+    ) -> Result<Option<Lineage>, Trouble> {
+        if applied == revision {
+            return Ok(Some(Lineage::GoesOn));
         }
         if let Some((old, new, lineage)) = &self.lineage
             && old == applied
             && new == revision
         {
-            return Ok(*lineage);
+            return Ok(Some(*lineage));
         }
         let (git, old, new) = (Arc::clone(&self.git), applied.clone(), revision.clone());
         let asked = blocking(move || {
+            // Of a commit that a mirror is still to get, no answer would last.
+            git.commit(&new)?;
             Ok::<_, SourceError>(if git.is_ancestor(&old, &new)? {
                 Lineage::GoesOn
-            } else if may_lag && git.commit(&old).is_ok() && git.is_ancestor(&new, &old)? {
+            } else if git.commit(&old).is_ok() && git.is_ancestor(&new, &old)? {
                 Lineage::Behind
             } else {
                 Lineage::Rewritten
@@ -203,11 +237,12 @@ impl Revisions {
         match asked.await? {
             Ok(lineage) => {
                 self.lineage = Some((applied.clone(), revision.clone(), lineage));
-                Ok(lineage)
+                Ok(Some(lineage))
             }
+            Err(SourceError::NoSuchRevision { .. }) => Ok(None),
             Err(error) => {
                 tracing::warn!(%error, "the history cannot be read");
-                Ok(Lineage::Rewritten)
+                Ok(None)
             }
         }
     }

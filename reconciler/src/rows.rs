@@ -41,6 +41,7 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
         lifecycle: row.lifecycle,
         spec: row.spec,
         generation: row.generation,
+        good_generation: row.good_generation,
         origin: row.origin,
         revision: row.revision,
         source: row.source,

@@ -23,7 +23,7 @@ use crate::config::{Config, Hooks};
 use crate::fetching::{News, OnFetch, run_fetches};
 use crate::hold::{self, held};
 use crate::mirroring::Mirroring;
-use crate::remote::{Home, Remote, RemoteError, sweep};
+use crate::remote::{Home, Reach, Remote, RemoteError, sweep};
 use crate::sync::run_loop;
 use crate::verdict::Verdict;
 
@@ -85,7 +85,7 @@ impl Drop for Owned {
 
 struct Fetcher {
     git: Git,
-    objection: Option<RemoteError>,
+    reach: Result<Reach, RemoteError>,
     bell: Arc<Notify>,
     news: watch::Receiver<News>,
     task: Owned,
@@ -112,10 +112,10 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
         let all = declarations.borrow_and_update().clone();
         rows.take_if(|rows| all.is_empty() || rows.has_ended());
         let git_of = |name: &str| all.get(name)?.spec.git.as_ref();
-        let objections = objections(&all);
+        let reaches = reaches(&all);
         fetchers.retain(|name, it| {
             git_of(name) == Some(&it.git)
-                && objections.get(name) == it.objection.as_ref()
+                && reaches.get(name) == Some(&it.reach)
                 && !it.task.0.is_finished()
         });
         followers.retain(|name, follower| {
@@ -137,7 +137,10 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
             swept = Some(kept.clone());
         }
         for (name, git) in kept {
-            let begin = |name: &String| fetcher(&means, name, git, objections.get(name).cloned());
+            let Some(reach) = reaches.get(&name) else {
+                continue;
+            };
+            let begin = |name: &String| fetcher(&means, name, git, reach.clone());
             fetchers.entry(name).or_insert_with_key(begin);
         }
         for (name, declaration) in &all {
@@ -177,39 +180,48 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
     }
 }
 
-/// Why repositories are not fetched, by their Source. That its manifest has passed is not enough:
-/// the kernel keeps fields that a later one ignores, and rights are taken away.
-fn objections(all: &Declarations) -> BTreeMap<String, RemoteError> {
+/// How repositories are fetched, or why not, by their Source. That its manifest has passed is not
+/// enough: the kernel keeps fields that a later one ignores, and rights are taken away.
+pub(crate) fn reaches(all: &Declarations) -> BTreeMap<String, Result<Reach, RemoteError>> {
     let rights = all.iter().filter_map(|(name, it)| {
         let given = Spec::from(json!({"may": it.spec.may}));
         Some((declared::key_of(name)?, (given, it.owner.as_str())))
     });
     let rights: BTreeMap<ObjectKey, (Spec, &str)> = rights.collect();
     let find = |key: &ObjectKey| rights.get(key).map(|(given, owner)| (given, Some(*owner)));
-    let objections = all.iter().filter_map(|(name, it)| {
-        let declarer = Tenancy::of(&it.owner, find);
-        let (message, hint) = objection_to_fetching(it.spec.git.as_ref()?, declarer.as_ref())?;
-        let objection = match Tenancy::of(name, find).and_then(|own| own.orphaned()) {
-            Some(why) => RemoteError::Orphaned(why),
-            None => RemoteError::Declared {
+    let reach = |name: &str, git: &Git, owner: &str| {
+        // What bounded its address has gone with the source that said it.
+        if let Some(why) = Tenancy::of(name, find).and_then(|own| own.orphaned()) {
+            return Err(RemoteError::Orphaned(why));
+        }
+        let declarer = Tenancy::of(owner, find);
+        match objection_to_fetching(git, declarer.as_ref()) {
+            Some((message, hint)) => Err(RemoteError::Declared {
                 field: "url",
                 message,
                 hint: hint.to_owned(),
-            },
-        };
-        Some((name.clone(), objection))
+            }),
+            None if declarer.as_ref().is_some_and(Tenancy::has_every_namespace) => {
+                Ok(Reach::AsMember)
+            }
+            None => Ok(Reach::AsTenant),
+        }
+    };
+    let reaches = all.iter().filter_map(|(name, it)| {
+        let git = it.spec.git.as_ref()?;
+        Some((name.clone(), reach(name, git, &it.owner)))
     });
-    objections.collect()
+    reaches.collect()
 }
 
-fn fetcher(means: &Means, name: &str, git: Git, objection: Option<RemoteError>) -> Fetcher {
+fn fetcher(means: &Means, name: &str, git: Git, reach: Result<Reach, RemoteError>) -> Fetcher {
     let on_fetch = Arc::clone(&means.on_fetch);
     let bell = Arc::new(Notify::new());
     let (sender, news) = watch::channel(News::default());
     let fetches = run_fetches(
         means.home.clone(),
         name.to_owned(),
-        (git.clone(), objection.clone()),
+        (git.clone(), reach.clone()),
         Arc::clone(&bell),
         sender,
         on_fetch,
@@ -217,7 +229,7 @@ fn fetcher(means: &Means, name: &str, git: Git, objection: Option<RemoteError>) 
     let task = Owned(tokio::spawn(fetches));
     Fetcher {
         git,
-        objection,
+        reach,
         bell,
         news,
         task,

@@ -23,10 +23,24 @@ pub struct Unusable {
     pub may_pass: bool,
 }
 
+/// What a framework is to hold a specification against: the `newest`, where that is another, is as
+/// git has it, and its scheduler has taken it or declares no generation good. Against one that it
+/// has not taken the way back would be refused, and what is set by hand may go without a commit.
+pub fn before<'a>(
+    spec: &Spec,
+    newest: &'a Spec,
+    is_by_hand: bool,
+    generation: u64,
+    good: u64,
+) -> Option<&'a Spec> {
+    (newest != spec && !is_by_hand && (good == 0 || good == generation)).then_some(newest)
+}
+
 /// Asks the framework that handles an object about its specification. The wiring puts the sandbox
 /// of schedulers here.
 ///
-/// *Assumes*: pure; it may take some time, and is called where blocking is allowed.
+/// *Assumes*: pure, but for what is [`before`] it: a verdict is kept until the object has another
+/// version, or has gone. It may take some time, and is called where blocking is allowed.
 pub trait Validator: Send + Sync + 'static {
     /// Checks the normalised specification of one object; no problem, or no framework that could be
     /// asked: empty.

@@ -1,6 +1,7 @@
 //! What is said of the source: made here, cut to what one entry holds, and said once.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::id::Revision;
@@ -11,6 +12,7 @@ use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 
 use crate::bound;
+use crate::desired::Desired;
 use crate::source::SourceError;
 
 /// The longest wait for another try, in ticks of the loop: an hour.
@@ -77,6 +79,8 @@ pub(crate) struct Makers {
 struct Refused {
     /// Absent: it is tried again.
     fault: Option<Fault>,
+    /// What was refused of single files, in place of the whole.
+    of_files: Vec<Fault>,
     /// How often time has gone by since it first was.
     ticks: u32,
 }
@@ -110,6 +114,28 @@ impl Voice {
         self.refused.entry(revision.clone()).or_default().fault = Some(refusal_fault(refusal));
     }
 
+    /// Notes that the kernel refused these files of a revision; says whether any of it is news.
+    pub(crate) fn note_files(&mut self, revision: &Revision, mut faults: Vec<Fault>) -> bool {
+        let known = &mut self.refused.entry(revision.clone()).or_default().of_files;
+        faults.retain(|fault| !known.contains(fault));
+        let is_news = !faults.is_empty();
+        known.extend(faults);
+        is_news
+    }
+
+    /// What a revision asks for, with the faults of the files that the kernel has refused.
+    pub(crate) fn with_refusals(&self, mut desired: Arc<Desired>) -> Arc<Desired> {
+        let refused = desired
+            .revision
+            .as_ref()
+            .and_then(|it| self.refused.get(it));
+        if let Some(refused) = refused.filter(|it| !it.of_files.is_empty()) {
+            let faults = refused.of_files.clone();
+            Arc::make_mut(&mut desired).loaded.refuse(faults);
+        }
+        desired
+    }
+
     /// What was refused is tried again: the source may do more, or other things, now.
     pub(crate) fn forget_refusal(&mut self) {
         self.refused.clear();
@@ -118,10 +144,12 @@ impl Voice {
     /// What was refused for a volume that is left is tried again: that may be gone, and no row that
     /// the loop watches says so. Ever more seldom, since each refusal is a row of the audit.
     pub(crate) fn tick(&mut self) {
-        for Refused { fault, ticks } in self.refused.values_mut() {
-            *ticks = ticks.wrapping_add(1);
-            let is_due = ticks.is_power_of_two() || ticks.is_multiple_of(MOST_TICKS);
-            fault.take_if(|fault| is_due && fault.code == Code::VolumeOwned);
+        for it in self.refused.values_mut() {
+            it.ticks = it.ticks.wrapping_add(1);
+            if it.ticks.is_power_of_two() || it.ticks.is_multiple_of(MOST_TICKS) {
+                it.fault.take_if(|fault| fault.code == Code::VolumeOwned);
+                it.of_files.clear();
+            }
         }
     }
 

@@ -364,3 +364,23 @@ fn what_cannot_work_is_refused_at_its_place() {
         assert!(fault.contains(said), "{spec}: {fault}");
     }
 }
+
+#[test]
+fn a_change_that_a_stateful_cannot_make_is_a_problem_before_it_is_accepted() {
+    let world = World::new(Way::Warm, 0);
+    let spec = |group: &str, count: u32| {
+        let task = json!({"name": "server", "group": group, "run": {"command": "serve"}});
+        let spec = json!({"groups": [{"name": group, "count": count}], "tasks": [task]});
+        let spec = world.kinds.normalise("Stateful", &spec);
+        spec.map_err(|unfit| unfit.message).unwrap().to_string()
+    };
+    let pointers = |new: &str, before: &str| -> Vec<String> {
+        let (host, digest) = (&world.components.host, world.digests.get("Stateful"));
+        let problems = host.validate_change(digest.unwrap(), "Stateful", new, Some(before));
+        let problems = problems.unwrap().into_iter();
+        problems.map(|it| it.pointer).collect()
+    };
+    assert_eq!(pointers(&spec("ring", 1), &spec("node", 1)), ["/groups"]);
+    assert!(pointers(&spec("node", 3), &spec("node", 1)).is_empty());
+    assert!(pointers(&spec("node", 1), "{}").is_empty());
+}

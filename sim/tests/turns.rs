@@ -211,6 +211,21 @@ fn a_preview_takes_a_gate_for_passed_and_says_so() {
 }
 
 #[test]
+fn a_preview_takes_the_tasks_of_a_job_for_succeeded_within_their_timeout() {
+    let world = World::new(Way::Warm, 1);
+    let job = json!({"completions": 2, "parallelism": 1, "timeout": "1m"});
+    let job = object("Job", "default", "a", world.judge("Job", &job).unwrap()).unwrap();
+    let preview = world.cluster.preview(vec![job], Vec::new()).unwrap();
+    let steps = || preview.steps.iter();
+    let launches = steps().flat_map(|step| &step.launches);
+    let launches: Vec<&str> = launches.map(|it| it.task.as_str()).collect();
+    assert_eq!(launches, ["a.0", "a.1"], "{preview:?}");
+    assert!(steps().all(|step| step.stops.is_empty()), "{preview:?}");
+    let last = steps().rev().find_map(|step| step.statuses.last());
+    assert_eq!(last.unwrap().health, Health::Healthy, "{preview:?}");
+}
+
+#[test]
 fn a_broken_version_is_rolled_back_and_not_tried_again() {
     let components = Components::new().unwrap();
     let mut cluster = cluster(&components);

@@ -30,7 +30,7 @@ use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_reconciler::client::GrpcKernel;
-use kelson_reconciler::{Config, Hooks, Problem, Unusable, Validator, run_reconciler};
+use kelson_reconciler::{Config, Hooks, Problem, Unusable, Validator, before, run_reconciler};
 use kelson_trust::Dialer;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -579,8 +579,8 @@ impl Validator for Frameworks {
             else {
                 return Vec::new();
             };
+            let known = state.objects.get(key);
             if !self.member.components().contains(component) {
-                let known = state.objects.get(key);
                 if known.is_some_and(|known| known.desired == Some(spec.digest())) {
                     // It was judged when it was accepted, and nobody waits for a component for it.
                     return Vec::new();
@@ -592,7 +592,17 @@ impl Validator for Frameworks {
                     return Vec::new();
                 }
             }
-            let problems = ask(self.member.host().as_ref(), component, &key.kind, spec);
+            let old = known.filter(|it| !it.is_removed).and_then(|it| {
+                let is_by_hand = it.by_hand.is_some();
+                before(
+                    spec,
+                    &it.spec,
+                    is_by_hand,
+                    it.generation,
+                    it.good_generation,
+                )
+            });
+            let problems = ask(self.member.host().as_ref(), component, &key.kind, spec, old);
             if problems.is_empty() || self.member.components().contains(component) {
                 return problems;
             }

@@ -1,6 +1,7 @@
 //! `kelson history`: what has become of each revision; and `kelson trace`: from what runs to the
 //! commit that has asked for it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
@@ -54,7 +55,7 @@ pub(crate) async fn read(
     client: &Client,
     source: Option<&str>,
     most: usize,
-    is_wanted: impl Fn(&Happening) -> bool,
+    mut is_wanted: impl FnMut(&Happening) -> bool,
 ) -> Result<Vec<Happening>, Failure> {
     let (mut rows, mut before) = (Vec::new(), u64::MAX);
     while rows.len() < most {
@@ -66,10 +67,40 @@ pub(crate) async fn read(
             break;
         };
         before = oldest.number;
-        rows.extend(page.items.into_iter().filter(&is_wanted));
+        rows.extend(page.items.into_iter().filter(&mut is_wanted));
     }
     rows.truncate(most);
     Ok(rows)
+}
+
+/// The renames of a row: the new name, and the old one.
+fn renames(changes: &[Change]) -> impl Iterator<Item = (&ObjectKey, &ObjectKey)> {
+    let pairs = changes.iter().zip(changes.iter().skip(1));
+    let pairs = pairs.filter(|(_, old)| old.operation == Operation::Formerly);
+    pairs.map(|(new, old)| (&new.object, &old.object))
+}
+
+/// The earlier names of an object, each with the last row in which it is meant by that.
+struct Formers(BTreeMap<ObjectKey, u64>);
+
+impl Formers {
+    /// With what it was in another namespace, of which no row tells.
+    fn of(former: Option<ObjectKey>) -> Self {
+        Self(former.into_iter().map(|key| (key, u64::MAX)).collect())
+    }
+
+    fn has(&self, key: &ObjectKey, row: u64) -> bool {
+        self.0.get(key).is_some_and(|last| row <= *last)
+    }
+
+    /// Takes in the renames of a row; the newest row comes first.
+    fn learn(&mut self, row: &Happening, is_named: impl Fn(&ObjectKey) -> bool) {
+        for (new, old) in renames(&row.changes) {
+            if is_named(new) || self.has(new, row.number) {
+                self.0.entry(old.clone()).or_insert(row.number);
+            }
+        }
+    }
 }
 
 pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> {
@@ -88,17 +119,18 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         None => None,
     };
     let limit = context.limit()?;
-    let former = match &arguments.object {
+    let mut formers = Formers::of(match &arguments.object {
         Some(target) => former(target, &client, context).await,
         None => None,
-    };
-    let is_meant = |change: &Change| {
-        let key = &change.object;
+    });
+    let is_named = |key: &ObjectKey| {
         let is_here = limit.as_ref().is_none_or(|limit| key.namespace == *limit);
-        let is_named = |it: &Target| is_here && it.is(&key.kind, &key.name);
-        arguments.object.as_ref().is_none_or(is_named) || former.as_ref() == Some(key)
+        let is_it = |it: &Target| is_here && it.is(&key.kind, &key.name);
+        arguments.object.as_ref().is_none_or(is_it)
     };
     let is_wanted = |row: &Happening| {
+        formers.learn(row, is_named);
+        let is_meant = |it: &Change| is_named(&it.object) || formers.has(&it.object, row.number);
         let begins = |digits: &String| {
             row.revision
                 .as_ref()
@@ -112,7 +144,11 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         .unwrap_or(usize::MAX);
     let mut rows = read(&client, source.as_deref(), most, is_wanted).await?;
     rows.reverse();
-    rows.iter_mut().for_each(|row| row.changes.retain(is_meant));
+    for row in &mut rows {
+        let number = row.number;
+        let is_meant = |it: &Change| is_named(&it.object) || formers.has(&it.object, number);
+        row.changes.retain(is_meant);
+    }
     if context.format() == Format::Json {
         rows.iter().try_for_each(|row| emit(&json_line(row)?))?;
     } else {
@@ -123,25 +159,15 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
             "the history has nothing of it; an object is looked for in one namespace, or with -A in all",
         );
     }
-    // A row has the new name of what is renamed, and an object only its last `movedFrom`.
-    let oldest = rows.first().and_then(|row| row.changes.first());
-    if let Some(oldest) = oldest.filter(|it| it.operation == Operation::Renamed)
-        && arguments.object.is_some()
-        && rows.len() < most
-    {
-        say(&format!(
-            "before {} it had an earlier name, which `movedFrom` says in that revision; `kelson history NAME` shows the rest",
-            oldest.object
-        ));
-    }
     Ok(Exit::Done)
 }
 
-/// What an object was called before, where it is there and says so.
+/// What an object was in another namespace, where it is there and says so.
 async fn former(target: &Target, client: &Client, context: &Context) -> Option<ObjectKey> {
     let key = target.find(client, context).await.ok()?;
     let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await.ok()?;
-    view.metadata.lifecycle.former(&key)
+    let former = view.metadata.lifecycle.former(&key);
+    former.filter(|it| it.namespace != key.namespace)
 }
 
 fn table(rows: &[Happening], palette: Palette) -> String {
@@ -157,11 +183,11 @@ fn table(rows: &[Happening], palette: Palette) -> String {
             }
         };
         let told = |it: &Change| {
-            format!(
-                "{} {}",
-                it.object,
-                format!("{:?}", it.operation).to_lowercase()
-            )
+            let done = format!("{:?}", it.operation).to_lowercase();
+            match it.operation == Operation::Formerly {
+                true => format!("{done} {}", it.object),
+                false => format!("{} {done}", it.object),
+            }
         };
         let mut changes: Vec<String> = row.changes.iter().take(NAMED).map(told).collect();
         let more = u64::try_from(row.changes.len() - changes.len()).unwrap_or(0) + row.more;
@@ -213,15 +239,17 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
     let generation = task
         .as_ref()
         .map_or(view.status.generation, |it| it.generation);
-    // Generations go on through a rename.
-    let former = view.metadata.lifecycle.former(&key);
-    let former = former.filter(|it| it.namespace == key.namespace);
+    // Generations go on through a rename; before and after it, the other name is somebody else's.
+    let mut called = key.clone();
     let has_made = |row: &Happening| {
-        let is_it = |it: &Change| {
-            let is_named = it.object == key || Some(&it.object) == former.as_ref();
-            is_named && it.generation == generation && it.operation.sets()
-        };
-        row.changes.iter().any(is_it)
+        let is_it =
+            |it: &Change| it.object == called && it.generation == generation && it.operation.sets();
+        let has_made = row.changes.iter().any(is_it);
+        let renamed = renames(&row.changes).find(|(new, _)| **new == called);
+        if let Some((_, old)) = renamed {
+            called = old.clone();
+        }
+        has_made
     };
     let row = match read(&client, None, 1, has_made).await {
         // The history is of the whole cluster.

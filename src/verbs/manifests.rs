@@ -17,7 +17,7 @@ use kelson_model::view::FrameworkRow;
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_reconciler::source::{GitSource, ManifestSource, SourceError, WorkTree};
 use kelson_reconciler::{
-    Components, Foretold, Problem, Reading, check_source, check_tree, of_rows,
+    Components, Foretold, Mirror, Problem, Reading, check_source, check_tree, of_rows,
 };
 use kelson_reconciler_core::manifest::{FRAMEWORK, Kinds};
 
@@ -133,19 +133,26 @@ impl Schedulers {
     }
 
     /// Reads and checks all manifests of a source, those of frameworks that are in it among them.
-    /// `there`: the frameworks of the kernel that it is for, as far as that is known.
+    /// `there`: what the kernel has that it is for, as far as that is known.
     ///
     /// # Errors
     /// When the source as a whole cannot be read.
-    pub(crate) fn check<'a>(
+    pub(crate) fn check(
         &self,
         source: &dyn ManifestSource,
-        there: impl IntoIterator<Item = &'a FrameworkRow>,
+        there: &Mirror,
         reading: Reading,
     ) -> Result<Foretold> {
-        let there = there.into_iter().filter(|row| !row.built_in).cloned();
+        let objects = there.objects().clone();
+        let there = there.frameworks().filter(|row| !row.built_in).cloned();
         let frameworks = self.built_in.iter().cloned().chain(there).collect();
-        Ok(check_source(source, frameworks, &self.components, reading)?)
+        Ok(check_source(
+            source,
+            frameworks,
+            objects,
+            &self.components,
+            reading,
+        )?)
     }
 
     /// Checks the plain manifests of a source and each of its overlays.
@@ -182,7 +189,13 @@ impl Components for Sandbox {
         Ok(description)
     }
 
-    fn validate(&self, component: &Digest, kind: &str, spec: &Spec) -> Vec<Problem> {
+    fn validate(
+        &self,
+        component: &Digest,
+        kind: &str,
+        spec: &Spec,
+        before: Option<&Spec>,
+    ) -> Vec<Problem> {
         if let Some((bytes, loaded)) = self.boxed.get(component) {
             let load = || {
                 self.describe(component, bytes, &Limits::default())
@@ -202,7 +215,7 @@ impl Components for Sandbox {
             described.contains(component)
         };
         if is_described {
-            ask(&self.host, component, kind, spec)
+            ask(&self.host, component, kind, spec, before)
         } else {
             Vec::new()
         }
@@ -215,8 +228,9 @@ pub(crate) fn ask(
     component: &Digest,
     kind: &str,
     spec: &Spec,
+    before: Option<&Spec>,
 ) -> Vec<Problem> {
-    match host.validate(component, kind, spec.text()) {
+    match host.validate_change(component, kind, spec.text(), before.map(Spec::text)) {
         Ok(problems) => problems
             .into_iter()
             .map(|problem| Problem {

@@ -89,8 +89,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         ..arguments.place.clone()
     };
     let source = place.open()?;
-    let Foretold { desired, kinds } =
-        schedulers.check(source.as_ref(), mirror.frameworks(), reading)?;
+    let Foretold { desired, kinds } = schedulers.check(source.as_ref(), &mirror, reading)?;
     let lineage = match is_rewritten(place, &desired, &record) {
         true => Lineage::Rewritten,
         false => Lineage::GoesOn,

@@ -28,7 +28,8 @@ pub(crate) struct Render {
 pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
     let (source, schedulers) = (arguments.place.open()?, Schedulers::open()?);
     let load = |overlay: Option<&str>| -> Result<Desired> {
-        let checked = schedulers.check(source.as_ref(), [], of_overlay(overlay))?;
+        let checked =
+            schedulers.check(source.as_ref(), &Default::default(), of_overlay(overlay))?;
         Ok(checked.desired)
     };
     let mut desired = load(arguments.place.overlay.as_deref())?;

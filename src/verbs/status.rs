@@ -172,7 +172,7 @@ fn tasks_cell(object: &ObjectStatus) -> Cell {
     };
     match (tasks.healthy, tasks.desired) {
         // Not every kind says how many there are to be.
-        (healthy @ 1.., 0) => Cell::new(healthy.to_string(), tint),
+        (healthy, 0) => Cell::new(healthy.to_string(), tint),
         (healthy, desired) => Cell::new(format!("{healthy}/{desired}"), tint),
     }
 }
@@ -342,6 +342,28 @@ the loop rounds has ended; see the kernel's log
         assert_eq!(shown("complete", 3), Cell::plain("done"));
         for others in [shown("complete", 0), shown("progressing", 3)] {
             assert_eq!(others, Cell::new("0/3", Tint::Warn));
+        }
+    }
+
+    #[test]
+    fn a_kind_without_a_count_shows_its_healthy_tasks_and_is_not_done_between_runs() {
+        for (healthy, finished) in [(0, 0), (0, 1), (2, 1)] {
+            let object = json!({"kind": "CronJob", "namespace": "data", "name": "sums", "generation": 1, "revision": null,
+                "sync": "Synced", "health": "Healthy", "reason": null, "message": null, "origin": null,
+                "tasks": {"desired": 0, "running": healthy, "healthy": healthy, "finished": finished}, "rollout": {"state": "complete"}});
+            let shown = tasks_cell(&serde_json::from_value(object).unwrap());
+            assert_eq!(shown, Cell::plain(healthy.to_string()));
+        }
+    }
+
+    #[test]
+    fn a_kind_without_a_count_is_done_where_its_scheduler_says_so() {
+        for finished in [0, 1] {
+            let object = json!({"kind": "Job", "namespace": "data", "name": "sums", "generation": 1, "revision": null,
+                "sync": "Synced", "health": "Healthy", "reason": "Complete", "message": null, "origin": null,
+                "tasks": {"desired": 0, "running": 0, "healthy": 0, "finished": finished}, "rollout": {"state": "complete"}});
+            let shown = tasks_cell(&serde_json::from_value(object).unwrap());
+            assert_eq!(shown, Cell::plain("done"));
         }
     }
 

@@ -147,7 +147,7 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
     }
     let tree = WorkTree::open(".".as_ref(), mirror.folder(&source).as_deref())?;
     let loaded = Schedulers::open()?
-        .check(&tree, mirror.frameworks(), Default::default())?
+        .check(&tree, &mirror, Default::default())?
         .desired
         .loaded;
     let Some(object) = loaded.object(key) else {

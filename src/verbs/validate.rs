@@ -37,7 +37,11 @@ pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
         let Some(overlay) = &arguments.place.overlay else {
             return schedulers.check_all(source.as_ref());
         };
-        let checked = schedulers.check(source.as_ref(), [], of_overlay(Some(overlay)))?;
+        let checked = schedulers.check(
+            source.as_ref(),
+            &Default::default(),
+            of_overlay(Some(overlay)),
+        )?;
         Ok((validation(&checked.desired), checked.kinds))
     };
     let (mut validation, kinds) = check()?;

@@ -114,12 +114,12 @@ fn a_renamed_service_runs_on_and_its_next_task_has_the_same_volume() {
     for part in ["shop/db created", "shop/store renamed"] {
         assert!(told.stdout.contains(part), "{told}");
     }
-    assert!(!told.stderr.contains("earlier name"), "{told}");
     let repo = &cluster.repo;
     let again = "name: ledger, lifecycle: {movedFrom: {name: store}},";
     let commit = repo.commit_edit("kelson/db.yaml", renamed, again, "store is called ledger");
     cluster.dev.settle(&commit.unwrap()).unwrap();
     let told = history("ledger");
-    assert!(told.stdout.contains("shop/store renamed"), "{told}");
-    assert!(told.stderr.contains("earlier name"), "{told}");
+    for part in ["shop/db created", "shop/store renamed"] {
+        assert!(told.stdout.contains(part), "{told}");
+    }
 }

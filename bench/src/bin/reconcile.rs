@@ -405,6 +405,7 @@ fn accepted(wish: &DesiredObject) -> ObservedObject {
         quarantined: false,
         is_word_unknown: false,
         has_left_volumes: false,
+        good_generation: 0,
         health: Health::Healthy,
     }
 }

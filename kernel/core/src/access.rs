@@ -547,7 +547,7 @@ impl Command {
             Self::ChangeUpgrade(change) => match **change {
                 ChangeUpgrade::Asked(ClusterChange::Upload(_)) => (Role::Admin, Place::Everywhere),
                 ChangeUpgrade::Asked(ClusterChange::Retry) => (Role::Operator, Place::Everywhere),
-                ChangeUpgrade::Told(..) | ChangeUpgrade::Halt(_) => {
+                ChangeUpgrade::Told(..) | ChangeUpgrade::Halt(_) | ChangeUpgrade::Glance(_) => {
                     (Role::Member, Place::Everywhere)
                 }
             },

@@ -30,7 +30,8 @@ pub struct Deed {
     pub from: Option<IpAddr>,
     /// The command, `setField`.
     pub what: String,
-    /// What it was about, `Service shop/web /spec/instances`.
+    /// What it was about, `Service shop/web /spec/instances`. This is no sentence: members compare
+    /// it, so it is spelled in one way for ever.
     pub about: String,
     /// Why it was refused; absent: it was done.
     pub refused: Option<ToldCode>,
@@ -141,7 +142,9 @@ impl Command {
                     format!("upload {}", program.signed.name)
                 }
                 ChangeUpgrade::Asked(ClusterChange::Retry) => "retry".to_owned(),
-                ChangeUpgrade::Told(..) | ChangeUpgrade::Halt(_) => return None,
+                ChangeUpgrade::Told(..) | ChangeUpgrade::Halt(_) | ChangeUpgrade::Glance(_) => {
+                    return None;
+                }
             },
             Self::FoundCluster(_)
             | Self::RegisterAgent(_)

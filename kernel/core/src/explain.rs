@@ -2,6 +2,7 @@
 
 mod agents;
 mod claims;
+mod cures;
 mod demand;
 mod limits;
 mod promotion;
@@ -24,7 +25,7 @@ pub use kelson_model::view::Explanation;
 
 use self::agents::explain_agents;
 use self::claims::explain_leaving;
-pub use self::demand::explain_demand;
+pub use self::demand::{explain_demand, explain_waiting};
 pub use self::limits::explain_limits;
 pub(crate) use self::promotion::explain_promotion;
 pub(crate) use self::reservations::explain_reservations;
@@ -174,7 +175,7 @@ pub fn explain_object(
                 .filter(|demand| Some(demand.workload) == object.workload && demand.count > 0);
             let told = lines.len();
             let first = own.by_ref().take(MAX_DEMANDS);
-            lines.extend(first.map(|demand| explain_demand(state, demand)));
+            lines.extend(first.map(|demand| explain_waiting(state, memory, &seat, demand)));
             if let more @ 1.. = own.count() {
                 let more = number(u64::try_from(more).unwrap_or(u64::MAX), "more demand");
                 lines.push(line("Waiting", format!("its scheduler has {more} for it")));

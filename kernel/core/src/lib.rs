@@ -49,6 +49,7 @@ pub use apply::{Entry, apply, apply_form};
 pub use context::Context;
 pub use explain::{
     Absent, Explanation, explain_absent, explain_demand, explain_limits, explain_object,
+    explain_waiting,
 };
 pub use invariant::broken_invariants;
 pub use reply::Reply;

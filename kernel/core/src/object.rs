@@ -40,7 +40,7 @@ pub struct Object {
     pub revision: Option<Revision>,
     /// Grows with each change of `spec`; begins at 1.
     pub generation: u64,
-    /// When `generation` came to be.
+    /// When `generation` came to be; of a Cluster, or when it was last tried again.
     pub generation_since: ClusterTime,
     /// Its number, where a framework handles its kind.
     pub workload: Option<WorkloadId>,

@@ -586,6 +586,21 @@ pub trait SchedulerHost: Send + Sync + 'static {
         spec: &str,
     ) -> Result<Vec<Problem>, TurnFault>;
 
+    /// The same, and about the change to it from the one `before`, where there is one.
+    ///
+    /// # Errors
+    /// The call was void, or the component is not loaded.
+    fn validate_change(
+        &self,
+        component: &Digest,
+        kind: &str,
+        spec: &str,
+        before: Option<&str>,
+    ) -> Result<Vec<Problem>, TurnFault> {
+        let _is_not_asked_about = before;
+        self.validate(component, kind, spec)
+    }
+
     /// Carries out one turn; restores an instance first where there is none.
     ///
     /// # Errors

@@ -86,7 +86,7 @@ impl Lookout {
         self.note_left(state, now);
         let mut budgets = Budgets::of(state);
         let mut taken = BTreeSet::new();
-        let mut spare = Spare::all(state);
+        let mut spare = Spare::of(state, usize::MAX);
         let mut wanted = Vec::new();
         let mut stays = BTreeSet::new();
         for (rank, seat, place, demand) in self.next_demands(state, now) {
@@ -212,15 +212,7 @@ impl Lookout {
             let victims = claimant.gather(state, &agents, budgets).into_iter();
             return victims.map(|victims| victims.agent).collect();
         }
-        let mut left = claimant.left;
-        for spare in spare.iter_mut() {
-            // What is made for itself is counted already.
-            let claim = spare.agent.claim.as_ref();
-            let is_own = claim.is_some_and(|claim| claim.is_for(demand));
-            if left > 0 && !is_own && matchers.suits(&spare.agent) && domains.allow(&spare.agent) {
-                left -= claimant.count_on(spare, left);
-            }
-        }
+        let mut left = claimant.count_on(spare, |it| matchers.suits(it) && domains.allow(it));
         let mut last = self.last;
         let mut found: Vec<Victims> = Vec::new();
         for agent in suiting.take(MOST_AGENTS) {

@@ -9,12 +9,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use kelson_model::framework::FaultCause;
 use kelson_model::id::{Digest, Index, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::time::ClusterTime;
 
+use crate::command::FailFramework;
 use crate::port::{Op, Operation, SeatId, TurnFault};
 use crate::record::{Framework, Seat};
+use crate::round::RoundMemory;
 use crate::state::State;
 
 /// After how many void turns of one seat in a row a component in probation goes back.
@@ -111,6 +114,31 @@ impl State {
     pub fn has_served(&self, framework: &ObjectKey, now: ClusterTime) -> bool {
         let probation = self.probations.get(framework);
         probation.is_some_and(|it| it.until <= now) && self.untried_seat(framework).is_none()
+    }
+
+    /// What is to be said behind a turn of a seat, since only the leader knows of void ones: that
+    /// its component on probation has begun to fail, or does so in no seat any more. Before a turn
+    /// has counted there, the state tells enough.
+    pub fn news_of_probation(&self, memory: &RoundMemory, seat: &SeatId) -> Option<FailFramework> {
+        let key = &seat.framework;
+        let (probation, framework) = (self.probations.get(key)?, self.frameworks.get(key)?);
+        let failure = |seat: &Seat| {
+            let id = &seat.id;
+            let counts = probation.counts(&id.namespace) && self.untried(seat).is_none();
+            let pause = memory.failing(self, id);
+            let fault = &pause.filter(|it| counts && it.strikes > 0)?.fault;
+            Some(format!("turns of {id} are void in its probation: {fault}"))
+        };
+        let cause = FaultCause::Failing;
+        let reason = if framework.fault.is_none() {
+            failure(self.seats.get(seat)?.as_ref())?
+        } else {
+            let mut seats = self.seats_of(key);
+            (framework.cause == cause && seats.all(|it| failure(it.as_ref()).is_none()))
+                .then(String::new)?
+        };
+        let component = framework.component.clone()?;
+        Some(FailFramework::new(key.clone(), component, cause, &reason))
     }
 
     /// Refuses the first turn of a new component where it ends more tasks than its dry run did.

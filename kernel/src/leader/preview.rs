@@ -7,7 +7,8 @@
 //! scheduler of a given object fails. *Guarantees:* nothing of it is proposed, and the member's
 //! state is left as it is; the first step is what the next round would do.
 //! *Caveats:* later steps assume, and say so; time moves only by wake-ups. Nothing tells which
-//! tasks are to end by themselves, as gates do: one is taken to have succeeded when its time is up.
+//! tasks are to end by themselves, as those of gates and Jobs do: one is taken to have succeeded
+//! when its time is up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kelson_kernel_core::command::{
     Command, InstallFramework, RecordBlobs, RecordStatuses, SettleAgents, framework_objection,
 };
-use kelson_kernel_core::explain_demand;
+use kelson_kernel_core::explain_waiting;
 use kelson_kernel_core::form;
 use kelson_kernel_core::port::{ForkTurns, Op, SchedulerHost};
 use kelson_kernel_core::preemption::Lookout;
@@ -151,7 +152,7 @@ impl Fork {
             };
             if number > 1 {
                 step.assumes = Some(format!(
-                    "the tasks of step {} turn healthy, those asked to end have ended, and gates pass",
+                    "the tasks of step {} turn healthy, those asked to end have ended, and gates and Jobs succeed in time",
                     number - 1
                 ));
             }
@@ -173,7 +174,7 @@ impl Fork {
         for seat in self.state.seats.values() {
             for demand in seat.demand.iter().filter(|demand| demand.count > 0) {
                 if let Some(object) = self.state.object_of(demand.workload) {
-                    let why = explain_demand(&self.state, demand);
+                    let why = explain_waiting(&self.state, memory, &seat.id, demand);
                     preview.waiting.push(Waiting {
                         workload: object.key.clone(),
                         reason: why.reason,

@@ -254,7 +254,13 @@ async fn take<G: Ground>(ground: G, pool: Arc<Pool>, turn: PlannedTurn) -> Resul
     });
     let operations = result.as_ref().map_or(0, |it| it.operations.len());
     let _admitted = pool.admit(operations).await;
-    settle(&ground, &turn, result).await
+    settle(&ground, &turn, result).await?;
+    let state = ground.watch().borrow().clone();
+    let news = state.news_of_probation(&ground.memory(), &turn.request.seat);
+    if let Some(news) = news {
+        ground.propose(Command::FailFramework(news)).await?;
+    }
+    Ok(())
 }
 
 /// Makes one turn true, or sees to it that it has changed nothing.

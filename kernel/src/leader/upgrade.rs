@@ -101,8 +101,7 @@ pub(crate) async fn run_upgrade(tenure: Tenure, hand_over: HandOver) -> DutyEnd 
         hand_over.follow(&outlook);
         let is_at_rest = state.is_upgrade_at_rest();
         let proposed = if outlook.changes(&state) {
-            let advance = Command::AdvanceUpgrade(sight);
-            tenure.propose(advance).await.map(drop)
+            tenure.propose(outlook.command(sight)).await.map(drop)
         } else if let Some(due) = hand_over.due(&outlook.successors, Instant::now()) {
             make_way(&tenure, sight.leader, due).await
         } else if is_at_rest {

@@ -15,7 +15,7 @@ use super::lock::DirectoryLock;
 use super::log::{Found, Torn, recover};
 use super::machine::{Machine, Position};
 use super::snapshot::{SnapshotDirectory, body_of};
-use super::types::{Payload, position};
+use super::types::{Payload, log_id, position};
 
 /// How far a machine is brought.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,8 +131,19 @@ impl Examination {
         let index = &log.index;
         self.term = index.vote.map_or(0, |vote| vote.leader_id.term);
         self.first = index.first_index();
+        // What is in a snapshot is agreed upon, wherever the commit mark is.
+        self.committed = self.last;
+        if let Some(last) = self.last
+            && !index.goes_on_from(log_id(last.term, last.index))
+        {
+            self.notes.push(format!(
+                "the log does not go on from the snapshot at {}: a member that starts drops it",
+                last.index
+            ));
+            return machine.publish(self.applied);
+        }
+        self.committed = self.committed.max(index.committed.as_ref().map(position));
         self.last = self.last.max(index.last().as_ref().map(position));
-        self.committed = index.committed.as_ref().map(position);
         let purged = index.purged.map_or(0, |purged| purged.index);
         if purged > self.applied.index {
             return self.faults.push(format!(

@@ -261,6 +261,8 @@ fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Makes creations, renames and removals in a directory durable.
 pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
+    #[cfg(test)]
+    crate::simulation::disk::note_synced(directory);
     File::open(directory)?.sync_all()
 }
 

@@ -272,7 +272,10 @@ impl Member {
     }
 
     /// Waits until a learner has nearly all that the leader has.
-    async fn wait_caught_up(&self, id: u64) -> Result<(), ChangeError> {
+    ///
+    /// # Errors
+    /// See [`ChangeError`]; `Behind` when it has not in time.
+    pub(crate) async fn wait_caught_up(&self, id: u64) -> Result<(), ChangeError> {
         let mut metrics = self.inner.raft.metrics();
         let deadline = Instant::now() + self.inner.config.patience;
         loop {

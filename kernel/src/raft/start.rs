@@ -13,7 +13,7 @@ use super::candidacy::Candidacy;
 use super::compaction::{Compaction, Compactor, run_compactor};
 use super::config::{Beginning, MemberConfig};
 use super::error::{RaftError, ReadError};
-use super::identity::{Identity, ensure_identity};
+use super::identity::{Identity, ensure_identity, sync_directory};
 use super::lock::DirectoryLock;
 use super::log::{LogOptions, LogStore};
 use super::machine::{Machine, Position};
@@ -31,7 +31,7 @@ use super::runtime::OwnRuntime;
 use super::service::Receiver;
 use super::snapshot::SnapshotDirectory;
 use super::transfer::Pace;
-use super::types::{Peer, TypeConfig};
+use super::types::{LogId, Peer, TypeConfig};
 use crate::blocking::blocking;
 
 /// What was found in the data directory.
@@ -312,23 +312,54 @@ fn open(config: &MemberConfig) -> Result<Opened, RaftError> {
         metrics: config.metrics.clone(),
     };
     let log = LogStore::open(options, Some(lock))?;
-    let covered = snapshots
-        .newest()
-        .and_then(|newest| newest.meta.last_log_id)
-        .map(|last| last.index);
-    match log.watch().purged() {
-        Some(purged) if covered.is_none_or(|covered| covered < purged.index) => {
-            log.watch().close_and_wait();
-            Err(RaftError::SnapshotBehindLog {
-                purged: purged.index,
-                snapshot: covered,
-            })
+    let last = snapshots.newest().and_then(|it| it.meta.last_log_id);
+    // The names of the two directories, which may be new.
+    let named = sync_directory(&config.directory)
+        .map_err(|source| RaftError::io("syncing", &config.directory, source));
+    if let Err(error) = named.and_then(|()| join(&log, last, config)) {
+        log.watch().close_and_wait();
+        return Err(error);
+    }
+    Ok(Opened {
+        identity,
+        log,
+        snapshots,
+        reserve,
+    })
+}
+
+/// Sees to it that the log goes on where the newest snapshot ends.
+fn join(log: &LogStore, last: Option<LogId>, config: &MemberConfig) -> Result<(), RaftError> {
+    let snapshot = last.map(|last| last.index);
+    if let Some(purged) = log.watch().purged().map(|purged| purged.index)
+        && snapshot < Some(purged)
+    {
+        return Err(RaftError::SnapshotBehindLog { purged, snapshot });
+    }
+    let joined = last.map_or(Ok(()), |last| log.go_on_from(last));
+    joined.map_err(|source| RaftError::io("dropping the log of", &config.directory, source))
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+    use crate::simulation::disk::synced_by;
+
+    /// A process that was killed leaves what can be read, and what a power cut still takes away.
+    #[tokio::test]
+    async fn what_a_start_finds_is_synced_before_anybody_is_told_of_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let open_and_close = || {
+            let opened = open(&MemberConfig::new(1, directory.path())).unwrap();
+            opened.log.watch().close_and_wait();
+        };
+        open_and_close();
+        let synced = synced_by(open_and_close);
+        for part in ["snapshots", "log/0000000000000001.wal", "log", ""] {
+            let path = directory.path().join(part);
+            assert!(synced.contains(&path), "{part:?} is not in {synced:?}");
         }
-        _ => Ok(Opened {
-            identity,
-            log,
-            snapshots,
-            reserve,
-        }),
     }
 }

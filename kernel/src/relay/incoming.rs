@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
-use kelson_kernel_core::command::Command;
+use kelson_kernel_core::command::{ChangeUpgrade, Command};
 use kelson_model::id::Digest;
 use kelson_proto::v1;
 use kelson_proto::v1::relayed_failure::Kind;
@@ -169,7 +169,6 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::SetLossLimit(_)
         | Command::MoveTasks(_)
         | Command::SkipWorkload(_)
-        | Command::ChangeUpgrade(_)
         | Command::SetOverride(_)
         | Command::RecordFate(_)
         | Command::AskFetch(_)
@@ -198,6 +197,10 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::Together(_) => true,
         #[cfg(feature = "faults")]
         Command::Note(_) => true,
+        Command::ChangeUpgrade(change) => match **change {
+            ChangeUpgrade::Asked(_) | ChangeUpgrade::Told(..) => true,
+            ChangeUpgrade::Halt(_) | ChangeUpgrade::Glance(_) => false,
+        },
         Command::FoundCluster(_)
         | Command::CommitTurn(_)
         | Command::InstallFramework(_)
@@ -210,5 +213,24 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::SettleAgents(_)
         | Command::Preempt(_)
         | Command::ForgetBlobs(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kelson_kernel_core::command::AdvanceUpgrade;
+    use kelson_model::cluster::ClusterChange;
+    use kelson_model::id::MemberId;
+
+    use super::*;
+
+    #[test]
+    fn what_a_leader_says_of_an_upgrade_is_taken_from_no_other_member() {
+        let is_taken = |change| may_be_handed_on(&Command::ChangeUpgrade(Box::new(change)));
+        let (leader, present) = (MemberId(1), Vec::new());
+        let sight = AdvanceUpgrade { leader, present };
+        assert!(!is_taken(ChangeUpgrade::Glance(sight)));
+        assert!(!is_taken(ChangeUpgrade::Halt("why".to_owned())));
+        assert!(is_taken(ChangeUpgrade::Asked(ClusterChange::Retry)));
     }
 }

@@ -28,6 +28,23 @@ impl Room {
 
 thread_local! {
     static ROOMS: RefCell<BTreeMap<PathBuf, Room>> = const { RefCell::new(BTreeMap::new()) };
+    static SYNCED: RefCell<Option<Vec<PathBuf>>> = const { RefCell::new(None) };
+}
+
+/// Notes that a file or a directory is synced, if somebody wants to know.
+pub(crate) fn note_synced(path: &Path) {
+    SYNCED.with_borrow_mut(|synced| {
+        if let Some(synced) = synced {
+            synced.push(path.to_owned());
+        }
+    });
+}
+
+/// What is noted as synced on this thread during some work.
+pub(crate) fn synced_by(work: impl FnOnce()) -> Vec<PathBuf> {
+    SYNCED.set(Some(Vec::new()));
+    work();
+    SYNCED.take().unwrap_or_default()
 }
 
 /// Says how much room a disk has from now on.

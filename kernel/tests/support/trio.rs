@@ -96,6 +96,12 @@ impl Start {
     }
 
     pub(crate) async fn join(&self, known: &Peer, name: &str) -> Peer {
+        self.join_in(known, name, tempfile::tempdir().unwrap())
+            .await
+    }
+
+    /// The same on a data directory that a test has prepared.
+    pub(crate) async fn join_in(&self, known: &Peer, name: &str, folder: TempDir) -> Peer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let description = MemberDescription {
@@ -113,8 +119,7 @@ impl Start {
             beginning: Beginning::Join,
             ..Place::default()
         };
-        self.raise(place, listener, tempfile::tempdir().unwrap())
-            .await
+        self.raise(place, listener, folder).await
     }
 
     /// Starts a member that was stopped on its data directory again, at the same address.

@@ -287,7 +287,8 @@ impl Run {
             } else if task.health == Check::Unhealthy {
                 (KillReason::Unhealthy, Some(Asked::Unhealthy))
             } else if timeout.is_some_and(|it| work.has_passed(it, task.state_since)) {
-                (KillReason::ScaledDown, Some(Asked::Timeout))
+                // It is a failure of the task, and previews know an overdue one by this reason.
+                (KillReason::Unhealthy, Some(Asked::Timeout))
             } else {
                 continue;
             };

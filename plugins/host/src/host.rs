@@ -27,6 +27,7 @@ use crate::instance::{Budget, Instance, Warm};
 use crate::limits;
 use crate::lines::Lines;
 use crate::native::Native;
+use crate::question::about_spec;
 use crate::seats::Seats;
 use crate::tapes::Tapes;
 use crate::trusted;
@@ -221,9 +222,9 @@ impl WasmHost {
 
     /// Asks about one specification. An instance that answers is kept for others; where it fails at
     /// one of those, the last word is that of an instance which was asked nothing before.
-    fn judge(&self, loaded: &Loaded, kind: &str, spec: &str) -> Result<Vec<Problem>, TurnFault> {
+    fn judge(&self, loaded: &Loaded, question: &str) -> Result<Vec<Problem>, TurnFault> {
         let ask = |mut judge: Instance| -> Result<Vec<Problem>, TurnFault> {
-            let problems = judge.validate(kind, spec, self.turn)?;
+            let problems = judge.validate(question, self.turn)?;
             let mut judges = loaded.judges();
             if judges.len() < limits::JUDGES {
                 judges.push(judge);
@@ -387,8 +388,18 @@ impl SchedulerHost for WasmHost {
         kind: &str,
         spec: &str,
     ) -> Result<Vec<Problem>, TurnFault> {
+        self.validate_change(component, kind, spec, None)
+    }
+
+    fn validate_change(
+        &self,
+        component: &Digest,
+        kind: &str,
+        spec: &str,
+        before: Option<&str>,
+    ) -> Result<Vec<Problem>, TurnFault> {
         let loaded = self.loaded(component, "validate")?;
-        let problems = self.judge(&loaded, kind, spec)?;
+        let problems = self.judge(&loaded, &about_spec(kind, spec, before))?;
         // What the scheduler takes must be of use to the kernel too.
         Ok(match problems.is_empty() {
             true => description::unreadable_templates(&loaded.description, kind, spec),

@@ -14,7 +14,7 @@ use crate::component::Code;
 use crate::guest::{Export, Guest};
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::question::{Question, UNKNOWN, about_spec, about_verb, problems};
+use crate::question::{Question, UNKNOWN, about_verb, problems};
 use crate::sandbox::{Call, Said, Sandbox};
 use crate::state::State;
 use crate::tables::{Tables, Unknown};
@@ -105,11 +105,10 @@ impl Instance {
     /// Asks about one specification.
     pub(crate) fn validate(
         &mut self,
-        kind: &str,
-        spec: &str,
+        arguments: &str,
         budget: Budget,
     ) -> Result<Vec<Problem>, TurnFault> {
-        let answer = self.ask(Question::Validate, &about_spec(kind, spec), budget);
+        let answer = self.ask(Question::Validate, arguments, budget);
         // Nobody reads what it writes here, and it explains no fault at the next specification.
         self.take_lines();
         match answer {

@@ -33,10 +33,13 @@ impl Question {
     }
 }
 
-/// The arguments of `validate`; `spec` is JSON.
-pub(crate) fn about_spec(kind: &str, spec: &str) -> String {
+/// The arguments of `validate`; `spec` and `before` are JSON.
+pub(crate) fn about_spec(kind: &str, spec: &str, before: Option<&str>) -> String {
     let kind = Value::from(kind);
-    format!(r#"{{"kind":{kind},"spec":{spec}}}"#)
+    match before {
+        Some(before) => format!(r#"{{"kind":{kind},"spec":{spec},"before":{before}}}"#),
+        None => format!(r#"{{"kind":{kind},"spec":{spec}}}"#),
+    }
 }
 
 /// The arguments of `query`; those of the verb are JSON.
@@ -94,7 +97,7 @@ pub(crate) mod tests {
 
     #[test]
     fn an_answer_about_a_specification_is_read_as_published_and_its_first_problems_are_told() {
-        let asked = about_spec("Batch", "{}");
+        let asked = about_spec("Batch", "{}", Some("{}"));
         let problem = r#"{"pointer":"/run","message":"no"}"#;
         let many = [problem; 200].join(",");
         let many = format!(r#"{{"problems":[{many}]}}"#);

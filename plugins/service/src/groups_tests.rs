@@ -25,12 +25,15 @@ fn said(world: &World) -> (u32, u32) {
 #[test]
 fn a_group_starts_only_where_all_of_it_has_room() {
     let mut world = World::new(&[1, 1, 3]);
-    world.commit(100, &grouped(2, 10));
+    let mut proxy = member("proxy", 10);
+    proxy["resources"] = json!({"cpus": "2", "memory": "1Gi"});
+    world.commit(100, &with(&spec(2, 1, 0), &json!({"sidecars": [proxy]})));
     world.run_until(100_000);
     let places: Vec<_> = world.live().map(|it| (it.slot, it.agent)).collect();
     assert_eq!((places, world.launched), (vec![(0, 2), (SIDECAR, 2)], 2));
     let message = &world.said().message;
-    let told = "no offers for 1 task of 0.1 cpus and 128Mi with its sidecars";
+    let told =
+        "no offers for 1 task of 0.1 cpus and 128Mi with its sidecars (proxy: 2 cpus and 1Gi)";
     assert!(message.ends_with(told), "{message}");
     world.room[0] = 2;
     world.run();

@@ -166,7 +166,12 @@ impl Spec {
         let sidecars = Sidecars::read(spec);
         let (mut template, mut needs) = (template::read(spec), Needs::default());
         if sidecars.count > 0 {
-            template.shape.push_str(" with its sidecars");
+            let sizes = list(spec, "sidecars").iter().map(|sidecar| {
+                let name = sidecar.get("name").and_then(Value::as_str).unwrap_or("?");
+                format!("{name}: {}", template::read(sidecar).shape)
+            });
+            let sizes = sizes.collect::<Vec<_>>().join(", ");
+            template.shape = format!("{} with its sidecars ({sizes})", template.shape);
             needs = Needs::read(spec);
         }
         let constraints = spec.get("placement").map(|it| list(it, "constraints"));

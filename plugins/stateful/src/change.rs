@@ -1,5 +1,7 @@
 //! From one generation to the next: what cannot change, and what begins where it can.
 
+use kelson_sdk::Problem;
+
 use crate::ledger::{Ledger, Record, RunState, Version};
 use crate::look::Look;
 use crate::plans::{DEPLOY, RECOVER, UPDATE};
@@ -7,31 +9,42 @@ use crate::spec::{Goal, Stateful, TaskType};
 
 /// Why the members of one specification cannot go on under another.
 pub(crate) fn refusal(old: &Stateful, new: &Stateful, ledger: &Ledger) -> Option<String> {
+    if let Some(problem) = problem(old, new) {
+        return Some(problem.message);
+    }
+    new.groups.iter().find_map(|group| {
+        let primary = ledger.leads.get(&group.name)?.primary;
+        let member = old.member(primary.filter(|slot| group.count > 0 && !new.wants(*slot))?);
+        Some(format!(
+            "{member} is the primary, and cannot be removed before another is promoted"
+        ))
+    })
+}
+
+/// As much of that as the two specifications tell by themselves.
+pub(crate) fn problem(old: &Stateful, new: &Stateful) -> Option<Problem> {
     for (place, group) in old.groups.iter().enumerate() {
         let name = &group.name;
         let Some(next) = new.groups.get(place).filter(|it| it.name == *name) else {
-            return Some(format!(
+            let why = format!(
                 "group {name} cannot be renamed, moved or removed, since its place says whose \
                  volumes are whose; it can have count 0"
-            ));
+            );
+            return Some(Problem::new("/groups", why));
         };
         if next.primary.is_some() != group.primary.is_some() {
-            return Some(format!("whether group {name} has a primary cannot change"));
+            let why = format!("whether group {name} has a primary cannot change");
+            return Some(Problem::new(format!("/groups/{place}"), why));
         }
         if new.volumes(name) != old.volumes(name) {
-            return Some(format!(
+            let why = format!(
                 "the names of the volumes of group {name} cannot change: others would be empty"
-            ));
-        }
-        let primary = ledger.leads.get(name).and_then(|lead| lead.primary);
-        if let Some(slot) = primary.filter(|slot| next.count > 0 && !new.wants(*slot)) {
-            let member = old.member(slot);
-            return Some(format!(
-                "{member} is the primary, and cannot be removed before another is promoted"
-            ));
+            );
+            return Some(Problem::new("/tasks", why));
         }
     }
-    old.tasks.iter().find_map(|task| of_task(task, new))
+    let why = old.tasks.iter().find_map(|task| of_task(task, new))?;
+    Some(Problem::new("/tasks", why))
 }
 
 fn of_task(old: &TaskType, new: &Stateful) -> Option<String> {

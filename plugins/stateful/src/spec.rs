@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 
 use crate::plans::Plan;
-use crate::{answers, launches, ledger, look, validate, verbs};
+use crate::{answers, change, launches, ledger, look, validate, verbs};
 
 /// What groups, tasks, plans and phases are called.
 pub(crate) const NAME: &str = "^[a-z][a-z0-9-]{0,23}$";
@@ -227,6 +227,10 @@ impl Spec for Stateful {
 
     fn problems(&self, whole: &Value) -> Vec<Problem> {
         validate::problems(self, whole)
+    }
+
+    fn problems_of_change(&self, before: &Self) -> Vec<Problem> {
+        change::problem(before, self).into_iter().collect()
     }
 
     fn variables_of(&self, template: usize) -> Vec<String> {

@@ -34,6 +34,9 @@ pub struct ObservedObject {
     /// Grows with each change of the wish.
     #[serde(default)]
     pub generation: u64,
+    /// The one that its scheduler has declared good; 0: none.
+    #[serde(default)]
+    pub good_generation: u64,
     /// Where it stood in the commit that it was last accepted from.
     #[serde(default)]
     pub origin: Option<Origin>,

@@ -100,6 +100,7 @@ fn changes(happening: &Happening) -> String {
             Operation::Removed => "removed",
             Operation::Transferred => "transferred",
             Operation::Renamed => "renamed",
+            Operation::Formerly => "formerly",
         };
         format!("{done} {}", change.object)
     });

@@ -125,6 +125,40 @@ fn a_reservation_that_could_not_be_kept_is_a_fault() {
 }
 
 #[test]
+fn no_more_is_reserved_than_the_limit_of_the_namespace_or_of_one_around_it() {
+    let kept = "reservations: [{name: db, agents: 2, resources: {cpus: 2}}, {name: web, resources: {cpus: 1}}]";
+    for (own, around, at_fault) in [(5, 5, None), (4, 5, Some("shop/db")), (5, 4, Some("shop"))] {
+        let own = format!("{{limit: {{cpus: {own}}}, {kept}}}");
+        let around = format!("{{limit: {{cpus: {around}}}}}");
+        let loaded = checked(&[("default", "shop", &around), ("shop", "db", &own)]);
+        let told: Vec<String> = loaded.faults.iter().map(|it| it.message.clone()).collect();
+        let expected = at_fault.map(|it| {
+            format!(
+                "namespace {it} is limited to 4 cpus, and reservations of shop/db come to 5 cpus"
+            )
+        });
+        assert_eq!(told, Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn ports_are_neither_limited_nor_guaranteed_nor_reserved() {
+    for spec in [
+        "{limit: {ports: 5}}",
+        "{guarantee: {port: 5}}",
+        "{reservations: [{name: db, resources: {cpus: 1, ports: 5}}]}",
+    ] {
+        let faults = checked(&[("default", "shop", spec)]).faults;
+        assert_eq!(codes(&faults), [Code::UnknownField], "{spec}");
+        let told = format!("{faults:?}");
+        assert!(
+            told.contains("ports are not counted as an amount"),
+            "{told}"
+        );
+    }
+}
+
+#[test]
 fn no_amount_gets_through_that_is_negative_or_more_than_there_can_be() {
     for amount in [
         "cpus: -1",

@@ -3,12 +3,12 @@
 //!
 //! *Guarantees.* Named credentials go only to URLs that their folder names. No secret is an
 //! argument. Nobody is prompted, and an unknown host is refused. Files are read at each use, so a
-//! new token needs no restart.
+//! new token needs no restart. For a tenant, git knows nothing of the member's user.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use kelson_model::declared::{Auth, Git};
+use kelson_model::declared::{Auth, Git, has_prefix};
 use kelson_model::quantity::Millis;
 use kelson_reconciler_core::manifest::Location;
 use kelson_trust::{Plaintext, Secret, in_memory, path_of_open};
@@ -33,10 +33,20 @@ const DENIED: &str = "kelson-denied";
 /// Forges want some user beside a token, and most take any.
 const USUAL_USER: &str = "git";
 
+/// In whose name a repository is reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// With all that the member's user has set up for git.
+    AsMember,
+    /// With no more than the Source names, and only credentials that name it.
+    AsTenant,
+}
+
 /// What is needed to talk to one repository, for one fetch.
 pub(super) struct Access<'a> {
     mirror: &'a Mirror,
     location: &'a Location,
+    reach: Reach,
     named: Option<Named>,
     /// `None`: the member has a program of its own in `GIT_SSH`, or none is needed.
     ssh: Option<String>,
@@ -55,14 +65,15 @@ struct Named {
 impl<'a> Access<'a> {
     pub(super) async fn new(
         home: &Home,
-        source: &str,
+        (source, reach): (&str, Reach),
         git: &Git,
         secret: Option<Result<Plaintext, String>>,
         location: &'a Location,
         mirror: &'a Mirror,
     ) -> Result<Self, RemoteError> {
         let read = |name: &String| {
-            let named = Named::read(&home.credentials.join(name), source, &git.url, location);
+            let folder = home.credentials.join(name);
+            let named = Named::read(&folder, (source, reach), &git.url, location);
             let name = name.clone();
             named.map_err(|problem| RemoteError::Credentials { name, problem })
         };
@@ -96,6 +107,7 @@ impl<'a> Access<'a> {
         Ok(Self {
             mirror,
             location,
+            reach,
             named,
             ssh: ssh.map(|ssh| format!("{ssh} {SSH_ALWAYS}")),
         })
@@ -122,6 +134,7 @@ impl<'a> Access<'a> {
         Ok(Self {
             mirror,
             location,
+            reach: Reach::AsMember,
             named: None,
             ssh: None,
         })
@@ -138,7 +151,12 @@ impl<'a> Access<'a> {
             Location::Https(origin) => ("https:ssh:file", Some(origin)),
             Location::Ssh | Location::File(_) => ("https:ssh:file", None),
         };
-        let stays = |name: &str| is_setting(name) && (self.named.is_none() || !is_trust(name));
+        let stays = |name: &str| match self.reach {
+            Reach::AsMember => is_setting(name) && (self.named.is_none() || !is_trust(name)),
+            Reach::AsTenant => {
+                is_setting(name) && !is_trust(name) && !name.starts_with("GIT_CONFIG_")
+            }
+        };
         let mut git = (self.mirror.git_in(folder, stays))
             .env("GIT_ALLOW_PROTOCOL", protocols)
             .env("GIT_TERMINAL_PROMPT", "0")
@@ -146,6 +164,17 @@ impl<'a> Access<'a> {
             .env("GCM_INTERACTIVE", "never")
             .env("SSH_ASKPASS", "")
             .env("KELSON_GIT_PASSWORD", "");
+        if self.reach == Reach::AsTenant {
+            // Not only helpers log in: so do `insteadOf`, headers, cookies, `.netrc` and tickets.
+            // A redirect would lead where `may.urls` does not say.
+            git = git
+                .env("GIT_CONFIG_GLOBAL", "/dev/null")
+                .env("GIT_CONFIG_NOSYSTEM", "1")
+                .env("HOME", self.mirror.path())
+                .env("NETRC", "/dev/null")
+                .env("KRB5CCNAME", "FILE:/dev/null")
+                .args(["-c", "http.followRedirects=false"]);
+        }
         if let Some(ssh) = &self.ssh {
             git = git.env("GIT_SSH_COMMAND", ssh);
         }
@@ -200,7 +229,12 @@ async fn own_ssh(mirror: &Mirror) -> Result<Option<String>, RemoteError> {
 
 impl Named {
     /// The error is the rest of a sentence about them.
-    fn read(folder: &Path, source: &str, url: &str, location: &Location) -> Result<Self, String> {
+    fn read(
+        folder: &Path,
+        (source, reach): (&str, Reach),
+        url: &str,
+        location: &Location,
+    ) -> Result<Self, String> {
         let folder = folder.canonicalize();
         let folder = folder.map_err(|_| "are not on this member".to_owned())?;
         let read = |name: &str| {
@@ -209,13 +243,13 @@ impl Named {
         };
         let lists = |file: &Secret, name: &str| {
             let mut lines = file.expose().lines();
-            lines.any(|prefix| is_below(name, prefix.trim()))
+            lines.any(|prefix| has_prefix(name, prefix.trim()))
         };
         let urls = read("url")?.ok_or("have no file `url` that says where they may go")?;
         if !lists(&urls, url) {
             return Err("are not for this URL, by their file `url`".to_owned());
         }
-        if read("sources")?.is_some_and(|sources| !lists(&sources, source)) {
+        if !read("sources")?.map_or(reach == Reach::AsMember, |it| lists(&it, source)) {
             return Err("are not for this source, by their file `sources`".to_owned());
         }
         let needed = ["identity", "known_hosts"];
@@ -287,16 +321,4 @@ impl Named {
             false => git,
         }
     }
-}
-
-/// Whether a name is a prefix or lies below it: `host/shop` covers `host/shop.git` and
-/// `host/shop/web`, and neither `host/shopping` nor `host.evil`.
-fn is_below(name: &str, prefix: &str) -> bool {
-    let Some(rest) = name.strip_prefix(prefix) else {
-        return false;
-    };
-    let has_host = !prefix.is_empty() && !prefix.trim_end_matches('/').ends_with(':');
-    let is_scp_host = prefix.ends_with(':') && !name.contains("://");
-    let ends_here = prefix.ends_with('/') || rest.starts_with('/') || ["", ".git"].contains(&rest);
-    is_scp_host || has_host && ends_here
 }

@@ -10,7 +10,7 @@ use kelson_model::id::Revision;
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_reconciler_core::manifest::{Location, Objection, Selector, check_git};
 
-use super::access::Access;
+use super::access::{Access, Reach};
 use super::error::RemoteError;
 use super::home::Home;
 use super::mirror::{Incoming, Mirror};
@@ -78,6 +78,7 @@ pub struct Fetched {
 pub struct Remote {
     home: Home,
     source: String,
+    reach: Reach,
     git: Git,
     location: Location,
     selector: Selector,
@@ -140,10 +141,16 @@ impl Remote {
             mirror: Mirror::open(&home.folder_of(source, git)).await?,
             home: home.clone(),
             source: source.to_owned(),
+            reach: Reach::AsMember,
             git: git.clone(),
             bounds,
             memory: Mutex::default(),
         })
+    }
+
+    /// Says in whose name it is reached; otherwise in the member's.
+    pub fn reaching(self, reach: Reach) -> Self {
+        Self { reach, ..self }
     }
 
     /// The bare repository. Until the first fetch its branch has no commit.
@@ -237,7 +244,7 @@ impl Remote {
         };
         Access::new(
             home,
-            source,
+            (source.as_str(), self.reach),
             &self.git,
             secret,
             &self.location,

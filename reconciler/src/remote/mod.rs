@@ -28,6 +28,7 @@ mod program;
 mod signatures;
 mod webhooks;
 
+pub use access::Reach;
 pub use delivery::{Proof, Seen, prove};
 pub use error::RemoteError;
 pub use following::{Bounds, Fetched, Remote};

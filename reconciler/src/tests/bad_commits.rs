@@ -125,6 +125,33 @@ async fn what_a_framework_does_not_accept_is_a_fault_at_its_place() {
 }
 
 #[tokio::test]
+async fn a_change_that_is_refused_is_judged_anew_once_the_object_has_gone() {
+    use super::kernel::Kernel;
+    use crate::validator::{Problem, Validator};
+
+    struct NoChange(Kernel);
+    impl Validator for NoChange {
+        fn validate(&self, key: &kelson_model::object::ObjectKey, _: &Spec) -> Vec<Problem> {
+            let is_there = self.0.look(|state| state.spec(&key.name).is_some());
+            let problem = Problem {
+                pointer: "/instances".to_owned(),
+                message: "it cannot change".to_owned(),
+            };
+            is_there.then_some(problem).into_iter().collect()
+        }
+    }
+    let mut stand = Stand::new();
+    stand.validator = std::sync::Arc::new(NoChange(stand.kernel.clone()));
+    let first = stand.commit(&[("web.yaml", service("web", 1))]);
+    stand.start();
+    stand.settled(&first).await;
+    let second = stand.commit(&[("web.yaml", service("web", 2))]);
+    stand.reported(&second).await;
+    stand.kernel.take_away("web");
+    stand.settled(&second).await;
+}
+
+#[tokio::test]
 async fn a_file_that_is_too_large_says_what_to_do_about_its_size() {
     let stand = Stand::with(&["web"]).await;
     let manifest = service("web", 1).replace(

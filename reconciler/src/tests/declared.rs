@@ -11,8 +11,8 @@ use super::stand::{DEADLINE, Stand};
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
 use crate::fetching::FetchEnd;
-use crate::remote::Home;
-use crate::sources::{Declaration, Declarations, Means, run_sources};
+use crate::remote::{Home, Reach, RemoteError};
+use crate::sources::{Declaration, Declarations, Means, reaches, run_sources};
 
 /// A Source with this address, declared by an Environment with these rights; without any, that one
 /// is gone.
@@ -29,6 +29,23 @@ fn declared(url: &str, may: Option<Value>) -> Declarations {
         all.insert("Environment/above".to_owned(), above);
     }
     all
+}
+
+#[test]
+fn a_tenant_is_who_lacks_a_namespace_and_its_addresses_do_not_open_when_it_goes() {
+    let reach = |all: Declarations| reaches(&all).remove("Source/shop/own").unwrap();
+    let (url, narrow) = ("https://forge/shop", json!({"namespaces": ["shop"]}));
+    for owner in ["dev", "hand"] {
+        let mut all = declared(url, None);
+        all.get_mut("Source/shop/own").unwrap().owner = owner.to_owned();
+        assert_eq!(reach(all), Ok(Reach::AsMember));
+    }
+    assert_eq!(reach(declared(url, Some(json!({})))), Ok(Reach::AsMember));
+    assert_eq!(reach(declared(url, Some(narrow))), Ok(Reach::AsTenant));
+    let elsewhere = reach(declared(url, Some(json!({"urls": ["https://other"]}))));
+    assert!(matches!(elsewhere, Err(RemoteError::Declared { .. })));
+    let orphan = reach(declared(url, None));
+    assert!(matches!(orphan, Err(RemoteError::Orphaned(_))));
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
+use kelson_reconciler_core::observed::{Observed, ObservedObject};
 use kelson_reconciler_core::plan::StepKind;
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ use super::stand::{Stand, service};
 use crate::source::{Artifact, BlobId, Listing, ManifestSource, SourceError, TreeFile, WorkTree};
 use crate::{Components, Foretold, Mirror, Problem, check_source, plan_source, validation};
 
-/// A component is the JSON of a framework's row; it refuses what is named `ostrich`.
+/// A component is the JSON of a framework's row; it refuses what is or was named `ostrich`.
 struct Sandbox;
 
 impl Components for Sandbox {
@@ -27,8 +28,9 @@ impl Components for Sandbox {
         row.description.ok_or_else(|| "it is silent".to_owned())
     }
 
-    fn validate(&self, _: &Digest, _: &str, spec: &Spec) -> Vec<Problem> {
-        let is_bad = spec.pointer("/run/command") == Some("ostrich".into());
+    fn validate(&self, _: &Digest, _: &str, spec: &Spec, old: Option<&Spec>) -> Vec<Problem> {
+        let is_ostrich = |it: &Spec| it.pointer("/run/command") == Some("ostrich".into());
+        let is_bad = is_ostrich(spec) || old.is_some_and(is_ostrich);
         let problem = Problem {
             pointer: "/run/command".to_owned(),
             message: "an ostrich cannot fly".to_owned(),
@@ -61,7 +63,14 @@ fn checked(stand: &Stand, there: &[Value]) -> Foretold {
     let rows = rows.map(|row| serde_json::from_value(row.clone()).unwrap());
     let components: Arc<dyn Components> = Arc::new(Sandbox);
     let tree = WorkTree::open(&stand.repository.path, None).unwrap();
-    check_source(&tree, rows.collect(), &components, Default::default()).unwrap()
+    check_source(
+        &tree,
+        rows.collect(),
+        Observed::new(),
+        &components,
+        Default::default(),
+    )
+    .unwrap()
 }
 
 fn places(foretold: &Foretold) -> Vec<String> {
@@ -176,9 +185,15 @@ impl Components for Counted<Sandbox> {
         self.of.describe(id, bytes, most)
     }
 
-    fn validate(&self, component: &Digest, kind: &str, spec: &Spec) -> Vec<Problem> {
+    fn validate(
+        &self,
+        component: &Digest,
+        kind: &str,
+        spec: &Spec,
+        old: Option<&Spec>,
+    ) -> Vec<Problem> {
         self.count();
-        self.of.validate(component, kind, spec)
+        self.of.validate(component, kind, spec, old)
     }
 }
 
@@ -202,8 +217,14 @@ fn a_file_is_parsed_and_an_object_is_judged_once_though_the_kinds_change() {
     let ask = || {
         let tree = WorkTree::open(&stand.repository.path, None).unwrap();
         let tree = Counted::new(tree);
-        let foretold =
-            check_source(&tree, vec![row.clone()], &components, Default::default()).unwrap();
+        let foretold = check_source(
+            &tree,
+            vec![row.clone()],
+            Observed::new(),
+            &components,
+            Default::default(),
+        )
+        .unwrap();
         (places(&foretold), tree.taken(), counted.taken())
     };
     // The faults come in the order of the files, whoever found them first.
@@ -313,4 +334,36 @@ fn a_framework_that_leaves_before_its_objects_stays_for_them() {
     stand.remove(&["robin.yaml"]);
     let foretold = checked(&stand, &[there]);
     assert_eq!(foretold.kinds.framework_of("Bird"), None);
+}
+
+#[test]
+fn a_change_is_judged_against_what_was_accepted_unless_its_scheduler_has_not_taken_that() {
+    let stand = Stand::new();
+    stand.commit(&[("web.yaml", service("web", 1))]);
+    let components: Arc<dyn Components> = Arc::new(Sandbox);
+    let mut row: FrameworkRow = serde_json::from_value(service_framework()).unwrap();
+    row.component = Some(Digest::of(b"service"));
+    let tree = WorkTree::open(&stand.repository.path, None).unwrap();
+    let alone = checked(&stand, &[]);
+    let key = &alone
+        .desired
+        .loaded
+        .objects
+        .iter()
+        .next()
+        .unwrap()
+        .desired
+        .key;
+    let spec = json!({"run": {"command": "ostrich"}});
+    // What was set by hand is what its scheduler has taken, then.
+    let by_hand = json!({"accepted": spec, "fields": []});
+    let no = Value::Null;
+    for (good, by_hand, faults) in [(0, &no, 1), (2, &no, 1), (1, &no, 0), (2, &by_hand, 0)] {
+        let known = json!({"key": key, "spec": spec, "generation": 2, "goodGeneration": good,
+            "byHand": by_hand});
+        let known: ObservedObject = serde_json::from_value(known).unwrap();
+        let (rows, objects) = (vec![row.clone()], Observed::unit(key.clone(), known));
+        let foretold = check_source(&tree, rows, objects, &components, Default::default());
+        assert_eq!(places(&foretold.unwrap()).len(), faults, "good: {good}");
+    }
 }

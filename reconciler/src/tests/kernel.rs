@@ -10,6 +10,7 @@ use kelson_model::drift::{ByHand, DriftItem, DriftState, HandField, hands};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::{Digest, Index, Revision};
 use kelson_model::object::{DesiredObject, Health, Namespace, ObjectKey};
+use kelson_model::overrides::{Order, Override};
 use kelson_model::principal::Principal;
 use kelson_model::request::{Accept, Answer, Refusal, Request, Stage};
 use kelson_model::source::{self, Pruned, Release, SourceRecord};
@@ -237,6 +238,25 @@ impl Kernel {
         });
     }
 
+    /// Lets an Environment come after another, from which what is applied was promoted.
+    pub(super) fn put_after(&self, name: &str, before: &str) {
+        self.put_environment(before);
+        let key = ObjectKey::new("Environment", Namespace::default_namespace(), name);
+        self.change(|state| {
+            state.index += 1;
+            state.objects.get_mut(&key).unwrap().desired.spec = json!({"after": before}).into();
+            state.tell_object(&key);
+            state.source.overrides = vec![Override {
+                order: Order::Promote(state.source.applied.clone().unwrap()),
+                by: Principal::reconciler(),
+                reason: String::new(),
+                at: WallTime(1),
+                lasts: None,
+            }];
+            state.tell_source();
+        });
+    }
+
     /// Changes a field of a specification by hand.
     pub(super) fn set(&self, name: &str, pointer: &str, value: Value) {
         self.change(|state| {
@@ -273,6 +293,16 @@ impl Kernel {
             let key = service_key(name);
             state.objects.get_mut(&key).unwrap().health = health;
             state.tell_object(&key);
+        });
+    }
+
+    /// As if another source had pruned a Service.
+    pub(super) fn take_away(&self, name: &str) {
+        self.change(|state| {
+            state.index += 1;
+            let key = service_key(name);
+            state.objects.remove(&key);
+            state.tell(RowKind::Object, &key.to_string(), None);
         });
     }
 

@@ -189,3 +189,24 @@ async fn a_soak_ends_when_its_commit_is_pushed_off_the_branch_and_not_when_that_
     it.after(0).await;
     assert!(soaks(&it));
 }
+
+#[tokio::test]
+async fn what_was_promoted_soaks_only_while_it_is_on_the_branch() {
+    let mut it = Clocked::of_environment().await;
+    let soaks = |it: &Clocked| it.stand.kernel.look(|it| it.source.healthy().is_some());
+    let promoted = it.stand.repository.head();
+    it.stand.kernel.put_after("staging", "test");
+    let newer = it.stand.repository.commit(&[("a.txt", "a")]);
+    it.after(0).await;
+    assert!(soaks(&it));
+    let back = ["reset", "--quiet", "--hard", promoted.as_str()];
+    it.stand.repository.git(back);
+    let amend = ["commit", "--quiet", "--amend", "--message", "other"];
+    it.stand.repository.git(amend);
+    it.after(0).await;
+    assert!(!soaks(&it));
+    let put_back = ["update-ref", "refs/heads/main", newer.as_str()];
+    it.stand.repository.git(put_back);
+    it.after(0).await;
+    assert!(soaks(&it));
+}

@@ -178,3 +178,39 @@ async fn steady_commits_let_a_release_reach_its_last_wave_and_wait_five_minutes_
         assert!(it.has("api", 6));
     }
 }
+
+#[tokio::test]
+async fn a_rename_that_is_refused_keeps_back_its_own_file_and_is_tried_again() {
+    let mut it = Clocked::new().await;
+    let refusal = Mishap::Refused(Code::VolumeOwned);
+    it.stand.kernel.mishap("accept", refusal);
+    let www = manifest("www", 1, ", lifecycle: {movedFrom: {name: web}}");
+    let api = service("api", 2);
+    it.stand.commit(&[("web.yaml", www), ("api.yaml", api)]);
+    it.after(0).await;
+    assert!(it.has("api", 2) && it.has("web", 1));
+    assert!(it.stand.kernel.look(|state| state.spec("www").is_none()));
+    let errors = |it: &Clocked| it.stand.kernel.look(|state| state.source.errors.clone());
+    let told = errors(&it);
+    assert_eq!(told.len(), 1);
+    assert_eq!(told[0].code, Code::VolumeOwned);
+    assert_eq!(told[0].file, "web.yaml");
+    it.reconciler.tick();
+    it.after(0).await;
+    assert!(it.has("www", 1) && errors(&it).is_empty());
+}
+
+#[tokio::test]
+async fn a_rename_that_is_refused_keeps_back_all_of_a_revision_with_a_hook() {
+    let mut it = with_alarm().await;
+    let refusal = Mishap::Refused(Code::VolumeOwned);
+    it.stand.kernel.mishap("accept", refusal);
+    let www = manifest("www", 1, ", lifecycle: {movedFrom: {name: web}}");
+    let api = service("api", 2);
+    it.stand.commit(&[("web.yaml", www), ("api.yaml", api)]);
+    it.after(0).await;
+    assert!(it.has("api", 1));
+    let told = it.stand.kernel.look(|state| state.source.errors.clone());
+    assert_eq!(told.len(), 1);
+    assert!(told[0].code == Code::VolumeOwned && told[0].file.is_empty());
+}

@@ -139,6 +139,7 @@ fn the_example_is_valid_in_each_environment_until_it_breaks_its_policy() {
     let prod = check_source(
         &repo.tree(),
         frameworks(),
+        Default::default(),
         &sandbox,
         kelson_reconciler::Reading {
             overlay: name,

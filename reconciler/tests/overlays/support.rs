@@ -47,7 +47,7 @@ impl Components for NoComponents {
         Err("there is no sandbox".to_owned())
     }
 
-    fn validate(&self, _: &Digest, _: &str, _: &Spec) -> Vec<Problem> {
+    fn validate(&self, _: &Digest, _: &str, _: &Spec, _: Option<&Spec>) -> Vec<Problem> {
         Vec::new()
     }
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use kelson_model::declared::{Git, Verify};
 use kelson_model::id::Revision;
-use kelson_reconciler::remote::{FOLLOWED, Home, Remote};
+use kelson_reconciler::remote::{FOLLOWED, Home, Reach, Remote};
 use kelson_reconciler::source::{GitSource, Tip};
 use serde_json::json;
 use tempfile::TempDir;
@@ -134,6 +134,10 @@ async fn a_member() {
     };
     let (folder, git, verify): (PathBuf, Git, Verify) = serde_json::from_str(&order).unwrap();
     let remote = Remote::open(&home_in(&folder), SOURCE, &git).await.unwrap();
+    let remote = remote.reaching(match std::env::var_os("KELSON_TEST_TENANT") {
+        Some(_) => Reach::AsTenant,
+        None => Reach::AsMember,
+    });
     match remote.fetch().await {
         Ok(it) => eprint!("{:?}", remote.verify(&verify, &it.revision, None).await),
         Err(error) => eprint!("{error}"),

@@ -201,6 +201,38 @@ async fn without_a_name_the_members_own_helper_is_asked_and_with_one_it_is_not_e
 }
 
 #[tokio::test]
+async fn a_tenant_gets_nothing_of_the_members_own_and_only_credentials_that_name_it() {
+    let origin = Origin::new();
+    origin.commit("1");
+    let forge = Forge::start(&origin, "http").await;
+    let tenant = |git: &Git| {
+        let mut member = origin.member(git, &Verify::default());
+        member.env("KELSON_TEST_TENANT", "1");
+        member.env("HOME", origin.path(""));
+        member
+    };
+    let with_token = forge.origin.replace("://", &format!("://git:{TOKEN}@"));
+    let config = format!(
+        "[credential]\nhelper = store\n[url \"{with_token}\"]\ninsteadOf = {}\n",
+        forge.origin
+    );
+    std::fs::write(origin.path("gitconfig"), config).unwrap();
+    std::fs::write(origin.path(".git-credentials"), with_token).unwrap();
+    let netrc = format!("default login git password {TOKEN}\n");
+    std::fs::write(origin.path(".netrc"), netrc).unwrap();
+    let git = of_url(format!("{}/closed/shop", forge.origin));
+    let denied = RemoteError::Denied.to_string();
+    assert_eq!(told(&mut tenant(&git)).await, denied);
+
+    let named = with_credentials(git.url.clone());
+    origin.hold("forge/url", &forge.origin);
+    origin.hold("forge/token", TOKEN);
+    assert!(told(&mut tenant(&named)).await.contains("`sources`"));
+    origin.hold("forge/sources", "Source/shop");
+    assert_eq!(told(&mut tenant(&named)).await, "Ok(Off)");
+}
+
+#[tokio::test]
 async fn plain_files_are_refused_because_git_does_not_check_them() {
     let origin = Origin::new();
     origin.commit("1");

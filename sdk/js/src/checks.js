@@ -131,12 +131,15 @@ function checkVolumes({ run, volumes = [] }, tell) {
   const files = run?.files ?? [];
   const taken = files.map(({ path }) => ({ path, parts: normal(path) }));
   const names = new Set();
-  for (const [place, { name, path }] of volumes.entries()) {
+  for (const [place, { name, size, path }] of volumes.entries()) {
     if (names.has(name)) {
       const fault = `there are two volumes named '${name}': give each a name of its own`;
       tell(`/volumes/${place}/name`, fault);
     }
     names.add(name);
+    if (size === "0") {
+      tell(`/volumes/${place}/size`, "must be more than nothing, or no disk is kept for it: 1Gi");
+    }
     const own = normal(path);
     const other = taken.find(({ parts }) => own.startsWith(parts) || parts.startsWith(own));
     let fault = faultOfPath(path);

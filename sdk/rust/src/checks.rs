@@ -142,7 +142,7 @@ fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Checks that each volume has a name and a place of its own.
+/// Checks that each volume has a size, and a name and a place of its own.
 fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
     let parts = |path: &str| -> Vec<String> {
         let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
@@ -159,6 +159,12 @@ fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
             problems.push(Problem::new(
                 format!("/volumes/{place}/name"),
                 format!("there are two volumes named '{name}': give each a name of its own"),
+            ));
+        }
+        if text(volume, "/size") == Some("0") {
+            problems.push(Problem::new(
+                format!("/volumes/{place}/size"),
+                "must be more than nothing, or no disk is kept for it: 1Gi",
             ));
         }
         let own = parts(path);
@@ -371,6 +377,16 @@ mod tests {
         ] {
             only(with([data(), volume("b", path)]), "/volumes/1/path", word);
         }
+    }
+
+    #[test]
+    fn a_volume_has_a_size() {
+        let volumes = json!([{"name": "data", "size": "0", "path": "data"}]);
+        only(
+            json!({"volumes": volumes}),
+            "/volumes/0/size",
+            "more than nothing",
+        );
     }
 
     #[test]

@@ -14,9 +14,9 @@ use crate::rows::{Call, Message, Workload};
 use crate::scheduler::Scheduler;
 use crate::spec::Spec;
 use crate::template::{self, Template};
-use crate::tending::{Tending, named};
+use crate::tending::{STATE_FULL, Tending, named};
 use crate::treaty::Reads;
-use crate::turn::{Health, Rollout, Status, Turn};
+use crate::turn::Turn;
 use crate::work::Work;
 use crate::{checks, schema};
 
@@ -44,6 +44,7 @@ struct Handled {
     kept_bytes: u64,
     describe: fn() -> Kind,
     read: fn(&Value) -> Result<Box<dyn AnySpec>, Problem>,
+    change: fn(&Value, &Value) -> Vec<Problem>,
     hear: fn(u64, &mut Turn<'_>, &[Message]),
 }
 
@@ -127,6 +128,13 @@ fn read<S: Spec>(whole: &Value) -> Result<Box<dyn AnySpec>, Problem> {
     }
 }
 
+/// Against a specification that this version cannot read, nothing is said.
+fn change<S: Spec>(whole: &Value, before: &Value) -> Vec<Problem> {
+    let parse = |it: &Value| serde_path_to_error::deserialize::<_, S>(it).ok();
+    let both = parse(whole).zip(parse(before));
+    both.map_or_else(Vec::new, |(new, old)| new.problems_of_change(&old))
+}
+
 impl Framework {
     /// A framework without kinds. `name`: 1 to 63 of a-z, 0-9 and -.
     pub fn new(name: &'static str, version: &'static str) -> Self {
@@ -147,6 +155,7 @@ impl Framework {
             kept_bytes: S::KEPT_BYTES,
             describe: describe::<S>,
             read: read::<S>,
+            change: change::<S>,
             hear: |workload, turn, said| {
                 // The look that follows says why not.
                 if migrate::<S>(workload, turn).is_ok() {
@@ -233,16 +242,22 @@ impl<D: Defined> Schedules<D> {
     fn hear(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) {
         let mut messages = std::mem::take(&mut turn.messages);
         messages.sort_by_key(|message| message.task);
+        let mut groups = Vec::new();
         for said in messages.chunk_by(|one, other| one.task == other.task) {
             let task = said.first().and_then(|first| cluster.task(first.task));
             let row = task.and_then(|task| cluster.workload(task.workload));
             let row = row.filter(|row| !row.is_gone);
             if let Some((row, kind)) = row.and_then(|row| Some((row, self.framework.kind_of(row)?)))
             {
-                turn.together(|turn| (kind.hear)(row.id, turn, said));
+                turn.together(|turn| {
+                    groups.push(turn.groups);
+                    (kind.hear)(row.id, turn, said);
+                });
                 self.tending.stir(row.id);
             }
         }
+        // A task may end behind its last words, and these do not come again.
+        turn.send_alone(&groups);
     }
 
     /// Has all workloads looked at where the framework's configuration is another.
@@ -272,8 +287,7 @@ fn tend(
     let outcome = known.spec.tend(work);
     work.turn.set_group(before);
     if work.turn.writes != writes && work.turn.read.state_left() == 0 {
-        let full = "its framework keeps as much in this namespace as it may: remove workloads";
-        return Err(full.to_owned());
+        return Err(STATE_FULL.to_owned());
     }
     outcome
 }
@@ -299,19 +313,19 @@ impl<D: Defined> Scheduler for Schedules<D> {
         }
     }
 
+    fn validate_change(kind: &str, whole: &Value, before: &Value) -> Vec<Problem> {
+        let framework = D::framework();
+        let kind = framework.kinds.iter().find(|it| it.name == kind);
+        kind.map_or_else(Vec::new, |kind| (kind.change)(whole, before))
+    }
+
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {
         self.hear(cluster, turn);
         self.follow_config(cluster, turn);
         self.tending.turn(cluster, turn, |known, work| {
             work.kinds = Rc::clone(&self.kinds);
             if let Err(message) = tend(&self.framework, known, work) {
-                work.say(Status {
-                    generation: work.row.generation,
-                    health: Health::Degraded,
-                    rollout: Rollout::Paused,
-                    reason: "NotScheduled".to_owned(),
-                    message,
-                });
+                work.give_up(message);
             }
         });
         Ok(())
@@ -345,3 +359,7 @@ impl<D: Defined> Scheduler for Schedules<D> {
         self.framework.spec(row, read)?.spec.query(row, read, verb)
     }
 }
+
+#[cfg(test)]
+#[path = "framework_tests.rs"]
+mod tests;

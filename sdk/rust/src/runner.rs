@@ -28,6 +28,7 @@ pub struct Runner<S> {
 struct AboutSpec {
     kind: String,
     spec: Value,
+    before: Option<Value>,
 }
 
 /// What is asked of `query`, in the same way.
@@ -56,7 +57,11 @@ impl<S: Scheduler> Runner<S> {
             "describe" => json!(S::describe()),
             "validate" => {
                 let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
-                json!({"problems": S::validate(&about.kind, &about.spec)})
+                let mut problems = S::validate(&about.kind, &about.spec);
+                if let Some(before) = about.before.filter(|_| problems.is_empty()) {
+                    problems = S::validate_change(&about.kind, &about.spec, &before);
+                }
+                json!({"problems": problems})
             }
             "query" => {
                 let about: AboutVerb = serde_json::from_str(arguments).map_err(unreadable)?;

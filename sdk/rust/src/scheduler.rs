@@ -23,6 +23,12 @@ pub trait Scheduler: Default + 'static {
         Vec::new()
     }
 
+    /// Checks the change to a specification that has no problems by itself. Pure. It is not asked
+    /// of every change: a turn may still be shown one that cannot be made.
+    fn validate_change(_kind: &str, _spec: &Value, _before: &Value) -> Vec<Problem> {
+        Vec::new()
+    }
+
     /// Answers what has changed. A turn with nothing to do should ask for nothing.
     ///
     /// # Errors

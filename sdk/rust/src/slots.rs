@@ -155,6 +155,7 @@ impl Slots {
     /// of its operations stands alone: one that is refused holds up no other.
     pub fn keep(&self, work: &mut Work<'_, '_>) {
         let group = work.turn.set_group(0);
+        work.memo.has_slots = true;
         let tasks = Rc::clone(&work.tasks);
         work.spend(self.wanted.len().saturating_sub(tasks.len()));
         let mut slots = tasks

@@ -40,6 +40,12 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
         Vec::new()
     }
 
+    /// What cannot change from the specification `before`, so that `kelson plan` tells and the
+    /// commit is not accepted. It is not asked of every change: [`Self::tend`] has the last word.
+    fn problems_of_change(&self, _before: &Self) -> Vec<Problem> {
+        Vec::new()
+    }
+
     /// The variables that it gives to tasks as it starts them, so that manifests may name them.
     fn variables(&self) -> Vec<&str> {
         Vec::new()
@@ -52,7 +58,8 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     }
 
     /// Takes what one task has said, in its order. That is gone after this turn: keep what matters,
-    /// with one write. Where many tasks say much at once, the same may come again.
+    /// with one write. Where many tasks say much at once, the same may come again. What is kept
+    /// stays where an answer is refused, unless both are within [`Turn::together`].
     fn hear(_workload: u64, _turn: &mut Turn<'_>, _said: &[Message]) {}
 
     /// Answers a verb that changes something of the workload that its argument `name` names. The

@@ -2,14 +2,14 @@
 //! statuses and wake-ups.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::rc::Rc;
 
 use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::kept;
-use crate::rows::{Call, Offer, Task, Workload};
+use crate::rows::{Call, Offer, RefusedWish, Task, Workload};
 use crate::starts::{Keys, Wanted};
 use crate::turn::{Demand, Status, Turn};
 use crate::work::{Work, room};
@@ -25,6 +25,9 @@ const WORDS: u64 = 4096;
 /// Where the seat's state has the workload that was looked at last, while there was no room for all
 /// that are due.
 const PLACE: &str = "place";
+/// What is said of a workload for which the seat's state has no room.
+pub(crate) const STATE_FULL: &str =
+    "its framework keeps as much in this namespace as it may: remove workloads";
 
 /// Looks after the workloads of one seat, one at a time; `M` is what a scheduler caches of each.
 ///
@@ -33,14 +36,22 @@ const PLACE: &str = "place";
 /// go on in the next turn behind the one that was looked at last. Of a workload that was removed,
 /// tasks are ended and forgotten and what was kept is deleted; the scheduler is not asked.
 /// *Guarantees*: a workload with nothing to do costs nothing, and none starves, however many wait.
-/// *Caveats*: a restored instance may say a status once more.
+/// One whose groups are refused for a full state rests until that has more room, it changes, or a
+/// later time has come that it has asked for; not one with slots, which are filled all the same.
+/// *Caveats*: a restored instance may say a status once more, and tries what was refused again.
 #[derive(Debug, Default)]
 pub struct Tending<M> {
     memos: BTreeMap<u64, (M, Memo)>,
     /// To be looked at in the next turn in any case.
     pending: BTreeSet<u64>,
-    /// Asked for something in the last turn, which may have been refused.
-    asked: BTreeSet<u64>,
+    /// Asked for something in the last turn, which may have been refused; with its groups.
+    asked: BTreeMap<u64, RangeInclusive<u32>>,
+    /// Those that rest, since the state has no room for what they write.
+    cramped: BTreeSet<u64>,
+    /// What was left of the state when the last turn began, where room was lacking then.
+    state_left: Option<u64>,
+    /// Cluster time and wall time of the last turn.
+    times: [u64; 2],
     /// The workload that was looked at last when there was no room for all.
     last: Option<u64>,
     is_begun: bool,
@@ -60,6 +71,8 @@ pub(crate) struct Memo {
     pub(crate) demand: Wanted,
     pub(crate) alarms: [Option<u64>; 2],
     pub(crate) watched: Vec<(u32, String)>,
+    /// Whether its tasks are started whatever becomes of its groups.
+    pub(crate) has_slots: bool,
 }
 
 impl<M: Default> Tending<M> {
@@ -102,7 +115,8 @@ impl<M: Default> Tending<M> {
             rows += ROWS_OF_A_WORKLOAD + self.look_at(id, tasks, offers, cluster, turn, &mut tend);
         }
         self.keep_place(last.filter(|_| is_cut), turn);
-        if !self.pending.is_empty() {
+        let has_room = !self.cramped.is_empty() && Some(state_left(turn)) > self.state_left;
+        if has_room || !self.pending.is_empty() {
             turn.wake_at(turn.now);
         }
         let [by_cluster, by_wall] = &self.alarms;
@@ -117,6 +131,8 @@ impl<M: Default> Tending<M> {
     /// Has a workload looked at in the next call of [`Self::turn`].
     pub(crate) fn stir(&mut self, workload: u64) {
         self.pending.insert(workload);
+        self.asked.remove(&workload);
+        self.cramped.remove(&workload);
     }
 
     /// Answers a verb about the workload that its argument `name` names, which is looked at
@@ -155,21 +171,53 @@ impl<M: Default> Tending<M> {
         for (kind, name) in &changes.names {
             self.stir_watchers(*kind, name);
         }
-        let mut due = std::mem::take(&mut self.pending);
-        due.extend(&changes.workloads);
-        let asked = std::mem::take(&mut self.asked);
-        if !turn.refusals().is_empty() {
-            due.extend(asked);
-        }
-        for (alarms, now) in self.alarms.iter().zip([turn.now, turn.wall()]) {
-            due.extend(alarms.range(..=(now, u64::MAX)).map(|(_, id)| id));
-        }
+        self.follow_room(turn);
+        let mut due = changes.workloads.clone();
         if !changes.agents.is_empty() {
             let tasks = cluster.tasks();
             let touched = tasks.filter(|task| changes.agents.contains(&task.agent));
             due.extend(touched.map(|task| task.workload));
         }
+        self.cramped.retain(|id| !due.contains(id));
+        due.append(&mut self.pending);
+        let asked = std::mem::take(&mut self.asked);
+        if !turn.refusals().is_empty() {
+            due.extend(asked.into_keys());
+        }
+        let before = std::mem::replace(&mut self.times, [turn.now, turn.wall()]);
+        for ((alarms, now), before) in self.alarms.iter().zip(self.times).zip(before) {
+            for (at, id) in alarms.range(..=(now, u64::MAX)) {
+                due.insert(*id);
+                // Who has asked for a look at once would only be refused again.
+                if *at > before {
+                    self.cramped.remove(id);
+                }
+            }
+        }
         due
+    }
+
+    /// Lets those rest whose writes were refused, unless the state may have more room than it had:
+    /// they would be refused turn after turn. Where it may, all are tried again.
+    fn follow_room(&mut self, turn: &Turn<'_>) {
+        let refusals = turn.refusals().iter();
+        let writes = refusals.filter(|it| it.wish == RefusedWish::Write);
+        let refused: Vec<u32> = writes.map(|it| it.group).collect();
+        let before = self.state_left.take();
+        if refused.is_empty() && self.cramped.is_empty() {
+            return;
+        }
+        self.state_left = Some(state_left(turn));
+        if self.state_left > before {
+            self.pending.append(&mut self.cramped);
+            return;
+        }
+        for (id, groups) in &self.asked {
+            let has_slots = self.memos.get(id).is_some_and(|(_, memo)| memo.has_slots);
+            if !has_slots && refused.iter().any(|group| groups.contains(group)) {
+                self.cramped.insert(*id);
+            }
+        }
     }
 
     fn stir_watchers(&mut self, kind: u32, name: &str) {
@@ -192,12 +240,19 @@ impl<M: Default> Tending<M> {
     ) -> usize {
         let (mut own, before) = self.memos.remove(&id).unwrap_or_default();
         let words = WORDS.saturating_add(self.kept_bytes);
-        let bytes = turn.bytes_left();
+        let (bytes, first_group) = (turn.bytes_left(), turn.groups.saturating_add(1));
         // A workload without tasks may have left without a last row.
         let row = cluster.workload(id);
         let row = row.filter(|row| !row.is_gone && turn.read.is_known(id));
         let mut work = Work::new(id, row, tasks, cluster, turn, offers, words);
         match row {
+            Some(_) if self.cramped.contains(&id) => {
+                work.memo.alarms = before.alarms;
+                for (alarm, now) in work.memo.alarms.iter_mut().zip(self.times) {
+                    *alarm = alarm.filter(|at| *at > now);
+                }
+                work.give_up(STATE_FULL.to_owned());
+            }
             Some(_) => tend(&mut own, &mut work),
             None => work.clear_away(),
         }
@@ -207,7 +262,7 @@ impl<M: Default> Tending<M> {
             self.pending.insert(id);
         }
         if turn.bytes_left() != bytes {
-            self.asked.insert(id);
+            self.asked.insert(id, first_group..=turn.groups);
         }
         if let Some(row) = row.filter(|_| has_published) {
             self.stir_watchers(row.kind, cluster.name(id));
@@ -261,6 +316,15 @@ impl<M: Default> Tending<M> {
         }
         self.last = last;
     }
+}
+
+/// What is left of the seat's state, and what [`PLACE`] takes: were its deletion more room, a round
+/// through many that rest would begin anew as it ends.
+fn state_left(turn: &Turn<'_>) -> u64 {
+    let place = turn.read.state(PLACE);
+    let place = place.map_or(0, |it| PLACE.len() + it.len());
+    let place = u64::try_from(place).unwrap_or(0);
+    turn.read.state_left().saturating_add(place)
 }
 
 /// The workload that the arguments of a verb name: `{"name": "Job/backup"}`, or without its kind.

@@ -234,6 +234,8 @@ pub struct Stage {
     pub gpus: BTreeMap<u32, Vec<u64>>,
     /// How tasks ended, by task.
     pub ends: BTreeMap<u64, String>,
+    /// The tasks to which nothing can be said: that is refused, and its group with it.
+    pub deaf: BTreeSet<u64>,
     /// Where tasks can be reached.
     pub endpoints: Vec<Endpoint>,
     /// `spec.config` of the framework; empty: null.
@@ -594,7 +596,11 @@ impl Treaty for Stage {
         self.note_wish(group, Wish::Reply(call, answer));
     }
     fn send(&self, group: u32, task: u64, body: &str) {
-        self.note_wish(group, Wish::Send(task, body.to_owned()));
+        if !self.deaf.contains(&task) {
+            self.note_wish(group, Wish::Send(task, body.to_owned()));
+        } else if group != 0 {
+            self.noted.borrow_mut().cut.insert(group);
+        }
     }
     fn demand(&self, columns: &DemandColumns) {
         let rows = self.rows_of(columns);

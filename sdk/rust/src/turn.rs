@@ -17,7 +17,7 @@ pub enum KillReason {
     ScaledDown,
     /// The workload was removed.
     Removed,
-    /// Its health check failed too often.
+    /// Its health check failed too often, or it has taken too long.
     Unhealthy,
 }
 
@@ -154,7 +154,8 @@ pub struct Turn<'a> {
     /// How many pairs were set.
     pub(crate) writes: usize,
     group: u32,
-    groups: u32,
+    /// How many groups were begun.
+    pub(crate) groups: u32,
     launches: LaunchColumns,
     environments: EnvironmentColumns,
     sizes: SizeColumns,
@@ -443,6 +444,21 @@ impl<'a> Turn<'a> {
         let body = message.to_string();
         self.budget.operation(Row::Note, body.len());
         self.sent.push((self.group, task, body));
+    }
+
+    /// Lets what these groups (in their order) say to tasks stand alone, so that the rest of them
+    /// is not refused with it. Not where the turn or the state is full: the rest may be lost then,
+    /// and nobody is to be answered as if it were kept.
+    pub(crate) fn send_alone(&mut self, groups: &[u32]) {
+        let is_meant = |group: u32| groups.binary_search(&group).is_ok();
+        let has_any = self.sent.iter().any(|(group, ..)| is_meant(*group));
+        if has_any && self.bytes_left() > 0 && self.read.state_left() > 0 {
+            for (group, ..) in &mut self.sent {
+                if is_meant(*group) {
+                    *group = 0;
+                }
+            }
+        }
     }
 
     /// Writes one of the seat's own pairs; it takes effect when the turn counts.

@@ -11,7 +11,7 @@ use crate::quantity::Span;
 use crate::rows::{Offer, Task, Workload};
 use crate::template::Template;
 use crate::tending::Memo;
-use crate::turn::{KillReason, Status, Turn};
+use crate::turn::{Health, KillReason, Rollout, Status, Turn};
 
 /// Launches, kills and forgets of one turn; the rest waits for the next, which comes at once.
 pub const OPERATIONS: usize = 2000;
@@ -122,6 +122,17 @@ impl<'a, 'b> Work<'a, 'b> {
     /// one look counts.
     pub fn say(&mut self, status: Status) {
         self.memo.status = Some(status);
+    }
+
+    /// Says why the workload cannot be looked after.
+    pub(crate) fn give_up(&mut self, message: String) {
+        self.say(Status {
+            generation: self.row.generation,
+            health: Health::Degraded,
+            rollout: Rollout::Paused,
+            reason: "NotScheduled".to_owned(),
+            message,
+        });
     }
 
     /// Asks for another look at a cluster time (ms); the earliest wins.

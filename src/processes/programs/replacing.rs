@@ -327,7 +327,39 @@ async fn said(stream: Option<impl AsyncRead + Unpin>) -> String {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use std::sync::Arc;
+
+    use futures_util::FutureExt as _;
+    use kelson_kernel_core::Records;
+    use kelson_kernel_core::record::MemberRecord;
+    use kelson_kernel_core::upgrade::Upgrade;
+    use kelson_model::member::MemberDescription;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_member_says_again_what_it_runs_once_the_cluster_has_forgotten_that() {
+        let id = MemberId(1);
+        let member = MemberRecord {
+            id,
+            key: None,
+            description: MemberDescription::default(),
+            dismissed: None,
+        };
+        let mut forgotten = Records::default();
+        forgotten.members.insert(id, Arc::new(member));
+        let mut upgrade = Upgrade::default();
+        upgrade.members.insert(id, Digest::of(b"program"));
+        let known = Records {
+            upgrade: Some(Arc::new(upgrade)),
+            ..forgotten.clone()
+        };
+        let (states, seen) = watch::channel(State::from(known));
+        let mut cue = Cue::Member(id, seen);
+        assert_eq!(cue.wait().now_or_never(), None);
+        states.send_replace(State::from(forgotten));
+        assert_eq!(cue.wait().now_or_never(), Some(false));
+    }
 
     #[test]
     fn a_program_that_would_fill_the_disk_is_refused_before_it_is_fetched() {

@@ -109,22 +109,21 @@ pub(super) fn judge(report: &StatusReport, question: &Question<'_>) -> Result<Ve
         no.truncate(10);
         return Ok(Verdict::No(no.join("; ")));
     }
+    let source = report.source.as_ref();
+    let newer = source.and_then(|source| newer_in_the_way(source, &objects, question));
     if let Some(why) = not_yet {
-        return Ok(Verdict::NotYet(why));
+        let newer = newer.filter(|_| source.is_some_and(is_overtaken));
+        return Ok(newer.unwrap_or(Verdict::NotYet(why)));
     }
-    let is_source_synced = report
-        .source
-        .as_ref()
-        .is_some_and(|source| source.sync == Sync::Synced);
+    let is_source_synced = source.is_some_and(|source| source.sync == Sync::Synced);
     if objects.is_empty() && question.what != Wanted::Gone {
         if let Some(target) = question.target {
             return Ok(Verdict::NotYet(format!("there is no {target}")));
         }
         // A revision that asks for nothing is in as soon as it is applied.
-        let source = report.source.as_ref();
         let is_applied = source.is_some_and(|source| source.applied.is_some());
         if !(is_applied && is_source_synced) {
-            return Ok(Verdict::NotYet("there are no objects".to_owned()));
+            return Ok(newer.unwrap_or(Verdict::NotYet("there are no objects".to_owned())));
         }
         if let Some(waiting) =
             source.and_then(|source| waits_for_framework(source, &objects, question))
@@ -133,9 +132,36 @@ pub(super) fn judge(report: &StatusReport, question: &Question<'_>) -> Result<Ve
         }
     }
     if question.what == Wanted::Synced && question.target.is_none() && !is_source_synced {
-        return Ok(Verdict::NotYet("the source is not synced".to_owned()));
+        return Ok(newer.unwrap_or(Verdict::NotYet("the source is not synced".to_owned())));
     }
     Ok(Verdict::Yes)
+}
+
+/// Whether all of the applied revision is released and does well, and another one has been seen:
+/// what is said to wait is of that one.
+fn is_overtaken(source: &SourceStatus) -> bool {
+    source.observed != source.applied && source.health == Health::Healthy
+}
+
+/// Why a source is not synced without somebody doing something, although the wanted revision is in.
+fn newer_in_the_way(
+    source: &SourceStatus,
+    objects: &[&ObjectStatus],
+    question: &Question<'_>,
+) -> Option<Verdict> {
+    let wanted = question
+        .revision
+        .filter(|_| question.what == Wanted::Synced)?;
+    // A revision is accepted before it is told of: until then, the one before is.
+    let is_newer = |it: &&str| *it != wanted && (question.is_in)(it);
+    let newer = short(source.observed.as_deref().filter(is_newer)?);
+    if let Some(held) = &source.held {
+        let why = format!("the newer revision {newer} is held: {}", held.message);
+        return Some(Verdict::Held(why, held.confirm.clone()));
+    }
+    let is_refused =
+        source.errors.iter().any(Fault::keeps_back) && concerns(source, objects, question);
+    is_refused.then(|| Verdict::No(format!("the newer revision {newer} has errors")))
 }
 
 /// Whether all objects are waited for and there is none: nothing became healthy or synced.
@@ -223,6 +249,9 @@ fn of_revision(
             }
         };
     }
+    if is_applied && is_overtaken(source) {
+        return None;
+    }
     if is_applied {
         let waiting = waits_for_framework(source, objects, question)?;
         return Some(failure(source, objects, question).unwrap_or(waiting));
@@ -235,13 +264,17 @@ fn of_revision(
 }
 
 /// What has failed for good of a release, so that what waits behind it need not be waited for. One
-/// whose own change still waits may be mended by that.
+/// whose own change still waits may be mended by that, unless it is of a revision that is held.
 fn failure(
     source: &SourceStatus,
     objects: &[&ObjectStatus],
     question: &Question<'_>,
 ) -> Option<Verdict> {
-    let is_told = |it: &&&ObjectStatus| source.waiting_more == 0 && it.sync == Sync::Synced;
+    let is_newer_held = source.observed != source.applied && source.held.is_some();
+    let is_told = |it: &&&ObjectStatus| {
+        source.waiting_more == 0 && it.sync == Sync::Synced
+            || is_newer_held && it.revision == source.applied
+    };
     let verdicts = objects.iter().filter(is_told);
     let mut verdicts = verdicts.map(|object| of_object(object, question.what, true));
     verdicts.find(|verdict| matches!(verdict, Verdict::No(_)))

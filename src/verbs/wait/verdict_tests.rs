@@ -5,6 +5,7 @@ use serde_json::json;
 
 const OLD: &str = "1111111111111111111111111111111111111111";
 const NEW: &str = "2222222222222222222222222222222222222222";
+const NEWER: &str = "3333333333333333333333333333333333333333";
 
 fn report(source: serde_json::Value, object: serde_json::Value) -> StatusReport {
     let mut own = json!({"name": "dev", "branch": "main", "observed": NEW, "applied": NEW, "sync": "Synced", "held": null, "errors": []});
@@ -27,7 +28,7 @@ fn asked(report: &StatusReport, target: Option<&str>, what: Wanted) -> Verdict {
         what,
         revision: Some(NEW),
         limit: None,
-        is_in: &|other| other == NEW,
+        is_in: &|other| other == NEW || other == NEWER,
     };
     judge(report, &question).unwrap()
 }
@@ -379,4 +380,56 @@ fn a_held_revision_names_the_command_that_releases_it() {
             Some("kelson confirm 2222222".into())
         )
     );
+}
+
+#[test]
+fn what_a_newer_revision_that_is_held_would_do_keeps_nobody_waiting() {
+    let held = json!({"reason": "Approval", "confirm": null, "message": "it waits"});
+    let web = json!({"kind": "Service", "namespace": "shop", "name": "web"});
+    let kept = json!([{"object": web, "reason": "WaitsForOthers", "message": ""}]);
+    let of = |health: &str, kept: &serde_json::Value, object: serde_json::Value, what| {
+        let source = json!({"observed": NEWER, "sync": "OutOfSync", "held": held,
+            "kept": kept, "health": health});
+        asked(&report(source, object), None, what)
+    };
+    let waits = || json!({"sync": "OutOfSync"});
+    assert_eq!(of("Healthy", &kept, waits(), Wanted::Healthy), Verdict::Yes);
+    let under_way = of("Progressing", &kept, waits(), Wanted::Healthy);
+    assert!(matches!(under_way, Verdict::NotYet(_)), "{under_way:?}");
+    let failed = json!({"sync": "OutOfSync", "rollout": {"state": "rolledBack"}});
+    let failed = of("Degraded", &kept, failed, Wanted::Healthy);
+    assert!(matches!(failed, Verdict::No(_)), "{failed:?}");
+    for synced in [
+        of("Healthy", &kept, waits(), Wanted::Synced),
+        of("Progressing", &json!([]), json!({}), Wanted::Synced),
+    ] {
+        assert!(matches!(synced, Verdict::Held(..)), "{synced:?}");
+    }
+}
+
+#[test]
+fn a_source_is_not_synced_behind_a_newer_revision_that_is_refused() {
+    let source = json!({"observed": NEWER, "sync": "OutOfSync", "errors": fault()});
+    let report = report(source, json!({}));
+    assert!(matches!(
+        asked(&report, None, Wanted::Synced),
+        Verdict::No(_)
+    ));
+    assert_eq!(asked(&report, None, Wanted::Healthy), Verdict::Yes);
+}
+
+#[test]
+fn the_errors_of_the_revision_before_are_no_answer_while_the_next_is_not_told_of() {
+    let source = json!({"observed": OLD, "sync": "OutOfSync", "errors": fault()});
+    let verdict = asked(&report(source, json!({})), None, Wanted::Synced);
+    assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
+}
+
+#[test]
+fn an_error_of_a_newer_revision_in_another_file_does_not_concern_an_object() {
+    let source =
+        json!({"observed": NEWER, "sync": "OutOfSync", "errors": fault(), "health": "Healthy"});
+    let drifted = json!({"sync": "OutOfSync", "origin": {"file": "other.yaml", "line": 1}});
+    let verdict = asked(&report(source, drifted), Some("web"), Wanted::Synced);
+    assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
 }

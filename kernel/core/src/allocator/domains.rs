@@ -6,6 +6,7 @@
 //! are: its next one goes there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use kelson_model::id::AgentId;
 use kelson_model::object::Namespace;
@@ -148,6 +149,27 @@ impl Domains {
     pub(crate) fn are_exceeded_at(&self, agent: &Agent) -> bool {
         let mut domains = self.domains.iter();
         domains.any(|domain| domain.is_exceeded_at(agent))
+    }
+
+    /// The attribute by which `groupBy` or `cluster` rules out all of these agents, with the values
+    /// that it would allow.
+    pub(crate) fn wanted_instead(&self, agents: &[&Arc<Agent>]) -> Option<(&str, Vec<String>)> {
+        let mut all = self.domains.iter();
+        all.find_map(|domain| {
+            if agents.iter().any(|agent| domain.allows(agent)) {
+                return None;
+            }
+            let values: Vec<String> = match &domain.bound {
+                Bound::Most(_) => return None,
+                Bound::One(chosen) => chosen.iter().cloned().collect(),
+                Bound::Even(_) => {
+                    let least = domain.counts.values().min()?;
+                    let behind = domain.counts.iter().filter(|(_, count)| *count == least);
+                    behind.map(|(value, _)| value.clone()).collect()
+                }
+            };
+            Some((domain.attribute.as_str(), values))
+        })
     }
 
     /// Whether there is nothing to count.

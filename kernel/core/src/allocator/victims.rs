@@ -301,18 +301,24 @@ impl Claimant {
 
     /// What is left on an agent when these have given way and its tasks are there.
     pub(crate) fn leaves(&self, state: &State, victims: &Victims) -> Option<Spare> {
-        let taken = self.template.resources.times(victims.count.into());
-        Spare::of(state, victims.agent, &victims.tasks, &taken)
+        let mut room = room_without(state, state.agents.get(&victims.agent)?, &victims.tasks);
+        room.take(&self.template, victims.count, &self.namespace);
+        Some(Spare(room))
     }
 
-    /// Counts on what others leave of the room that is made for them; says for how many tasks.
-    pub(crate) fn count_on(&self, spare: &mut Spare, most: u32) -> u32 {
-        let is_home = self.demand.agent.is_none_or(|only| only == spare.agent.id);
-        let wanted = &self.template.resources;
-        let fitting = u32::try_from(part_of(&spare.left, wanted) / 1000).unwrap_or(u32::MAX);
-        let count = if is_home { fitting.min(most) } else { 0 };
-        spare.left = spare.left.minus(&wanted.times(count.into()));
-        count
+    /// Counts on what is left of the room that agents make, where they will do; says for how many
+    /// tasks there is none then.
+    pub(crate) fn count_on(&self, spare: &mut [Spare], will_do: impl Fn(&Agent) -> bool) -> u32 {
+        let mut left = self.left;
+        for Spare(room) in spare {
+            let is_home = self.demand.agent.is_none_or(|only| only == room.agent.id);
+            let count = room.count_of(&self.template, left, &self.namespace);
+            if count > 0 && is_home && will_do(&room.agent) {
+                room.take(&self.template, count, &self.namespace);
+                left = left.saturating_sub(count);
+            }
+        }
+        left
     }
 
     /// Those of these tasks that may have to give way, the lowest priority first and then the
@@ -342,37 +348,30 @@ impl Claimant {
 }
 
 /// What an agent that makes room will have beyond what that is for.
-pub(crate) struct Spare {
-    pub(crate) agent: Arc<Agent>,
-    left: Resources,
-}
+pub(crate) struct Spare(Room);
 
 impl Spare {
-    /// Of all agents that make room, and will have some.
-    pub(crate) fn all(state: &State) -> Vec<Self> {
-        let all = state.claims().filter_map(|(agent, claim)| {
-            let template = demanded_template(state, state.demand_of(claim)?.1)?;
-            let taken = template.resources.times(claim.count.into());
-            Self::of(state, agent.id, &claim.leaving, &taken)
+    /// Of the agents that make room for somebody, `most` at the most.
+    pub(crate) fn of(state: &State, most: usize) -> Vec<Self> {
+        let claims = state.claims().filter(|(_, claim)| claim.workload.is_some());
+        let all = claims.take(most).filter_map(|(agent, claim)| {
+            let (namespace, demand) = state.demand_of(claim)?;
+            let template = demanded_template(state, demand)?;
+            let mut room = room_without(state, agent, &claim.leaving);
+            room.take(&template, claim.count, namespace);
+            Some(Self(room))
         });
         all.collect()
     }
+}
 
-    fn of(state: &State, id: AgentId, leaving: &[TaskId], taken: &Resources) -> Option<Self> {
-        // What is left of reserved room need not be anybody's who asks.
-        let agent = state
-            .agents
-            .get(&id)
-            .filter(|it| it.reservations.is_empty())?;
-        let leaving = leaving.iter().filter_map(|task| state.tasks.get(*task));
-        let leaving = leaving.filter(|task| !task.state().is_terminal());
-        let freed = leaving.fold(agent.free(), |free, task| free.plus(task.resources()));
-        let left = freed.minus(taken);
-        (left.cpus.0 > 0 && left.memory.0 > 0).then(|| Self {
-            agent: Arc::clone(agent),
-            left,
-        })
-    }
+/// What an agent has left once these tasks have ended.
+fn room_without(state: &State, agent: &Agent, leaving: &[TaskId]) -> Room {
+    let mut host = agent.clone();
+    let leaving = leaving.iter().filter_map(|task| state.tasks.get(*task));
+    let leaving = leaving.filter(|task| !task.state().is_terminal());
+    leaving.for_each(|task| host.lose(task));
+    Room::of(Arc::new(host))
 }
 
 impl Agent {

@@ -7,7 +7,7 @@ use super::set_cluster_version::raise;
 use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
-use crate::upgrade::plan_upgrade;
+use crate::upgrade::{Outlook, plan_upgrade};
 
 /// Says what only the leader knows; what follows is decided when it is applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +20,20 @@ pub struct AdvanceUpgrade {
 
 pub(super) fn apply(state: &mut State, context: &Context, command: &AdvanceUpgrade) -> Reply {
     let outlook = plan_upgrade(state, command, context.now);
+    take_steps(state, context, outlook)
+}
+
+/// The same where the leader has not made sure that a member may go. If one would by now, nothing
+/// is done, and its next look finds that.
+pub(super) fn apply_glance(state: &mut State, context: &Context, sight: &AdvanceUpgrade) -> Reply {
+    let outlook = plan_upgrade(state, sight, context.now);
+    match outlook.lets_go {
+        Some(_) => context.done(None),
+        None => take_steps(state, context, outlook),
+    }
+}
+
+fn take_steps(state: &mut State, context: &Context, outlook: Outlook) -> Reply {
     state.put_upgrade(outlook.upgrade);
     for (reason, message) in outlook.events {
         tell(state, context, reason, message);

@@ -8,7 +8,7 @@ use kelson_model::request::Refusal;
 use kelson_model::text;
 use semver::Version;
 
-use super::advance_upgrade::tell;
+use super::advance_upgrade::{AdvanceUpgrade, apply_glance, tell};
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -23,6 +23,8 @@ pub enum ChangeUpgrade {
     Told(Machine, ProgramNews),
     /// The leader cannot go on, and says why.
     Halt(String),
+    /// The leader has found steps due by which no member goes, and lets none go by this.
+    Glance(AdvanceUpgrade),
 }
 
 pub(super) fn apply(
@@ -48,9 +50,14 @@ pub(super) fn apply(
             }
             // It is as if the specification had just come.
             (upgrade.spec, upgrade.halt) = (None, None);
+            if let Ok(mut cluster) = state.the_cluster().cloned() {
+                cluster.generation_since = context.now;
+                state.put_object(cluster);
+            }
         }
         ChangeUpgrade::Told(machine, news) => hear(state, context, &mut upgrade, *machine, news),
-        ChangeUpgrade::Halt(why) => halt(state, context, &mut upgrade, text::message(why)),
+        ChangeUpgrade::Glance(sight) => return Ok(apply_glance(state, context, sight)),
+        ChangeUpgrade::Halt(why) => halt(state, context, &mut upgrade, why),
     }
     state.put_upgrade(upgrade);
     Ok(context.done(None))
@@ -75,6 +82,12 @@ fn check(state: &State, program: &Program) -> Result<(), Refusal> {
     {
         return refuse(format!("what is stored is not all of {}", signed.name));
     }
+    // Which releases are taken back goes by the newest signature of what has soaked.
+    let upgrade = state.upgrade.as_ref();
+    let known = upgrade.and_then(|it| it.program(&signed.name.digest));
+    if known.is_some_and(|it| it.signed.signed_at > signed.signed_at) {
+        return refuse(format!("{} is kept with a later signature", signed.name));
+    }
     Ok(())
 }
 
@@ -97,9 +110,9 @@ fn keep(upgrade: &mut Upgrade, program: &Program) {
     upgrade.programs = programs;
 }
 
-fn halt(state: &mut State, context: &Context, upgrade: &mut Upgrade, why: String) {
-    upgrade.halt.get_or_insert_with(|| why.clone());
-    tell(state, context, "UpgradeHalted", why);
+fn halt(state: &mut State, context: &Context, upgrade: &mut Upgrade, why: &str) {
+    let (reason, message) = upgrade.halt_for(why);
+    tell(state, context, reason, message);
 }
 
 fn hear(
@@ -142,7 +155,7 @@ fn hear(
             // The failure of what is named no more does not halt the way back.
             let named = upgrade.named();
             if named.is_some_and(|it| it.name(&turn.program.digest)) {
-                halt(state, context, upgrade, why);
+                halt(state, context, upgrade, &why);
             }
         }
     }

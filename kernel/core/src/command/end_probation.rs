@@ -9,7 +9,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
 
 use super::install_framework::{
-    FailFramework, InstallFramework, framework_objection, note_fault, put_in_force,
+    FailFramework, InstallFramework, drop_fault, framework_objection, note_fault, put_in_force,
 };
 use crate::context::Context;
 use crate::record::Framework;
@@ -56,13 +56,8 @@ fn pass(state: &mut State, context: &Context, tried: &Framework) {
     state.close_probation(key);
     // It may have failed for a while, and could not go back.
     let is_own = tried.fault.as_ref().map(|(of, _)| of) == tried.component.as_ref();
-    if is_own && tried.cause == FaultCause::Held {
-        state.put_framework(Framework {
-            fault: None,
-            cause: FaultCause::default(),
-            fault_generation: None,
-            ..tried.clone()
-        });
+    if is_own && tried.cause.goes_by() {
+        drop_fault(state, tried);
     }
 }
 

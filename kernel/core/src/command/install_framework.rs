@@ -57,7 +57,7 @@ pub struct FailFramework {
     pub key: ObjectKey,
     /// The component.
     pub component: Digest,
-    /// Why.
+    /// Why. Of [`FaultCause::Failing`], none says that it is over.
     pub reason: String,
     /// What kind of reason that is.
     #[serde(default)]
@@ -355,6 +355,11 @@ pub(super) fn apply_fault(
     context: &Context,
     command: &FailFramework,
 ) -> Result<Reply, Refusal> {
+    if command.cause == FaultCause::Failing {
+        // It is about what is in force, whatever git wants by now.
+        note_failing(state, context, command);
+        return Ok(context.done(None));
+    }
     check_wanted(state, &command.key, command.is_built_in)?;
     if !command.is_built_in && place_objection(state, &command.key).is_some() {
         // The record is that of the one in the box, which has no fault.
@@ -367,6 +372,32 @@ pub(super) fn apply_fault(
     }
     note_fault(state, context, command);
     Ok(context.done(None))
+}
+
+/// Keeps that the component on probation fails, or drops that. It hides no other fault, and comes
+/// too late where the probation has ended.
+fn note_failing(state: &mut State, context: &Context, command: &FailFramework) {
+    let Some(known) = state.frameworks.get(&command.key).map(Arc::clone) else {
+        return;
+    };
+    let is_meant = state.probations.contains_key(&command.key)
+        && known.component.as_ref() == Some(&command.component)
+        && (known.fault.is_none() || known.cause == FaultCause::Failing);
+    if is_meant && command.reason.is_empty() {
+        drop_fault(state, &known);
+    } else if is_meant {
+        note_fault(state, context, command);
+    }
+}
+
+/// Keeps a framework without its fault.
+pub(super) fn drop_fault(state: &mut State, framework: &Framework) {
+    state.put_framework(Framework {
+        fault: None,
+        cause: FaultCause::default(),
+        fault_generation: None,
+        ..framework.clone()
+    });
 }
 
 /// Keeps a fault, and tells people where it is news.
@@ -388,17 +419,19 @@ pub(super) fn note_fault(state: &mut State, context: &Context, command: &FailFra
     };
     let reason = text::message(&command.reason);
     let fault = Some((command.component.clone(), reason.clone()));
-    let is_known = framework.fault == fault && framework.cause == command.cause;
-    if is_known && framework.fault_generation == command.generation {
+    // Not by its words, which another program may have made.
+    let failed = framework.fault.as_ref().map(|(component, _)| component);
+    let is_known = failed == Some(&command.component) && framework.cause == command.cause;
+    if is_known && framework.fault == fault && framework.fault_generation == command.generation {
         return;
     }
     framework.fault_generation = command.generation;
+    framework.fault = fault;
     if is_known {
-        // Of another generation of its object, and no news for people.
+        // Of another generation of its object, or in other words, and no news for people.
         state.put_framework(framework);
         return;
     }
-    framework.fault = fault;
     framework.cause = command.cause;
     let message = match command.cause {
         FaultCause::BadComponent => format!(
@@ -412,6 +445,7 @@ pub(super) fn note_fault(state: &mut State, context: &Context, command: &FailFra
         FaultCause::Held | FaultCause::Unconfirmed => {
             format!("framework {} waits: {reason}", command.key.name)
         }
+        FaultCause::Failing => format!("framework {} fails: {reason}", command.key.name),
         FaultCause::WentBack => format!(
             "framework {} has gone back to the component before: {reason}",
             command.key.name

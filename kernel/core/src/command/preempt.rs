@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kelson_model::id::AgentId;
 
-use crate::allocator::{Budgets, Claimant, Outlook};
+use crate::allocator::{Budgets, Claimant, Outlook, Spare};
 use crate::context::Context;
 use crate::lifecycle::claim_room;
 use crate::port::SeatId;
@@ -49,7 +49,16 @@ pub(super) fn apply(state: &mut State, context: &Context, command: &Preempt) -> 
         claim_room(state, context, &claimant.demand, &victims);
         return context.done(None);
     }
+    // Only the leader knows who else counts on what is spare: each agent that it names is needed
+    // for one task at least. Where that is too few, it asks again.
+    let named = u32::try_from(command.agents.len()).unwrap_or(u32::MAX);
     let mut left = claimant.left;
+    if left > named {
+        // What is not counted here is too much on the last agent alone: the leader counts all.
+        let mut spare = Spare::of(state, Preempt::MOST);
+        let missing = claimant.count_on(&mut spare, |agent| matchers.suits(agent));
+        left = missing.max(named);
+    }
     for id in command.agents.iter().take(Preempt::MOST) {
         let agent = state.agents.get(id).cloned();
         let Some(agent) = agent.filter(|agent| left > 0 && matchers.suits(agent)) else {

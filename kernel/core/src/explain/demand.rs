@@ -1,22 +1,25 @@
-//! Why a demand is not met yet: what rules out how many agents, and what is the nearest miss.
+//! Why a demand is not met yet: what rules out how many agents, what is the nearest miss, and what
+//! would change that.
 
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::placement::Constraint;
 use kelson_model::resources::{Amount, Resources};
 use kelson_model::template::TaskTemplate;
 use kelson_model::text::number;
 
-use super::claims::explain_claims;
+use super::claims::{explain_claims, few};
 use super::reservations::explain_kept;
 use super::together::explain_gang;
 use super::volumes::{explain_awaited, explain_home};
-use super::{Explanation, explain_limits, line};
+use super::{Explanation, cures, explain_limits, line};
 use crate::allocator::{Domains, Matchers, Rooms, attribute, demanded_template, has_free_ports};
 use crate::devices::FreeDevices;
-use crate::port::Demand;
+use crate::port::{Demand, SeatId};
 use crate::record::Agent;
+use crate::round::RoundMemory;
 use crate::state::State;
 use crate::tasks::TaskRef;
 
@@ -86,8 +89,24 @@ fn explain_unknown(state: &State, demand: &Demand) -> Explanation {
     )
 }
 
-/// Why a demand is not met yet.
+/// Why a demand is not met yet, as far as the state tells.
 pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
+    explain(state, demand, |_| false)
+}
+
+/// The same, by a leader that remembers which offers the scheduler of a seat has left.
+pub fn explain_waiting(
+    state: &State,
+    memory: &RoundMemory,
+    seat: &SeatId,
+    demand: &Demand,
+) -> Explanation {
+    explain(state, demand, |agent| {
+        memory.has_left(state, seat, demand.key, agent)
+    })
+}
+
+fn explain(state: &State, demand: &Demand, is_declined: impl Fn(&Agent) -> bool) -> Explanation {
     let Some(template) = demanded_template(state, demand) else {
         return explain_unknown(state, demand);
     };
@@ -128,6 +147,7 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
     let matchers = Matchers::of(state, namespace, &template.placement);
     for matcher in matchers.constraints() {
         let constraint = matcher.constraint;
+        let before = sieve.left.clone();
         let is_missing = sieve.is_empty_without(
             |agents| format!("{constraint} rules out {agents}"),
             |agent| matcher.suits(|name| attribute(agent, name)),
@@ -139,7 +159,9 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
             } else {
                 " that is left"
             };
-            let message = format!("{tasks} {wait}: no agent{which} has {constraint}{others}");
+            let absent = namespace.and_then(|it| absent_company(state, it, constraint));
+            let cure = absent.unwrap_or_else(|| cures::of_constraint(&before, constraint));
+            let message = format!("{tasks} {wait}: no agent{which} has {constraint}{others}{cure}");
             return line("Constraints", message);
         }
     }
@@ -152,7 +174,8 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
         ) {
             let others = sieve.others();
             let why = format!("{constraint} counts by {name}, which no agent has{others}");
-            return line("Constraints", format!("{tasks} {wait}: {why}"));
+            let cure = format!("start agents with --attribute {name}=VALUE");
+            return line("Constraints", format!("{tasks} {wait}: {why}; {cure}"));
         }
     }
     let suiting = sieve.left.clone();
@@ -162,10 +185,14 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
     ) {
         let others = sieve.others();
         let message = no_room(&suiting, &template);
+        let kept = namespace.and_then(|it| partly_kept(&suiting, it, wanted));
+        let kept = kept.unwrap_or_default();
+        let cure = namespace.map(|it| cures::of_room(&suiting, it, wanted));
+        let cure = cure.unwrap_or_default();
         let stay = who_stays(state, demand, &suiting);
         return line(
             "NoRoom",
-            format!("{tasks} of {wanted} {wait}: {message}{others}{stay}"),
+            format!("{tasks} of {wanted} {wait}: {message}{others}{cure}{kept}{stay}"),
         );
     }
     if sieve.is_empty_without(
@@ -212,30 +239,69 @@ pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
     };
     if sieve.is_empty_without(|agents| format!("{agents} without such ports"), has_ports) {
         let (which, others) = (asked_ports(&template), sieve.others());
-        return line(
-            "NoPorts",
-            format!(
-                "{tasks} {wait}: {which} are held by other tasks on every agent with room{others}"
-            ),
-        );
+        let why = format!("{which} are held by other tasks on every agent with room{others}");
+        let cure = cures::of_ports(&template);
+        return line("NoPorts", format!("{tasks} {wait}: {why}{cure}"));
     }
-    // Where one agent alone will do, these do not count.
-    let apart = || held_apart(state, demand, &template, &suiting, &sieve.left);
-    if let Some(constraints) = demand.agent.map_or_else(apart, |_| None) {
-        let others = in_brackets(&sieve.ruled_out);
+    let domains = domains_of(state, demand, &template, &suiting);
+    let mut allowed = sieve.left.clone();
+    allowed.retain(|agent| domains.allow(agent));
+    if allowed.is_empty() {
+        let counted = template.placement.constraints.iter();
+        let counted = counted.filter(|one| one.is_about_all());
+        let constraints: Vec<String> = counted.map(ToString::to_string).collect();
+        let (constraints, others) = (constraints.join(", "), in_brackets(&sieve.ruled_out));
+        let cure = full_value(&domains, &sieve.left).unwrap_or_else(|| cures::of_values(&template));
         let message = format!(
             "{tasks} {wait}: on every agent with room there are as many of this version as may be \
-             ({constraints}){others}"
+             ({constraints}){others}{cure}"
         );
         return line("Constraints", message);
     }
     if let Some(gang) = explain_gang(state, demand, wanted) {
         return gang;
     }
+    if allowed.iter().all(|agent| is_declined(agent)) {
+        let ids: Vec<String> = allowed.iter().map(|agent| agent.id.to_string()).collect();
+        let ids = few(&ids).unwrap_or_default();
+        let message = format!(
+            "{tasks} of {wanted} {wait}: the scheduler has left the room that it was offered on \
+             {ids}; that is offered again once it or the demand changes, or the scheduler wakes"
+        );
+        return line("Declined", message);
+    }
     line(
         "Waiting",
         format!("{tasks} of {wanted} {wait} for the scheduler's next turn"),
     )
+}
+
+/// That the workload which tasks have to be `with` is not there, or runs nowhere.
+fn absent_company(state: &State, namespace: &Namespace, constraint: &Constraint) -> Option<String> {
+    let named = constraint.with.as_deref()?;
+    let (kind, name) = named.split_once('/')?;
+    let key = ObjectKey::new(kind, namespace.clone(), name);
+    let Some(object) = state.objects.get(&key) else {
+        return Some(format!("; there is no {named} in namespace {namespace}"));
+    };
+    let runs = object
+        .workload
+        .is_some_and(|it| state.counts_of(it).live > 0);
+    (!runs).then(|| format!("; {named} has no task"))
+}
+
+/// That agents which are large enough keep some of their room for other namespaces.
+fn partly_kept(
+    agents: &[&Arc<Agent>],
+    namespace: &Namespace,
+    wanted: &Resources,
+) -> Option<String> {
+    let mut keepers = agents.to_vec();
+    keepers.retain(|agent| {
+        let all = &agent.description.resources;
+        all.fits(wanted) && agent.most_for(namespace) != *all
+    });
+    (!keepers.is_empty()).then(|| format!("; some of {}", explain_kept(&keepers, namespace)))
 }
 
 /// Of what no agent has enough left, where it is something that only some have.
@@ -333,32 +399,30 @@ fn asked_ports(template: &TaskTemplate) -> String {
     }
 }
 
-/// The constraints about all tasks together, where they leave none of the agents with room.
-/// `suiting` are all that meet the other constraints.
-fn held_apart(
+/// What the constraints about all tasks together allow. `suiting` are all agents that meet the
+/// other constraints.
+fn domains_of(
     state: &State,
     demand: &Demand,
     template: &TaskTemplate,
     suiting: &[&Arc<Agent>],
-    with_room: &[&Arc<Agent>],
-) -> Option<String> {
-    let together = |constraint: &&Constraint| constraint.is_about_all();
-    let constraints: Vec<String> = template
-        .placement
-        .constraints
-        .iter()
-        .filter(together)
-        .map(ToString::to_string)
-        .collect();
-    if constraints.is_empty() {
-        return None;
+) -> Domains {
+    let mut constraints = template.placement.constraints.iter();
+    // Where one agent alone will do, these do not count.
+    if demand.agent.is_some() || !constraints.any(Constraint::is_about_all) {
+        return Domains::default();
     }
     let mut rooms = Rooms::default();
     rooms.follow(&state.agents);
-    let room_of = |agent: &&Arc<Agent>| rooms.of(agent.id);
-    let suiting = suiting.iter().filter_map(room_of);
-    let domains = Domains::of(state, demand, template, suiting);
-    let mut with_room = with_room.iter().filter_map(room_of);
-    let is_left = with_room.any(|room| domains.allow(&room.agent));
-    (!is_left).then(|| constraints.join(", "))
+    let suiting = suiting.iter().filter_map(|agent| rooms.of(agent.id));
+    Domains::of(state, demand, template, suiting)
+}
+
+/// Where the next task has to go, if that is not where agents have room.
+fn full_value(domains: &Domains, with_room: &[&Arc<Agent>]) -> Option<String> {
+    let (name, values) = domains.wanted_instead(with_room)?;
+    let values = few(&values)?;
+    Some(format!(
+        "; the next one has to go to {name} {values}, where no agent has room for it"
+    ))
 }

@@ -5,7 +5,8 @@
 //! another state of the same log, whose hashes are known, with this one: persistent maps share what
 //! is the same, so that this costs what has changed, and no write can forget it. Whoever wants a
 //! hash pays for it, and `apply` does not. *What is in it:* all rows, and what there is once, but
-//! not the index and the term, which only count entries, nor the journal.
+//! not the index and the term, which only count entries, nor the journal, nor the sentences that
+//! `apply` makes for people, which another program may word otherwise.
 //! *Caveats:* it finds faults and damage; it is no proof against somebody who looks for two states
 //! of one hash.
 
@@ -33,7 +34,7 @@ use crate::tasks::TaskRef;
 
 /// The way in which states are hashed; a program that does it otherwise has another number, and
 /// their hashes say nothing to each other.
-pub const HASHING: u32 = 1;
+pub const HASHING: u32 = 2;
 
 /// Names the content of a state, of a table or of a row; 32 hex digits. Equal ones have equal
 /// hashes on every member.
@@ -172,7 +173,7 @@ struct Rows {
 impl Rows {
     fn new(level: u32) -> Self {
         Self {
-            writer: Writer::without_names(level),
+            writer: Writer::for_hash(level),
         }
     }
 

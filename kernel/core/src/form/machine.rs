@@ -189,20 +189,12 @@ form!(Description {
 });
 form!(KindDescription { kind as Name, schema, templates, count });
 form!(Framework {
-    key,
-    component,
-    description,
-    namespaces,
-    limits,
-    config,
-    is_built_in,
-    fault,
-    cause,
+    key, component, description, namespaces, limits, config, is_built_in, fault as Words, cause,
     fault_generation,
 });
 numbers!(FaultCause, "cause of a fault" {
     0 = BadComponent, 1 = TooLarge, 2 = NotAllowed, 3 = Held, 4 = Unconfirmed, 5 = WentBack,
-    6 = NotCertified,
+    6 = NotCertified, 7 = Failing,
 });
 
 /// Attributes.

@@ -6,7 +6,8 @@
 //! version or byte, and bytes behind the end, are errors.
 //!
 //! *How a form is stated:* apart from the type, field by field (`form!`), and taking the type apart
-//! completely, so that a new field does not compile until somebody has decided about it.
+//! completely, so that a new field does not compile until somebody has decided about it. A sentence
+//! that `apply` makes is stated `as Words`, which keeps it out of the hash of the state.
 //!
 //! *How a form changes:* it does not, once a version of the program was released. What is new has
 //! a level, the cluster version since which members know it. Commands (`command.rs`), heads of

@@ -45,7 +45,7 @@ form!(DriftItem {
     healed_at,
     count,
 });
-form!(Event { index, place, at, reason as Name, object, message as Name, by });
+form!(Event { index, place, at, reason as Name, object, message as CommonWords, by });
 
 numbers!(PrunePolicy, "prune policy" { 0 = Auto, 1 = Confirm, 2 = Never });
 numbers!(Condition, "condition" { 0 = Healthy, 1 = Accepted });

@@ -66,7 +66,7 @@ impl Form for Reply {
             }
             Self::Void { reason } => {
                 to.number(4);
-                reason.put(to);
+                to.words(reason, Writer::text);
             }
             Self::Refused(refusal) => {
                 to.number(5);

@@ -33,11 +33,7 @@ form!(SetField {
 form!(StopTask { task });
 form!(Confirm { source as Name, revision, hold });
 form!(SetNamespace { namespace, weight });
-form!(Refusal {
-    code,
-    message,
-    hint
-});
+form!(Refusal { code, message as Words, hint as Words });
 
 form!(Fault {
     code, file as Name, line, column, message, hint, source_line, source_column, end_line,
@@ -90,7 +86,7 @@ form!(AskFetch { source as Name });
 form!(DeclareSource { object });
 form!(RemoveObject { object });
 form!(Happening {
-    number, index, at, by, source as Name, revision, outcome, message, changes, more,
+    number, index, at, by, source as Name, revision, outcome, message as Words, changes, more,
 });
 form!(Change {
     object,
@@ -102,7 +98,9 @@ numbers!(Outcome, "outcome" {
     0 = Applied, 1 = Refused, 2 = Held, 3 = Confirmed, 4 = Healthy, 5 = Degraded, 6 = Overridden,
     7 = Lifted, 8 = Removed, 9 = Restored,
 });
-numbers!(Operation, "operation" { 0 = Created, 1 = Changed, 2 = Removed, 3 = Transferred, 4 = Renamed });
+numbers!(Operation, "operation" {
+    0 = Created, 1 = Changed, 2 = Removed, 3 = Transferred, 4 = Renamed, 5 = Formerly,
+});
 
 impl Form for Order {
     fn put(&self, to: &mut Writer) {

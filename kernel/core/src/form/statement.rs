@@ -32,6 +32,11 @@ pub(super) trait Way<T> {
 pub(super) struct Own;
 /// Texts that come again and again.
 pub(super) struct Name;
+/// A sentence that `apply` may have made. It is stored as a text, and is in no hash, since another
+/// program may word it otherwise; so nothing in `apply` may go by it, nor by its length.
+pub(super) struct Words;
+/// The same, stored as a [`Name`].
+pub(super) struct CommonWords;
 /// A field that is not stored.
 pub(super) struct Nothing;
 /// A list of rows, column by column.
@@ -52,6 +57,50 @@ impl<T: Default> Way<T> for Nothing {
     fn put(_: &T, _: &mut Writer) {}
     fn take(_: &mut Reader<'_>) -> Result<T, FormError> {
         Ok(T::default())
+    }
+}
+
+impl Way<String> for Words {
+    fn put(value: &String, to: &mut Writer) {
+        to.words(value, Writer::text);
+    }
+    fn take(from: &mut Reader<'_>) -> Result<String, FormError> {
+        Form::take(from)
+    }
+}
+
+impl Way<Option<String>> for Words {
+    fn put(value: &Option<String>, to: &mut Writer) {
+        to.byte(u8::from(value.is_some()));
+        if let Some(words) = value {
+            to.words(words, Writer::text);
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Option<String>, FormError> {
+        Form::take(from)
+    }
+}
+
+/// With what they are about.
+impl<T: Form> Way<Option<(T, String)>> for Words {
+    fn put(value: &Option<(T, String)>, to: &mut Writer) {
+        to.byte(u8::from(value.is_some()));
+        if let Some((about, words)) = value {
+            about.put(to);
+            to.words(words, Writer::text);
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Option<(T, String)>, FormError> {
+        Form::take(from)
+    }
+}
+
+impl Way<String> for CommonWords {
+    fn put(value: &String, to: &mut Writer) {
+        to.words(value, Writer::name);
+    }
+    fn take(from: &mut Reader<'_>) -> Result<String, FormError> {
+        from.name().map(str::to_owned)
     }
 }
 

@@ -18,7 +18,7 @@ form!(Task {
     message as Name, environment as Name since 2,
 });
 form!(StopOrder { reason, by });
-form!(Exit { code, signal, oom, by_agent, reason as Name, cause, taken_ports });
+form!(Exit { code, signal, oom, by_agent, reason as CommonWords, cause, taken_ports });
 // Pairs, calls, messages, talks, staged objects and what is to go have tables of their own: they
 // may be large.
 form!(Seat {

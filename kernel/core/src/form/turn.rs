@@ -21,7 +21,7 @@ form!(CommitTurn {
     seat, turn_no, component, cursor, common_cursor, operations as Columns, writes as Columns,
     demand as Columns, demand_changes as Columns, wake_at, wake_at_wall since 2, heard since 2,
 });
-form!(RefusalRow { group, subject, reason as Name, details since 2 });
+form!(RefusalRow { group, subject, reason as CommonWords, details since 2 });
 form!(RefusalDetails { wish, code, slot });
 
 numbers!(Placement, "placement" { 0 = Spread, 1 = Pack });

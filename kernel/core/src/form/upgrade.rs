@@ -36,17 +36,8 @@ form!(Replacement {
     until,
     min_healthy_time
 });
-form!(Said { phase, message });
-form!(Upgrade {
-    programs,
-    members,
-    spec,
-    replacements,
-    halt,
-    open,
-    settled,
-    said
-});
+form!(Said { phase, message as Words });
+form!(Upgrade { programs, members, spec, replacements, halt as Words, open, settled, said });
 numbers!(Phase, "phase of an upgrade" {
     0 = Settled, 1 = NoSigner, 2 = Refused, 3 = Waiting, 4 = Replacing, 5 = Halted, 6 = Soaking,
     7 = Drift,
@@ -80,6 +71,7 @@ impl Form for Step {
             Self::Going => to.number(2),
             Self::Back(since) => (3_u8, *since).put(to),
             Self::Installing => to.number(4),
+            Self::Held => to.number(5),
         }
     }
     fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
@@ -89,6 +81,7 @@ impl Form for Step {
             2 => Ok(Self::Going),
             3 => Form::take(from).map(Self::Back),
             4 => Ok(Self::Installing),
+            5 => Ok(Self::Held),
             number => unknown("step of a replacement", number),
         }
     }
@@ -119,6 +112,7 @@ impl Form for ChangeUpgrade {
             Self::Asked(ClusterChange::Retry) => to.number(1),
             Self::Told(machine, news) => (2_u8, (*machine, news.clone())).put(to),
             Self::Halt(why) => (3_u8, why.clone()).put(to),
+            Self::Glance(sight) => (4_u8, sight.clone()).put(to),
         }
     }
     fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
@@ -127,6 +121,7 @@ impl Form for ChangeUpgrade {
             1 => Ok(Self::Asked(ClusterChange::Retry)),
             2 => Ok(Self::Told(Form::take(from)?, Form::take(from)?)),
             3 => Form::take(from).map(Self::Halt),
+            4 => Form::take(from).map(Self::Glance),
             number => unknown("change of an upgrade", number),
         }
     }
@@ -135,6 +130,8 @@ impl Form for ChangeUpgrade {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_model::id::MemberId;
+
     use super::*;
 
     fn assert_golden<T: Form + PartialEq + std::fmt::Debug>(value: &T, golden: &[u8]) {
@@ -149,5 +146,9 @@ mod tests {
     fn variants_that_no_golden_file_has_keep_their_bytes() {
         assert_golden(&ChangeUpgrade::Halt("why".to_owned()), b"\x03\x03why");
         assert_golden(&Step::Installing, &[4]);
+        assert_golden(&Step::Held, &[5]);
+        let (leader, present) = (MemberId(1), vec![MemberId(3)]);
+        let sight = AdvanceUpgrade { leader, present };
+        assert_golden(&ChangeUpgrade::Glance(sight), &[4, 1, 1, 3]);
     }
 }

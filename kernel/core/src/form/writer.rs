@@ -18,7 +18,7 @@ pub(crate) struct Writer {
     bytes: Vec<u8>,
     /// The names so far, by the number under which they are told again.
     names: BTreeMap<String, u64>,
-    has_names: bool,
+    is_for_hash: bool,
     last: Last,
     level: u32,
     fault: Option<FormError>,
@@ -45,18 +45,18 @@ impl Writer {
         Self {
             bytes: Vec::new(),
             names: BTreeMap::new(),
-            has_names: true,
+            is_for_hash: false,
             last: Last::default(),
             level,
             fault: None,
         }
     }
 
-    /// Starts a piece in which no name is told by its number, which is for hashes and not read
-    /// again.
-    pub(super) fn without_names(level: u32) -> Self {
+    /// Starts a piece that is for a hash and not read again: no name is told by its number, and
+    /// sentences for people are left out.
+    pub(super) fn for_hash(level: u32) -> Self {
         Self {
-            has_names: false,
+            is_for_hash: true,
             ..Self::new(level)
         }
     }
@@ -177,6 +177,13 @@ impl Writer {
         self.bytes(text.as_bytes());
     }
 
+    /// A sentence for people, as `write` writes it; nothing where this is for a hash.
+    pub(super) fn words(&mut self, words: &str, write: fn(&mut Self, &str)) {
+        if !self.is_for_hash {
+            write(self, words);
+        }
+    }
+
     /// A text that may come again: twice its length and itself, or, where it came before, twice its
     /// number and one.
     pub(super) fn name(&mut self, name: &str) {
@@ -186,7 +193,7 @@ impl Writer {
         }
         self.number(u64::try_from(name.len()).unwrap_or(u64::MAX) << 1);
         self.raw(name.as_bytes());
-        if self.has_names && (1..=LONGEST_NAME).contains(&name.len()) {
+        if !self.is_for_hash && (1..=LONGEST_NAME).contains(&name.len()) {
             let number = self.known();
             self.names.insert(name.to_owned(), number);
         }

@@ -24,7 +24,7 @@ pub(crate) fn rename(
     context: &Context,
     source: &str,
     desired: &DesiredObject,
-) -> Result<Option<Change>, Refusal> {
+) -> Result<Vec<Change>, Refusal> {
     let key = &desired.key;
     let living = |key: &ObjectKey| state.objects.get(key).filter(|it| !it.is_removed);
     let former = desired.lifecycle.former(key);
@@ -32,7 +32,7 @@ pub(crate) fn rename(
     let before = former.and_then(|former| living(&former).cloned());
     let before = before.filter(|it| it.source.as_deref() == Some(source));
     let Some((workload, before)) = before.and_then(|it| Some((it.workload?, it))) else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
     let former = &before.key;
     if let Some(left) = state.volumes_of(key).next() {
@@ -87,9 +87,13 @@ pub(crate) fn rename(
     }
     let message = format!("{former} is called {} now; its tasks run on", key.name);
     state.push_event(context.event("ObjectRenamed", Some(key), message));
-    Ok(Some(Change {
-        object: key.clone(),
-        operation: Operation::Renamed,
+    let change = |object: &ObjectKey, operation| Change {
+        object: object.clone(),
+        operation,
         generation: before.generation,
-    }))
+    };
+    Ok(vec![
+        change(key, Operation::Renamed),
+        change(former, Operation::Formerly),
+    ])
 }

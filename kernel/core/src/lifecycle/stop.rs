@@ -31,7 +31,7 @@ pub(crate) fn order_stop(
         StopReason::Replaced => "a newer generation replaces it",
         StopReason::ScaledDown => "fewer are wanted",
         StopReason::Removed => "its workload was removed",
-        StopReason::Unhealthy => "its health check failed",
+        StopReason::Unhealthy => "it is unhealthy, or has taken too long",
         StopReason::ByHand => "somebody asked for it",
         StopReason::Drained => "its agent is drained, and the time for that is over",
         StopReason::Preempted => "tasks of a higher priority need its room",

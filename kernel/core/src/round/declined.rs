@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 
 use kelson_model::id::AgentId;
 
+use super::RoundMemory;
 use crate::allocator::Declines;
-use crate::port::Offer;
+use crate::port::{Offer, SeatId};
 use crate::record::Agent;
+use crate::state::State;
 
 /// Offers that are remembered one by one. Whoever leaves more wants none of the room that there is.
 const MOST: usize = 20_000;
@@ -64,5 +66,13 @@ impl Declines for Declined {
         let room = agent.room_version;
         self.floor.is_some_and(|floor| room <= floor)
             || self.rooms.get(&(key, agent.id)) == Some(&room)
+    }
+}
+
+impl RoundMemory {
+    /// Whether a seat was offered the room that an agent has now for a demand, and has left it.
+    pub(crate) fn has_left(&self, state: &State, seat: &SeatId, key: u64, agent: &Agent) -> bool {
+        let declined = self.declined_of(state, seat);
+        declined.is_some_and(|declined| declined.has(key, agent))
     }
 }

@@ -209,18 +209,16 @@ fn answers_bytes(client: &Client) -> usize {
     bytes(&client.reply) + client.earlier.values().map(bytes).sum::<usize>()
 }
 
-/// About what an answer takes.
+/// About what an answer takes. All sentences count alike: members that word them otherwise must
+/// forget the same answers.
 fn bytes(reply: &Reply) -> usize {
     const FIXED: usize = 64;
+    /// More than most have, and so few that a whole window of refusals is kept.
+    const SENTENCE: usize = 480;
     match reply {
-        Reply::Refused(refusal) | Reply::SessionOver { refusal, .. } => {
-            FIXED + refusal.message.len() + refusal.hint.len()
-        }
-        Reply::Void { reason } => FIXED + reason.len(),
-        Reply::Counted { refusals, .. } => {
-            let rows = refusals.iter().map(|refusal| FIXED + refusal.reason.len());
-            FIXED + rows.sum::<usize>()
-        }
+        Reply::Refused(_) | Reply::SessionOver { .. } => FIXED + 2 * SENTENCE,
+        Reply::Void { .. } => FIXED + SENTENCE,
+        Reply::Counted { refusals, .. } => FIXED + refusals.len() * (FIXED + SENTENCE),
         Reply::Together(replies) => FIXED + replies.iter().map(bytes).sum::<usize>(),
         Reply::Done { .. }
         | Reply::Attached { .. }

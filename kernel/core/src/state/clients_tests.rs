@@ -158,3 +158,11 @@ fn what_the_version_before_wrote_remembers_the_newest_request_alone() {
         assert_eq!(state.standing("old", sequence, None), Standing::TooLate(5));
     }
 }
+
+#[test]
+fn how_long_an_answer_is_kept_does_not_hang_on_its_words() {
+    let worded = |words: &str| bytes(&Reply::Refused(refusal(Code::NoSuchTask, words, words)));
+    assert_eq!(worded("so"), worded("in other words"));
+    let window = usize::try_from(Submission::WINDOW).unwrap();
+    assert!(window * worded("so") <= LIMITS.bytes_of_one);
+}

@@ -12,13 +12,13 @@ use kelson_model::cluster::{ClusterSpec, Machine};
 use kelson_model::id::MemberId;
 use kelson_model::object::DriftPolicy;
 use kelson_model::quantity::Millis;
-use kelson_model::text::{self, number};
+use kelson_model::text::number;
 use kelson_model::time::ClusterTime;
 
 use super::fleet::Census;
 use super::record::{Open, Phase, Replacement, Said, Settled, Step, Upgrade};
 use super::target::{Target, is_older};
-use crate::command::AdvanceUpgrade;
+use crate::command::{AdvanceUpgrade, ChangeUpgrade, Command};
 use crate::state::State;
 
 /// How many machines or workloads a sentence names.
@@ -43,6 +43,15 @@ impl Outlook {
     /// Whether it is worth an entry.
     pub fn changes(&self, state: &State) -> bool {
         self.version.is_some() || self.upgrade != state.upgrade_to_change()
+    }
+
+    /// The entry that takes these steps. Others may come before it, so it lets a member go only
+    /// where this does: for that the leader looks more closely.
+    pub fn command(&self, sight: AdvanceUpgrade) -> Command {
+        match self.lets_go {
+            Some(_) => Command::AdvanceUpgrade(sight),
+            None => Command::ChangeUpgrade(Box::new(ChangeUpgrade::Glance(sight))),
+        }
     }
 }
 
@@ -134,20 +143,29 @@ impl Plan<'_> {
             let Some(called) = self.state.called(turn.machine) else {
                 continue;
             };
-            let (machine, program) = (turn.machine, &turn.program);
+            let machine = turn.machine;
+            let is_back = self.is_there(machine) && self.state.runs(machine, &turn.program);
+            if turn.step == Step::Held && is_back {
+                turn.let_go(self.now, deadline(target));
+            }
+            let program = &turn.program;
             let is_wanted = target.is_some_and(|it| it.programs.of(machine) == program);
-            let is_back = self.is_there(machine) && self.state.runs(machine, program);
             if turn.is_overdue(self.now) && self.next.upgrade.halt.is_some() {
                 // It stands until somebody has looked: whose turn is gone keeps what it runs.
                 self.next.upgrade.replacements.push(turn);
                 continue;
             }
-            if turn.step == Step::Installing && self.state.runs(machine, program) {
-                // Its own word ends it, also after a new start.
+            let installs = turn.step == Step::Installing && self.state.runs(machine, program);
+            if installs || turn.step == Step::Held {
+                // Its own word ends the one, also after a new start; `hold_deadlines` the other.
             } else if turn.has_gone() {
                 let since = match turn.step {
                     Step::Back(since) => since,
-                    Step::Fetching | Step::Prepared | Step::Going | Step::Installing => self.now,
+                    Step::Fetching
+                    | Step::Prepared
+                    | Step::Going
+                    | Step::Held
+                    | Step::Installing => self.now,
                 };
                 // A time that was a slip is mended by a commit.
                 let stay = turn.min_healthy_time;
@@ -174,11 +192,13 @@ impl Plan<'_> {
                 Step::Fetching => Some("has not fetched and tried"),
                 Step::Going | Step::Back(_) => Some("has not come back and stayed with"),
                 Step::Installing => Some("has not installed"),
-                Step::Prepared => None,
+                Step::Prepared | Step::Held => None,
             };
             match late.filter(|_| self.now >= turn.until) {
                 Some(late) if is_wanted => {
-                    self.halt(format!("{called} {late} {program} in time"));
+                    let why = format!("{called} {late} {program} in time");
+                    let event = self.next.upgrade.halt_for(&why);
+                    self.next.events.push(event);
                     self.next.upgrade.replacements.push(turn);
                 }
                 Some(_) => self.next.upgrade.give_up(&turn),
@@ -198,18 +218,12 @@ impl Plan<'_> {
                 && self.is_there(machine)
                 && !self.state.runs(machine, program);
             if is_held && !turn.is_overdue(self.now) {
-                turn.until = Replacement::NEVER;
-            } else if turn.until == Replacement::NEVER {
-                let deadline = target.map_or(Millis(0), |it| it.spec.deadline);
-                turn.until = self.now.after(deadline).after(turn.min_healthy_time);
+                turn.step = Step::Held;
+            } else if turn.step == Step::Held {
+                turn.let_go(self.now, deadline(target));
             }
         }
         self.next.upgrade.replacements = turns;
-    }
-
-    fn halt(&mut self, why: String) {
-        self.next.upgrade.halt.get_or_insert(text::message(&why));
-        self.next.events.push(("UpgradeHalted", why));
     }
 
     /// Takes back the turns of those that have not gone.
@@ -241,7 +255,7 @@ impl Plan<'_> {
             return Phase::Waiting.because(why);
         }
         let is_elected = |it: &Replacement| {
-            it.step == Step::Going
+            matches!(it.step, Step::Going | Step::Held)
                 && it.program == target.programs.kernel
                 && self.leads_others(it.machine)
         };
@@ -328,8 +342,7 @@ impl Plan<'_> {
         let upgrade = &mut self.next.upgrade;
         let turns = upgrade.replacements.iter_mut();
         for turn in turns.filter(|turn| turn.step == Step::Prepared) {
-            turn.step = Step::Going;
-            turn.until = self.now.after(spec.deadline).after(turn.min_healthy_time);
+            turn.let_go(self.now, spec.deadline);
             if let Some(open) = &mut upgrade.open {
                 open.has_begun = true;
             }
@@ -437,6 +450,11 @@ impl Plan<'_> {
         let runs = runs.as_deref().unwrap_or("what nobody knows");
         format!("{} runs {runs}", self.called(machine))
     }
+}
+
+/// How long a machine may take; no time, where nothing is to be run.
+fn deadline(target: Option<&Target>) -> Millis {
+    target.map_or(Millis(0), |it| it.spec.deadline)
 }
 
 /// The first few, and whether there are more.

@@ -75,7 +75,7 @@ pub struct Replacement {
     pub given: ClusterTime,
     /// How far it is.
     pub step: Step,
-    /// When it has failed, unless it waits to be let go; never, while it is held after that.
+    /// When it has failed, unless it waits to be let go or is held.
     pub until: ClusterTime,
     /// How long it has to stay once it is back, at the most.
     pub min_healthy_time: Millis,
@@ -90,6 +90,8 @@ pub enum Step {
     Prepared,
     /// It was let go, and may be away.
     Going,
+    /// It was let go, may not go now, and is there as it was: no time runs for it.
+    Held,
     /// It is there with the program, since then.
     Back(ClusterTime),
     /// A member has stayed: it installs the program, and says again what it runs. Until then it
@@ -170,17 +172,23 @@ impl Programs {
 }
 
 impl Replacement {
-    /// The end of a turn that is held.
-    pub(super) const NEVER: ClusterTime = ClusterTime(u64::MAX);
-
     /// Whether its machine may be away because of it.
     pub(super) fn has_gone(&self) -> bool {
-        matches!(self.step, Step::Going | Step::Back(_) | Step::Installing)
+        match self.step {
+            Step::Going | Step::Held | Step::Back(_) | Step::Installing => true,
+            Step::Fetching | Step::Prepared => false,
+        }
     }
 
     /// Whether it was let go, and its time is up.
     pub(super) fn is_overdue(&self, now: ClusterTime) -> bool {
-        self.has_gone() && now >= self.until
+        self.has_gone() && self.step != Step::Held && now >= self.until
+    }
+
+    /// Lets its machine go, with all of its time before it.
+    pub(super) fn let_go(&mut self, now: ClusterTime, deadline: Millis) {
+        self.step = Step::Going;
+        self.until = now.after(deadline).after(self.min_healthy_time);
     }
 }
 
@@ -205,7 +213,7 @@ impl Upgrade {
     fn may_go(&self, turn: &Replacement) -> bool {
         let named = self.named();
         let is_wanted = named.is_some_and(|it| *it.of(turn.machine) == turn.program);
-        turn.has_gone() && self.said.phase.goes_on() && is_wanted
+        turn.has_gone() && self.halt.is_none() && self.said.phase.goes_on() && is_wanted
     }
 
     /// The member that may go now.
@@ -216,6 +224,13 @@ impl Upgrade {
                 Machine::Member(id) => self.may_go(turn).then_some(id),
                 Machine::Agent(_) => None,
             })
+    }
+
+    /// Halts it, and gives the reason and message of the event. The first cause is kept.
+    pub(crate) fn halt_for(&mut self, why: &str) -> (&'static str, String) {
+        let why = kelson_model::text::message(why);
+        self.halt.get_or_insert_with(|| why.clone());
+        ("UpgradeHalted", why)
     }
 
     /// Follows from a turn that ends overdue. A member that has said its program on trial would
@@ -261,11 +276,7 @@ impl State {
                 may_go: upgrade.may_go(turn),
                 // Only where that halts nothing; else the turn ends with its deadline.
                 is_withdrawn: named.is_none_or(|it| !it.name(&turn.program.digest)),
-                // No machine would read so long a time.
-                patience: match turn.until == Replacement::NEVER {
-                    true => Millis(0),
-                    false => turn.until.since(self.time),
-                },
+                patience: turn.until.since(self.time),
             })
         });
         let runs = self.program_of(machine).map(|name| name.digest);
@@ -283,7 +294,11 @@ impl State {
     pub fn is_version_held(&self) -> bool {
         self.upgrade.as_ref().is_some_and(|upgrade| {
             let is_declared = self.objects_of_kind(CLUSTER).next().is_some();
+            // It says what its program knows, and may still start as the one before.
+            let is_on_trial =
+                |it: &Replacement| matches!(it.machine, Machine::Member(_)) && it.has_gone();
             upgrade.open.as_ref().is_some_and(|open| open.has_begun)
+                || upgrade.replacements.iter().any(is_on_trial)
                 || is_declared && !upgrade.members.is_empty()
         })
     }

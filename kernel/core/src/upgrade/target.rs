@@ -20,7 +20,7 @@ pub(super) struct Target {
     pub(super) programs: Programs,
     pub(super) spec: ClusterSpec,
     pub(super) drift: DriftPolicy,
-    /// When the specification came.
+    /// When the specification came, or a person said to try it again.
     pub(super) since: ClusterTime,
 }
 

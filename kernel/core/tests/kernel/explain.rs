@@ -13,7 +13,9 @@ use kelson_model::time::ClusterTime;
 use serde_json::json;
 
 use crate::leader::{Leader, trapped};
-use crate::world::{World, alone, component, counted, demand, seat, service, spec, template};
+use crate::world::{
+    World, alone, component, counted, demand, seat, service, spec, template, with_ports,
+};
 
 /// The reasons that are given for the Service `web`.
 fn reasons(leader: &Leader) -> Vec<String> {
@@ -117,6 +119,70 @@ fn what_no_agent_could_ever_take_is_said_as_soon_as_it_is_wanted() {
         // While it waits, nobody looks again.
         leader.settle();
         assert_eq!(leader.plan().wake_at, None);
+    }
+}
+
+#[test]
+fn room_that_a_scheduler_has_left_is_told_as_that() {
+    let mut leader = Leader::new();
+    leader.world.agent(4, 1024);
+    leader.wanting("default", 1);
+    assert_eq!(reasons(&leader)[0], "Waiting");
+    leader.settle();
+    assert_eq!(reasons(&leader)[0], "Declined");
+    leader.world.agent(4, 1024);
+    assert_eq!(reasons(&leader)[0], "Waiting", "it has not seen that one");
+}
+
+#[test]
+fn what_would_let_a_task_start_is_said() {
+    let placed = |constraint: serde_json::Value| {
+        let mut web = spec("a", 2);
+        web["placement"] = json!({"constraints": [constraint]});
+        web
+    };
+    let four = json!([{"name": "a"}, {"name": "b"}, {"name": "c"}, {"name": "d"}]);
+    for (web, runs, said) in [
+        (
+            template("a", 3000, 1),
+            true,
+            "; one would start with 2 cpus more free on agt_1",
+        ),
+        (
+            template("a", 5000, 1),
+            false,
+            "; ask for less, or add an agent that has that much",
+        ),
+        (with_ports(spec("a", 2), four), true, "--port-range"),
+        (
+            with_ports(spec("a", 2), json!([{"name": "a", "port": 80}])),
+            true,
+            "; leave the numbers out",
+        ),
+        (
+            placed(json!({"attribute": "machine", "is": "other"})),
+            false,
+            "; add an agent that has, or change the constraint: there is machine machine",
+        ),
+        (
+            placed(json!({"attribute": "rack", "unique": true})),
+            false,
+            "--attribute rack=",
+        ),
+        (
+            placed(json!({"attribute": "machine", "unique": true})),
+            true,
+            "; add an agent with another machine, or allow more",
+        ),
+    ] {
+        let mut world = World::new();
+        let agent = world.agent(4, 1024);
+        let workload = world.serve(&service("web"), web);
+        if runs {
+            world.launch(&service("web"), 0, agent);
+        }
+        let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
+        assert!(why.message.contains(said), "{}", why.message);
     }
 }
 

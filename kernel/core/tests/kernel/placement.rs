@@ -132,7 +132,39 @@ fn why_says_how_many_agents_each_reason_rules_out() {
     }
     let why = explain_demand(&leader.world.state, &demand(1, workload, 1, 1));
     let counts = "(zone is a rules out 2 agents, 1 agent without room)";
-    assert!(why.message.ends_with(counts), "{}", why.message);
+    assert!(why.message.contains(counts), "{}", why.message);
+}
+
+#[test]
+fn why_names_the_zone_that_is_full() {
+    for (rule, value, agent) in [("groupBy", json!(1), 1), ("cluster", json!(true), 2)] {
+        let mut world = with_zones(&["a", "b"]).world;
+        let (_, web) = placed("web", "a", one(json!({"attribute": "zone", rule: value})));
+        let workload = world.serve(&service("web"), web);
+        world.launch(&service("web"), 0, AgentId(agent));
+        world.serve(&service("full"), spec("a", 4));
+        for slot in 0..5 - agent {
+            world.launch(&service("full"), u32::try_from(slot).unwrap(), AgentId(2));
+        }
+        let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
+        let told = "; the next one has to go to zone b, where no agent has room for it";
+        assert!(why.message.contains(told), "{}", why.message);
+    }
+}
+
+#[test]
+fn why_says_that_a_workload_to_be_with_is_not_there_or_has_no_task() {
+    let mut world = with_zones(&["a"]).world;
+    let with = one(json!({"attribute": "zone", "with": "Service/db"}));
+    let workload = world.serve(&service("web"), placed("web", "a", with).1);
+    for told in [
+        "; there is no Service/db in namespace default",
+        "; Service/db has no task",
+    ] {
+        let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
+        assert!(why.message.ends_with(told), "{}", why.message);
+        world.serve(&service("db"), spec("a", 1));
+    }
 }
 
 #[test]

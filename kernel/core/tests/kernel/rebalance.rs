@@ -7,7 +7,7 @@ use kelson_model::agent::AgentDescription;
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::moves::Move;
-use kelson_model::request::MoveTasks;
+use kelson_model::request::{DrainAgent, MoveTasks, ResumeAgent};
 use kelson_model::task::{StopReason, TaskState};
 use serde_json::{Value, json};
 
@@ -78,6 +78,25 @@ fn a_task_goes_where_its_constraint_holds_once_it_does_not_where_it_is() {
     let message = &plan_moves(&world.state, USUAL)[0].message;
     assert_eq!(message, "zone is a does not hold with it on agt_1");
     assert_eq!(plan(&world, Wish { most: 0, ..USUAL }), [""; 0]);
+}
+
+#[test]
+fn a_resumed_agent_takes_tasks_at_once_and_a_value_that_two_have_is_left_to_a_rebalance() {
+    let mut world = World::new();
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+    let [agent, second, _] = machines(&mut world, ["a", "a", "b"]);
+    let unique = json!({"constraints": [{"attribute": "zone", "unique": true}]});
+    run(&mut world, "web", moving(2, unique), &[agent]);
+    world.done(Command::DrainAgent(DrainAgent {
+        agent,
+        reason: String::new(),
+        deadline: None,
+    }));
+    let task = world.launch(&service("web"), 1, second);
+    world.say(task, TaskState::Running);
+    world.done(Command::ResumeAgent(ResumeAgent { agent }));
+    assert_eq!(world.the_agent(agent).claim, None);
+    assert_eq!(plan(&world, USUAL), ["web.1 agt_2 agt_3 Constraints"]);
 }
 
 #[test]

@@ -278,6 +278,22 @@ fn what_others_hold_stays_theirs_and_is_kept_once_it_comes_free() {
 }
 
 #[test]
+fn who_finds_no_room_is_told_of_what_is_reserved_there_for_others() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    let agent = world.agent(1, 4096);
+    declare(&mut world, "shop", reserving(1, 1));
+    let [data, shop] = ["data", "shop"].map(|it| world.serve(&service_in(it, "web"), spec("a", 2)));
+    world.launch(&service_in("shop", "web"), 0, agent);
+    let told = format!("the room on {agent} is held for namespace shop by a reservation");
+    for (workload, is_told) in [(data, true), (shop, false)] {
+        let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
+        assert_eq!(why.reason, "NoRoom");
+        assert_eq!(why.message.ends_with(&told), is_told, "{}", why.message);
+    }
+}
+
+#[test]
 fn nothing_is_to_move_off_an_agent_that_keeps_room_for_it() {
     for (reserved, moves) in [(json!({}), 1), (reserving(4, 1), 0)] {
         let mut world = World::new();

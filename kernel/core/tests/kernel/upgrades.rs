@@ -154,7 +154,7 @@ impl Fleet {
             self.world.state = through_snapshot(&self.world.state);
             let outlook = plan_upgrade(&self.world.state, &self.sight, self.world.now);
             if outlook.changes(&self.world.state) {
-                self.world.done(Command::AdvanceUpgrade(self.sight.clone()));
+                self.world.done(outlook.command(self.sight.clone()));
             } else if let Some(successor) = outlook.successors.first() {
                 self.sight.leader = *successor;
             }

@@ -273,6 +273,24 @@ async fn a_segment_that_was_never_finished_is_removed_and_made_again() {
 }
 
 #[tokio::test]
+async fn a_new_segment_of_zeros_is_removed_unless_it_may_have_held_an_entry() {
+    let (directory, _) = ten_entries().await;
+    let mut log = try_open(directory.path(), 200).unwrap();
+    append(&mut log, [10]).await;
+    close(log);
+    let path = segment_path(directory.path(), 2);
+    // Its header and the vote: without the entry, whose number has two digits.
+    let made = fs::read(&path).unwrap().len() - (frame_bytes() + 1);
+    fs::write(&path, vec![0; made + 1]).unwrap();
+    let error = recover(directory.path(), CLUSTER, 0, Torn::Cut).unwrap_err();
+    assert!(matches!(error, LogError::Damaged { .. }), "{error}");
+    fs::write(&path, vec![0; made]).unwrap();
+    let mut log = try_open(directory.path(), 200).unwrap();
+    assert_eq!(indexes(&mut log).await, (0..10).collect::<Vec<_>>());
+    close(log);
+}
+
+#[tokio::test]
 async fn purged_segments_are_unlinked_and_what_they_said_is_kept() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = try_open(directory.path(), 200).unwrap();
@@ -395,5 +413,25 @@ async fn the_vote_survives_a_segment_whose_beginning_was_torn() {
             "cut to {length}"
         );
         close(log);
+    }
+}
+
+/// Should the snapshot be damaged, the one before it and the log are applied up to the commit mark.
+#[tokio::test]
+async fn a_drop_that_is_cut_short_never_marks_another_history_as_committed() {
+    let (directory, path) = ten_entries().await;
+    let before = fs::read(&path).unwrap().len();
+    let last = log_id(2, 5);
+    let log = try_open(directory.path(), WHOLE_FILE).unwrap();
+    log.go_on_from(last).unwrap();
+    close(log);
+    let whole = fs::read(&path).unwrap();
+    for length in before..=whole.len() {
+        fs::write(&path, &whole[..length]).unwrap();
+        let found = recover(directory.path(), CLUSTER, 0, Torn::Leave).unwrap();
+        let index = found.index;
+        let is_dropped = index.first_index().is_none();
+        assert_eq!(index.goes_on_from(last), is_dropped, "cut to {length}");
+        assert!(is_dropped || index.committed.is_none(), "cut to {length}");
     }
 }

@@ -173,6 +173,14 @@ impl Index {
             .or(self.purged)
     }
 
+    /// Whether what it holds goes on from a snapshot that ends here. A leader's snapshot is durable
+    /// before the log is cut for it: after a crash the log may be of another history, or too short.
+    pub(crate) fn goes_on_from(&self, last: LogId) -> bool {
+        let slot = self.entries.get(&last.index);
+        self.purged.is_some_and(|purged| purged.index >= last.index)
+            || slot.is_some_and(|slot| slot.term == last.leader_id.term)
+    }
+
     /// The first entry there is.
     pub(crate) fn first_index(&self) -> Option<u64> {
         self.entries.first_key_value().map(|(index, _)| *index)

@@ -121,7 +121,7 @@ impl Recovered {
             Err(HeaderFault::Damaged(detail))
                 if is_last
                     && find_frame(&bytes, self.next_sequence).is_none()
-                    && bytes.len() <= SEGMENT_HEADER =>
+                    && bytes.len() <= self.new_segment_bytes() =>
             {
                 self.torn
                     .push(format!("{} was never finished: {detail}", path.display()));
@@ -221,6 +221,15 @@ impl Recovered {
         // read.
         self.index.evict((u64::MAX, u64::MAX));
         Ok(())
+    }
+
+    /// How long the next segment is when it is made: nothing more is written before that is synced.
+    fn new_segment_bytes(&self) -> usize {
+        let mut preamble = Vec::new();
+        for record in self.index.preamble() {
+            record.append(&mut preamble, self.next_sequence);
+        }
+        SEGMENT_HEADER + preamble.len()
     }
 
     /// The first live entry follows the purge mark; without a mark no segment was ever removed, so

@@ -3,8 +3,9 @@
 
 use std::fmt::Debug;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::os::unix::fs::FileExt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
@@ -19,6 +20,7 @@ use super::segment::{SegmentHeader, segment_path};
 use super::shared::{LogOptions, Shared};
 use super::writer::{Completion, create_segment, run_writer, unlink_segments};
 use crate::faults::{Bug, Event, Point, happened, has, reach};
+use crate::raft::identity::sync_directory;
 use crate::raft::lock::DirectoryLock;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
@@ -60,8 +62,6 @@ impl LogStore {
             .get(&current.0)
             .cloned()
             .ok_or(LogError::Closed)?;
-        io::Seek::seek(&mut &*file, io::SeekFrom::Start(current.1))
-            .map_err(|source| LogError::io("seeking in", &path, source))?;
         if recovered.files.len() > 1 {
             // A crash may have cut what the last segment starts with, and the older segments that
             // still say it may go at any time from here on.
@@ -70,12 +70,25 @@ impl LogStore {
                 record.append(&mut bytes, recovered.next_sequence);
                 recovered.next_sequence += 1;
             }
-            let written = (&mut &*file)
-                .write_all(&bytes)
-                .and_then(|()| file.sync_data());
-            written.map_err(|source| LogError::io("writing", &path, source))?;
+            let write = || {
+                file.write_all_at(&bytes, current.1)
+                    .map_err(|source| LogError::io("writing", &path, source))
+            };
+            match write() {
+                Err(LogError::DiskFull { .. }) if options.reserve.release() => write()?,
+                written => written?,
+            }
             current.1 += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         }
+        io::Seek::seek(&mut &*file, io::SeekFrom::Start(current.1))
+            .map_err(|source| LogError::io("seeking in", &path, source))?;
+        // A process that was killed may have written it and no more. From here on it counts as
+        // durable: a leader that sends it again is answered without another write.
+        #[cfg(test)]
+        crate::simulation::disk::note_synced(&path);
+        file.sync_data()
+            .map_err(|source| LogError::io("syncing", &path, source))?;
+        sync_directory(&directory).map_err(|source| LogError::io("syncing", &directory, source))?;
         // Segments go only behind a purge mark: so a log without one is known to be whole if it
         // starts with the first of all.
         let dead = if recovered.index.purged.is_some() {
@@ -104,6 +117,22 @@ impl LogStore {
             .map_err(|source| LogError::io("starting the writer of", &directory, source))?;
         *shared.writer.lock().unwrap_or_else(PoisonError::into_inner) = Some(writer);
         Ok(Self { shared })
+    }
+
+    /// Drops all entries unless they go on from the snapshot that ends here.
+    pub(crate) fn go_on_from(&self, last: LogId) -> io::Result<()> {
+        if self.shared.state().index.goes_on_from(last) {
+            return Ok(());
+        }
+        tracing::info!(%last, "the log is dropped for a snapshot that is ahead of it");
+        // Until the purge is durable, a start finds the same. The commit mark comes after it: it
+        // must never cover entries of another history.
+        let records = [
+            Record::Truncate(Some(last)),
+            Record::Purge(last),
+            Record::Committed(Some(last)),
+        ];
+        self.shared.write(records, None, true)
     }
 
     /// Gives a handle that outlives openraft's hold of the log.

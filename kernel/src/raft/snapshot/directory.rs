@@ -86,6 +86,8 @@ impl SnapshotDirectory {
                 _ => {}
             }
         }
+        // A process may have been killed right after a rename, and the log is cut for what is here.
+        sync_directory(&path).map_err(|source| SnapshotError::io("syncing", &path, source))?;
         kept.sort_by_key(|kept| kept.meta.last_log_id);
         let newest = kept.last().and_then(|kept| kept.meta.last_log_id);
         remove_parts(&path, |part| part <= newest.map(|last| last.index))?;

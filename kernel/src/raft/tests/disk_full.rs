@@ -2,11 +2,16 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
 use kelson_model::report::{LoopReport, LoopState};
 
 use super::harness::{Cluster, Load, assert_kept};
 use super::*;
+use crate::heart::Hearts;
+use crate::metrics::Metrics;
+use crate::raft::log::{LogOptions, LogStore};
+use crate::raft::reserve::Reserve;
 use crate::raft::{ProposeError, RaftError};
 
 /// A small file system that is unmounted when dropped.
@@ -176,6 +181,34 @@ async fn a_disk_full_of_old_entries_is_compacted_at_once() {
     let running = start_with(roomy(&directory)).await.unwrap();
     assert_eq!(running.lines(), ["kept", "again"]);
     running.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_log_is_opened_with_the_reserve_on_a_disk_that_others_have_filled() {
+    let Some(disk) = SmallDisk::mount(1 << 20) else {
+        return;
+    };
+    let directory = disk.directory.path().join("data");
+    let running = start_with(roomy(&directory)).await.unwrap();
+    let cluster = running.member.inner.cluster;
+    running.propose("x".repeat(70_000)).await;
+    running.propose("in a second segment").await;
+    running.shutdown().await;
+    let _ = std::fs::write(disk.directory.path().join("filler"), vec![0; 1 << 20]);
+    // Each time the vote and the marks are written again, until the last page is full.
+    for _ in 0..100 {
+        let options = LogOptions {
+            directory: directory.join("log"),
+            cluster,
+            segment_bytes: 64 << 10,
+            cache_bytes: 0,
+            reserve: Arc::new(Reserve::open(&directory, 256 << 10)),
+            hearts: Hearts::default(),
+            metrics: Metrics::default(),
+        };
+        let log = LogStore::open(options, None).unwrap();
+        log.watch().close_and_wait();
+    }
 }
 
 #[tokio::test]

@@ -1,11 +1,12 @@
 //! Snapshots, compaction, and restarts across them.
 
 use std::fs;
+use std::process::Command;
 
 use futures_util::future::try_join_all;
 
 use super::*;
-use crate::raft::{RaftError, SnapshotError};
+use crate::raft::{RaftError, Reach, SnapshotError, examine};
 
 async fn propose_numbers(running: &Running, range: std::ops::Range<usize>) {
     let lines = numbered(range).into_iter();
@@ -70,6 +71,54 @@ async fn a_damaged_newest_snapshot_costs_nothing() {
     let running = start(directory.path()).await;
     assert_eq!(running.lines(), lines);
     running.shutdown().await;
+}
+
+/// Starts a member so many times, each in a new term.
+async fn start_again(directory: &Path, times: u32) -> Running {
+    for _ in 1..times {
+        start(directory).await.shutdown().await;
+    }
+    start(directory).await
+}
+
+/// The power goes when a leader's snapshot is in its place, and the log is as it was before.
+#[tokio::test]
+async fn a_log_of_another_history_is_dropped_for_the_snapshot_that_was_being_installed() {
+    // Of an earlier term than the snapshot or a later one; ending behind it or before.
+    for (terms, entries) in [(1, 20), (3, 20), (1, 2), (3, 2)] {
+        let [own, leaders] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, leaders) = (own.path(), leaders.path());
+        start(own).await.shutdown().await;
+        let copied = Command::new("cp")
+            .arg("-a")
+            .args([&own.join("."), leaders])
+            .status();
+        assert!(copied.unwrap().success());
+        let running = start_again(own, terms).await;
+        propose_numbers(&running, 100..100 + entries).await;
+        running.shutdown().await;
+        let leader = start_again(leaders, 2).await;
+        propose_numbers(&leader, 0..10).await;
+        within(leader.member.snapshot_now()).await.unwrap();
+        let lines = leader.lines();
+        leader.shutdown().await;
+        let snapshot = files(&leaders.join("snapshots")).pop().unwrap();
+        let installed = own.join(snapshot.strip_prefix(leaders).unwrap());
+        fs::copy(&snapshot, installed).unwrap();
+
+        // What is saved from one survivor has nothing of that log either.
+        let mut journal = Journal::default();
+        let found = examine(own, &mut journal, Reach::Everything).unwrap();
+        assert_eq!(found.committed, Some(found.applied), "a snapshot is agreed");
+        assert_eq!((&journal.lines, found.faults), (&lines, Vec::new()));
+        let running = start(own).await;
+        assert_eq!(running.lines(), lines, "{terms} terms, {entries} entries");
+        assert_eq!(running.propose("10").await, "line 11");
+        running.shutdown().await;
+        let running = start(own).await;
+        assert_eq!(running.lines().len(), 11);
+        running.shutdown().await;
+    }
 }
 
 #[tokio::test]

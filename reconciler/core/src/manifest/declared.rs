@@ -115,6 +115,11 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "format": "namespace"},
                 },
+                "urls": {
+                    "description": "The prefixes of the URLs that the Sources below it may have. Without it: any.",
+                    "type": "array", "minItems": 1, "maxItems": 64,
+                    "items": {"type": "string", "minLength": 1, "maxLength": 1024},
+                },
                 "kinds": {
                     "description": "* stands for all but Source, Environment, Policy, Framework, Namespace and Cluster, which have to be named. Without it: *.",
                     "type": "array", "minItems": 1, "maxItems": 64,
@@ -298,6 +303,10 @@ pub fn objection_to_fetching(
     git: &Git,
     declarer: Option<&Tenancy>,
 ) -> Option<(String, &'static str)> {
+    if let Some(message) = declarer.and_then(|it| it.objection_to_url(&git.url)) {
+        let hint = "name the address in `spec.may.urls`, where that source is declared";
+        return Some((message, hint));
+    }
     if declarer.is_some_and(Tenancy::has_every_namespace) {
         return None;
     }

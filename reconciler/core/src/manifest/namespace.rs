@@ -9,6 +9,7 @@ use kelson_model::namespace::{
 };
 use kelson_model::object::{Lifecycle, Namespace, PrunePolicy};
 use kelson_model::priority::Priority;
+use kelson_model::resources::Resources;
 use kelson_model::source::{Fault, Related};
 use serde_json::{Value, json};
 
@@ -143,7 +144,7 @@ fn amounts(description: &str) -> Value {
 type Declared<'a> = BTreeMap<Namespace, (&'a LoadedObject, NamespaceSpec)>;
 
 /// Checks what a schema alone cannot: that a namespace is not too deep, and that no more is
-/// guaranteed in one than it is guaranteed itself, or limited to.
+/// guaranteed in one than it is guaranteed itself, or limited to, nor reserved beyond a limit.
 pub fn check_namespaces(mut loaded: Loaded) -> Loaded {
     let faults = faults_of(&loaded);
     loaded.refuse(faults);
@@ -175,7 +176,32 @@ fn faults_of(loaded: &Loaded) -> Vec<Fault> {
         }
     }
     faults.extend(overcommitted(&all));
+    faults.extend(all.keys().filter_map(|own| overreserved(&all, own)));
     faults
+}
+
+/// That a namespace has more reserved than a limit would ever let it use.
+fn overreserved(all: &Declared<'_>, own: &Namespace) -> Option<Fault> {
+    let (object, spec) = all.get(own)?;
+    let mut kept = Resources::default();
+    for wish in &spec.reservations {
+        kept = kept.plus(&wish.resources.to_resources().times(wish.agents.into()));
+    }
+    own.around().find_map(|namespace| {
+        let (_, around) = all.get(namespace)?;
+        let (resource, most) = around.limit.exceeded_by(&kept)?;
+        let has = amount_of(resource, most);
+        let sum = amount_of(resource, kept.amount_of(resource));
+        Some(fault_at(
+            object,
+            "/spec/reservations",
+            Code::Overcommitted,
+            format!(
+                "namespace {namespace} is limited to {has}, and reservations of {own} come to {sum}"
+            ),
+            format!("reserve less, or give {namespace} a larger limit"),
+        ))
+    })
 }
 
 /// What guarantees have to fit in.

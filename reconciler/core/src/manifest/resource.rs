@@ -8,6 +8,15 @@ use super::other_words::{Elsewhere, of_word};
 /// The resources that everybody knows.
 const KNOWN: [&str; 4] = ["cpus", "disk", "gpus", "memory"];
 
+/// Why there is no amount of ports.
+pub(super) const NO_PORTS: &str =
+    "ports are not counted as an amount: each task names its own, and an agent has a --port-range";
+
+/// Whether a name means ports.
+pub(super) fn is_of_ports(name: &str) -> bool {
+    matches!(name, "port" | "ports")
+}
+
 /// Whether a task may ask for a resource of this name.
 pub(crate) fn is_resource(name: &str) -> bool {
     KNOWN.contains(&name) || check_resource(name).is_ok()
@@ -17,8 +26,11 @@ pub(crate) fn is_resource(name: &str) -> bool {
 ///
 /// # Errors
 /// It is no name, or one that somebody means who slips in a known one: that would be a resource
-/// which nobody else has.
+/// which nobody else has. Or it means ports, and would count none of them.
 pub fn check_resource(name: &str) -> Result<(), String> {
+    if is_of_ports(name) {
+        return Err(NO_PORTS.to_owned());
+    }
     match meant(name).filter(|meant| *meant != name) {
         Some(meant) => Err(format!("'{name}' is no resource: did you mean {meant}?")),
         None => check_resource_name(name),

@@ -7,6 +7,7 @@ use super::flaw::{Flaw, Rewrite};
 use super::nearest::{Meant, nearest};
 use super::other_words::{Elsewhere, of_metadata, of_word};
 use super::pointer;
+use super::resource::{NO_PORTS, is_of_ports};
 use super::syntax;
 use super::tree::{Node, cut};
 use super::words;
@@ -56,6 +57,8 @@ impl UnknownField<'_> {
             instead
         } else if let Some(place) = self.place() {
             format!("`{shown}` stands at {place}")
+        } else if is_of_ports(field) && self.is_among_resources() {
+            format!("leave it out; {NO_PORTS}")
         } else if known.is_empty() {
             "leave it out".to_owned()
         } else {
@@ -73,6 +76,12 @@ impl UnknownField<'_> {
             None => Flaw::at_value(Code::UnknownField, mapping, message, hint),
         }
         .with_rewrite(rewrite)
+    }
+
+    /// Whether the mapping holds amounts by the names of resources.
+    fn is_among_resources(&self) -> bool {
+        let format = self.around.pointer("/propertyNames/format");
+        format.is_some_and(|format| format == "resource")
     }
 
     /// Where a field of this name stands, dotted.

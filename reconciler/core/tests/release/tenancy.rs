@@ -81,3 +81,20 @@ fn a_namespace_is_opened_to_depend_on_by_all_through_whom_the_rights_came() {
     let there = depending_on("platform").replace("namespace: shop", "namespace: platform");
     assert!(!is_taken(&there, &shown, &usual));
 }
+
+#[test]
+fn a_source_declares_only_addresses_that_all_allow_through_whom_its_rights_came() {
+    let declaring = |url: &str| {
+        format!(
+            "apiVersion: kelson/v1\nkind: Source\nmetadata: {{name: peek, namespace: shop}}\nspec: {{git: {{url: '{url}'}}}}\n"
+        )
+    };
+    let any = json!({"kinds": ["*", "Source"]});
+    let some = json!({"kinds": ["*", "Source"], "urls": ["https://forge/shop"]});
+    for (may, above) in [(&some, &any), (&any, &some)] {
+        assert!(is_taken(&declaring("https://forge/shop/web"), may, above));
+        for url in ["https://forge/shopping", "https://10.0.0.1/shop"] {
+            assert!(!is_taken(&declaring(url), may, above), "{url}");
+        }
+    }
+}

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::preempt::{fill, leaving, look, settle, urgent_shop};
 use crate::leader::offered;
 use crate::priorities::{ranked, want};
-use crate::world::{World, counted, demand, machine, seat, service_in};
+use crate::world::{World, counted, demand, machine, seat, service_in, with_ports};
 
 /// An agent of four cpus in a zone, all of which one task holds.
 fn full(world: &mut World, zone: &str, namespace: &str, priority: i32) -> AgentId {
@@ -118,4 +118,36 @@ fn one_large_task_gives_way_to_as_many_small_ones_as_fit_in_its_place() {
     want(&mut world, "d", 2, 0);
     look(&mut world);
     assert_eq!(going(&world), 2, "five do not fit into four");
+}
+
+#[test]
+fn nobody_gives_way_to_the_part_of_a_demand_that_fits_into_what_others_leave() {
+    let mut world = urgent_shop().world;
+    full(&mut world, "a", "large", -1);
+    want(&mut world, "a", 1, 0);
+    assert_eq!(look(&mut world), 1);
+    let agent = empty(&mut world, "a");
+    fill(&mut world, "small", ranked(4, -1), agent, 4);
+    want(&mut world, "b", 4, 0);
+    assert_eq!(look(&mut world), 1);
+    assert_eq!(leaving(&world, agent).len(), 1, "three fit elsewhere");
+    assert_eq!(look(&mut world), 0);
+}
+
+#[test]
+fn what_others_leave_is_no_room_for_a_task_whose_port_they_take() {
+    let mut world = urgent_shop().world;
+    for namespace in ["x", "y"] {
+        full(&mut world, "a", namespace, -1);
+    }
+    for namespace in ["a", "b"] {
+        let spec = with_ports(ranked(1, 0), json!([{"name": "http", "port": 80}]));
+        let workload = world.serve(&service_in(namespace, "web"), spec);
+        let turn = CommitTurn {
+            demand: Some(vec![demand(1, workload, 1, 1)]),
+            ..world.turn(&seat(namespace))
+        };
+        counted(world.apply(Command::CommitTurn(turn)));
+        assert_eq!(look(&mut world), 1, "{namespace}");
+    }
 }

@@ -1,5 +1,5 @@
 use kelson_kernel_core::command::{
-    CallFramework, Command, CommitTurn, EndProbation, InstallFramework, RecordBlobs,
+    CallFramework, Command, CommitTurn, EndProbation, FailFramework, InstallFramework, RecordBlobs,
     SetClusterVersion, UpgradeFramework,
 };
 use kelson_kernel_core::port::{Op, SeatId, SeatView, StateWrite, TurnFault, TurnOutcome};
@@ -194,6 +194,23 @@ fn a_new_component_is_not_healthy_before_a_turn_of_it_has_counted() {
 }
 
 #[test]
+fn that_a_component_fails_is_kept_no_longer_than_its_probation_lasts() {
+    for (failure, after) in [(None, None), (Some("it traps"), Some("WentBack"))] {
+        let (mut world, _) = on_probation(0);
+        let reason = |world: &World| object_status(&world.state, &world.object(&birds())).reason;
+        let fails = FailFramework::new(birds(), component("2"), FaultCause::Failing, "it traps");
+        counted(turn(&mut world, Vec::new(), &[]));
+        world.done(Command::FailFramework(fails.clone()));
+        world.state = through_snapshot(&world.state);
+        assert_eq!(reason(&world).as_deref(), Some("Failing"));
+        world.wait(PROBATION);
+        world.done(end(&world, failure));
+        world.done(Command::FailFramework(fails));
+        assert_eq!(reason(&world).as_deref(), after);
+    }
+}
+
+#[test]
 fn a_first_turn_that_ends_more_than_the_dry_run_is_void_unless_something_has_happened() {
     let (mut world, tasks) = on_probation(1);
     let reply = turn(&mut world, kills(&tasks), &[]);
@@ -333,4 +350,17 @@ fn a_workload_that_is_skipped_has_rows_and_no_specification_until_it_changes() {
     world.commit(flocks.collect(), Vec::new());
     let is_done = |name: &&String| matches!(world.apply(skip(name)), Reply::Done { .. });
     assert_eq!(names.iter().filter(is_done).count(), 100);
+}
+
+#[test]
+fn a_component_is_said_to_work_again_though_its_framework_has_left_git() {
+    let (mut world, _) = on_probation(0);
+    let says = |reason: &str| {
+        let fault = FailFramework::new(birds(), component("2"), FaultCause::Failing, reason);
+        Command::FailFramework(fault)
+    };
+    world.done(says("it traps"));
+    world.commit(Vec::new(), vec![birds()]);
+    world.done(says(""));
+    assert_eq!(world.state.frameworks[&birds()].fault, None);
 }

@@ -1,14 +1,18 @@
 //! The hash of a state: equal where the states are, and a way to what differs where they are not.
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::command::{Command, SetClusterVersion};
+use std::sync::Arc;
+
+use kelson_kernel_core::command::{Command, FailFramework, SetClusterVersion};
 use kelson_kernel_core::form::{StateHash, Table};
+use kelson_kernel_core::{Records, Reply, State};
+use kelson_model::code::Code;
+use kelson_model::framework::FaultCause;
 use kelson_model::id::Index;
-use kelson_model::request::{SetNamespace, Stage};
-use kelson_model::task::TaskState;
+use kelson_model::request::{Refusal, SetNamespace, Stage};
+use kelson_model::task::{Exit, TaskState};
 
 use super::samples;
-use crate::world::{World, desired, ns, revision, service, spec};
+use crate::world::{World, component, desired, framework, ns, revision, service, spec, status};
 
 fn rows(state: &State, table: Table) -> Vec<(String, StateHash)> {
     let mut rows = Vec::new();
@@ -115,4 +119,67 @@ fn a_state_has_the_same_hash_whatever_earlier_or_later_one_it_is_made_from() {
     let made = |state: &State, of: &State| state.hashed_from(&of.hashed()).hash();
     assert_eq!(made(later, &earlier), later.hash());
     assert_eq!(made(&earlier, later), earlier.hash());
+}
+
+#[test]
+fn the_words_of_events_history_refusals_and_upgrades_are_not_in_it() {
+    let sample = samples::state();
+    let worded = |words: &str| {
+        let mut records = Records::clone(&sample);
+        let say = |sentence: &mut String| words.clone_into(sentence);
+        for event in records.events.iter_mut() {
+            say(&mut Arc::make_mut(event).message);
+        }
+        for row in records.history.iter_mut() {
+            say(&mut Arc::make_mut(row).message);
+        }
+        for id in sample.seats.keys() {
+            let seat = Arc::make_mut(records.seats.get_mut(id).unwrap());
+            for row in Arc::make_mut(&mut seat.refusals).iter_mut() {
+                say(&mut row.reason);
+            }
+        }
+        let name = sample.clients.keys().next().unwrap();
+        let client = records.clients.get_mut(name).unwrap();
+        let reason = words.to_owned();
+        client.earlier.insert(0, Reply::Void { reason });
+        client.reply = Reply::Refused(Refusal {
+            code: Code::NoSuchTask.into(),
+            message: words.to_owned(),
+            hint: words.to_owned(),
+        });
+        let upgrade = Arc::make_mut(records.upgrade.as_mut().unwrap());
+        upgrade.halt = Some(words.to_owned());
+        say(&mut upgrade.said.message);
+        State::from(records)
+    };
+    let differ = differences(&worded("so"), &worded("in other words"));
+    assert!(differ.is_empty(), "{differ:?}");
+}
+
+#[test]
+fn the_words_for_the_end_of_a_task_and_the_fault_of_a_framework_change_nothing_that_is_in_it() {
+    let worded = |words: &str| {
+        let mut world = World::new();
+        let agent = world.agent(4, 1024);
+        world.serve(&service("web"), spec("a", 1));
+        let task = world.launch(&service("web"), 0, agent);
+        let mut ended = status(task, 1, TaskState::Failed);
+        ended.exit = Some(Exit {
+            reason: words.to_owned(),
+            ..Exit::default()
+        });
+        world.report(ended);
+        // The second is news for no member, whatever words it has kept of the first.
+        for reason in [words, "so"] {
+            let cause = FaultCause::BadComponent;
+            world.done(Command::FailFramework(FailFramework {
+                is_built_in: true,
+                ..FailFramework::new(framework(), component("2"), cause, reason)
+            }));
+        }
+        world.state
+    };
+    let differ = differences(&worded("so"), &worded("in other words"));
+    assert!(differ.is_empty(), "{differ:?}");
 }

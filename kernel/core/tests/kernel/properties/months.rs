@@ -4,27 +4,99 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::Reply;
 use kelson_kernel_core::command::{Command, CommitTurn, SetAgentState, SettleAgents};
 use kelson_kernel_core::port::{Demand, NOT_OFFERED, Op, Operation, Together};
 use kelson_kernel_core::round::{PlannedTurn, RoundMemory, overlooked_seats};
-use kelson_model::agent::AgentState;
+use kelson_kernel_core::{Reply, State};
+use kelson_model::agent::{AgentDescription, AgentState, Devices};
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
+use kelson_model::object::Namespace;
 use kelson_model::quantity::Millis;
 use kelson_model::request::{DeclareGone, DrainAgent, ResumeAgent};
+use kelson_model::resources::Resources;
 use kelson_model::task::{StopReason, TaskState};
 use kelson_model::time::ClusterTime;
 use proptest::prelude::*;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::leader::{Leader, trapped};
 use crate::namespaces::{declare, declaring, upgrade};
-use crate::world::{alone, demand, launch, service_in, spec, through_snapshot};
+use crate::world::{alone, demand, keeper, launch, service_in, spec, through_snapshot};
 
 /// Each has a Service and a scheduler. The tasks of the third start together, and the last
 /// scheduler lies.
-const PATHS: [&str; 4] = ["a", "a/b", "c", "liar"];
+const PATHS: [&str; 4] = ["a", "a/b", "a/b/c", "liar"];
 const HOUR: u64 = 3_600_000;
+
+/// An agent of four ports, on which each resource is the first to run out for some mix of tasks.
+fn host(cpus: u32) -> AgentDescription {
+    let gpus = (0..=cpus % 2).map(|id| id.to_string()).collect();
+    let devices = Devices::from([("gpus".to_owned(), gpus)]);
+    let all = json!({"cpus": cpus.to_string(), "memory": "3Gi", "disk": "1Gi", "tapes": "3"});
+    let all: Resources = serde_json::from_value(all).unwrap();
+    AgentDescription {
+        resources: all.with_devices(&devices),
+        devices,
+        ..keeper(0, 0)
+    }
+}
+
+/// The Service of a namespace. Shares of gpus are of one size: others may be refused where they are
+/// launched in another order than they were offered.
+fn web(place: usize, instances: u32) -> Value {
+    let (mut resources, ports) = match place {
+        0 => (json!({"memory": "1Gi", "disk": "448Mi"}), 1),
+        1 => (
+            json!({"memory": "64Mi", "disk": "64Mi", "gpus": "0.5", "tapes": "1"}),
+            2,
+        ),
+        2 => (json!({"memory": "1Gi", "gpus": "0.5", "tapes": "1"}), 0),
+        _ => (json!({"memory": "64Mi"}), 0),
+    };
+    resources["cpus"] = json!("1");
+    let mut web = spec("a", instances.into());
+    web["resources"] = resources;
+    web["ports"] = (0..ports)
+        .map(|port| json!({"name": format!("p{port}")}))
+        .collect();
+    web
+}
+
+/// About what so many tasks take of one resource, which a number picks.
+fn some_of(pick: usize, tasks: u32) -> Value {
+    match pick % 5 {
+        0 => json!({"cpus": tasks.to_string()}),
+        1 => json!({"memory": format!("{}Mi", tasks * 512)}),
+        2 => json!({"disk": format!("{}Mi", tasks * 128)}),
+        3 => json!({"gpus": tasks.div_ceil(3).to_string()}),
+        _ => json!({"tapes": tasks.to_string()}),
+    }
+}
+
+/// Checks, by the tasks themselves, that no agent has given more than it has, and that no limit is
+/// exceeded around a namespace in which some have just started. That no port or device is given
+/// twice is checked after every entry.
+fn check_holdings(state: &State, namespace: &Namespace) {
+    let live = || state.tasks.iter().filter(|it| !it.state().is_terminal());
+    for agent in state.agents.values() {
+        let (has, mut held) = (&agent.description, Resources::default());
+        for task in live().filter(|task| task.agent() == agent.id) {
+            held = held.plus(task.resources());
+            let is_its = |port: &u16| (has.ports.first..=has.ports.last).contains(port);
+            assert!(task.port_numbers().iter().all(is_its), "{agent:?}");
+        }
+        assert!(has.resources.fits(&held), "{held} on {agent:?}");
+    }
+    for path in namespace.around() {
+        let within = live().filter(|it| it.object().namespace.around().any(|one| one == path));
+        let held = within.fold(Resources::default(), |sum, it| sum.plus(it.resources()));
+        assert_eq!(state.held_in(path), held, "{path}");
+        let beyond = state
+            .declared(path)
+            .and_then(|it| it.limit.exceeded_by(&held));
+        assert_eq!(beyond, None, "{path} holds {held}");
+    }
+}
 
 /// What happens between two moments in which schedulers answer.
 #[derive(Debug, Clone)]
@@ -33,7 +105,7 @@ struct Step {
     /// Picks the agent or namespace that it happens to.
     whom: usize,
     amount: u32,
-    /// Decides which turns go wrong.
+    /// Decides which turns go wrong, and which resource is meant.
     luck: usize,
     /// How long it is until the next.
     hours: u64,
@@ -61,11 +133,11 @@ impl Scene {
     fn new() -> Self {
         let mut leader = Leader::new();
         upgrade(&mut leader.world);
-        for _ in 0..3 {
-            leader.world.agent(6, 65_536);
+        for cpus in 5..8 {
+            leader.world.attach(host(cpus));
         }
-        for path in PATHS {
-            leader.world.serve(&service_in(path, "web"), spec("a", 4));
+        for (place, path) in PATHS.into_iter().enumerate() {
+            leader.world.serve(&service_in(path, "web"), web(place, 4));
         }
         Self {
             leader,
@@ -99,15 +171,15 @@ impl Scene {
             3 => becomes(AgentState::Ready),
             4 => Command::DeclareGone(DeclareGone { agent }),
             5 => {
-                world.agent(amount.into(), 65_536);
+                world.attach(host(amount));
                 return;
             }
             6 => {
-                let limit = json!({"limit": {"cpus": amount.to_string()}});
+                let limit = json!({"limit": some_of(step.luck, amount)});
                 return declare(world, path, limit);
             }
             7 => {
-                let each = json!({"cpus": amount.to_string()});
+                let each = some_of(step.luck, amount);
                 let kept = json!([{"name": "db", "agents": 1 + amount % 2, "resources": each}]);
                 return declare(world, path, json!({"weight": amount, "reservations": kept}));
             }
@@ -123,7 +195,7 @@ impl Scene {
             }
             9 => {
                 self.wanted[place] = amount;
-                world.serve(&service_in(path, "web"), spec("a", amount.into()));
+                world.serve(&service_in(path, "web"), web(place, amount));
                 return;
             }
             10 => {
@@ -207,7 +279,7 @@ impl Scene {
             until: ClusterTime(u64::MAX),
         };
         let row = Demand {
-            together: (path == "c").then_some(together),
+            together: (place == 2).then_some(together),
             ..demand(1, workload, generation, left)
         };
         let rows: Vec<Demand> = (left > 0).then_some(row).into_iter().collect();
@@ -230,17 +302,8 @@ impl Scene {
         }
         let state = &self.leader.world.state;
         assert_eq!(*state.seats[id].refusals, []);
-        if launched == 0 {
-            return;
-        }
-        for agent in offers.iter().map(|offer| &state.agents[&offer.agent]) {
-            assert!(agent.description.resources.fits(&agent.used), "{agent:?}");
-        }
-        for around in id.namespace.around() {
-            let declared = state.declared(around);
-            let most = declared.and_then(|spec| spec.limit.get("cpus"));
-            let held = state.held_in(around).cpus.0;
-            assert!(most.is_none_or(|most| held <= most), "{around}: {held}");
+        if launched > 0 {
+            check_holdings(state, &id.namespace);
         }
     }
 

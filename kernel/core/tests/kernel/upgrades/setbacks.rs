@@ -139,3 +139,88 @@ fn an_agent_that_is_long_dead_holds_up_neither_the_first_upgrade_nor_its_way_bac
     fleet.wait(HOUR);
     assert_eq!(fleet.reason(), "");
 }
+
+#[test]
+fn a_halt_holds_a_machine_that_was_let_go_before_the_leader_has_looked_again() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.prepare(member(2));
+    let halt = ChangeUpgrade::Halt("it cannot go on".to_owned());
+    fleet.world.done(change(halt));
+    assert!(!fleet.may_go(member(2)));
+    fleet.look();
+    fleet.wait(HOUR);
+    retry(&mut fleet);
+    assert!(fleet.may_go(member(2)), "{}", fleet.message());
+}
+
+#[test]
+fn a_retry_excuses_an_agent_that_was_lost_during_an_upgrade_of_the_kernel() {
+    let mut fleet = Fleet::new(1, 3);
+    let mut of_kernel = naming(NEW);
+    of_kernel["agents"] = json!(name(OLD));
+    fleet.declare(of_kernel);
+    fleet.play();
+    fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
+    fleet.wait(HOUR);
+    fleet.assert_says("Waiting", "the soak does not end: 1 agent with");
+    retry(&mut fleet);
+    assert_eq!(fleet.world.state.cluster_version, 3);
+}
+
+#[test]
+fn a_member_whose_turn_was_given_up_needs_no_other_once_it_says_that_it_runs_the_new_program() {
+    let mut fleet = cut_off_on_trial();
+    fleet.wait(DEADLINE + STAY);
+    retry(&mut fleet);
+    fleet.sight.present.push(MemberId(1));
+    fleet.wait(HOUR);
+    fleet.assert_says("Waiting", "mbr_1 (m1) has not said what it runs");
+    fleet.tell(member(1), ProgramNews::Runs(name(NEW).digest));
+    fleet.look();
+    assert_eq!(fleet.turns(), []);
+    fleet.assert_says("Soaking", "members run 2.0.0");
+    fleet.wait(HOUR);
+    assert_eq!(fleet.world.state.cluster_version, 3);
+}
+
+#[test]
+fn no_member_is_let_go_by_a_look_from_before_it_was_prepared() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    let outlook = plan_upgrade(&fleet.world.state, &fleet.sight, fleet.world.now);
+    let given = fleet.world.state.told_to(member(2)).order.unwrap().given;
+    fleet.tell(member(2), ProgramNews::Prepared(given));
+    fleet.world.done(outlook.command(fleet.sight.clone()));
+    assert!(!fleet.may_go(member(2)));
+    fleet.look();
+    assert!(fleet.may_go(member(2)), "{}", fleet.message());
+}
+
+#[test]
+fn an_earlier_signature_of_what_has_soaked_does_not_bring_a_release_back() {
+    let mut fleet = Fleet::new(1, 0);
+    for number in [9, 8] {
+        fleet.sign(number);
+        fleet.declare(naming(number));
+        fleet.play();
+        fleet.wait(HOUR);
+    }
+    let earlier = upload(8, WallTime(1));
+    assert_eq!(fleet.world.refused(earlier).code, Code::UpgradeRefused);
+    fleet.declare(naming(9));
+    fleet.assert_says("Refused", "was signed before 8.0.0");
+}
+
+#[test]
+fn the_version_waits_for_a_member_on_trial_also_where_the_upgrade_is_given_up() {
+    let mut fleet = Fleet::new(1, 0);
+    fleet.declare(naming(NEW));
+    fleet.replace(member(1));
+    fleet.world.commit(vec![], vec![key("main")]);
+    fleet.look();
+    retry(&mut fleet);
+    assert_eq!(fleet.world.refused(raise(3)).code, Code::UpgradeRefused);
+    fleet.wait(STAY);
+    fleet.world.done(raise(3));
+}

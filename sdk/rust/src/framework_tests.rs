@@ -1,0 +1,172 @@
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::*;
+use crate::rows::{Check, Refusal, RefusedWish, Task, TaskState};
+use crate::runner::Runner;
+use crate::slots::Slots;
+use crate::starts::Start;
+use crate::testing::{Asked, Stage};
+use crate::treaty::Treaty;
+
+/// Wants a task, keeps something and notes each look; keeps what it hears, and answers.
+#[derive(Deserialize, JsonSchema)]
+struct Diary {
+    /// After how many ms it wants the next look.
+    #[serde(default)]
+    pause: u64,
+    #[serde(default)]
+    has_slots: bool,
+}
+
+impl Spec for Diary {
+    fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        let (id, now) = (work.row.id, work.turn.now);
+        work.keep("page", &1);
+        if self.has_slots {
+            Slots::count(1).keep(work);
+        } else {
+            work.start(1, &[Start::from(1)]);
+        }
+        work.turn.note(id, "looked");
+        work.wake_at(now + self.pause);
+        Ok(())
+    }
+
+    fn hear(workload: u64, turn: &mut Turn<'_>, said: &[Message]) {
+        for message in said {
+            turn.keep(workload, "heard", &message.body);
+            turn.send(message.task, &json!("thanks"));
+        }
+    }
+}
+
+struct Diaries;
+
+impl Defined for Diaries {
+    fn framework() -> Framework {
+        Framework::new("diaries", "1").kind::<Diary>()
+    }
+}
+
+/// With workload 1.
+fn begin() -> (Runner<Schedules<Diaries>>, Stage) {
+    let mut stage = Stage::default();
+    stage.workloads.push(Workload {
+        id: 1,
+        generation: 1,
+        ..Workload::default()
+    });
+    stage.names.insert(1, "mine".to_owned());
+    let spec = json!({"run": {"command": "write"}});
+    stage.specs.insert((1, 1), spec.to_string());
+    (Runner::default(), stage)
+}
+
+fn turn(runner: &mut Runner<Schedules<Diaries>>, stage: &mut Stage) -> Asked {
+    runner.turn(&*stage, 0, 0, 1).unwrap();
+    stage.take()
+}
+
+#[test]
+fn a_workload_whose_writes_are_refused_rests_until_the_state_has_more_room() {
+    let (mut runner, mut stage) = begin();
+    stage.set(0, "ballast", &[0; 100]);
+    let mut asked = turn(&mut runner, &mut stage);
+    assert_eq!(asked.demand.as_ref().map(Vec::len), Some(1));
+    for _ in 0..2 {
+        assert_eq!(asked.notes.len(), 1);
+        stage.refusals.push(Refusal {
+            group: 1,
+            wish: RefusedWish::Write,
+            ..Refusal::default()
+        });
+        asked = turn(&mut runner, &mut stage);
+    }
+    assert_eq!((asked.notes.len(), asked.wake_at), (0, None));
+    assert_eq!(asked.demand, Some(Vec::new()));
+    assert_eq!(asked.statuses.first().unwrap().reason, "NotScheduled");
+    assert_eq!(turn(&mut runner, &mut stage), Asked::default());
+    stage.delete(0, "ballast");
+    assert_eq!(turn(&mut runner, &mut stage).notes.len(), 1);
+}
+
+/// Has the writes of two looks at a workload refused; gives what is asked for behind that.
+fn refused_twice(mut spec: Value) -> (Runner<Schedules<Diaries>>, Stage, Asked) {
+    let (mut runner, mut stage) = begin();
+    let run = json!({"command": "write"});
+    spec.as_object_mut().unwrap().insert("run".to_owned(), run);
+    stage.specs.insert((1, 1), spec.to_string());
+    let mut asked = turn(&mut runner, &mut stage);
+    for _ in 0..2 {
+        stage.refusals.push(Refusal {
+            group: 1,
+            wish: RefusedWish::Write,
+            ..Refusal::default()
+        });
+        asked = turn(&mut runner, &mut stage);
+    }
+    (runner, stage, asked)
+}
+
+#[test]
+fn a_workload_that_rests_is_looked_at_when_its_time_has_come() {
+    let (mut runner, mut stage, asked) = refused_twice(json!({"pause": 500}));
+    assert_eq!((asked.notes.len(), asked.wake_at), (0, Some(500)));
+    runner.turn(&stage, 500, 0, 1).unwrap();
+    assert_eq!(stage.take().notes.len(), 1);
+}
+
+#[test]
+fn slots_are_filled_though_the_state_is_full() {
+    let (_, _, asked) = refused_twice(json!({"has_slots": true}));
+    assert_eq!((asked.notes.len(), asked.demand), (1, None));
+}
+
+#[test]
+fn the_end_of_a_round_through_many_workloads_makes_no_room() {
+    let (mut runner, mut stage, _) = refused_twice(json!({}));
+    stage.set(0, "place", b"1");
+    turn(&mut runner, &mut stage);
+    stage.delete(0, "place");
+    assert_eq!(turn(&mut runner, &mut stage), Asked::default());
+}
+
+#[test]
+fn what_is_kept_of_a_message_stays_though_the_answer_is_refused() {
+    let (mut runner, mut stage) = begin();
+    let task = Task {
+        id: 7,
+        workload: 1,
+        generation: 1,
+        template: 0,
+        template_id: 0,
+        slot: 0,
+        agent: 1,
+        state: TaskState::Running,
+        health: Check::Healthy,
+        is_ready: true,
+        is_stop_asked: false,
+        is_ended_by_hand: false,
+        is_out_of_memory: false,
+        is_agent_lost: false,
+        is_port_taken: false,
+        is_machine_unfit: false,
+        state_since: 0,
+        healthy_since: None,
+        deadline: None,
+        exit_code: None,
+        attempts: 1,
+    };
+    stage.tasks.push((task, false));
+    stage.deaf.insert(7);
+    stage.messages.push(Message {
+        task: 7,
+        number: 1,
+        body: json!(42),
+    });
+    assert!(turn(&mut runner, &mut stage).sent.is_empty());
+    assert_eq!(Reads::new(&stage).kept(1, "heard"), Ok(Some(42)));
+}
