@@ -250,8 +250,10 @@ impl<D: Defined> Schedules<D> {
             if let Some((row, kind)) = row.and_then(|row| Some((row, self.framework.kind_of(row)?)))
             {
                 turn.together(|turn| {
-                    groups.push(turn.groups);
+                    let (group, orders) = (turn.groups, turn.orders());
                     (kind.hear)(row.id, turn, said);
+                    // An order that is refused takes along what was kept, and so the answer.
+                    groups.extend((turn.orders() == orders).then_some(group));
                 });
                 self.tending.stir(row.id);
             }

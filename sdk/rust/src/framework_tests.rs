@@ -39,6 +39,9 @@ impl Spec for Diary {
         for message in said {
             turn.keep(workload, "heard", &message.body);
             turn.send(message.task, &json!("thanks"));
+            if message.body == "bye" {
+                turn.forget(message.task);
+            }
         }
     }
 }
@@ -134,8 +137,8 @@ fn the_end_of_a_round_through_many_workloads_makes_no_room() {
     assert_eq!(turn(&mut runner, &mut stage), Asked::default());
 }
 
-#[test]
-fn what_is_kept_of_a_message_stays_though_the_answer_is_refused() {
+/// What is kept of this message of a task that cannot be answered.
+fn kept_unanswered(body: Value) -> Option<Value> {
     let (mut runner, mut stage) = begin();
     let task = Task {
         id: 7,
@@ -165,8 +168,18 @@ fn what_is_kept_of_a_message_stays_though_the_answer_is_refused() {
     stage.messages.push(Message {
         task: 7,
         number: 1,
-        body: json!(42),
+        body,
     });
     assert!(turn(&mut runner, &mut stage).sent.is_empty());
-    assert_eq!(Reads::new(&stage).kept(1, "heard"), Ok(Some(42)));
+    Reads::new(&stage).kept(1, "heard").unwrap()
+}
+
+#[test]
+fn what_is_kept_of_a_message_stays_though_the_answer_is_refused() {
+    assert_eq!(kept_unanswered(json!(42)), Some(json!(42)));
+}
+
+#[test]
+fn an_answer_stays_in_its_group_where_an_order_could_take_along_what_was_kept() {
+    assert_eq!(kept_unanswered(json!("bye")), None);
 }

@@ -59,7 +59,8 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
 
     /// Takes what one task has said, in its order. That is gone after this turn: keep what matters,
     /// with one write. Where many tasks say much at once, the same may come again. What is kept
-    /// stays where an answer is refused, unless both are within [`Turn::together`].
+    /// stays where an answer is refused, unless both are within [`Turn::together`] or more is asked
+    /// for, such as the end of a task: then all of it counts, or nothing.
     fn hear(_workload: u64, _turn: &mut Turn<'_>, _said: &[Message]) {}
 
     /// Answers a verb that changes something of the workload that its argument `name` names. The

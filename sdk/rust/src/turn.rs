@@ -446,6 +446,13 @@ impl<'a> Turn<'a> {
         self.sent.push((self.group, task, body));
     }
 
+    /// How much was asked for that may be refused, beside writes and messages.
+    pub(crate) fn orders(&self) -> usize {
+        let of_tasks = self.launches.group.len() + self.kills.task.len() + self.forgets.task.len();
+        let of_workloads = self.good.len() + self.quarantines.len() + self.statuses.len();
+        of_tasks + of_workloads + self.replies.len()
+    }
+
     /// Lets what these groups (in their order) say to tasks stand alone, so that the rest of them
     /// is not refused with it. Not where the turn or the state is full: the rest may be lost then,
     /// and nobody is to be answered as if it were kept.
