@@ -26,6 +26,8 @@ const MOST_BEHIND: u64 = 400;
 pub(crate) struct Checkpoints {
     kept: Arc<Mutex<Kept>>,
     newest: Arc<watch::Sender<u64>>,
+    /// Held while a state is hashed.
+    hashing: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
@@ -43,6 +45,7 @@ impl Default for Checkpoints {
         Self {
             kept: Arc::default(),
             newest: Arc::new(watch::Sender::new(0)),
+            hashing: Arc::default(),
         }
     }
 }
@@ -71,18 +74,23 @@ impl Checkpoints {
     }
 
     /// The hash of a state, made beside all others; those of later states cost less by it.
+    ///
+    /// *Guarantees:* one is made at a time, and it serves the next one also where nobody waits for
+    /// it any more. Else each who gives up on a slow member would leave it more to do.
     pub(crate) async fn hash_of(&self, state: State) -> StateHash {
-        let base = Arc::clone(&self.kept().base);
-        let made = *self.newest.borrow();
-        let hashed = spawn_blocking(move || state.hashed_from(&base)).await;
-        let hashed = Arc::new(hashed.unwrap_or_default());
-        let hash = hashed.hash();
-        let mut kept = self.kept();
-        kept.made = made;
-        let old = std::mem::replace(&mut kept.base, hashed);
-        drop(kept);
-        drop(old);
-        hash
+        let (turn, own) = (Arc::clone(&self.hashing).lock_owned().await, self.clone());
+        let hash = spawn_blocking(move || {
+            let base = Arc::clone(&own.kept().base);
+            let made = *own.newest.borrow();
+            let hashed = Arc::new(state.hashed_from(&base));
+            let hash = hashed.hash();
+            let mut kept = own.kept();
+            (kept.base, kept.made) = (hashed, made);
+            // What `base` alone holds takes a moment to let go.
+            drop((kept, turn));
+            hash
+        });
+        hash.await.unwrap_or_else(|_| Hashed::default().hash())
     }
 
     /// Watches the number of the newest.
@@ -122,5 +130,37 @@ impl Checkpoints {
         let mut newest = self.newest.subscribe();
         let reached = timeout(patience, newest.wait_for(|newest| *newest >= number)).await;
         reached.ok()?.ok().map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use futures_util::FutureExt;
+    use kelson_kernel_core::Records;
+
+    use super::*;
+
+    #[test]
+    fn of_many_who_give_up_one_has_a_hash_made_and_that_is_not_in_vain() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.max_blocking_threads(1).build().unwrap();
+        let state = |number: u32| {
+            State::from(Records {
+                cluster: number.to_string(),
+                ..Records::default()
+            })
+        };
+        runtime.block_on(async {
+            let (go_on, slow) = std::sync::mpsc::channel::<()>();
+            spawn_blocking(move || slow.recv());
+            let checkpoints = Checkpoints::default();
+            for number in 1..=10 {
+                assert_eq!(checkpoints.hash_of(state(number)).now_or_never(), None);
+            }
+            drop(go_on);
+            spawn_blocking(|| ()).await.unwrap();
+            assert_eq!(checkpoints.kept().base.hash(), state(1).hash());
+        });
     }
 }
