@@ -8,7 +8,8 @@
 //!
 //! Read `plan.rs` first (how many agents, and of what kind), then `script.rs` (what becomes of
 //! tasks), then `fleet.rs`: `enrol.rs` lets racks of agents join, `rack.rs` holds the one
-//! connection of a rack, `session.rs` is one agent's end of its session, `work.rs` what it makes of
+//! connection of a rack, `wire.rs` carries messages over it,
+//! `session.rs` is one agent's end of its session, `work.rs` what it makes of
 //! its assignments, and `board.rs` is where all of them write down how they do.
 
 mod board;
@@ -20,6 +21,7 @@ mod plan;
 mod rack;
 mod script;
 mod session;
+mod wire;
 mod work;
 
 pub use board::{Board, Tally};

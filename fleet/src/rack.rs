@@ -1,5 +1,6 @@
 //! A rack: agents that share one connection.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use crate::board::Board;
 use crate::enrol::Joined;
 use crate::plan::Plan;
 use crate::session::{Pretender, Wish};
+use crate::wire::Way;
 
 /// The first pause before a member is looked for, and the longest; half of each is drawn.
 const PAUSES: (u64, u64) = (100, 5000);
@@ -20,14 +22,14 @@ const PAUSES: (u64, u64) = (100, 5000);
 const CONNECTING: Duration = Duration::from_secs(10);
 /// How often a silent connection is tried, and how long it may take to answer.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Bytes of one session that may come without being read, and of all together.
-const WINDOWS: (u32, u32) = (256 << 10, 64 << 20);
+/// Bytes of one stream that may come without being read, and of all together.
+const WINDOWS: (u32, u32) = (1 << 20, 64 << 20);
 
 /// A connection, and which one it is.
 #[derive(Debug, Clone)]
 pub(crate) struct Line {
     pub(crate) number: u64,
-    pub(crate) channel: Channel,
+    pub(crate) way: Way,
     /// When in their interval all its agents beat, in thousandths of it: together, as behind a
     /// relay, and not with those of other racks.
     pub(crate) phase: u32,
@@ -40,6 +42,7 @@ pub(crate) struct Rack {
     /// Which connection is of no use any more.
     complaints: mpsc::Receiver<u64>,
     seed: u64,
+    is_shared: bool,
 }
 
 impl Rack {
@@ -55,9 +58,10 @@ impl Rack {
         work: &mut JoinSet<()>,
     ) {
         let (complain, complaints) = mpsc::channel(joined.agents.len().max(1));
-        let dialer = match joined.agents.len() {
-            0 | 1 => joined.dialer,
-            _ => joined.dialer.gathering(),
+        let is_shared = joined.agents.len() > 1;
+        let dialer = match is_shared {
+            true => joined.dialer.gathering(),
+            false => joined.dialer,
         };
         let lines = watch::Sender::new(None);
         for (place, agent) in joined.agents {
@@ -69,6 +73,7 @@ impl Rack {
             dialer,
             lines,
             complaints,
+            is_shared,
             seed: u64::try_from(number).unwrap_or_default(),
         };
         work.spawn(rack.run());
@@ -83,13 +88,15 @@ impl Rack {
             if let Ok(channel) = self.connect().await {
                 number += 1;
                 let phase = u32::try_from(self.draw(1000)).unwrap_or_default();
-                self.lines.send_replace(Some(Line {
-                    number,
-                    channel,
-                    phase,
-                }));
+                let (way, carry) = Way::over(channel, self.is_shared);
+                self.lines.send_replace(Some(Line { number, way, phase }));
+                let mut carry = pin!(carry);
                 loop {
-                    match self.complaints.recv().await {
+                    let complaint = tokio::select! {
+                        complaint = self.complaints.recv() => complaint,
+                        _ = &mut carry => break,
+                    };
+                    match complaint {
                         Some(line) if line == number => break,
                         Some(_) => {}
                         None => return,

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use kelson_model::id::AgentId;
 use kelson_model::session::SessionEnd;
 use kelson_proto::v1::agent_message::Message as Up;
-use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::v1::kernel_message::Message as Down;
-use kelson_proto::{MAX_MESSAGE, session_end, v1};
+use kelson_proto::{session_end, v1};
 use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{sleep, sleep_until, timeout};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::WatchStream;
 
 use crate::board::Board;
 use crate::plan::Plan;
@@ -26,8 +26,6 @@ use crate::work::Work;
 const ATTACHING: Duration = Duration::from_secs(10);
 /// Before one attaches again over the same connection.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Messages that wait for the connection.
-const OUTGOING: usize = 4;
 
 /// What is asked of all agents of a fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -72,12 +70,6 @@ enum End {
 impl<E: std::error::Error> From<E> for End {
     fn from(_: E) -> Self {
         Self::Member
-    }
-}
-
-fn say(message: Up) -> v1::AgentMessage {
-    v1::AgentMessage {
-        message: Some(message),
     }
 }
 
@@ -191,15 +183,13 @@ impl Pretender {
     async fn session(&mut self, line: Line, attaching: &Semaphore) -> Result<(), End> {
         let place = attaching.acquire().await;
         self.sessions += 1;
-        let mut client = AgentsClient::new(line.channel).max_decoding_message_size(MAX_MESSAGE);
-        let (out, outgoing) = mpsc::channel(OUTGOING);
-        out.send(say(Up::Attach(self.attach()))).await?;
+        let attach = self.attach();
         let begin = async {
-            let mut stream = client.session(ReceiverStream::new(outgoing)).await?;
-            let first = stream.get_mut().message().await?;
-            Ok::<_, tonic::Status>((stream.into_inner(), first))
+            let mut wire = line.way.attach(attach).await?;
+            let first = wire.listen().await;
+            Ok::<_, tonic::Status>((wire, first))
         };
-        let (mut down, first) = timeout(ATTACHING, begin).await??;
+        let (mut wire, first) = timeout(ATTACHING, begin).await??;
         drop(place);
         let attached = match first.and_then(|first| first.message) {
             Some(Down::Attached(attached)) => attached,
@@ -219,20 +209,21 @@ impl Pretender {
         let mut beat = pin!(sleep(Duration::ZERO));
         let mut open: VecDeque<(u64, Instant)> = VecDeque::new();
         let (mut number, mut confirmed, mut listing) = (0, Instant::now(), 0);
-        let mut wishes = self.wishes.clone();
+        // All agents wait for the same wishes: none does so anew with each message.
+        let mut wishes = WatchStream::new(self.wishes.clone());
+        let mut wish = *self.wishes.borrow();
         let mut has_left = false;
         loop {
-            let wish = *wishes.borrow_and_update();
             if wish.restarts > self.restarts {
                 self.restart(wish.restarts);
                 return Err(End::Restart);
             }
             if wish.leaves && !has_left {
                 has_left = true;
-                out.send(say(Up::Leaving(v1::Leaving {}))).await?;
+                wire.say(Up::Leaving(v1::Leaving {}));
             }
             if let Some(statuses) = self.work.next() {
-                out.send(say(Up::Statuses(statuses))).await?;
+                wire.say(Up::Statuses(statuses));
             }
             self.board.count(self.work.take_counts());
             let due = self.work.next_due();
@@ -245,7 +236,7 @@ impl Pretender {
             let received = tokio::select! {
                 // Where this process is late, answers that have come are no fault of the member.
                 biased;
-                received = down.message() => received?,
+                received = wire.listen() => received,
                 () = &mut beat => {
                     if !open.is_empty() && confirmed.elapsed() > lease / 2 {
                         return Err(End::Member);
@@ -253,15 +244,15 @@ impl Pretender {
                     beat.as_mut().reset(next_beat(first, interval, Instant::now()).into());
                     number += 1;
                     open.push_back((number, Instant::now()));
-                    out.send(say(Up::Heartbeat(v1::Heartbeat { number }))).await?;
+                    wire.say(Up::Heartbeat(v1::Heartbeat { number }));
                     continue;
                 }
                 () = something_happens => {
                     self.work.pass(Instant::now());
                     continue;
                 }
-                wished = wishes.changed() => {
-                    wished?;
+                wished = wishes.next() => {
+                    wish = wished.ok_or(End::Member)?;
                     continue;
                 }
             };
@@ -306,7 +297,7 @@ impl Pretender {
                         fault: v1::LogFault::NotKept.into(),
                         ..v1::LogChunk::default()
                     };
-                    out.send(say(Up::Log(nothing))).await?;
+                    wire.say(Up::Log(nothing));
                 }
                 // It has no volumes either, its tasks say nothing, and a newer kernel says what it
                 // does not know.

@@ -245,6 +245,14 @@ async fn an_agent_speaks_for_itself_and_for_nobody_else() {
         assert_eq!(refused.code(), code, "{own:?} {agent}: {refused}");
     }
     until_refusal_is_noted(folder.path(), "it speaks for agt_8").await;
+
+    let dialer = stage.dialer(Some((Role::Agent, "agt_7")), Protocol::Http2);
+    let endpoint = Endpoint::from_static("http://members.kelson.internal");
+    let mut rack = crate::racks::Rack::over(endpoint.connect_with_connector_lazy(dialer)).await;
+    rack.attach(1, 7);
+    assert!(matches!(rack.next().await, Ok((1, Down::Goodbye(_)))));
+    rack.attach(2, 9);
+    assert_eq!(rack.end().await, Code::PermissionDenied);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -107,3 +107,34 @@ async fn ten_thousand_tasks_of_one_agent_are_told_in_pages_that_fit() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_that_an_agent_says_one_by_one_do_not_wait_for_an_entry_each() {
+    const SAID: u64 = 10_000;
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start_with_lease(folder.path(), DEADLINE).await;
+    let mut agent = Listener::attach(&serve(&kernel).await, 0, 1, "").await;
+    let id = AgentId(agent.attached().await.agent);
+    launch(&kernel, template(json!({})), id, 1).await;
+    let before = kernel.state().index;
+    for sequence in 1..=SAID {
+        let statuses = vec![v1::TaskStatus {
+            task: 1,
+            sequence,
+            state: v1::TaskState::Running.into(),
+            ..v1::TaskStatus::default()
+        }];
+        agent
+            .say(Up::Statuses(v1::StatusUpdates { statuses }))
+            .await;
+    }
+    let mut acknowledged = Vec::new();
+    while acknowledged.last() != Some(&SAID) {
+        if let Down::Acks(it) = agent.next().await {
+            acknowledged.extend(it.acks.iter().map(|ack| ack.sequence));
+        }
+    }
+    assert!(acknowledged.into_iter().eq(1..=SAID));
+    let entries = kernel.state().index.0 - before.0;
+    assert!(entries < SAID / 2, "{entries}");
+}

@@ -17,6 +17,7 @@ mod metrics;
 mod narrowed;
 mod previews;
 mod provider;
+mod racks;
 mod readyz;
 mod removal;
 mod restart;

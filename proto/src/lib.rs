@@ -15,6 +15,8 @@ pub const MAX_MESSAGE: usize = 4 << 20;
 /// Bytes after which whoever makes a list begins the next message; well below [`MAX_MESSAGE`],
 /// since one item may exceed it by its own size, which the log bounds.
 pub const PAGE: usize = 1 << 20;
+/// Most sessions on the stream of a rack.
+pub const MAX_RACK: usize = 4096;
 /// Largest piece of a blob in one message, in bytes.
 pub const BLOB_CHUNK: usize = 256 << 10;
 

@@ -341,6 +341,14 @@ impl FakeKernel {
 #[tonic::async_trait]
 impl Agents for FakeKernel {
     type SessionStream = ReceiverStream<Result<KernelMessage, Status>>;
+    type RackStream = ReceiverStream<Result<kelson_proto::v1::RackDown, Status>>;
+
+    async fn rack(
+        &self,
+        _: Request<Streaming<kelson_proto::v1::RackUp>>,
+    ) -> Result<Response<Self::RackStream>, Status> {
+        Err(Status::unimplemented("an agent has a stream of its own"))
+    }
 
     async fn session(
         &self,

@@ -72,7 +72,7 @@ const ANYBODY: &[Role] = &[];
 const READER: &[Role] = &[Role::Reader];
 const OPERATOR: &[Role] = &[Role::Operator];
 const ADMIN: &[Role] = &[Role::Admin];
-const AGENT: &[Role] = &[Role::Agent];
+pub(super) const AGENT: &[Role] = &[Role::Agent];
 const MEMBER: &[Role] = &[Role::Member];
 /// People who look, and agents, which fetch the files of their tasks.
 const READER_OR_AGENT: &[Role] = &[Role::Reader, Role::Agent];
@@ -165,6 +165,7 @@ const ROUTES: &[Route] = &[
         Scope::Everywhere,
     ),
     route("/kelson.v1.Agents/Session", AGENT, Scope::Nowhere),
+    route("/kelson.v1.Agents/Rack", AGENT, Scope::Nowhere),
     route("/kelson.v1.Secrets/Get", AGENT, Scope::Nowhere),
     // The log knows itself whom it has removed.
     route("/kelson.v1.Members/Append", MEMBER, Scope::Nowhere),

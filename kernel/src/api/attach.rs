@@ -11,6 +11,7 @@ use kelson_proto::v1;
 use tonic::Status;
 use tracing::info;
 
+use crate::api::access::deny;
 use crate::kernel::Kernel;
 use crate::sessions::{Ending, SessionId};
 
@@ -29,7 +30,7 @@ pub(super) struct Attached {
 
 /// Whom a connection may speak for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Speaker {
+enum Speaker {
     /// Any agent: it is on this machine, or a member.
     OfAll,
     /// This one, and those that have joined with its key.
@@ -41,7 +42,7 @@ impl Speaker {
     ///
     /// # Errors
     /// It is no agent.
-    pub(super) fn of(who: &Who) -> Result<Self, Status> {
+    fn of(who: &Who) -> Result<Self, Status> {
         match who {
             Who::Local => Ok(Self::OfAll),
             Who::Known(known) if known.machine() == Some(Role::Member) => Ok(Self::OfAll),
@@ -60,7 +61,7 @@ impl Speaker {
     ///
     /// # Errors
     /// Why it may not.
-    pub(super) fn check(self, state: &State, agent: AgentId) -> Result<(), String> {
+    fn check(self, state: &State, agent: AgentId) -> Result<(), String> {
         let Self::Of(own) = self else {
             return Ok(());
         };
@@ -72,6 +73,17 @@ impl Speaker {
             "this is the connection of {own}, and it speaks for {agent}"
         ))
     }
+}
+
+/// Refuses the Attach of an agent for which somebody does not speak, at this route.
+pub(super) fn ensure_speaker(
+    kernel: &Kernel,
+    who: &Who,
+    attach: &v1::Attach,
+    route: &str,
+) -> Result<(), Status> {
+    let may = Speaker::of(who)?.check(&kernel.state(), AgentId(attach.agent));
+    may.map_err(|why| deny(kernel, who, route, why))
 }
 
 /// Attaches an agent.

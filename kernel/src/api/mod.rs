@@ -1,7 +1,8 @@
 //! The API: gRPC for machines, JSON over HTTP for people with curl, on one port.
 //!
-//! `sessions.rs` is the service that agents attach to, `words.rs` records what their tasks say to
-//! schedulers, `clients.rs` answers gRPC clients,
+//! `sessions.rs` is the service that agents attach to, `racks.rs` has many of them on one stream,
+//! `recorder.rs` records what they say and `words.rs` what their tasks say to schedulers,
+//! `clients.rs` answers gRPC clients,
 //! `frameworks.rs` what authors ask of their schedulers, `http.rs` the same nouns as JSON,
 //! `watch.rs` makes the rows that both stream, `views.rs` the JSON of objects, agents and
 //! frameworks, `logs.rs` relays the output of tasks, `members.rs` is about the members,
@@ -35,7 +36,9 @@ mod members;
 #[cfg(feature = "faults")]
 mod next;
 mod previews;
+mod racks;
 mod reads;
+mod recorder;
 mod secrets;
 mod serve;
 mod sessions;

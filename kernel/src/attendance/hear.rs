@@ -28,7 +28,11 @@ impl Kernel {
             });
         }
         if !has(Bug::RenewedWhileCutOff) {
-            self.member().leader_barrier().await?;
+            // The state is read for new sessions alone: others need not wait until it is applied.
+            match heard.came.is_empty() {
+                true => self.member().confirm_lead().await?,
+                false => self.member().leader_barrier().await?,
+            }
         }
         let state = self.state();
         let mut roll = self.roll();

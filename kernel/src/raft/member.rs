@@ -103,6 +103,18 @@ impl Member {
         self.barrier(self.inner.reads.index_as_leader()).await
     }
 
+    /// Waits until a majority has confirmed after the call that this member leads, and for nothing
+    /// to be applied.
+    ///
+    /// # Errors
+    /// As [`leader_barrier`](Self::leader_barrier).
+    pub(crate) async fn confirm_lead(&self) -> Result<(), ReadError> {
+        let index = self.inner.reads.index_as_leader().await;
+        index
+            .map(drop)
+            .map_err(|error| self.inner.read_error(error))
+    }
+
     async fn barrier(
         &self,
         index: impl Future<Output = Result<u64, ReadError>>,

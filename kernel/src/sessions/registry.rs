@@ -10,6 +10,7 @@ use kelson_model::cluster::Machine;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::session::SessionEnd;
 use kelson_proto::v1;
+use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_message::Message as Down;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use tonic::Status;
 use crate::blobs::Blobs;
 use crate::sessions::allowance::Allowance;
 use crate::sessions::attaching::Attaching;
+use crate::sessions::inbox::Inbox;
 use crate::sessions::news::Unsaid;
 use crate::sessions::outputs::Outputs;
 use crate::sessions::templates::{Templates, Written};
@@ -46,6 +48,11 @@ impl Ending {
             message: message.into(),
             members: Vec::new(),
         }
+    }
+
+    /// Says why nothing is heard of the agent any more.
+    pub(crate) fn silent(message: impl Into<String>) -> Self {
+        Self::new(SessionEnd::Silent, message)
     }
 
     /// Says that the agent has attached anew, by this process of it or by another one.
@@ -111,6 +118,8 @@ pub(crate) struct Session {
     pub(crate) id: SessionId,
     /// What it has not been told.
     pub(crate) unsaid: Unsaid,
+    /// What it has said and is not recorded.
+    pub(crate) inbox: Inbox,
     /// The cluster's version when it began, where that does not know all that the agent has.
     short: Option<u32>,
     control: Outbox,
@@ -137,6 +146,7 @@ impl Session {
             incarnation,
             id,
             unsaid,
+            inbox: Inbox::new(),
             short,
             control,
             ending: watch::Sender::new(None),
@@ -237,6 +247,7 @@ pub(crate) struct Sessions {
     pub(crate) allowance: Allowance,
     /// The texts of templates that they were told.
     written: Written,
+    sent_away: watch::Sender<()>,
 }
 
 impl Sessions {
@@ -295,6 +306,12 @@ impl Sessions {
         for session in self.all() {
             session.cut(ending.clone());
         }
+        self.sent_away.send_replace(());
+    }
+
+    /// Hears when all agents were sent away.
+    pub(crate) fn watch_sent_away(&self) -> watch::Receiver<()> {
+        self.sent_away.subscribe()
     }
 
     /// How many there are.
@@ -307,8 +324,30 @@ impl Sessions {
         Templates::new(self.written.clone(), blobs.clone())
     }
 
+    /// Takes what an agent says, which a newer one may do in words that are not known here, and
+    /// waits until more may be read. Heartbeats and outputs wait for nothing that needs an entry.
+    pub(crate) async fn take(&self, session: &Arc<Session>, up: Option<Up>) {
+        if session.ending.borrow().is_some() {
+            return;
+        }
+        session.inbox.touch();
+        match up {
+            None => {}
+            Some(Up::Heartbeat(beat)) => self.hear(session, beat.number),
+            Some(Up::Log(chunk)) => self.outputs.take(session.agent, chunk),
+            Some(other) => {
+                session.inbox.put(other);
+                tokio::select! {
+                    biased;
+                    () = session.inbox.room() => {}
+                    () = session.ended() => {}
+                }
+            }
+        }
+    }
+
     /// A heartbeat has come.
-    pub(crate) fn hear(&self, session: &Arc<Session>, number: u64) {
+    fn hear(&self, session: &Arc<Session>, number: u64) {
         session.set_heard();
         self.unheard.beat(session, number);
     }
