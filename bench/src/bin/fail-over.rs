@@ -19,6 +19,7 @@ use kelson_fleet::Plan;
 use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
 use kelson_model::request::{Request, SetField, SetNamespace};
 use kelson_testkit::{Look, Members, http, wait_for};
+use rustix::process::nice;
 use serde_json::{Value, json};
 
 /// How many members there are.
@@ -31,6 +32,12 @@ const CHANGES: u32 = 10;
 const RAISING: Duration = Duration::from_secs(3600);
 /// How long a task may take until it is placed.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// By how much the nice value of the agents is below that of the members.
+const AHEAD: i32 = 10;
+
+/// That of `kelson`, for the agents.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> Result<()> {
     let (options, [agents, connections, tasks, seats, seconds, kills]) = Options::with_sizes([
@@ -45,7 +52,7 @@ fn main() -> Result<()> {
     let members = Members::raise_in(folder, MEMBERS)?;
     let begun = Instant::now();
     let plan = Plan::new(agents, agents / connections.max(1));
-    let fleet = Fleet::join(&members, plan)?;
+    let fleet = ahead(|| Fleet::join(&members, plan))?;
     fleet.settle(Instant::now())?;
     let attached = begun.elapsed();
     eprintln!("{agents} agents are attached after {attached:?}");
@@ -57,10 +64,19 @@ fn main() -> Result<()> {
         fleet,
     };
     let raised = cluster.raise(tasks, kills)?;
-    eprintln!("{tasks} tasks run after {raised:?}");
+    let placed = cluster.fleet.board().tally(begun);
+    eprintln!(
+        "{tasks} tasks run after {raised:?}; {} leases have lapsed",
+        placed.lapsed
+    );
 
     let elections = cluster.burden(tasks, Duration::from_secs(u64::try_from(seconds)?))?;
-    eprintln!("{elections} elections in {seconds} s of full load");
+    let loaded = cluster.fleet.board().tally(begun);
+    let replaced = loaded.started - placed.started;
+    eprintln!(
+        "{elections} elections in {seconds} s of full load, in which {replaced} tasks started; {} leases have lapsed",
+        loaded.lapsed
+    );
 
     let mut found = Found::default();
     for round in 0..kills {
@@ -102,6 +118,8 @@ fn main() -> Result<()> {
         "attachedInMs": attached.as_millis(),
         "tasksRunAfterMs": raised.as_millis(),
         "leasesThatLapsed": tally.lapsed,
+        "leasesThatLapsedBeforeAnyKill": loaded.lapsed,
+        "tasksThatStartedUnderFullLoad": replaced,
         "tasksThatWereStarted": tally.started,
     });
     let bars: Vec<Bar> = report.measures.iter().map(Bar::from).collect();
@@ -119,6 +137,18 @@ fn main() -> Result<()> {
         });
     }
     report.publish(&plot)
+}
+
+/// Lets the threads that this starts go before the members. Real agents have processors of their
+/// own; these are two threads beside dozens, and would be late for their own heartbeats.
+fn ahead<T>(start: impl FnOnce() -> Result<T>) -> Result<T> {
+    if let Err(error) = nice(-AHEAD) {
+        eprintln!("the agents cannot go before the members ({error}): on few cores leases lapse");
+        return start();
+    }
+    let started = start();
+    nice(AHEAD)?;
+    started
 }
 
 /// What came of all kills.
@@ -232,6 +262,11 @@ impl Cluster {
         self.fleet.settle(killed)?;
         found.attached.push(killed.elapsed());
         let agents = self.fleet.board().attaches(killed).into_iter();
+        let (placed, moved) = (placed.saturating_duration_since(killed), agents.len());
+        eprintln!(
+            "placed after {placed:?}; {moved} attached again after {:?}",
+            killed.elapsed()
+        );
         agents.for_each(|after| found.agents.push(after));
         self.members.run(leader)
     }
