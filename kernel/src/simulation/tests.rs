@@ -191,7 +191,7 @@ bugs! {
     read_without_barrier: 1,
     unfenced_turn: 3,
     lease_without_majority: 3,
-    renewed_while_cut_off: 65,
+    renewed_while_cut_off: 89,
     retry_without_number: 1,
     answer_of_another: 1,
     answer_before_applied: 1,
