@@ -10,6 +10,7 @@ use kelson_kernel::{Kernel, KernelConfig, Place, codec};
 use kelson_kernel_core::Reply;
 use kelson_model::framework::{Ceiling, Description, KindDescription};
 use kelson_model::id::{Digest, TaskId};
+use kelson_model::object::DesiredObject;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Request, SetNamespace, Submission};
 use kelson_model::task::TaskState;
@@ -18,6 +19,7 @@ use kelson_plugin_host::{HostConfig, WasmHost};
 use serde_json::json;
 
 use crate::crowd::Crowd;
+use crate::revision::revision;
 
 /// Lays a data directory whose snapshot holds so many tasks, of 1,000 workloads on 5,000 agents.
 /// All of them run; they are of a kind that nobody schedules here.
@@ -49,12 +51,10 @@ pub fn lay_crowd(folder: &Path, tasks: u64) -> Result<()> {
     Ok(())
 }
 
-/// Starts the member with this data directory; it leads then.
-///
-/// # Errors
-/// The directory cannot be used.
-pub async fn start_alone(folder: &Path) -> Result<Kernel> {
-    let config = KernelConfig {
+/// A member with this data directory and no frameworks.
+#[must_use]
+pub fn config_alone(folder: &Path) -> KernelConfig {
+    KernelConfig {
         data_dir: folder.to_owned(),
         lease: Duration::from_secs(10),
         built_in: Vec::new(),
@@ -62,12 +62,19 @@ pub async fn start_alone(folder: &Path) -> Result<Kernel> {
         repository: None,
         seal: None,
         place: Place::default(),
-    };
-    let host = WasmHost::new(HostConfig::new(folder.join("components")))?;
-    Ok(Kernel::start(config, Arc::new(host)).await?)
+    }
 }
 
-/// A client of a kernel in this process, which asks for small changes.
+/// Starts the member with this data directory; it leads then.
+///
+/// # Errors
+/// The directory cannot be used.
+pub async fn start_alone(folder: &Path) -> Result<Kernel> {
+    let host = WasmHost::new(HostConfig::new(folder.join("components")))?;
+    Ok(Kernel::start(config_alone(folder), Arc::new(host)).await?)
+}
+
+/// A client of a kernel in this process, which asks for changes.
 pub struct Insider {
     kernel: Kernel,
     name: String,
@@ -92,17 +99,36 @@ impl Insider {
     /// # Errors
     /// It is refused.
     pub async fn change(&mut self) -> Result<Duration> {
+        let small = SetNamespace {
+            namespace: "team".parse()?,
+            weight: u32::try_from(self.sequence % 1000)? + 1,
+        };
+        self.ask(Request::SetNamespace(small)).await
+    }
+
+    /// Has the revision with this number accepted; gives when that was asked for, with everything
+    /// staged.
+    ///
+    /// # Errors
+    /// It is refused.
+    pub async fn accept(&mut self, number: u64, objects: &[DesiredObject]) -> Result<Instant> {
+        let (stages, accept) = revision(number, objects)?;
+        for stage in stages {
+            self.ask(Request::Stage(stage)).await?;
+        }
+        let asked = Instant::now();
+        self.ask(Request::Accept(accept)).await?;
+        Ok(asked)
+    }
+
+    async fn ask(&mut self, request: Request) -> Result<Duration> {
         self.sequence += 1;
-        let weight = u32::try_from(self.sequence % 1000)? + 1;
         let submission = Submission {
             client: self.name.clone(),
             sequence: self.sequence,
             since: self.since,
             principal: Principal::new("bench", "bench"),
-            request: Request::SetNamespace(SetNamespace {
-                namespace: "team".parse()?,
-                weight,
-            }),
+            request,
         };
         let begun = Instant::now();
         let reply = self.kernel.submit(submission).await?;

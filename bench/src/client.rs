@@ -3,19 +3,17 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use kelson_model::id::Revision;
 use kelson_model::object::DesiredObject;
 use kelson_model::principal::Principal;
-use kelson_model::request::{Accept, Beginning, Request, Stage, Submission};
+use kelson_model::request::{Beginning, Request, Submission};
 use kelson_testkit::{Look, Members, wait_for};
 use serde_json::Value;
 
+use crate::revision::revision;
 use crate::way::Way;
 
-/// Objects that are staged at once: an entry of the log holds them.
-const STAGED: usize = 100;
-/// How long it may take until the kernel knows what a Service is.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long it may take until the kernel knows a kind.
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Asks one thing after another.
 #[derive(Debug)]
@@ -68,15 +66,16 @@ impl Client {
         Ok(begun.elapsed())
     }
 
-    /// Waits until so many kinds of objects are known: the frameworks that bring them are in force.
+    /// Waits until a kind is known: the framework that brings it is in force.
     ///
     /// # Errors
-    /// They are late.
-    pub fn wait_for_kinds(&self, address: &str, count: usize) -> Result<()> {
-        wait_for("the kinds of objects are known", PATIENCE, || {
+    /// It is late.
+    pub fn wait_for_kind(&self, address: &str, kind: &str) -> Result<()> {
+        wait_for("the kind is known", PATIENCE, || {
             let kinds = self.way.ask(address, "GET", "/v1/kinds", "")?;
             let items = kinds.get("items").and_then(Value::as_array);
-            Ok(if items.is_some_and(|items| items.len() >= count) {
+            let mut names = items.into_iter().flatten().filter_map(|it| it.get("kind"));
+            Ok(if names.any(|name| name == kind) {
                 Look::Found(())
             } else {
                 Look::NotYet(kinds.to_string())
@@ -91,37 +90,12 @@ impl Client {
     /// # Errors
     /// It is refused, or the frameworks are late.
     pub fn accept(&mut self, address: &str, objects: &[DesiredObject]) -> Result<Instant> {
-        self.wait_for_kinds(address, 1)?;
-        let name = |number: u64| format!("{number:040x}").parse::<Revision>();
-        let previous = (self.revisions > 0).then(|| name(self.revisions));
-        let previous = previous.transpose()?;
+        self.wait_for_kind(address, "Service")?;
         self.revisions += 1;
-        let revision = name(self.revisions)?;
-        let mut parts = 0;
-        for part in objects.chunks(STAGED) {
-            let stage = Stage {
-                source: "bench".to_owned(),
-                revision: revision.clone(),
-                part: parts,
-                objects: part.to_vec(),
-                prune: Vec::new(),
-            };
+        let (stages, accept) = revision(self.revisions, objects)?;
+        for stage in stages {
             self.change(address, Request::Stage(stage))?;
-            parts += 1;
         }
-        let accept = Accept {
-            source: "bench".to_owned(),
-            revision,
-            previous,
-            parts,
-            prune: Vec::new(),
-            objects: u32::try_from(objects.len())?,
-            going: 0,
-            released: Vec::new(),
-            hands: None,
-            consent: None,
-            transfers: 0,
-        };
         let asked = Instant::now();
         self.change(address, Request::Accept(accept))?;
         Ok(asked)

@@ -11,20 +11,18 @@ use kelson_kernel_core::{Entry, Reply, State, apply};
 use kelson_model::agent::{AgentDescription, Devices, PortRange};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, Index, TaskId, WorkloadId};
-use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::quantity::{Bytes, MilliCpus};
-use kelson_model::request::{Accept, Stage};
 use kelson_model::resources::Resources;
 use kelson_model::task::{CheckState, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
 
+use crate::revision::revision;
 use crate::service::service;
 
 /// Launches in one turn.
 const LAUNCHES: u64 = 2000;
-/// Objects that are staged at once.
-const STAGED: u64 = 500;
 
 /// The state, and how it was made.
 #[derive(Debug)]
@@ -60,10 +58,25 @@ impl Crowd {
         component: Digest,
         description: Description,
     ) -> Result<Crowd> {
+        let names = (0..workloads).map(|number| format!("service-{number:05}"));
+        let objects = names.map(|name| service(Namespace::default_namespace(), &name, instances));
+        Crowd::of(agents, &Vec::from_iter(objects), component, description)
+    }
+
+    /// The same, of these workloads.
+    ///
+    /// # Errors
+    /// A command is refused.
+    pub fn of(
+        agents: u64,
+        objects: &[DesiredObject],
+        component: Digest,
+        description: Description,
+    ) -> Result<Crowd> {
         let mut crowd = Crowd {
             state: State::default(),
             agents,
-            workloads,
+            workloads: objects.len() as u64,
             component: component.clone(),
         };
         crowd.put(Command::FoundCluster(FoundCluster {
@@ -74,35 +87,11 @@ impl Crowd {
         for number in 0..agents {
             crowd.put(Command::RegisterAgent(agent(number)))?;
         }
-        let revision: kelson_model::id::Revision = format!("{:040x}", 1).parse()?;
-        let mut parts = 0;
-        for first in (0..workloads).step_by(usize::try_from(STAGED)?) {
-            let objects = (first..workloads.min(first + STAGED)).map(|number| {
-                let name = format!("service-{number:05}");
-                service(Namespace::default_namespace(), &name, instances)
-            });
-            crowd.put(Command::Stage(Stage {
-                source: "crowd".to_owned(),
-                revision: revision.clone(),
-                part: parts,
-                objects: objects.collect(),
-                prune: Vec::new(),
-            }))?;
-            parts += 1;
+        let (stages, accept) = revision(1, objects)?;
+        for stage in stages {
+            crowd.put(Command::Stage(stage))?;
         }
-        crowd.put(Command::Accept(Accept {
-            source: "crowd".to_owned(),
-            revision,
-            previous: None,
-            parts,
-            prune: Vec::new(),
-            objects: u32::try_from(workloads)?,
-            going: 0,
-            released: Vec::new(),
-            hands: None,
-            consent: None,
-            transfers: 0,
-        }))?;
+        crowd.put(Command::Accept(accept))?;
         Ok(crowd)
     }
 

@@ -417,24 +417,13 @@ impl TaskTemplate {
             .pointer(pointer)
             .ok_or_else(|| format!("the specification has nothing at '{pointer}'"))?;
         let template = Self::deserialize(part).map_err(|error| error.to_string())?;
-        if template.has_too_many_resources() {
+        if template.resources.others.iter().count() > Others::MOST {
             let most = Others::MOST;
             return Err(format!(
                 "more than {most} resources beside cpus, memory and disk"
             ));
         }
         Ok(template)
-    }
-
-    /// Whether a specification, as JSON text, is a template as a whole: whether
-    /// [`Self::from_spec`] reads one at the pointer to all of it. No tree is made for that.
-    pub fn is_whole(spec: &str) -> bool {
-        let template = serde_json::from_str::<Self>(spec);
-        template.is_ok_and(|template| !template.has_too_many_resources())
-    }
-
-    fn has_too_many_resources(&self) -> bool {
-        self.resources.others.iter().count() > Others::MOST
     }
 
     /// Names what of this template a task is started with: equal templates have equal ids, below
@@ -539,9 +528,7 @@ mod tests {
             let common = ["cpus", "memory", "disk"].map(|name| (name.to_owned(), "0"));
             let resources: serde_json::Value = amounts.chain(common).collect();
             let spec = serde_json::json!({"run": {"command": "true"}, "resources": resources});
-            let read = TaskTemplate::from_spec(&spec, "").map(drop);
-            assert_eq!(TaskTemplate::is_whole(&spec.to_string()), read.is_ok());
-            read
+            TaskTemplate::from_spec(&spec, "").map(drop)
         };
         assert_eq!(with(16), Ok(()));
         assert!(with(17).unwrap_err().contains("more than 16 resources"));

@@ -19,6 +19,14 @@ pub(crate) fn share(data_dir: &Path) -> Result<()> {
     share_in(data_dir, &target.join("tmp/compiled"))
 }
 
+/// The same for a `kelson` whose `XDG_CACHE_HOME` is this folder.
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn share_as_cache(home: &Path) -> Result<()> {
+    share(&home.join("kelson"))
+}
+
 fn share_in(data_dir: &Path, shared: &Path) -> Result<()> {
     let mut folders = DirBuilder::new();
     folders.recursive(true).mode(0o700);

@@ -13,7 +13,7 @@
 
 pub mod chaos;
 mod cli;
-mod compiled;
+pub mod compiled;
 mod deadline;
 mod dev;
 mod guardian;

@@ -154,6 +154,25 @@ pub fn path() -> Result<OsString> {
     std::env::join_paths(all).context("PATH cannot be joined")
 }
 
+/// The same, with the tools of a language of schedulers in front; `None`, after printing why, where
+/// they could not be had.
+///
+/// # Errors
+/// As [`Package::find`].
+pub fn path_for(language: &str) -> Result<Option<OsString>> {
+    let (package, programs) = match language {
+        "rust" => return path().map(Some),
+        "js" | "ts" => ("npm", "node_modules/.bin"),
+        _ => ("pypi", "bin"),
+    };
+    let Some(package) = Package::find(package)? else {
+        return Ok(None);
+    };
+    let mut all = vec![package.file(programs)];
+    all.extend(std::env::split_paths(&path()?));
+    Ok(Some(std::env::join_paths(all)?))
+}
+
 /// The folder of the workspace, which holds `target`.
 ///
 /// # Errors

@@ -8,8 +8,8 @@ use std::process::Command;
 
 use kelson_sdk::harness::Harness;
 use kelson_testkit::processes::{self, Signal};
-use kelson_testkit::programs::{self, Package};
-use kelson_testkit::{Cli, Dev, status};
+use kelson_testkit::programs;
+use kelson_testkit::{Cli, Dev, compiled, status};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -26,25 +26,12 @@ struct Desk {
 impl Desk {
     /// One with the tools of a language; nothing, and why, where they could not be had.
     fn of(language: &str) -> Option<Self> {
-        let mut path: Vec<PathBuf> = std::env::split_paths(&programs::path().unwrap()).collect();
-        let tools = match language {
-            "rust" => None,
-            "js" | "ts" => Some(("npm", "node_modules/.bin")),
-            _ => Some(("pypi", "bin")),
-        };
-        if let Some((package, programs)) = tools {
-            path.insert(0, Package::find(package).unwrap()?.file(programs));
-        }
+        let path = programs::path_for(language).unwrap()?;
         let home = tempfile::tempdir().unwrap();
-        // What is compiled here, the kernels of tests find compiled.
-        let cache = home.path().join("kelson");
-        std::fs::create_dir_all(target().join("tmp/compiled")).unwrap();
-        std::fs::create_dir(&cache).unwrap();
-        std::os::unix::fs::symlink(target().join("tmp/compiled"), cache.join("components"))
-            .unwrap();
+        compiled::share_as_cache(home.path()).unwrap();
         Some(Self {
             folder: home.path().to_owned(),
-            path: std::env::join_paths(path).unwrap(),
+            path,
             home,
         })
     }
@@ -127,20 +114,40 @@ pub(crate) fn certified_in_rust(project: &str) -> Vec<u8> {
     std::fs::read(desk.folder.join("built")).unwrap()
 }
 
-/// A new project is certified, does as those of all other languages do, and runs under git.
+/// All that the page of a language has people type, but for what brings the tools.
+fn commands_of_page(language: &str) -> String {
+    let page = match language {
+        "js" | "ts" => "javascript",
+        other => other,
+    };
+    let page = programs::workspace()
+        .unwrap()
+        .join(format!("docs/schedulers/{page}.md"));
+    let page = std::fs::read_to_string(page).unwrap();
+    let blocks = page.split("```sh\n").skip(1);
+    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
+    let installs = |line: &str| line.starts_with("pip install") || line.starts_with("npm install");
+    let lines: Vec<&str> = lines.filter(|line| !installs(line)).collect();
+    lines
+        .join("\n")
+        .replace("--lang ts", &format!("--lang {language}"))
+}
+
+/// By the page of its language, a new project is tested natively and certified. It does as those of
+/// all other languages do, and runs under git.
 fn from_an_empty_folder(language: &str) -> Option<Desk> {
     let mut desk = Desk::of(language)?;
-    desk.run(&format!("kelson framework new --lang {language} my-kind"));
+    let commands = commands_of_page(language);
+    let (before, within) = commands.split_once("\ncd my-kind\n").unwrap();
+    desk.run(before);
     desk.enter("my-kind");
-    println!(
-        "{}",
-        desk.run("kelson framework certify --level production")
-    );
+    desk.run("git config user.name Ada && git config user.email ada@example.org");
+    assert!(within.contains("certify") && within.contains("--level production"));
+    println!("{}", desk.run(within));
     desk.run(
         "kelson framework test --component frameworks/my-kind.wasm \
          $ROOT/tests/languages/scenarios/*.yaml",
     );
-    desk.run("git add -A && git -c user.name=Ada -c user.email=ada@example.org commit -qm first");
     let dev = Dev::builder().repo(&desk.folder).start().unwrap();
     let is_healthy = |now: &Value| {
         let first = status::object(now, "MyKind/first");
@@ -249,22 +256,22 @@ fn a_tool_that_is_missing_is_named_with_the_command_that_brings_it() {
 
 #[test]
 fn python_goes_from_an_empty_folder_to_a_cluster() {
-    from_an_empty_folder("python").inspect(Desk::test_natively);
+    from_an_empty_folder("python");
 }
 
 #[test]
 fn javascript_goes_from_an_empty_folder_to_a_cluster() {
-    from_an_empty_folder("js").inspect(Desk::test_natively);
+    from_an_empty_folder("js");
 }
 
 #[test]
 fn typescript_goes_from_an_empty_folder_to_a_cluster() {
-    from_an_empty_folder("ts").inspect(Desk::test_natively);
+    from_an_empty_folder("ts");
 }
 
 #[test]
 fn go_goes_from_an_empty_folder_to_a_cluster() {
-    from_an_empty_folder("go").inspect(Desk::test_natively);
+    from_an_empty_folder("go");
 }
 
 #[test]

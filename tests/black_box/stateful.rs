@@ -26,11 +26,7 @@ fn the_scheduler_passes_its_scenarios_and_is_certified_for_production() {
     let home = tempfile::tempdir().unwrap();
     let file = home.path().join("stateful.wasm");
     std::fs::write(&file, component("kelson-plugin-stateful")).unwrap();
-    // What is compiled here, the kernels of tests find compiled.
-    let compiled = programs::folder().unwrap().with_file_name("tmp/compiled");
-    std::fs::create_dir_all(&compiled).unwrap();
-    std::fs::create_dir(home.path().join("kelson")).unwrap();
-    std::os::unix::fs::symlink(compiled, home.path().join("kelson/components")).unwrap();
+    kelson_testkit::compiled::share_as_cache(home.path()).unwrap();
     let project = programs::workspace().unwrap().join("plugins/stateful");
     let cli = Cli::new(programs::kelson().unwrap(), None, project);
     // Each scenario more costs the checks several seconds; these two have most of what there is.

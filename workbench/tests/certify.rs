@@ -74,6 +74,7 @@ fn alpha_and_beta_are_refused_for_each_of_their_faults() {
             ("refusals", "17 tasks run, not 20"),
             ("backs-off", "all tasks of a fail"),
             ("no-leaks", "the key 'a-again'"),
+            ("no-leaks/tasks", "12 ended tasks are not forgotten"),
         ],
     );
 }

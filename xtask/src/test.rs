@@ -31,11 +31,12 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
                 .args(["nextest", "run", "--workspace", "--no-fail-fast"])
                 .args(filters),
         )?;
-        // nextest runs no examples. The SDK has all that there are, which `layers` sees to.
+        // nextest runs no examples. The SDK has all that there are, and by itself it would be built
+        // again, with other features of its libraries.
         if filters.is_empty() {
             shell::run(
                 root,
-                shell::cargo().args(["test", "--quiet", "--package", "kelson-sdk", "--doc"]),
+                shell::cargo().args(["test", "--quiet", "--workspace", "--doc"]),
             )?;
         }
         return Ok(());

@@ -1,68 +1,98 @@
-//! `density`: how much memory a seat takes in a kernel: a namespace with 10 Services of 10 tasks
-//! each, and an instance of their scheduler of its own.
+//! `density`: how much memory a seat takes in a kernel, in each language: a namespace with 10
+//! workloads of 10 tasks each, and an instance of its own of one of ten components. And what a
+//! round takes in which two of these seats want a task.
 //!
 //! One member as a process, over TLS, with its log on disk, and agents that pretend in this one.
-//! What the member holds before is taken off. The reference, in the same run: another cluster with
-//! as many Services and tasks, which are all in one namespace and have one instance.
+//! What the member holds once each component has run one task is taken off; the kernel's own rows
+//! count. The reference, in the same run: Rust.
 
 use anyhow::{Context as _, Result};
 use kelson_bench::{
-    Bar, Cluster, Measure, Options, Plot, Report, Series, Tenant, memory_of, peak_memory, service,
+    Bar, Cluster, Keeper, LANGUAGES, Measure, Options, Plot, Report, Series, memory_of, object,
 };
 use kelson_fleet::Plan;
 use kelson_model::object::{DesiredObject, Namespace};
+use serde_json::json;
 
 /// Agents that share a connection.
 const EACH: usize = 20;
-/// Services of a seat.
-const SERVICES: usize = 10;
-/// Tasks of one Service.
+/// Workloads of a seat.
+const WORKLOADS: u64 = 10;
+/// Tasks of one workload.
 const TASKS: u64 = 10;
+/// The languages in which a seat is to take 2 MiB at the most.
+const SMALL: [&str; 3] = ["rust", "c", "js"];
+/// How often two seats want a task.
+const SAMPLES: usize = 20;
 
 fn main() -> Result<()> {
-    let sizes = [("agents", 1_000, 100), ("seats", 1_000, 50)];
-    let (options, [agents, seats]) = Options::with_sizes(sizes)?;
-    let (held, peak) = run(options, agents, seats, SERVICES)?;
-    let (held_by_one, _) = run(options, agents, 1, seats * SERVICES)?;
-
-    let each = |name: &str, held: u64| {
-        let mebibytes = held as f64 / f64::from(1 << 20) / seats as f64;
-        Measure::of_unit(name, "MiB", &Series::from_iter([mebibytes]))
-    };
-    let reference = each("its share, where all are one seat", held_by_one);
+    let sizes = [("seats", 1_000, 50), ("components", 10, 2)];
+    let (options, [seats, components]) = Options::with_sizes(sizes)?;
     let what = format!(
-        "{seats} seats with {SERVICES} Services of {TASKS} tasks each, on {agents} agents that pretend; {options}, over TLS; peak memory is the member's"
+        "{seats} seats of {components} components, with {WORKLOADS} workloads of {TASKS} tasks each, on as many agents that pretend; {options}, over TLS"
     );
     let mut report = Report::new("density", what, options);
-    report.measures = vec![each("a seat", held).p50_at_most(2.0).against(&reference)];
-    report.reference = vec![reference];
-    report.peak_memory = peak;
-    let all = report.measures.iter().chain(&report.reference);
-    let bars: Vec<Bar> = all.map(Bar::from).collect();
-    let title = format!("density: {seats} seats in one kernel");
-    let plot = Plot::new(&title, "red: goal").bars("memory", "MiB", &bars);
+    for language in LANGUAGES {
+        let keepers = (0..components).map(|number| Keeper::build(options, language, number));
+        let [seat, round, running] = run(options, &keepers.collect::<Result<Vec<_>>>()?, seats)?;
+        let mut seat = Measure::of_unit(format!("{language}: a seat"), "MiB", &seat);
+        eprintln!("{}: {} MiB", seat.name, seat.p50);
+        if SMALL.contains(&language) {
+            seat = seat.p50_at_most(2.0);
+        }
+        if let Some(rust) = report.measures.first() {
+            seat = seat.against(rust);
+        }
+        report.measures.push(seat);
+        report.breakdown.extend([
+            Measure::of(format!("{language}: two want a task, a round"), &round),
+            Measure::of(format!("{language}: until both run"), &running),
+        ]);
+    }
+    let bars = |all: &[Measure]| all.iter().map(Bar::from).collect::<Vec<_>>();
+    let plot = Plot::new(
+        &format!("density: {seats} seats in one kernel"),
+        "red: goal",
+    )
+    .bars("memory", "MiB", &bars(&report.measures))
+    .bars("time", "ms", &bars(&report.breakdown));
     report.publish(&plot)
 }
 
-/// Gives how much more a member holds once the Services of so many seats run than before, and the
-/// most that it has held.
-fn run(
-    options: Options,
-    agents: usize,
-    seats: usize,
-    services: usize,
-) -> Result<(u64, Option<u64>)> {
-    let mut cluster = Cluster::raise(options, Plan::new(agents, EACH))?;
-    let pid = cluster.pid()?;
+/// Gives the MiB of a seat; and where two want a task, the ms in which a round is planned, and
+/// those until both run.
+fn run(options: Options, keepers: &[Keeper], seats: usize) -> Result<[Series; 3]> {
+    let mut cluster = Cluster::raise(options, Plan::new(seats, EACH))?;
+    let (pid, address) = (cluster.pid()?, cluster.address()?);
     let held = || memory_of(pid).context("the system does not say how much memory is held");
-    // By then the scheduler is in force, and what all of its instances share is there.
-    let first = service(Namespace::default_namespace(), "first", 1);
-    cluster.place(&[first], 1)?;
-    let before = held()?;
-    let tenants = (0..seats).map(|seat| Tenant::new(&format!("seat-{seat}"), services, TASKS));
-    let tenants: Vec<Tenant> = tenants.collect::<Result<_>>()?;
-    let objects: Vec<DesiredObject> = tenants.iter().flat_map(Tenant::objects).collect();
-    cluster.place(&objects, tenants.iter().map(Tenant::all_tasks).sum())?;
+    let home = Namespace::default_namespace;
+    for keeper in keepers {
+        let digest = (cluster.client.way()).store(&cluster.members, keeper.component.clone())?;
+        let spec = json!({"component": {"path": "keeper.wasm"}, "digest": digest});
+        let framework = object("Framework", home(), &keeper.name, spec);
+        cluster.client.accept(&address, &[framework])?;
+        cluster.client.wait_for_kind(&address, &keeper.kind)?;
+        cluster.place(&[keeper.workload(home(), "first", 1)], 1)?;
+    }
     cluster.rest(options)?;
-    Ok((held()?.saturating_sub(before), peak_memory(pid)))
+    let before = held()?;
+    let workload = |seat: usize, name: &str, tasks| -> Result<DesiredObject> {
+        let keeper = keepers.iter().cycle().nth(seat).context("no component")?;
+        Ok(keeper.workload(format!("seat-{seat}").parse()?, name, tasks))
+    };
+    let all = (0..seats).flat_map(|seat| (0..WORKLOADS).map(move |number| (seat, number)));
+    let all = all.map(|(seat, number)| workload(seat, &format!("w{number}"), TASKS));
+    let all: Vec<DesiredObject> = all.collect::<Result<_>>()?;
+    cluster.place(&all, all.len() as u64 * TASKS)?;
+    cluster.rest(options)?;
+    let [mut seat, mut round, mut running] = <[Series; 3]>::default();
+    seat.push_value(held()?.saturating_sub(before) as f64 / f64::from(1 << 20) / seats as f64);
+    for sample in 0..SAMPLES {
+        let more = |seat| workload((2 * sample + seat) % seats, &format!("more{sample}"), 1);
+        let [time, rounds] = cluster.planned()?;
+        running.push(cluster.place(&[more(0)?, more(1)?], 2)?.took());
+        let [time_after, rounds_after] = cluster.planned()?;
+        round.push_value((time_after - time) / (rounds_after - rounds));
+    }
+    Ok([seat, round, running])
 }

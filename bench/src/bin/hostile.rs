@@ -73,8 +73,9 @@ fn main() -> Result<()> {
         frameworks.push(object("Framework", PLACE, name, spec)?);
     }
     cluster.client.accept(&address, &frameworks)?;
-    // One kind came in the box.
-    cluster.client.wait_for_kinds(&address, 1 + HOSTILE.len())?;
+    for (_, kind) in HOSTILE {
+        cluster.client.wait_for_kind(&address, kind)?;
+    }
     let good = (0..seats).map(|seat| {
         let namespace = format!("seat-{seat}").parse()?;
         anyhow::Ok(lasting_service(namespace, "web", tasks as u64))

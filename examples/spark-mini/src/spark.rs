@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::serde_json::{Value, json};
 use kelson_sdk::{
-    Amount, Framework, Health, KillReason, Message, Problem, Rolling, Rollout, Slots, Span, Spec,
+    Amount, Framework, Health, KillReason, Message, Problem, field, Rolling, Rollout, Slots, Span, Spec,
     Status, Task, TaskState, Turn, Work,
 };
 use serde::Deserialize;
@@ -34,7 +34,7 @@ impl Spec for Spark {
     fn problems(&self, whole: &Value) -> Vec<Problem> {
         match whole.get("ports").and_then(Value::as_array).map(Vec::len) {
             Some(1) => Vec::new(),
-            _ => vec![Problem::new("/ports", "must have one port, for blocks")],
+            _ => vec![Problem::new(field!(ports), "must have one port, for blocks")],
         }
     }
 

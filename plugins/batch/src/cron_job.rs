@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::{Call, Message, Problem, Reads, Span, Spec, Turn, Work, Workload};
+use kelson_sdk::{Call, Field, Message, Problem, Reads, Span, Spec, Turn, Work, Workload, field};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -136,32 +136,31 @@ impl Spec for CronJob {
 
     fn problems(&self, _: &Value) -> Vec<Problem> {
         let mut problems = self.policy.problems();
-        let mut wrong =
-            |pointer: &str, message: &str| problems.push(Problem::new(pointer, message));
+        let mut wrong = |at: Field, message: &str| problems.push(Problem::new(at, message));
         match (&self.schedule, self.policy.after.is_empty()) {
             (None, true) => wrong(
-                "",
+                field!(),
                 "says not when it runs: add `schedule: \"30 2 * * *\"`, or `after`",
             ),
             (Some(_), false) => wrong(
-                "/after",
+                field!(after),
                 "it runs by its schedule or after others: drop one",
             ),
             (Some(schedule), true) if !schedule.is_ever_due(&self.time_zone) => {
-                wrong("/schedule", "no calendar has such a day");
+                wrong(field!(schedule), "no calendar has such a day");
             }
             (Some(_), true) | (None, false) => {}
         }
         if self.starting_deadline < Span(1000) {
             wrong(
-                "/startingDeadline",
+                field!(startingDeadline),
                 "must be 1s at least: no run begins on the dot",
             );
         }
         let ends_others = matches!(self.concurrency, Concurrency::Forbid | Concurrency::Replace);
         if self.missed == Missed::All && ends_others {
             wrong(
-                "/missed",
+                field!(missed),
                 "all needs `concurrency: queue` or allow, or they would be in each other's way",
             );
         }

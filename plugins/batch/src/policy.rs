@@ -1,7 +1,7 @@
 //! What manifests of both kinds say of a run: how many tasks, how often each is tried, and when the
 //! run has succeeded.
 
-use kelson_sdk::{Backoff, Problem, Span};
+use kelson_sdk::{Backoff, Field, Problem, Span, field};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -186,37 +186,41 @@ impl Policy {
     }
 
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let mut problems: Vec<Problem> = self.backoff.problem("/backoff").into_iter().collect();
-        let mut wrong = |is_so: bool, pointer: &str, message: &str| {
-            problems.extend(is_so.then(|| Problem::new(pointer, message)));
+        let mut problems: Vec<Problem> =
+            self.backoff.problem(&field!(backoff)).into_iter().collect();
+        let mut wrong = |is_so: bool, at: Field, message: &str| {
+            problems.extend(is_so.then(|| Problem::new(at, message)));
         };
         let (success, completions) = (&self.success, self.completions);
         wrong(
             success.at_least > Some(completions),
-            "/success/atLeast",
+            field!(success.atLeast),
             &format!("is more than the {completions} completions"),
         );
         for (place, index) in success.indexes.iter().enumerate() {
             wrong(
                 *index >= completions,
-                &format!("/success/indexes/{place}"),
+                field!(success.indexes[place]),
                 &format!("there is no such index: they begin at 0, and there are {completions}"),
             );
         }
-        for (pointer, span) in [("/timeout", self.timeout), ("/deadline", self.deadline)] {
+        for (at, span) in [
+            (field!(timeout), self.timeout),
+            (field!(deadline), self.deadline),
+        ] {
             let message = "must be longer than nothing; leave it out for no limit";
-            wrong(span == Some(Span(0)), pointer, message);
+            wrong(span == Some(Span(0)), at, message);
         }
         for (place, rule) in self.on_failure.iter().enumerate() {
             wrong(
                 rule.exit_codes.is_empty() && rule.causes.is_empty(),
-                &format!("/onFailure/{place}"),
+                field!(onFailure[place]),
                 "fits no task: give it exitCodes or causes",
             );
         }
         wrong(
             self.unreachable.replace_after != "never" && self.unreachable.tasks != "fence",
-            "/unreachable/replaceAfter",
+            field!(unreachable.replaceAfter),
             "an index would run twice while its first agent is only cut off: add `tasks: fence`, or leave this out",
         );
         let mut names = Vec::new();
@@ -224,22 +228,18 @@ impl Policy {
             let (kind, _) = parent.workload.split_once('/').unwrap_or_default();
             wrong(
                 !matches!(kind, "Job" | "CronJob"),
-                &format!("/after/{place}/workload"),
+                field!(after[place].workload),
                 "only what ends can be waited for: Job/NAME or CronJob/NAME",
             );
             for (inner, name) in parent.outputs.iter().enumerate() {
-                let pointer = format!("/after/{place}/outputs/{inner}");
-                wrong(names.contains(&name), &pointer, "is taken twice");
-                wrong(
-                    !crate::outputs::is_name(name),
-                    &pointer,
-                    crate::outputs::NAMES,
-                );
+                let at = field!(after[place].outputs[inner]);
+                wrong(names.contains(&name), at.clone(), "is taken twice");
+                wrong(!crate::outputs::is_name(name), at, crate::outputs::NAMES);
                 names.push(name);
             }
         }
         let most = format!("takes more than {MOST_PARAMETERS} outputs");
-        wrong(names.len() > MOST_PARAMETERS, "/after", &most);
+        wrong(names.len() > MOST_PARAMETERS, field!(after), &most);
         problems
     }
 }

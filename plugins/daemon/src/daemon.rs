@@ -1,7 +1,7 @@
 //! The manifest of a Daemon, and what follows from it.
 
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::{Backoff, Problem, Rolling, Slots, Spec, Work};
+use kelson_sdk::{Backoff, Problem, Rolling, Slots, Spec, Work, field};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -51,8 +51,8 @@ impl Spec for Daemon {
     }
 
     fn problems(&self, whole: &Value) -> Vec<Problem> {
-        let constraints = whole.pointer("/placement/constraints");
-        let constraints = constraints.and_then(Value::as_array).into_iter().flatten();
+        let constraints = field!(placement.constraints).of(whole);
+        let constraints = constraints.as_array().into_iter().flatten();
         let is_of_one_agent = |rule: &Value| {
             let mut words = ["is", "like", "unlike"].into_iter();
             words.any(|word| rule.get(word).is_some())
@@ -62,11 +62,11 @@ impl Spec for Daemon {
             .filter(|(_, it)| !is_of_one_agent(it));
         let others = others.map(|(place, _)| {
             Problem::new(
-                format!("/placement/constraints/{place}"),
+                field!(placement.constraints[place]),
                 "a Daemon has a task on every agent that suits: say which do with is, like or unlike",
             )
         });
-        let backoff = self.restart.backoff.problem("/restart/backoff");
+        let backoff = self.restart.backoff.problem(&field!(restart.backoff));
         others.chain(backoff).collect()
     }
 }

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::port::Problem;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::is_valid_name;
-use kelson_model::template::{MOST_TEMPLATES, TaskTemplate, list_of};
-use serde_json::Value;
+use kelson_model::template::MOST_TEMPLATES;
 
 use crate::limits;
 
@@ -69,37 +67,6 @@ fn check(description: &Description) -> Result<(), String> {
     Ok(())
 }
 
-/// What keeps tasks from being made of a specification: a template that is not there, or not in the
-/// words that the kernel understands.
-pub(crate) fn unreadable_templates(
-    description: &Description,
-    kind: &str,
-    spec: &str,
-) -> Vec<Problem> {
-    let Some(described) = description.kinds.iter().find(|it| it.kind == kind) else {
-        return Vec::new();
-    };
-    // Most specifications are one template, and no tree is made of those.
-    let is_readable = |pointer: &String| match list_of(pointer) {
-        Some(list) => list.rsplit('/').next().is_some_and(|name| {
-            let is_plain = name.bytes().all(|it| it.is_ascii_alphabetic());
-            is_plain && !name.is_empty() && !spec.contains(&format!("\"{name}\""))
-        }),
-        None => pointer.is_empty() && TaskTemplate::is_whole(spec),
-    };
-    if described.templates.iter().all(is_readable) {
-        return Vec::new();
-    }
-    let spec: Value = serde_json::from_str(spec).unwrap_or_default();
-    let problem = |(pointer, reason)| {
-        let message = format!("no task can be made of this: {reason}");
-        let message = crate::text::message(&message, limits::MESSAGE_BYTES);
-        Problem { pointer, message }
-    };
-    let all = TaskTemplate::all_from_spec(&spec, &described.templates);
-    all.filter_map(Result::err).map(problem).collect()
-}
-
 fn check_kind(description: &KindDescription) -> Result<(), String> {
     let KindDescription {
         kind,
@@ -157,6 +124,7 @@ mod tests {
     use super::*;
     use crate::question::Question;
     use crate::question::tests::is_published;
+    use serde_json::Value;
 
     /// Reads a description, of which the schema beside the treaty must say the same.
     fn read(description: &Value) -> Result<Description, String> {
@@ -182,7 +150,9 @@ mod tests {
     fn a_specification_of_which_no_task_can_be_made_is_refused_for_what_it_lacks() {
         let pair = json!({"kind": "Pair", "schema": {}, "templates": ["/hen", "/cock"]});
         let described = with_kind(pair).unwrap();
-        let told = |spec: Value| unreadable_templates(&described, "Pair", &spec.to_string());
+        let told = |spec: Value| {
+            crate::template::unreadable(&spec, &described.kinds.first().unwrap().templates)
+        };
         let bird = json!({"run": {"command": "sing"}});
         assert_eq!(told(json!({"hen": bird, "cock": bird})), []);
         let lacks_one = told(json!({"hen": bird, "cock": {"command": "sing"}}));

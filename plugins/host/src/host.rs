@@ -27,9 +27,10 @@ use crate::instance::{Budget, Instance, Warm};
 use crate::limits;
 use crate::lines::Lines;
 use crate::native::Native;
-use crate::question::about_spec;
+use crate::question::{self, Question};
 use crate::seats::Seats;
 use crate::tapes::Tapes;
+use crate::template;
 use crate::trusted;
 use crate::usage::{Usage, Used};
 
@@ -222,18 +223,24 @@ impl WasmHost {
 
     /// Asks about one specification. An instance that answers is kept for others; where it fails at
     /// one of those, the last word is that of an instance which was asked nothing before.
-    fn judge(&self, loaded: &Loaded, question: &str) -> Result<Vec<Problem>, TurnFault> {
-        let ask = |mut judge: Instance| -> Result<Vec<Problem>, TurnFault> {
-            let problems = judge.validate(question, self.turn)?;
+    fn judge<T>(
+        &self,
+        loaded: &Loaded,
+        question: Question,
+        arguments: &str,
+        read: fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, TurnFault> {
+        let ask = |mut judge: Instance| {
+            let answer = judge.judge(question, arguments, read, self.turn)?;
             let mut judges = loaded.judges();
             if judges.len() < limits::JUDGES {
                 judges.push(judge);
             }
-            Ok(problems)
+            Ok(answer)
         };
         let warm = loaded.judges().pop();
-        if let Some(Ok(problems)) = warm.map(ask) {
-            return Ok(problems);
+        if let Some(Ok(answer)) = warm.map(ask) {
+            return Ok(answer);
         }
         let fresh = Instance::start(&self.engine, &loaded.code, &loaded.limits, self.restore)?;
         ask(fresh)
@@ -399,12 +406,30 @@ impl SchedulerHost for WasmHost {
         before: Option<&str>,
     ) -> Result<Vec<Problem>, TurnFault> {
         let loaded = self.loaded(component, "validate")?;
-        let problems = self.judge(&loaded, &about_spec(kind, spec, before))?;
-        // What the scheduler takes must be of use to the kernel too.
-        Ok(match problems.is_empty() {
-            true => description::unreadable_templates(&loaded.description, kind, spec),
-            false => problems,
-        })
+        let asked = question::about_spec(kind, spec, before);
+        let own = self.judge(&loaded, Question::Validate, &asked, question::problems)?;
+        let own = own.unwrap_or_default();
+        let described = loaded.description.kinds.iter().find(|it| it.kind == kind);
+        let pointers = described.map_or(&[][..], |it| &it.templates);
+        let (whole, mut fault) = (serde_json::from_str(spec).unwrap_or_default(), None);
+        let mut problems = template::problems(&whole, pointers, |place| {
+            if fault.is_some() {
+                return None;
+            }
+            let asked = question::about_template(kind, spec, place);
+            let given = self.judge(&loaded, Question::Variables, &asked, question::variables);
+            given.map_err(|it| fault = Some(it)).ok().flatten()
+        });
+        // Of a specification that it refuses, a scheduler need not know the variables.
+        if let Some(fault) = fault.filter(|_| own.is_empty()) {
+            return Err(fault);
+        }
+        problems.extend(own);
+        if problems.is_empty() {
+            problems = template::unreadable(&whole, pointers);
+        }
+        problems.truncate(limits::PROBLEMS);
+        Ok(problems)
     }
 
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::port::{Op, Problem, SeatRows, TurnFault, TurnOutcome, TurnRequest};
+use kelson_kernel_core::port::{Op, SeatRows, TurnFault, TurnOutcome, TurnRequest};
 use kelson_model::framework::{Limits, LogLevel};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
@@ -14,7 +14,7 @@ use crate::component::Code;
 use crate::guest::{Export, Guest};
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::question::{Question, UNKNOWN, about_verb, problems};
+use crate::question::{Question, UNKNOWN, about_verb};
 use crate::sandbox::{Call, Said, Sandbox};
 use crate::state::State;
 use crate::tables::{Tables, Unknown};
@@ -102,21 +102,22 @@ impl Instance {
         self.ask(Question::Describe, "{}", budget)
     }
 
-    /// Asks about one specification.
-    pub(crate) fn validate(
+    /// Asks about one specification, and reads the answer; none where it does not know the
+    /// question.
+    pub(crate) fn judge<T>(
         &mut self,
+        question: Question,
         arguments: &str,
+        read: fn(&str) -> Result<T, String>,
         budget: Budget,
-    ) -> Result<Vec<Problem>, TurnFault> {
-        let answer = self.ask(Question::Validate, arguments, budget);
+    ) -> Result<Option<T>, TurnFault> {
+        let answer = self.ask(question, arguments, budget);
         // Nobody reads what it writes here, and it explains no fault at the next specification.
         self.take_lines();
         match answer {
-            Ok(answer) => problems(&answer).map_err(|reason| {
-                unreadable(Question::Validate, &format!("cannot be read: {reason}"))
-            }),
-            // It has nothing to say beyond the schema.
-            Err(TurnFault::Failed { message, .. }) if message == UNKNOWN => Ok(Vec::new()),
+            Ok(answer) => (read(&answer).map(Some))
+                .map_err(|reason| unreadable(question, &format!("cannot be read: {reason}"))),
+            Err(TurnFault::Failed { message, .. }) if message == UNKNOWN => Ok(None),
             Err(fault) => Err(fault),
         }
     }

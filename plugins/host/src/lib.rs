@@ -46,6 +46,7 @@ mod seats;
 mod state;
 mod tables;
 mod tapes;
+mod template;
 mod text;
 mod trusted;
 mod usage;

@@ -1,6 +1,8 @@
 //! The questions that a scheduler is asked beside its turns: the words in which they go, and what
 //! comes back. What `describe` returns is read in `description.rs`.
 
+use std::collections::BTreeSet;
+
 use kelson_kernel_core::port::Problem;
 use serde::Deserialize;
 use serde_json::Value;
@@ -18,6 +20,8 @@ pub(crate) enum Question {
     Describe,
     /// What is wrong with a specification.
     Validate,
+    /// Which variables the tasks of a template are given.
+    Variables,
     /// A verb that only reads.
     Query,
 }
@@ -28,6 +32,7 @@ impl Question {
         match self {
             Self::Describe => "describe",
             Self::Validate => "validate",
+            Self::Variables => "variables",
             Self::Query => "query",
         }
     }
@@ -40,6 +45,23 @@ pub(crate) fn about_spec(kind: &str, spec: &str, before: Option<&str>) -> String
         Some(before) => format!(r#"{{"kind":{kind},"spec":{spec},"before":{before}}}"#),
         None => format!(r#"{{"kind":{kind},"spec":{spec}}}"#),
     }
+}
+
+/// The arguments of `variables`; `spec` is JSON, and `template` a pointer into it.
+pub(crate) fn about_template(kind: &str, spec: &str, template: &str) -> String {
+    let (kind, template) = (Value::from(kind), Value::from(template));
+    format!(r#"{{"kind":{kind},"spec":{spec},"template":{template}}}"#)
+}
+
+/// Reads what `variables` returns; the error says what is wrong with it.
+pub(crate) fn variables(answer: &str) -> Result<BTreeSet<String>, String> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Given {
+        variables: BTreeSet<String>,
+    }
+    let given: Given = serde_json::from_str(answer).map_err(|error| error.to_string())?;
+    Ok(given.variables)
 }
 
 /// The arguments of `query`; those of the verb are JSON.
@@ -93,6 +115,15 @@ pub(crate) mod tests {
     fn whatever_a_verb_is_called_its_question_is_as_published() {
         let asked = about_verb("say \"hi\"\n", "[1]");
         assert!(is_published(Question::Query, &asked, "null"), "{asked}");
+    }
+
+    #[test]
+    fn an_answer_about_variables_is_read_as_published() {
+        let asked = about_template("Batch", "{}", "/parts/0");
+        for (answer, is_good) in [(r#"{"variables":["RANK"]}"#, true), ("{}", false)] {
+            assert_eq!(variables(answer).is_ok(), is_good);
+            assert_eq!(is_published(Question::Variables, &asked, answer), is_good);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use kelson_sdk::quantity::duration_ms;
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::{KillReason, Span, Task, TaskState, Work};
+use kelson_sdk::{KillReason, Span, Task, TaskState, Work, field};
 
 use crate::spec::list;
 
@@ -33,7 +33,7 @@ impl Action {
     /// Reads the actions of a specification with so many sidecars.
     pub(crate) fn all(spec: &Value, sidecars: u32) -> Result<Vec<Self>, String> {
         let read = |(action, place): (&Value, u32)| {
-            let env = action.pointer("/run/env").and_then(Value::as_object);
+            let env = field!(run.env).of(action).as_object();
             Some(Self {
                 name: action.get("name")?.as_str()?.to_owned(),
                 place,

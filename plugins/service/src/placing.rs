@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::{Agent, Offer, Span, Unmet, Work};
+use kelson_sdk::{Agent, Field, Offer, Span, Unmet, Work, field};
 use serde::{Deserialize, Serialize};
 
 use crate::lanes;
@@ -34,14 +34,14 @@ pub struct Needs {
 impl Needs {
     /// Reads them off a specification. What else a group takes is found out by trying.
     pub(crate) fn read(spec: &Value) -> Self {
-        let sum = |pointer: &str, read: fn(&str) -> Option<u64>| {
+        let sum = |at: &Field, read: fn(&str) -> Option<u64>| {
             let members = list(spec, "sidecars").iter().chain([spec]);
-            let amounts = members.filter_map(|it| read(it.pointer(pointer)?.as_str()?));
+            let amounts = members.filter_map(|it| read(at.of(it).as_str()?));
             amounts.fold(0, u64::saturating_add)
         };
         Self {
-            cpus: sum("/resources/cpus", thousandths),
-            memory: sum("/resources/memory", bytes),
+            cpus: sum(&field!(resources.cpus), thousandths),
+            memory: sum(&field!(resources.memory), bytes),
         }
     }
 

@@ -65,8 +65,12 @@ impl Scheduler for Service {
         schema::description()
     }
 
-    fn validate(_kind: &str, spec: &Value) -> Vec<Problem> {
+    fn validate(_kind: &str, spec: &Value, _before: Option<&Value>) -> Vec<Problem> {
         validate::problems(spec)
+    }
+
+    fn variables(_kind: &str, spec: &Value, item: Option<(&str, usize)>) -> Option<Vec<String>> {
+        Some(item.map_or_else(Vec::new, |(list, _)| validate::variables(spec, list)))
     }
 
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {

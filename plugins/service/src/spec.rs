@@ -6,7 +6,7 @@ use std::rc::Rc;
 use kelson_sdk::quantity::duration_ms;
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::{self, Template};
-use kelson_sdk::{Amount, Backoff, Span};
+use kelson_sdk::{Amount, Backoff, Field, Span, field};
 
 use crate::actions::Action;
 use crate::placing::Needs;
@@ -82,17 +82,15 @@ pub(crate) fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     items.map_or(&[], Vec::as_slice)
 }
 
-fn duration(spec: &Value, pointer: &str) -> Result<u64, String> {
-    spec.pointer(pointer)
-        .and_then(Value::as_str)
+fn duration(spec: &Value, at: &Field) -> Result<u64, String> {
+    at.of(spec)
+        .as_str()
         .and_then(duration_ms)
-        .ok_or_else(|| format!("{pointer} is no duration"))
+        .ok_or_else(|| format!("{at} is no duration"))
 }
 
-fn amount(spec: &Value, pointer: &str) -> Result<Amount, String> {
-    spec.pointer(pointer)
-        .and_then(Amount::read)
-        .ok_or_else(|| format!("{pointer} is neither a number nor a percentage"))
+fn amount(spec: &Value, at: &Field) -> Result<Amount, String> {
+    Amount::read(at.of(spec)).ok_or_else(|| format!("{at} is neither a number nor a percentage"))
 }
 
 impl Ports {
@@ -128,17 +126,17 @@ impl Update {
     }
 
     fn read(spec: &Value, instances: u32) -> Result<Self, String> {
-        let mut max_unavailable = amount(spec, "/update/maxUnavailable")?.floor_of(instances);
-        let max_surge = amount(spec, "/update/maxSurge")?.ceil_of(instances);
+        let mut max_unavailable = amount(spec, &field!(update.maxUnavailable))?.floor_of(instances);
+        let max_surge = amount(spec, &field!(update.maxSurge))?.ceil_of(instances);
         if max_surge == 0 && max_unavailable == 0 {
             max_unavailable = 1;
         }
-        let on_failure = spec.pointer("/update/onFailure").and_then(Value::as_str);
+        let on_failure = field!(update.onFailure).of(spec).as_str();
         Ok(Self {
             max_unavailable,
             max_surge,
-            min_healthy: duration(spec, "/update/minHealthyTime")?,
-            deadline: duration(spec, "/update/progressDeadline")?,
+            min_healthy: duration(spec, &field!(update.minHealthyTime))?,
+            deadline: duration(spec, &field!(update.progressDeadline))?,
             on_failure: match on_failure {
                 Some("rollback") => OnFailure::Rollback,
                 Some("pause") => OnFailure::Pause,
@@ -159,9 +157,9 @@ impl Spec {
             .and_then(Value::as_u64)
             .and_then(|count| u32::try_from(count).ok())
             .ok_or("/instances is no number of tasks")?;
-        let factor = spec
-            .pointer("/restart/backoff/factor")
-            .and_then(Value::as_f64)
+        let factor = field!(restart.backoff.factor)
+            .of(spec)
+            .as_f64()
             .ok_or("/restart/backoff/factor is no number")?;
         let sidecars = Sidecars::read(spec);
         let (mut template, mut needs) = (template::read(spec), Needs::default());
@@ -184,9 +182,9 @@ impl Spec {
         Ok(Self {
             instances,
             backoff: Backoff {
-                initial: Span(duration(spec, "/restart/backoff/initial")?),
+                initial: Span(duration(spec, &field!(restart.backoff.initial))?),
                 factor,
-                max: Span(duration(spec, "/restart/backoff/max")?),
+                max: Span(duration(spec, &field!(restart.backoff.max))?),
             },
             update: Update::read(spec, instances)?,
             steps: Step::all(spec)?,

@@ -4,7 +4,7 @@
 //! one budget. What has been passed is kept, for the template that it was passed with.
 
 use kelson_sdk::serde_json::{Value, from_value, json};
-use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
+use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload, field};
 use serde::{Deserialize, Serialize};
 
 use crate::gates::{Gates, Trial, Verdict};
@@ -33,7 +33,8 @@ pub struct Step {
 impl Step {
     /// Reads the steps of a specification.
     pub(crate) fn all(spec: &Value) -> Result<Vec<Self>, String> {
-        let steps = spec.pointer("/update/steps").cloned().map(from_value);
+        let steps = Some(field!(update.steps).of(spec)).filter(|it| !it.is_null());
+        let steps = steps.cloned().map(from_value);
         let steps = steps
             .transpose()
             .map_err(|_| "/update/steps are no steps")?;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kelson_sdk::quantity::duration_ms;
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::{Amount, Problem, checks, template};
+use kelson_sdk::{Amount, Field, Problem, field, template};
 
 use crate::spec::{Ports, list};
 use crate::steps::Step;
@@ -15,40 +15,45 @@ const TASKS_OF_GROUPS: u64 = 10_000;
 
 /// Everything that is wrong with a normalised specification.
 pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
-    let mut problems = checks::problems(spec, &[]);
+    let mut problems = Vec::new();
     check_update(spec, &mut problems);
     check_times(spec, &mut problems);
-    check_named(spec, "sidecars", &[placing::SLOT], &mut problems);
+    check_named(spec, "sidecars", &mut problems);
     check_group(spec, &mut problems);
-    let given = actions::given(spec);
-    let given: Vec<&str> = given.iter().map(String::as_str).collect();
-    check_named(spec, "actions", &given, &mut problems);
+    check_named(spec, "actions", &mut problems);
     check_gates(spec, &mut problems);
     if spec.get("killSelection").is_some() && !list(spec, "volumes").is_empty() {
         problems.push(Problem::new(
-            "/killSelection",
+            field!(killSelection),
             "with volumes the highest slots go first, so that it is known whose data are left: drop killSelection",
         ));
     }
     problems
 }
 
-/// Checks a list of templates that have names, and whose tasks are `given` these variables.
-fn check_named(spec: &Value, field: &str, given: &[&str], problems: &mut Vec<Problem>) {
+/// The variables that tasks of the templates in this list are given.
+pub(crate) fn variables(spec: &Value, list: &str) -> Vec<String> {
+    match list {
+        "sidecars" => vec![placing::SLOT.to_owned()],
+        _ => actions::given(spec),
+    }
+}
+
+/// Checks a list of templates that have names.
+fn check_named(spec: &Value, field: &str, problems: &mut Vec<Problem>) {
     let mut names = BTreeSet::new();
     for (place, item) in list(spec, field).iter().enumerate() {
-        let mut own = checks::problems(item, given);
+        let mut own = Vec::new();
         if let Some(name) = name_of(item).filter(|name| !names.insert(*name)) {
             let message = format!("two {field} are named '{name}': give each a name of its own");
-            own.push(Problem::new("/name", message));
+            own.push(Problem::new(field!(name), message));
         }
         if !list(item, "volumes").is_empty() {
             let message = format!("{field} have no volumes: only the Service's own task has");
-            own.push(Problem::new("/volumes", message));
+            own.push(Problem::new(field!(volumes), message));
         }
-        let below =
-            |it: Problem| Problem::new(format!("/{field}/{place}{}", it.pointer), it.message);
-        problems.extend(own.into_iter().map(below));
+        let item = field!([field][place]);
+        problems.extend(own.into_iter().map(|it| it.within(&item)));
     }
 }
 
@@ -62,19 +67,19 @@ fn check_group(spec: &Value, problems: &mut Vec<Problem>) {
     let mut ports: Vec<&Value> = list(spec, "ports").iter().collect();
     let sidecars = list(spec, "sidecars");
     for (place, sidecar) in sidecars.iter().enumerate() {
-        let mut wrong = |pointer: &str, message: String| {
-            problems.push(Problem::new(format!("/sidecars/{place}{pointer}"), message));
+        let mut wrong = |at: Field, message: String| {
+            problems.push(Problem::new(at, message).within(&field!(sidecars[place])));
         };
         let placement = sidecar.get("placement").unwrap_or(&Value::Null);
         if !list(placement, "constraints").is_empty() || !list(placement, "preferences").is_empty()
         {
             let message = "a sidecar goes where its instance goes: say it in spec.placement";
-            wrong("/placement", message.to_owned());
+            wrong(field!(placement), message.to_owned());
         }
         if priority(sidecar) != priority(spec) {
             let own = priority(spec);
             let message = format!("a group gives way as one: write `priority: {own}` here too");
-            wrong("", message);
+            wrong(field!(), message);
         }
         for (number, port) in list(sidecar, "ports").iter().enumerate() {
             let is_taken = |field: &&str| {
@@ -83,20 +88,20 @@ fn check_group(spec: &Value, problems: &mut Vec<Problem>) {
             };
             if let Some(field) = ["name", "port"].into_iter().find(is_taken) {
                 let message = "another task of the group has that: take one of its own";
-                wrong(&format!("/ports/{number}/{field}"), message.to_owned());
+                wrong(field!(ports[number][field]), message.to_owned());
             }
         }
         ports.extend(list(sidecar, "ports"));
     }
     if ports.len() > groups::PORTS {
         let message = format!("a group has {} ports at the most", groups::PORTS);
-        problems.push(Problem::new("/sidecars", message));
+        problems.push(Problem::new(field!(sidecars), message));
     }
     let most = TASKS_OF_GROUPS / u64::try_from(sidecars.len() + 1).unwrap_or(1);
     let instances = spec.get("instances").and_then(Value::as_u64);
     if !sidecars.is_empty() && instances.is_some_and(|instances| instances > most) {
         let message = format!("with these sidecars it may be {most} at the most");
-        problems.push(Problem::new("/instances", message));
+        problems.push(Problem::new(field!(instances), message));
     }
 }
 
@@ -111,7 +116,7 @@ fn check_gates(spec: &Value, problems: &mut Vec<Problem>) {
                 false => format!("there are {}", names.join(", ")),
             };
             problems.push(Problem::new(
-                format!("/update/steps/{place}/gates/{number}"),
+                field!(update.steps[place].gates[number]),
                 format!("no action is named '{gate}'; {known}"),
             ));
         }
@@ -119,17 +124,14 @@ fn check_gates(spec: &Value, problems: &mut Vec<Problem>) {
     for (place, action) in actions.iter().enumerate() {
         let timeout = action.get("timeout").and_then(Value::as_str);
         if timeout.and_then(duration_ms) == Some(0) {
-            let pointer = format!("/actions/{place}/timeout");
-            problems.push(Problem::new(pointer, "must be longer than nothing: 10m"));
+            let at = field!(actions[place].timeout);
+            problems.push(Problem::new(at, "must be longer than nothing: 10m"));
         }
     }
 }
 
 fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
-    let part = |name: &str| {
-        spec.pointer(&format!("/update/{name}"))
-            .and_then(Amount::read)
-    };
+    let part = |name: &str| Amount::read(field!(update[name]).of(spec));
     let is_none =
         |amount: Option<Amount>| matches!(amount, Some(Amount::Count(0) | Amount::Percent(0)));
     let (surge, unavailable) = (part("maxSurge"), part("maxUnavailable"));
@@ -139,7 +141,7 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
     let is_alone = template.has_volumes || has_fixed_port;
     if let Some(place) = steps.iter().position(|step| step.keep_old && is_alone) {
         problems.push(Problem::new(
-            format!("/update/steps/{place}/keepOld"),
+            field!(update.steps[place].keepOld),
             "with volumes or a fixed port, no task runs beside the one that it replaces: drop keepOld",
         ));
     }
@@ -148,7 +150,7 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
         let is_wish = surge.is_some_and(|surge| surge != Amount::Count(1)) && !is_none(surge);
         if is_wish {
             problems.push(Problem::new(
-                "/update/maxSurge",
+                field!(update.maxSurge),
                 "a slot with volumes has one task at a time: drop maxSurge, and set maxUnavailable for the pace",
             ));
         }
@@ -157,37 +159,37 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
         let is_wish = surge.is_some_and(|surge| surge != Amount::Count(1)) && !is_none(surge);
         if is_wish {
             problems.push(Problem::new(
-                "/update/maxSurge",
+                field!(update.maxSurge),
                 "with a fixed port at most one task is started beside the one that it replaces, and only where their ports differ; drop maxSurge, and set maxUnavailable for the pace",
             ));
         }
     } else if is_none(surge) && is_none(unavailable) {
         problems.push(Problem::new(
-            "/update",
+            field!(update),
             "maxSurge and maxUnavailable are both 0: no task could ever be replaced; set one of them to 1",
         ));
     }
 }
 
 fn check_times(spec: &Value, problems: &mut Vec<Problem>) {
-    let time = |pointer: &str| duration_ms(spec.pointer(pointer)?.as_str()?);
+    let time = |at: &Field| duration_ms(at.of(spec).as_str()?);
     if let (Some(healthy), Some(deadline)) = (
-        time("/update/minHealthyTime"),
-        time("/update/progressDeadline"),
+        time(&field!(update.minHealthyTime)),
+        time(&field!(update.progressDeadline)),
     ) && deadline <= healthy
     {
         problems.push(Problem::new(
-            "/update/progressDeadline",
+            field!(update.progressDeadline),
             "must be longer than minHealthyTime, or every version would be given up",
         ));
     }
     if let (Some(initial), Some(max)) = (
-        time("/restart/backoff/initial"),
-        time("/restart/backoff/max"),
+        time(&field!(restart.backoff.initial)),
+        time(&field!(restart.backoff.max)),
     ) && max < initial
     {
         problems.push(Problem::new(
-            "/restart/backoff/max",
+            field!(restart.backoff.max),
             "must not be shorter than initial",
         ));
     }
@@ -246,8 +248,6 @@ mod tests {
         only(with(json!({"priority": 5})), "/sidecars/0", "priority: 0");
         let same = json!({"ports": [{"name": "b", "port": 80}]});
         only(with(same), "/sidecars/0/ports/0/port", "another task");
-        let unknown = json!({"run": {"args": ["${SERVICE_SLOT}", "${PORT_A}"]}});
-        only(with(unknown), "/sidecars/0/run/args/1", "PORT_A");
         let many = json!({"instances": 5001, "sidecars": [{}]});
         only(many, "/instances", "5000");
     }
@@ -257,6 +257,7 @@ mod tests {
         let smoke = json!({"name": "smoke", "run": {"args": ["${TARGET_HTTP}"]}});
         let update = json!({"steps": [{"share": 1, "gates": ["smoke", "fog"]}]});
         let spec = json!({"ports": [{"name": "http"}], "actions": [smoke], "update": update});
+        assert!(variables(&spec, "actions").contains(&"TARGET_HTTP".to_owned()));
         only(spec, "/update/steps/0/gates/1", "there are smoke");
         let twice = json!({"actions": [{"name": "a"}, {"name": "a"}]});
         only(twice, "/actions/1/name", "two actions");

@@ -1,6 +1,6 @@
 //! From one generation to the next: what cannot change, and what begins where it can.
 
-use kelson_sdk::Problem;
+use kelson_sdk::{Problem, field};
 
 use crate::ledger::{Ledger, Record, RunState, Version};
 use crate::look::Look;
@@ -30,21 +30,21 @@ pub(crate) fn problem(old: &Stateful, new: &Stateful) -> Option<Problem> {
                 "group {name} cannot be renamed, moved or removed, since its place says whose \
                  volumes are whose; it can have count 0"
             );
-            return Some(Problem::new("/groups", why));
+            return Some(Problem::new(field!(groups), why));
         };
         if next.primary.is_some() != group.primary.is_some() {
             let why = format!("whether group {name} has a primary cannot change");
-            return Some(Problem::new(format!("/groups/{place}"), why));
+            return Some(Problem::new(field!(groups[place]), why));
         }
         if new.volumes(name) != old.volumes(name) {
             let why = format!(
                 "the names of the volumes of group {name} cannot change: others would be empty"
             );
-            return Some(Problem::new("/tasks", why));
+            return Some(Problem::new(field!(tasks), why));
         }
     }
     let why = old.tasks.iter().find_map(|task| of_task(task, new))?;
-    Some(Problem::new("/tasks", why))
+    Some(Problem::new(field!(tasks), why))
 }
 
 fn of_task(old: &TaskType, new: &Stateful) -> Option<String> {

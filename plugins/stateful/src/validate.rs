@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use kelson_sdk::Problem;
 use kelson_sdk::serde_json::Value;
+use kelson_sdk::{Field, Problem, field};
 
 use crate::launches;
 use crate::plans::{self, Gate, Phase, Plan, RECOVER};
@@ -17,30 +17,29 @@ const MOST_PORTS: usize = 8;
 
 pub(crate) fn problems(spec: &Stateful, whole: &Value) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let mut tell = |at: String, faults: Vec<(String, String)>| {
-        let faults = faults.into_iter();
-        problems.extend(faults.map(|(field, why)| Problem::new(format!("{at}{field}"), why)));
+    let mut tell = |at: Field, found: Vec<Problem>| {
+        problems.extend(found.into_iter().map(|it| it.within(&at)));
     };
     let groups = spec.groups.iter().map(|it| &it.name);
-    tell("/groups".to_owned(), twice(groups));
+    tell(field!(groups), twice(groups));
     let tasks = spec.tasks.iter().map(|it| (&it.group, &it.name));
-    tell("/tasks".to_owned(), twice(tasks));
+    tell(field!(tasks), twice(tasks));
     let plans = spec.plans.iter().map(|it| &it.name);
-    tell("/plans".to_owned(), twice(plans));
+    tell(field!(plans), twice(plans));
     for (place, task) in spec.tasks.iter().enumerate() {
-        let at = format!("/tasks/{place}");
-        let written = whole.pointer(&at).unwrap_or(&Value::Null);
+        let at = field!(tasks[place]);
+        let written = at.of(whole);
         tell(at, of_task(spec, task, written));
     }
     for (place, group) in spec.groups.iter().enumerate() {
-        tell(format!("/groups/{place}"), of_group(spec, group));
+        tell(field!(groups[place]), of_group(spec, group));
     }
     for (place, plan) in spec.plans.iter().enumerate() {
-        tell(format!("/plans/{place}"), of_plan(spec, plan));
+        tell(field!(plans[place]), of_plan(spec, plan));
         let phases = plan.phases.iter().map(|it| &it.name);
-        tell(format!("/plans/{place}/phases"), twice(phases));
+        tell(field!(plans[place].phases), twice(phases));
         for (number, phase) in plan.phases.iter().enumerate() {
-            let at = format!("/plans/{place}/phases/{number}");
+            let at = field!(plans[place].phases[number]);
             tell(at, of_phase(spec, plan, phase));
         }
     }
@@ -50,25 +49,20 @@ pub(crate) fn problems(spec: &Stateful, whole: &Value) -> Vec<Problem> {
         let most = format!(
             "a Stateful has {MOST_MEMBERS} members at the most, with {MOST_TASKS} tasks together"
         );
-        problems.push(Problem::new("/groups", most));
+        problems.push(Problem::new(field!(groups), most));
     }
-    problems.extend(spec.restart.backoff.problem("/restart/backoff"));
+    problems.extend(spec.restart.backoff.problem(&field!(restart.backoff)));
     problems
 }
 
-/// Each with the pointer to its field, from the part that is looked at.
-type Faults = Vec<(String, String)>;
-
-fn fault(field: &str, why: impl Into<String>) -> (String, String) {
-    (field.to_owned(), why.into())
-}
-
-fn twice<N: Ord>(names: impl Iterator<Item = N>) -> Faults {
+fn twice<N: Ord>(names: impl Iterator<Item = N>) -> Vec<Problem> {
     let mut seen = BTreeSet::new();
     let names = names.enumerate();
     let again = names.filter_map(|(place, name)| (!seen.insert(name)).then_some(place));
     let why = "another one has this name: give each a name of its own";
-    again.map(|it| fault(&format!("/{it}/name"), why)).collect()
+    again
+        .map(|it| Problem::new(field!([it].name), why))
+        .collect()
 }
 
 fn no_group(spec: &Stateful, name: &str) -> Option<String> {
@@ -77,33 +71,36 @@ fn no_group(spec: &Stateful, name: &str) -> Option<String> {
     (!names.contains(&name)).then(unknown)
 }
 
-fn of_group(spec: &Stateful, group: &Group) -> Faults {
+fn of_group(spec: &Stateful, group: &Group) -> Vec<Problem> {
     let mut faults = Vec::new();
     if spec.tasks_of(&group.name).next().is_none() {
-        faults.push(fault("/name", "no task names this group"));
+        faults.push(Problem::new(field!(name), "no task names this group"));
     } else if group.primary.is_some() && spec.server(&group.name).is_none() {
-        faults.push(fault("/primary", "wants a task with the goal running"));
+        faults.push(Problem::new(
+            field!(primary),
+            "wants a task with the goal running",
+        ));
     }
     // Nobody tells a scheduler that one of several is empty, and followers would copy that.
     if group.primary.is_some() && spec.volumes(&group.name).len() > 1 {
-        faults.push(fault(
-            "/primary",
+        faults.push(Problem::new(
+            field!(primary),
             "wants one volume for each member at the most: put all data into one",
         ));
     }
     faults
 }
 
-fn of_task(spec: &Stateful, task: &TaskType, written: &Value) -> Faults {
+fn of_task(spec: &Stateful, task: &TaskType, written: &Value) -> Vec<Problem> {
     if let Some(unknown) = no_group(spec, &task.group) {
-        return vec![fault("/group", unknown)];
+        return vec![Problem::new(field!(group), unknown)];
     }
     let mut faults = Vec::new();
     let volumes = spec.volumes(&task.group);
     if task.has_volumes() && task.listed.volumes != volumes {
         let names = volumes.join(", ");
         let why = format!("a task has all volumes of its member or none: {names}");
-        faults.push(fault("/volumes", why));
+        faults.push(Problem::new(field!(volumes), why));
     }
     let keeps = |task: &&TaskType| task.goal == Goal::Running && task.has_volumes();
     let first = spec.tasks_of(&task.group).find(keeps);
@@ -112,31 +109,31 @@ fn of_task(spec: &Stateful, task: &TaskType, written: &Value) -> Faults {
             "one task has the volumes at a time, and {} is kept running",
             first.name
         );
-        faults.push(fault("/volumes", why));
+        faults.push(Problem::new(field!(volumes), why));
     }
-    let replace_after = written.pointer("/unreachable/replaceAfter");
+    let replace_after = field!(unreachable.replaceAfter).of(written).as_str();
     if replace_after.is_some_and(|it| it != "never") && task.listed.fenced_after.is_none() {
         let why = "it could run twice: say never, or `tasks: fence` beside it";
-        faults.push(fault("/unreachable/replaceAfter", why));
+        faults.push(Problem::new(field!(unreachable.replaceAfter), why));
     }
     for (place, peers) in task.peers.iter().enumerate() {
         let why = of_peers(spec, peers);
-        faults.extend(why.map(|why| fault(&format!("/peers/{place}"), why)));
+        faults.extend(why.map(|why| Problem::new(field!(peers[place]), why)));
     }
     let has_primary = (spec.group(&task.group)).is_some_and(|it| it.primary.is_some());
     if has_primary && (spec.server(&task.group)).is_some_and(|it| it.name == task.name) {
         if !task.has_volumes() {
             let why = "the server of a primary wants volumes: it would come back empty";
-            faults.push(fault("/name", why));
+            faults.push(Problem::new(field!(name), why));
         }
         if written.get("readiness").is_none() {
             let why = "the server of a primary wants a readiness check, which a follower passes \
                        only when it has caught up";
-            faults.push(fault("/name", why));
+            faults.push(Problem::new(field!(name), why));
         }
         if task.listed.ports.len() > MOST_PORTS {
             let why = format!("the server of a primary has {MOST_PORTS} ports at the most");
-            faults.push(fault("/ports", why));
+            faults.push(Problem::new(field!(ports), why));
         }
     }
     faults
@@ -151,18 +148,18 @@ fn of_peers(spec: &Stateful, peers: &str) -> Option<String> {
     no_group(spec, group).or_else(|| (!ports.any(|it| it == port)).then(no_port))
 }
 
-fn of_plan(spec: &Stateful, plan: &Plan) -> Faults {
+fn of_plan(spec: &Stateful, plan: &Plan) -> Vec<Problem> {
     let mut faults = Vec::new();
     for (place, parameter) in plan.parameters.iter().enumerate() {
-        let at = format!("/parameters/{place}/name");
+        let at = field!(parameters[place].name);
         if !plan.is_by_hand() {
-            faults.push(fault(
-                &at,
+            faults.push(Problem::new(
+                at,
                 "only a plan that is started by hand has parameters",
             ));
         } else if launches::is_taken(&parameter.name) {
-            faults.push(fault(
-                &at,
+            faults.push(Problem::new(
+                at,
                 "tasks are given a variable of this name already",
             ));
         }
@@ -174,37 +171,40 @@ fn of_plan(spec: &Stateful, plan: &Plan) -> Faults {
         for task in kept.filter(|task| !whole.names(task)) {
             let (name, group) = (&task.name, &task.group);
             let why = format!("no phase has task {name} of {group}, which is to be kept running");
-            faults.push(fault("/phases", why));
+            faults.push(Problem::new(field!(phases), why));
         }
     }
     faults
 }
 
-fn of_phase(spec: &Stateful, plan: &Plan, phase: &Phase) -> Faults {
+fn of_phase(spec: &Stateful, plan: &Plan, phase: &Phase) -> Vec<Problem> {
     let group = &phase.group;
     if let Some(unknown) = no_group(spec, group) {
-        return vec![fault("/group", unknown)];
+        return vec![Problem::new(field!(group), unknown)];
     }
     let mut faults = Vec::new();
     for (place, name) in phase.tasks.iter().enumerate() {
         if spec.task(group, name).is_none() {
             let why = format!("{group} has no task named '{name}'");
-            faults.push(fault(&format!("/tasks/{place}"), why));
+            faults.push(Problem::new(field!(tasks[place]), why));
         }
     }
     let has_primary = spec.group(group).is_some_and(|it| it.primary.is_some());
     if phase.role.is_some() && !has_primary {
-        faults.push(fault("/role", format!("{group} has no primary")));
+        faults.push(Problem::new(
+            field!(role),
+            format!("{group} has no primary"),
+        ));
     }
     if phase.promote {
         let is_first = plans::promotion(plan, group).is_some_and(|it| it.name == phase.name);
         let chooses = phase.only.is_some() || phase.role.is_some();
         if plan.name != RECOVER || !has_primary || !is_first {
             let why = "is for one phase of recover, of a group that has a primary";
-            faults.push(fault("/promote", why));
+            faults.push(Problem::new(field!(promote), why));
         } else if chooses || phase.gate == Some(Gate::AfterFirst) {
             let why = "has one step, for the new primary: leave out only, role and afterFirst";
-            faults.push(fault("/promote", why));
+            faults.push(Problem::new(field!(promote), why));
         }
     }
     faults

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::describe::Problem;
+use crate::problem::{Field, Problem};
 use crate::quantity::Span;
 use crate::rows::Task;
 
@@ -52,10 +52,10 @@ impl Backoff {
         pause.min(max)
     }
 
-    /// What is wrong with it, where it stands at this pointer.
-    pub fn problem(&self, pointer: &str) -> Option<Problem> {
+    /// What is wrong with it, where it stands at this field.
+    pub fn problem(&self, at: &Field) -> Option<Problem> {
         let message = "must not be shorter than initial";
-        (self.max < self.initial).then(|| Problem::new(format!("{pointer}/max"), message))
+        (self.max < self.initial).then(|| Problem::new(at.then("max"), message))
     }
 
     /// From when on the slot of an ended task may be tried again, in cluster time.

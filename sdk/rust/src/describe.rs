@@ -36,22 +36,3 @@ pub struct Kind {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<String>,
 }
-
-/// Something wrong with a specification, beyond its schema.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Problem {
-    /// A JSON pointer into the specification: `/ports/0/name`.
-    pub pointer: String,
-    /// What is wrong and what to do.
-    pub message: String,
-}
-
-impl Problem {
-    /// Says what is wrong at a pointer.
-    pub fn new(pointer: impl Into<String>, message: impl Into<String>) -> Self {
-        Self {
-            pointer: pointer.into(),
-            message: message.into(),
-        }
-    }
-}

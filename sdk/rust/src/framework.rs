@@ -8,17 +8,18 @@ use serde_json::Value;
 use serde_path_to_error::Segment;
 
 use crate::cluster::Cluster;
-use crate::describe::{Description, Kind, Problem};
+use crate::describe::{Description, Kind};
 use crate::migration::{check_form, migrate};
+use crate::problem::{Field, Problem};
 use crate::rows::{Call, Message, Workload};
 use crate::scheduler::Scheduler;
+use crate::schema;
 use crate::spec::Spec;
 use crate::template::{self, Template};
 use crate::tending::{STATE_FULL, Tending, named};
 use crate::treaty::Reads;
 use crate::turn::Turn;
 use crate::work::Work;
-use crate::{checks, schema};
 
 /// As how many rows it counts to read a specification.
 const ROWS_OF_A_SPEC: usize = 100;
@@ -44,14 +45,14 @@ struct Handled {
     kept_bytes: u64,
     describe: fn() -> Kind,
     read: fn(&Value) -> Result<Box<dyn AnySpec>, Problem>,
-    change: fn(&Value, &Value) -> Vec<Problem>,
     hear: fn(u64, &mut Turn<'_>, &[Message]),
 }
 
 /// A specification, without its type.
 trait AnySpec {
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String>;
-    fn problems(&self, whole: &Value) -> Vec<Problem>;
+    fn problems(&self, whole: &Value, before: Option<&Value>) -> Vec<Problem>;
+    fn variables(&self, template: Option<usize>) -> Vec<String>;
     fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String>;
     fn query(&self, row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String>;
 }
@@ -62,13 +63,18 @@ impl<S: Spec> AnySpec for S {
         Spec::tend(self, work)
     }
 
-    fn problems(&self, whole: &Value) -> Vec<Problem> {
-        let mut problems = match S::TEMPLATES {
-            None => checks::problems(whole, &self.variables()),
-            Some(field) => problems_of_listed(self, whole, field),
-        };
-        problems.extend(Spec::problems(self, whole));
-        problems
+    fn problems(&self, whole: &Value, before: Option<&Value>) -> Vec<Problem> {
+        let problems = Spec::problems(self, whole);
+        let before = before.filter(|_| problems.is_empty());
+        // Against a specification that this version cannot read, nothing is said.
+        let before = before.and_then(|it| serde_path_to_error::deserialize(it).ok());
+        before.map_or(problems, |before| self.problems_of_change(&before))
+    }
+
+    fn variables(&self, template: Option<usize>) -> Vec<String> {
+        let mut all = template.map_or_else(Vec::new, |place| self.variables_of(place));
+        all.extend(Spec::variables(self).into_iter().map(str::to_owned));
+        all
     }
 
     fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
@@ -80,21 +86,6 @@ impl<S: Spec> AnySpec for S {
         check_form::<S>(row.id, read)?;
         Spec::query(self, row, read, verb)
     }
-}
-
-/// What is wrong with each of the templates that a field lists.
-fn problems_of_listed(spec: &impl Spec, whole: &Value, field: &str) -> Vec<Problem> {
-    let templates = whole.get(field).and_then(Value::as_array);
-    let mut problems = Vec::new();
-    for (place, template) in templates.into_iter().flatten().enumerate() {
-        let own = spec.variables_of(place);
-        let mut given = spec.variables();
-        given.extend(own.iter().map(String::as_str));
-        for Problem { pointer, message } in checks::problems(template, &given) {
-            problems.push(Problem::new(format!("/{field}/{place}{pointer}"), message));
-        }
-    }
-    problems
 }
 
 fn describe<S: Spec>() -> Kind {
@@ -114,25 +105,18 @@ fn describe<S: Spec>() -> Kind {
 }
 
 fn read<S: Spec>(whole: &Value) -> Result<Box<dyn AnySpec>, Problem> {
-    let step = |segment: &Segment| match segment {
-        Segment::Seq { index } => format!("/{index}"),
-        Segment::Map { key } => format!("/{}", key.replace('~', "~0").replace('/', "~1")),
-        Segment::Enum { .. } | Segment::Unknown => String::new(),
+    let step = |field: Field, segment: &Segment| match segment {
+        Segment::Seq { index } => field.then(index),
+        Segment::Map { key } => field.then(key),
+        Segment::Enum { .. } | Segment::Unknown => field,
     };
     match serde_path_to_error::deserialize::<_, S>(whole) {
         Ok(spec) => Ok(Box::new(spec)),
         Err(error) => {
-            let pointer: String = error.path().iter().map(step).collect();
-            Err(Problem::new(pointer, error.inner().to_string()))
+            let field = error.path().iter().fold(Field::default(), step);
+            Err(Problem::new(field, error.inner().to_string()))
         }
     }
-}
-
-/// Against a specification that this version cannot read, nothing is said.
-fn change<S: Spec>(whole: &Value, before: &Value) -> Vec<Problem> {
-    let parse = |it: &Value| serde_path_to_error::deserialize::<_, S>(it).ok();
-    let both = parse(whole).zip(parse(before));
-    both.map_or_else(Vec::new, |(new, old)| new.problems_of_change(&old))
 }
 
 impl Framework {
@@ -155,7 +139,6 @@ impl Framework {
             kept_bytes: S::KEPT_BYTES,
             describe: describe::<S>,
             read: read::<S>,
-            change: change::<S>,
             hear: |workload, turn, said| {
                 // The look that follows says why not.
                 if migrate::<S>(workload, turn).is_ok() {
@@ -178,6 +161,11 @@ impl Framework {
     pub fn verb(mut self, name: &'static str, answer: Verb) -> Self {
         self.verbs.push((name, answer));
         self
+    }
+
+    fn read(&self, kind: &str, whole: &Value) -> Option<Result<Box<dyn AnySpec>, Problem>> {
+        let kind = self.kinds.iter().find(|it| it.name == kind)?;
+        Some((kind.read)(whole))
     }
 
     fn kind_of(&self, row: &Workload) -> Option<&Handled> {
@@ -305,20 +293,17 @@ impl<D: Defined> Scheduler for Schedules<D> {
         }
     }
 
-    fn validate(kind: &str, whole: &Value) -> Vec<Problem> {
-        let framework = D::framework();
-        let kind = framework.kinds.iter().find(|it| it.name == kind);
-        match kind.map(|kind| (kind.read)(whole)) {
-            Some(Ok(spec)) => spec.problems(whole),
+    fn validate(kind: &str, whole: &Value, before: Option<&Value>) -> Vec<Problem> {
+        match D::framework().read(kind, whole) {
+            Some(Ok(spec)) => spec.problems(whole, before),
             Some(Err(problem)) => vec![problem],
             None => Vec::new(),
         }
     }
 
-    fn validate_change(kind: &str, whole: &Value, before: &Value) -> Vec<Problem> {
-        let framework = D::framework();
-        let kind = framework.kinds.iter().find(|it| it.name == kind);
-        kind.map_or_else(Vec::new, |kind| (kind.change)(whole, before))
+    fn variables(kind: &str, whole: &Value, item: Option<(&str, usize)>) -> Option<Vec<String>> {
+        let spec = D::framework().read(kind, whole).and_then(Result::ok);
+        spec.map(|it| it.variables(item.map(|(_, place)| place)))
     }
 
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {

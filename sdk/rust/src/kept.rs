@@ -1,5 +1,5 @@
 //! What is kept of a workload: values by name, as JSON among the seat's own pairs. They outlive
-//! instances and leaders, and go with the workload.
+//! instances and leaders, and go with the workload. What workloads share stays with the seat.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +10,7 @@ use crate::treaty::Reads;
 use crate::turn::Turn;
 
 const PREFIX: &str = "of/";
+const SHARED: &str = "shared/";
 
 pub(crate) fn key(workload: u64, name: &str) -> String {
     format!("{PREFIX}{workload}/{name}")
@@ -26,6 +27,14 @@ impl Reads<'_> {
         name: &str,
     ) -> Result<Option<T>, String> {
         parse(self.state(&key(workload, name)), name)
+    }
+
+    /// What all workloads of the seat share under a name; writes of the same turn are seen.
+    ///
+    /// # Errors
+    /// It is there and no `T`.
+    pub fn shared<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, String> {
+        parse(self.state(&format!("{SHARED}{name}")), name)
     }
 }
 
@@ -53,12 +62,20 @@ impl Turn<'_> {
         name: &str,
         value: &impl Serialize,
     ) -> (usize, bool) {
-        let key = key(workload, name);
+        self.write_at(&key(workload, name), value)
+    }
+
+    /// Keeps a value for all workloads of the seat. It goes with none of them.
+    pub fn share(&mut self, name: &str, value: &impl Serialize) {
+        self.write_at(&format!("{SHARED}{name}"), value);
+    }
+
+    fn write_at(&mut self, key: &str, value: &impl Serialize) -> (usize, bool) {
         // What has no JSON is kept as nothing, which is told to whoever reads it.
         let bytes = serde_json::to_vec(value).unwrap_or_default();
-        let is_new = self.read.state(&key).as_ref() != Some(&bytes);
+        let is_new = self.read.state(key).as_ref() != Some(&bytes);
         if is_new {
-            self.set_state(&key, &bytes);
+            self.set_state(key, &bytes);
         }
         (bytes.len(), is_new)
     }

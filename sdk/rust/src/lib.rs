@@ -15,7 +15,6 @@ mod amount;
 mod backoff;
 mod bindings;
 mod budget;
-pub mod checks;
 mod cluster;
 mod columns;
 mod describe;
@@ -28,6 +27,7 @@ mod last_words;
 mod migration;
 mod offers;
 mod place;
+mod problem;
 pub mod quantity;
 mod rows;
 mod runner;
@@ -54,10 +54,11 @@ pub use columns::{
     OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
     TaskColumns, VolumeColumns, WorkloadColumns,
 };
-pub use describe::{Description, Kind, Problem};
+pub use describe::{Description, Kind};
 pub use framework::{Defined, Framework, Schedules};
 #[doc(hidden)]
 pub use last_words::report_panics as __report_panics;
+pub use problem::{Field, Problem};
 pub use quantity::Span;
 pub use rows::{
     Agent, AgentState, Call, Check, Endpoint, Message, Offer, Refusal, RefusalCode, RefusedWish,

@@ -23,12 +23,14 @@ pub struct Runner<S> {
     stated: Stated,
 }
 
-/// What is asked of `validate`. Fields that came later are left alone.
+/// What is asked of `validate` and `variables`. Fields that came later are left alone.
 #[derive(Deserialize)]
 struct AboutSpec {
     kind: String,
     spec: Value,
     before: Option<Value>,
+    #[serde(default)]
+    template: String,
 }
 
 /// What is asked of `query`, in the same way.
@@ -57,11 +59,14 @@ impl<S: Scheduler> Runner<S> {
             "describe" => json!(S::describe()),
             "validate" => {
                 let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
-                let mut problems = S::validate(&about.kind, &about.spec);
-                if let Some(before) = about.before.filter(|_| problems.is_empty()) {
-                    problems = S::validate_change(&about.kind, &about.spec, &before);
-                }
-                json!({"problems": problems})
+                json!({"problems": S::validate(&about.kind, &about.spec, about.before.as_ref())})
+            }
+            "variables" => {
+                let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
+                let item = about.template.trim_start_matches('/').rsplit_once('/');
+                let item = item.and_then(|(list, place)| Some((list, place.parse().ok()?)));
+                let given = S::variables(&about.kind, &about.spec, item);
+                json!({"variables": given.ok_or("the specification cannot be read")?})
             }
             "query" => {
                 let about: AboutVerb = serde_json::from_str(arguments).map_err(unreadable)?;

@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::describe::{Description, Problem};
+use crate::describe::Description;
+use crate::problem::Problem;
 use crate::rows::Call;
 use crate::treaty::Reads;
 use crate::turn::Turn;
@@ -18,15 +19,18 @@ pub trait Scheduler: Default + 'static {
     /// Says what the framework is. Pure.
     fn describe() -> Description;
 
-    /// Checks one normalised specification beyond its schema. Pure.
-    fn validate(_kind: &str, _spec: &Value) -> Vec<Problem> {
+    /// Checks one normalised specification beyond its schema and its templates, and the change from
+    /// the one `before`. Pure. That is not told of every change: a turn may still be shown one that
+    /// cannot be made.
+    fn validate(_kind: &str, _spec: &Value, _before: Option<&Value>) -> Vec<Problem> {
         Vec::new()
     }
 
-    /// Checks the change to a specification that has no problems by itself. Pure. It is not asked
-    /// of every change: a turn may still be shown one that cannot be made.
-    fn validate_change(_kind: &str, _spec: &Value, _before: &Value) -> Vec<Problem> {
-        Vec::new()
+    /// The variables that it gives to tasks of a template, so that manifests may name them. `item`:
+    /// of a template in a list, the list's field and the place in it. `None`: the specification
+    /// cannot be read. Pure.
+    fn variables(_kind: &str, _spec: &Value, _item: Option<(&str, usize)>) -> Option<Vec<String>> {
+        Some(Vec::new())
     }
 
     /// Answers what has changed. A turn with nothing to do should ask for nothing.

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::describe::Problem;
+use crate::problem::Problem;
 use crate::rows::{Call, Message, Workload};
 use crate::treaty::Reads;
 use crate::turn::Turn;

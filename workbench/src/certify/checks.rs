@@ -21,6 +21,9 @@ const IDLE_TURNS: u64 = 3600;
 const TRIES: usize = 200;
 /// Agents of one sample that are taken away, one after the other.
 const TAKEN: usize = 3;
+/// How often all tasks end where leaks are looked for, and how many rows may be left of each.
+const ENDINGS: usize = 12;
+const ENDED_ROWS: usize = 8;
 const LOW_OPERATIONS: u32 = 16;
 const ROWS: usize = 5000;
 /// Classes of memory, in MiB.
@@ -199,6 +202,30 @@ impl<'a> Trial<'a> {
     }
 
     pub(super) fn no_leaks(&self) -> Finding {
+        self.no_leaked_keys()?;
+        let mut codes = [0, 1].into_iter();
+        codes.try_for_each(|code| self.of_each_sample(|it| self.no_leaked_tasks(it, code)))
+    }
+
+    /// The kernel bounds the ended tasks of a slot, and not how many slots there are.
+    fn no_leaked_tasks(&self, sample: &Sample, code: i32) -> Finding {
+        let mut play = sample.play(self.subject, |_| ())?;
+        for _ in 0..ENDINGS {
+            for task in play.running().map(TaskRef::id).collect::<Vec<_>>() {
+                play.cluster.exit(task, code);
+            }
+            play.pass(MINUTE)?;
+        }
+        let request = plan_query(&play.cluster.state, &play.seat, play.cluster.now);
+        let rows = request.into_iter().flat_map(|it| it.view.all_rows().tasks);
+        let ended = rows.filter(|it| it.state.is_terminal()).count();
+        let peak: usize = play.transcript.peaks.values().sum();
+        ensure(ended <= ENDED_ROWS * peak, || {
+            format!("{ended} ended tasks are not forgotten, where {peak} run at a time")
+        })
+    }
+
+    fn no_leaked_keys(&self) -> Finding {
         let emptied = |play: &mut Play<'_>| -> Result<Vec<String>, String> {
             play.remove(play.workloads())?;
             play.pass(minutes(10))?;
@@ -257,11 +284,9 @@ impl<'a> Trial<'a> {
                     continue;
                 };
                 play.attach_like(&agent)?;
-                let first = running(&play);
                 play.pass(MINUTE)?;
                 // A rollout may have had more tasks than it keeps.
-                let mut before = running(&play);
-                before.retain(|key, _| first.contains_key(key));
+                let before = running(&play);
                 let said = play.transcript.statuses.clone();
                 follow(&mut play, [step(agent.name.clone()), Step::Wait(span)].into_iter())?;
                 let after = running(&play);

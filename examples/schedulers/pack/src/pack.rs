@@ -172,7 +172,7 @@ fn is_to_start_anew(row: &Workload, newest: &Task) -> bool {
 /// What a task takes by its specification.
 fn shape_of(spec: &Value) -> Shape {
     let amount = |name: &str| {
-        let wanted = spec.pointer("/resources").and_then(|all| all.get(name));
+        let wanted = spec.get("resources").and_then(|all| all.get(name));
         let number = wanted.and_then(|wanted| match wanted {
             Value::String(text) => text.parse().ok(),
             other => other.as_f64(),

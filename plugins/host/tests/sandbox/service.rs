@@ -138,6 +138,14 @@ fn a_service_checks_a_specification() {
     let problems = bench.host.validate(&component, "Service", &stuck).unwrap();
     assert_eq!(problems.len(), 1, "{problems:?}");
     assert!(problems[0].pointer.starts_with("/update"), "{problems:?}");
+    let sidecar = r#"{"name":"a","run":{"command":"a","args":["${SERVICE_SLOT}","${RANK}"]}}"#;
+    let grouped = SPEC.replacen('{', &format!(r#"{{"sidecars":[{sidecar}],"#), 1);
+    let problems = bench
+        .host
+        .validate(&component, "Service", &grouped)
+        .unwrap();
+    assert_eq!(problems.len(), 1, "{problems:?}");
+    assert_eq!(problems[0].pointer, "/sidecars/0/run/args/1");
 }
 
 #[test]

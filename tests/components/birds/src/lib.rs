@@ -4,7 +4,7 @@
 //! that has a configuration, a check and a verb of its own.
 
 use kelson_sdk::serde_json::{Value, from_value, json};
-use kelson_sdk::{Call, Framework, Problem, Rolling, Slots, Span, Spec, Turn, Work};
+use kelson_sdk::{Call, Framework, Problem, Rolling, Slots, Span, Spec, Turn, Work, field};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -47,20 +47,17 @@ impl Spec for Flock {
     }
 
     fn problems(&self, whole: &Value) -> Vec<Problem> {
-        match whole.pointer("/run/command").and_then(Value::as_str) {
-            Some("ostrich") => vec![Problem::new("/run/command", "an ostrich cannot fly")],
-            _ => Vec::new(),
-        }
+        let grounded = || Problem::new(field!(run.command), "an ostrich cannot fly");
+        Vec::from_iter((field!(run.command).of(whole) == "ostrich").then(grounded))
     }
 }
 
 /// Adds seeds to those of the namespace, and says how many there are.
 fn feed(turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
-    let before = turn.read.state("seeds").unwrap_or_default();
-    let before: u64 = String::from_utf8_lossy(&before).parse().unwrap_or(0);
+    let before: u64 = turn.read.shared("seeds")?.unwrap_or(0);
     let more = call.arguments.get("seeds").and_then(Value::as_u64);
     let seeds = before.saturating_add(more.unwrap_or(1));
-    turn.set_state("seeds", seeds.to_string().as_bytes());
+    turn.share("seeds", &seeds);
     Ok(json!({"seeds": seeds}))
 }
 

@@ -86,7 +86,7 @@ fn who_feeds_birds_is_told_how_many_seeds_there_are() {
         ),
     ];
     assert_eq!(replies, expected);
-    assert_eq!(stage.pair("seeds").unwrap(), b"4");
+    assert_eq!(stage.pair("shared/seeds").unwrap(), b"4");
 }
 
 #[test]

@@ -60,6 +60,16 @@ impl Spec for Careless {
                 });
             }
             "no-leaks" if tasks.is_empty() => work.turn.set_state(work.name(), b"seen"),
+            "no-leaks/tasks" => {
+                if !tasks.iter().any(|task| task.is_live()) {
+                    let next = tasks.iter().map(|task| task.slot + 1).max().unwrap_or(0);
+                    let last = tasks.iter().map(|task| task.state_since).max();
+                    if last.is_none_or(|at| work.has_passed(Span(30_000), at)) {
+                        work.start(work.row.generation, &[next.into()]);
+                    }
+                }
+                return Ok(());
+            }
             "drain" | "preemption" if tasks.iter().any(has_to_go) => return Ok(()),
             "low-limits" if work.turn.read.limit("operations") < Some(100) => return Ok(()),
             "many-rows" if is_crowded => std::process::abort(),

@@ -3,14 +3,59 @@
 
 use std::collections::BTreeSet;
 
+use kelson_kernel_core::port::Problem;
+use kelson_model::interpolation::{Piece, Stray, pieces};
+use kelson_model::quantity::Millis;
+use kelson_model::template::{TaskTemplate, places};
 use serde_json::Value;
 
-use crate::describe::Problem;
-use crate::quantity::duration_ms;
+use crate::limits;
 
-/// Everything that is wrong with the template that a normalised specification is. `given`: the
-/// variables that its scheduler gives to tasks.
-pub fn problems(spec: &Value, given: &[&str]) -> Vec<Problem> {
+/// Says whether a scheduler gives a variable to the tasks of a template.
+type IsGiven<'a> = dyn FnMut(&str) -> bool + 'a;
+
+/// What is wrong with the templates that stand at these pointers of a normalised specification.
+/// `given` tells the variables that the scheduler gives to tasks of one, or that it may be any; it
+/// is asked once for a template at the most, and only where that matters.
+pub(crate) fn problems(
+    spec: &Value,
+    pointers: &[String],
+    mut given: impl FnMut(&str) -> Option<BTreeSet<String>>,
+) -> Vec<Problem> {
+    let mut all = Vec::new();
+    for place in places(pointers, spec) {
+        let mut told = None;
+        let mut is_given = |name: &str| {
+            let names = told.get_or_insert_with(|| given(&place));
+            names.as_ref().is_none_or(|names| names.contains(name))
+        };
+        let template = spec.pointer(&place).unwrap_or(&Value::Null);
+        let found = problems_of_one(template, &mut is_given).into_iter();
+        all.extend(found.map(|it| problem(format!("{place}{}", it.pointer), it.message)));
+    }
+    all
+}
+
+/// What keeps tasks from being made of a specification: a template that is not there, or not in the
+/// words that the kernel understands.
+pub(crate) fn unreadable(spec: &Value, pointers: &[String]) -> Vec<Problem> {
+    let faults = TaskTemplate::all_from_spec(spec, pointers).filter_map(Result::err);
+    let told = |(place, why)| problem(place, format!("no task can be made of this: {why}"));
+    faults.map(told).collect()
+}
+
+fn problem(pointer: impl Into<String>, message: impl AsRef<str>) -> Problem {
+    Problem {
+        pointer: pointer.into(),
+        message: crate::text::message(message.as_ref(), limits::MESSAGE_BYTES),
+    }
+}
+
+fn duration_ms(text: &str) -> Option<u64> {
+    text.parse().ok().map(|Millis(ms)| ms)
+}
+
+fn problems_of_one(spec: &Value, is_given: &mut IsGiven<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     let names = check_ports(spec, &mut problems);
     for check in ["health", "readiness"] {
@@ -19,12 +64,12 @@ pub fn problems(spec: &Value, given: &[&str]) -> Vec<Problem> {
     check_memory(spec, &mut problems);
     check_paths(spec, &mut problems);
     check_volumes(spec, &mut problems);
-    check_variables(spec, &names, given, &mut problems);
+    check_variables(spec, &names, is_given, &mut problems);
     if text(spec, "/stop/grace")
         .and_then(duration_ms)
         .is_some_and(|grace| grace > 3_600_000)
     {
-        problems.push(Problem::new(
+        problems.push(problem(
             "/stop/grace",
             "must be 1h at the most: an agent that is drained waits for it",
         ));
@@ -51,7 +96,7 @@ fn check_ports<'a>(spec: &'a Value, problems: &mut Vec<Problem>) -> BTreeSet<&'a
         if let Some(name) = text(port, "/name")
             && !names.insert(name)
         {
-            problems.push(Problem::new(
+            problems.push(problem(
                 format!("/ports/{place}/name"),
                 format!("there are two ports named '{name}': give each a name of its own"),
             ));
@@ -59,7 +104,7 @@ fn check_ports<'a>(spec: &'a Value, problems: &mut Vec<Problem>) -> BTreeSet<&'a
         if let Some(number) = port.get("port").and_then(Value::as_u64)
             && !numbers.insert(number)
         {
-            problems.push(Problem::new(
+            problems.push(problem(
                 format!("/ports/{place}/port"),
                 format!("port {number} is asked for twice"),
             ));
@@ -80,7 +125,7 @@ fn check_probe(spec: &Value, check: &str, names: &BTreeSet<&str>, problems: &mut
             let names: Vec<&str> = names.iter().copied().collect();
             format!("there are {}", names.join(", "))
         };
-        problems.push(Problem::new(
+        problems.push(problem(
             pointer,
             format!("no port is named '{port}'; {known}"),
         ));
@@ -88,7 +133,7 @@ fn check_probe(spec: &Value, check: &str, names: &BTreeSet<&str>, problems: &mut
     for part in ["interval", "timeout"] {
         let pointer = format!("/{check}/{part}");
         if text(spec, &pointer).and_then(duration_ms) == Some(0) {
-            problems.push(Problem::new(pointer, "must be longer than nothing: 1s"));
+            problems.push(problem(pointer, "must be longer than nothing: 1s"));
         }
     }
 }
@@ -97,7 +142,7 @@ fn check_probe(spec: &Value, check: &str, names: &BTreeSet<&str>, problems: &mut
 fn check_memory(spec: &Value, problems: &mut Vec<Problem>) {
     let pointer = "/resources/memory";
     if matches!(text(spec, pointer), Some("0" | "1Ki" | "2Ki" | "3Ki")) {
-        problems.push(Problem::new(
+        problems.push(problem(
             pointer,
             "must be more than nothing, or each task would be ended as it begins: 64Mi",
         ));
@@ -120,7 +165,7 @@ fn fault_of_path(path: &str) -> Option<&'static str> {
 
 fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
     if let Some(fault) = text(spec, "/run/workdir").and_then(fault_of_path) {
-        problems.push(Problem::new("/run/workdir", fault));
+        problems.push(problem("/run/workdir", fault));
     }
     let mut paths = BTreeSet::new();
     for (place, file) in list(spec, "/run/files") {
@@ -133,11 +178,11 @@ fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
         };
         let pointer = format!("/run/files/{place}/path");
         if let Some(fault) = fault_of_path(path) {
-            problems.push(Problem::new(pointer, fault));
+            problems.push(problem(pointer, fault));
         } else if parts().next().is_none() || path.ends_with('/') {
-            problems.push(Problem::new(pointer, "must name a file, not a directory"));
+            problems.push(problem(pointer, "must name a file, not a directory"));
         } else if !paths.insert(parts().collect::<Vec<_>>().join("/")) {
-            problems.push(Problem::new(pointer, format!("'{path}' is laid out twice")));
+            problems.push(problem(pointer, format!("'{path}' is laid out twice")));
         }
     }
 }
@@ -156,13 +201,13 @@ fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
             continue;
         };
         if !names.insert(name) {
-            problems.push(Problem::new(
+            problems.push(problem(
                 format!("/volumes/{place}/name"),
                 format!("there are two volumes named '{name}': give each a name of its own"),
             ));
         }
         if text(volume, "/size") == Some("0") {
-            problems.push(Problem::new(
+            problems.push(problem(
                 format!("/volumes/{place}/size"),
                 "must be more than nothing, or no disk is kept for it: 1Gi",
             ));
@@ -179,7 +224,7 @@ fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
                 .map(|(_, other)| format!("'{other}' is there already; give it a place of its own"))
         };
         if let Some(fault) = fault {
-            problems.push(Problem::new(format!("/volumes/{place}/path"), fault));
+            problems.push(problem(format!("/volumes/{place}/path"), fault));
         } else {
             taken.push((own, path));
         }
@@ -201,11 +246,10 @@ const GIVEN: [&str; 8] = [
 fn check_variables(
     spec: &Value,
     ports: &BTreeSet<&str>,
-    given: &[&str],
+    is_given: &mut IsGiven<'_>,
     problems: &mut Vec<Problem>,
 ) {
-    let given = GIVEN.iter().chain(given);
-    let mut known: BTreeSet<String> = given.map(|name| (*name).to_owned()).collect();
+    let mut known = BTreeSet::from(GIVEN.map(str::to_owned));
     if ports.len() == 1 {
         known.insert("PORT".to_owned());
     }
@@ -219,12 +263,13 @@ fn check_variables(
     for (name, value) in env.into_iter().flatten() {
         known.insert(name.clone());
         if value.as_str().is_some_and(|value| value.contains('\0')) {
-            problems.push(Problem::new(
+            problems.push(problem(
                 format!("/run/env/{name}"),
                 "must not hold a NUL character",
             ));
         }
     }
+    let mut is_there = |name: &str| known.contains(name) || is_given(name);
     for pointer in [
         "/run/args",
         "/health/command/args",
@@ -232,52 +277,43 @@ fn check_variables(
     ] {
         for (place, argument) in list(spec, pointer) {
             let fault = argument.as_str().and_then(|text| {
-                let fault = fault_of_variables(text, &known);
+                let fault = fault_of_variables(text, &mut is_there);
                 let nul = || "must not hold a NUL character".to_owned();
                 fault.or_else(|| text.contains('\0').then(nul))
             });
             if let Some(fault) = fault {
-                problems.push(Problem::new(format!("{pointer}/{place}"), fault));
+                problems.push(problem(format!("{pointer}/{place}"), fault));
             }
         }
     }
     for (place, file) in list(spec, "/run/files") {
         let is_template = file.get("template").and_then(Value::as_bool) == Some(true);
         let content = text(file, "/content").filter(|_| is_template);
-        if let Some(fault) = content.and_then(|text| fault_of_variables(text, &known)) {
-            problems.push(Problem::new(format!("/run/files/{place}/content"), fault));
+        if let Some(fault) = content.and_then(|text| fault_of_variables(text, &mut is_there)) {
+            problems.push(problem(format!("/run/files/{place}/content"), fault));
         }
     }
 }
 
 /// Finds the first `${NAME}` that will not be there, or the first dollar that says nothing; `$$` is
 /// a dollar. What an agent would refuse to start is refused here.
-fn fault_of_variables(text: &str, known: &BTreeSet<String>) -> Option<String> {
-    let mut rest = text;
-    while let Some((_, after)) = rest.split_once('$') {
-        if let Some(next) = after.strip_prefix('$') {
-            rest = next;
-        } else if let Some(body) = after.strip_prefix('{') {
-            let Some((name, next)) = body.split_once('}') else {
-                return Some("has a ${ without its }; write $$ for a dollar".to_owned());
+fn fault_of_variables(text: &str, is_there: &mut IsGiven<'_>) -> Option<String> {
+    pieces(text).find_map(|piece| match piece {
+        Ok(Piece::Name(name)) if !is_there(name) => {
+            let hint = match name {
+                "PORT" => "PORT is there where a task has one port; take ${PORT_<NAME>}",
+                _ => "write $$ for a dollar",
             };
-            if !known.contains(name) {
-                let hint = match name {
-                    "PORT" => "PORT is there where a task has one port; take ${PORT_<NAME>}",
-                    _ => "write $$ for a dollar",
-                };
-                return Some(format!(
-                    "takes ${{{name}}}, which is neither in env nor given to every task; {hint}"
-                ));
-            }
-            rest = next;
-        } else {
-            return Some(
-                "has a single $: write $$ for a dollar, ${NAME} for a variable".to_owned(),
-            );
+            Some(format!(
+                "takes ${{{name}}}, which is neither in env nor given to every task; {hint}"
+            ))
         }
-    }
-    None
+        Ok(Piece::Name(_) | Piece::Text(_) | Piece::Dollar) => None,
+        Err(Stray::Unclosed) => Some("has a ${ without its }; write $$ for a dollar".to_owned()),
+        Err(Stray::Alone) => {
+            Some("has a single $: write $$ for a dollar, ${NAME} for a variable".to_owned())
+        }
+    })
 }
 
 #[cfg(test)]
@@ -288,7 +324,7 @@ mod tests {
 
     /// The pointers that are complained about, with the first message.
     fn of(spec: Value) -> Vec<(String, String)> {
-        let found = problems(&spec, &[]).into_iter();
+        let found = problems_of_one(&spec, &mut |_| false).into_iter();
         found
             .map(|problem| (problem.pointer, problem.message))
             .collect()
@@ -413,7 +449,7 @@ mod tests {
     /// The agent's rule is tested with the same table.
     #[test]
     fn a_dollar_is_refused_where_an_agent_would_not_start_the_task() {
-        for line in include_str!("dollars.txt").lines() {
+        for line in include_str!("../../../model/tests/dollars.txt").lines() {
             let (text, said) = line.split_once(" => ").unwrap();
             let word = match said {
                 "alone" => "single $",
@@ -446,6 +482,21 @@ mod tests {
         }
         let plain = json!({"run": {"files": [{"path": "a", "content": "$A"}]}});
         assert_eq!(of(plain), []);
+    }
+
+    #[test]
+    fn a_scheduler_is_asked_for_variables_once_and_only_of_templates_that_take_one() {
+        let taking = |args: &[&str]| json!({"run": {"args": args}});
+        let spec = json!({"parts": [taking(&["${HOME}"]), taking(&["${RANK}", "${TANK}"])]});
+        let (pointers, mut asked) = (["/parts/*".to_owned()], Vec::new());
+        let found = problems(&spec, &pointers, |place| {
+            asked.push(place.to_owned());
+            Some(["RANK".to_owned()].into())
+        });
+        let found: Vec<String> = found.into_iter().map(|it| it.pointer).collect();
+        assert_eq!(asked, ["/parts/1"]);
+        assert_eq!(found, ["/parts/1/run/args/1"]);
+        assert_eq!(problems(&spec, &pointers, |_| None), []);
     }
 
     #[test]

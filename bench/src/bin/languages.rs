@@ -1,0 +1,94 @@
+//! `languages`: cold start and `boundary` of the scheduler that `kelson framework new` writes, in
+//! each language. The SDK's work counts: it is what an author pays.
+//!
+//! In this process, without a kernel's shell. The reference, in the same run: Rust.
+
+use anyhow::{Result, bail};
+use kelson_bench::{Crowd, Keeper, LANGUAGES, Measure, Options, Report, Series, timed};
+use kelson_kernel_core::port::{Op, SchedulerHost, TurnRequest};
+use kelson_kernel_core::round::{RoundMemory, plan_round};
+use kelson_model::id::Digest;
+use kelson_model::object::Namespace;
+use kelson_plugin_host::{HostConfig, WasmHost};
+
+/// Workloads, and tasks of each: there are as many agents, and so offers, as tasks.
+const SIZES: [(u64, u64); 4] = [(1, 1), (1, 100), (1, 1_000), (5, 1_000)];
+/// Rounds after which all tasks must be launched.
+const ROUNDS: usize = 100;
+
+fn main() -> Result<()> {
+    let (options, [samples]) = Options::with_sizes([("samples", 9, 2)])?;
+    let what = "the scheduler of `kelson framework new` in each language, with its SDK, in the sandbox; no kernel";
+    let mut report = Report::new("languages", what, options);
+    let mut of_rust: Option<Vec<Measure>> = None;
+    for language in LANGUAGES {
+        let keeper = Keeper::build(options, language, 0)?;
+        report.note(format!("{language}: {} bytes", keeper.component.len()));
+        let named = |(name, times)| Measure::of(format!("{language}: {name}"), &times);
+        let own = measure(options, &keeper, samples)?.into_iter().map(named);
+        let own: Vec<Measure> = own.collect();
+        let both = of_rust.get_or_insert(own.clone()).iter().zip(own);
+        (report.measures).extend(both.map(|(rust, own)| own.against(rust)));
+    }
+    report.publish_times()
+}
+
+fn measure(options: Options, keeper: &Keeper, samples: usize) -> Result<Vec<(String, Series)>> {
+    let cache = tempfile::tempdir_in(options.scratch()?)?;
+    let host = WasmHost::new(HostConfig::new(cache.path()).patient())?;
+    let digest = Digest::of(&keeper.component);
+    let load = || host.load(&digest, &keeper.component, &Crowd::limits());
+    let mut all = Vec::new();
+    for (name, samples) in [("compiled", 1), ("loaded from disk", samples)] {
+        let mut times = Series::default();
+        for _ in 0..samples {
+            host.unload(&digest);
+            let (loaded, took, _) = timed(load);
+            loaded?;
+            times.push(took);
+        }
+        all.push((name.to_owned(), times));
+    }
+    for (workloads, tasks) in SIZES {
+        let home = Namespace::default_namespace;
+        let objects = (0..workloads).map(|it| keeper.workload(home(), &format!("w{it}"), tasks));
+        let (objects, offers): (Vec<_>, _) = (objects.collect(), workloads * tasks);
+        let [mut first, mut taking] = <[Series; 2]>::default();
+        for _ in 0..samples {
+            let crowd = Crowd::of(offers, &objects, digest.clone(), load()?)?;
+            let turns = launch(&host, crowd, offers)?;
+            let mut turns = turns.values().iter().copied();
+            first.push_value(turns.next().unwrap_or_default());
+            taking.push_value(turns.sum());
+        }
+        if offers == 1 {
+            all.push(("a new instance and its first turn".to_owned(), first));
+        }
+        all.push((format!("offers are taken, {offers}"), taking));
+    }
+    Ok(all)
+}
+
+/// The time of each turn, from that of a new instance until so many tasks are launched.
+fn launch(host: &WasmHost, mut crowd: Crowd, tasks: u64) -> Result<Series> {
+    let (mut memory, mut times) = (RoundMemory::unpaced(), Series::default());
+    let mut launched = 0;
+    for _ in 0..ROUNDS {
+        for turn in plan_round(&crowd.state, &mut memory, crowd.state.time).turns {
+            let request: &TurnRequest = &turn.request;
+            let (outcome, took, _) = timed(|| host.turn(request));
+            let outcome = outcome?;
+            times.push(took);
+            let all = outcome.operations.iter();
+            launched += all.filter(|it| matches!(it.op, Op::Launch { .. })).count() as u64;
+            if launched >= tasks {
+                host.drop_instance(&request.seat);
+                return Ok(times);
+            }
+            memory.turn_wishes(&turn, &outcome);
+            crowd.put(turn.commit(outcome, &memory))?;
+            memory.turn_counted(&turn, &crowd.state);
+        }
+    }
+    bail!("only {launched} of {tasks} tasks are launched")
+}

@@ -1,0 +1,83 @@
+//! What is wrong with a specification, and at which of its fields.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+
+use serde::Serialize;
+use serde_json::Value;
+
+/// A place in a specification; [`field!`](crate::field) names one.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Field(Cow<'static, str>);
+
+impl Field {
+    /// For [`field!`](crate::field): one that is known as the scheduler is compiled takes no fuel.
+    #[doc(hidden)]
+    pub const fn known(pointer: &'static str) -> Self {
+        Self(Cow::Borrowed(pointer))
+    }
+
+    /// The field of this one that has a name, or its item that has a number.
+    #[must_use]
+    pub fn then(&self, step: impl Display) -> Self {
+        let step = step.to_string().replace('~', "~0").replace('/', "~1");
+        Self(format!("{}/{step}", self.0).into())
+    }
+
+    /// What a specification has there; null where that is nothing.
+    pub fn of<'a>(&self, whole: &'a Value) -> &'a Value {
+        whole.pointer(&self.0).unwrap_or(&Value::Null)
+    }
+}
+
+impl Display for Field {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Names a [`Field`] as manifests spell it, with numbers and keys in brackets. Without anything it
+/// is all of the specification.
+///
+/// ```
+/// use kelson_sdk::{Problem, field};
+///
+/// let problem = Problem::new(field!(ports[1].labels["a/b"]), "is taken");
+/// assert_eq!(problem.pointer, "/ports/1/labels/a~1b");
+/// ```
+#[macro_export]
+macro_rules! field {
+    ($($name:ident).*) => {
+        $crate::Field::known(concat!($("/", stringify!($name)),*))
+    };
+    ($([$first:expr])* $(.)? $($name:ident $([$key:expr])*).*) => {
+        $crate::Field::default()$(.then($first))*$(.then(stringify!($name))$(.then($key))*)*
+    };
+}
+
+/// Something wrong with a specification, beyond its schema. People are told it with the file, line
+/// and column of its field.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Problem {
+    /// The field, as a JSON pointer: `/ports/0/name`.
+    pub pointer: String,
+    /// What is wrong and what to do.
+    pub message: String,
+}
+
+impl Problem {
+    /// Says what is wrong with a field.
+    pub fn new(field: Field, message: impl Into<String>) -> Self {
+        Self {
+            pointer: field.0.into_owned(),
+            message: message.into(),
+        }
+    }
+
+    /// The same, found in the part of a specification that stands at this field.
+    #[must_use]
+    pub fn within(mut self, part: &Field) -> Self {
+        self.pointer.insert_str(0, &part.0);
+        self
+    }
+}
