@@ -25,6 +25,7 @@ impl<'l> Look<'l, '_, '_> {
         for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
             self.note_followers(group);
             self.pass_on(group);
+            self.drop_unfit_heir(group);
             let (is_vacant, is_stuck) = (self.is_vacant(group), self.is_stuck(group));
             if !is_vacant && !is_stuck {
                 continue;
@@ -139,6 +140,44 @@ impl<'l> Look<'l, '_, '_> {
         }
     }
 
+    /// Takes back a hand-over to a member that could not serve. Where there is no primary to lose,
+    /// its machine is waited for.
+    fn drop_unfit_heir(&mut self, group: &Group) {
+        let unfit = self.ledger.leads.get(&group.name).and_then(|lead| {
+            let (slot, member) = self.ledger.members.get_key_value(&lead.asked?)?;
+            let why = if is_away(member) {
+                "it is held, or cannot be reached"
+            } else if lead.primary.is_some() && !self.can_start(group, *slot, member) {
+                "its machine takes no task of it"
+            } else {
+                return None;
+            };
+            Some(format!(
+                "{} is not promoted: {why}",
+                self.spec.member(*slot)
+            ))
+        });
+        if let Some((note, lead)) = unfit.zip(self.ledger.leads.get_mut(&group.name)) {
+            lead.asked = None;
+            self.work.turn.note(self.work.row.id, note);
+        }
+    }
+
+    /// Whether a member's machine takes a new server, as a promotion needs.
+    fn can_start(&self, group: &Group, slot: u32, member: &Member) -> bool {
+        if let Some(agent) = member.launched().find_map(|it| it.seen.agent) {
+            return !self.work.cluster.is_draining(agent);
+        }
+        let (read, server) = (self.work.turn.read, self.spec.server(&group.name));
+        let placed = server.and_then(|it| self.spec.placed(&group.name, &it.name));
+        // Read anew: the rows of agents without a task of this seat are not kept up.
+        self.homes.get(&slot).is_none_or(|home| {
+            home.zip(placed).is_some_and(|(agent, (_, template))| {
+                read.takes(agent, self.work.row.id, self.ledger.generation, template)
+            })
+        })
+    }
+
     /// Whether the primary of a group cannot write any more, and is not waited for.
     fn is_vacant(&mut self, group: &Group) -> bool {
         let (spec, now) = (self.spec, self.work.turn.now);
@@ -148,18 +187,6 @@ impl<'l> Look<'l, '_, '_> {
             return false;
         };
         let members = &self.ledger.members;
-        let is_unfit =
-            |it: &Member| it.hold.is_some() || it.launched().any(|it| it.seen.is_unreachable);
-        if let Some(slot) = lead
-            .asked
-            .take_if(|it| members.get(it).is_some_and(is_unfit))
-        {
-            let note = format!(
-                "{} is not promoted: it is held, or cannot be reached",
-                spec.member(slot)
-            );
-            self.work.turn.note(self.work.row.id, note);
-        }
         let Some(member) = lead.primary.and_then(|it| members.get(&it)) else {
             // A task of an earlier Stateful of this name may still have volumes, and write.
             let is_own = |slot| {
@@ -193,23 +220,9 @@ impl<'l> Look<'l, '_, '_> {
     /// Whom a person has named, or else of those that are in sync the one that was ready last.
     fn successor(&self, group: &Group) -> Option<u32> {
         let asked = self.ledger.leads.get(&group.name)?.asked;
-        let is_fit = |member: &Member| {
-            let is_silent = member.launched().any(|it| it.seen.is_unreachable);
-            member.is_in_sync && member.hold.is_none() && !member.is_lost && !is_silent
-        };
         let members = self.ledger.members.range(self.spec.slots(&group.name));
-        let (read, server) = (self.work.turn.read, self.spec.server(&group.name));
-        let placed = server.and_then(|it| self.spec.placed(&group.name, &it.name));
-        let template = placed.map(|(_, place)| place);
-        let can_start = |slot: &u32| match self.homes.get(slot) {
-            None => true,
-            // Read anew: the rows of agents without a task of this seat are not kept up.
-            Some(home) => home.zip(template).is_some_and(|(agent, template)| {
-                read.takes(agent, self.work.row.id, self.ledger.generation, template)
-            }),
-        };
-        let fit = members.filter(|(slot, member)| {
-            is_fit(member) && (member.launched().next().is_some() || can_start(slot))
+        let fit = members.filter(|(slot, it)| {
+            it.is_in_sync && !it.is_lost && !is_away(it) && self.can_start(group, **slot, it)
         });
         let best = fit.min_by_key(|(_, member)| {
             let ready_until = member.behind_since.unwrap_or(u64::MAX);
@@ -268,6 +281,10 @@ impl<'l> Look<'l, '_, '_> {
         let note = format!("{new} is promoted to be the primary{old}");
         self.work.turn.note(self.work.row.id, note);
     }
+}
+
+fn is_away(member: &Member) -> bool {
+    member.hold.is_some() || member.launched().any(|it| it.seen.is_unreachable)
 }
 
 /// Gives a new primary its step, in place of any other. One that has never served has its own plan
