@@ -9,6 +9,7 @@ steps:
         groups: [{name: journal, count: 3}, {name: name, count: 2}, {name: data, count: 3}]
         tasks:
           - {name: node, group: journal, run: {command: journalnode}, ports: [{name: rpc}], volumes: [{name: edits, size: 1Gi, path: edits}]}
+          - {name: bootstrap, group: journal, goal: once, run: {command: bootstrap}, peers: ["journal:rpc"], volumes: [{name: edits, size: 1Gi, path: edits}]}
           - {name: format, group: name, goal: once, run: {command: format}, peers: ["journal:rpc"], volumes: [{name: image, size: 1Gi, path: image}]}
           - {name: bootstrap, group: name, goal: once, run: {command: bootstrap}, peers: ["name:rpc"], volumes: [{name: image, size: 1Gi, path: image}]}
           - name: node
@@ -33,6 +34,7 @@ steps:
               - {name: data, group: data, tasks: [node], strategy: parallel}
           - name: recover
             phases:
+              - {name: journal, group: journal, tasks: [bootstrap, node]}
               - {name: name, group: name, tasks: [bootstrap, node, zkfc]}
   - expect: {workload: hdfs, slots: [0, 1, 2]}
   - wait: 10s

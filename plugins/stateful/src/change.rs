@@ -67,6 +67,7 @@ impl Look<'_, '_, '_> {
         // The kernel keeps the good one, however many are refused after it.
         let workload = self.work.row.id;
         self.work.turn.set_good_generation(workload, generation);
+        ledger.searches.clear();
         let plan = |name: &str| plans.iter().find(|plan| plan.name == name);
         ledger.runs.retain(|name, _| plan(name).is_some());
         for (name, run) in &mut ledger.runs {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kelson_sdk::{Endpoint, KillReason, Reads, Span, Workload};
 use serde::{Deserialize, Serialize};
 
+use crate::homes::Search;
 use crate::once::Once;
 use crate::plans::{DEPLOY, Phase, Plan, RECOVER, Role, UPDATE};
 use crate::spec::{Goal, SLOTS_OF_A_GROUP, Stateful, TaskType};
@@ -31,6 +32,9 @@ pub(crate) struct Ledger {
     /// What is known of tasks that run once, where no member's record can say it.
     #[serde(skip_serializing_if = "Once::is_empty")]
     pub(crate) once: Once,
+    /// By group, while members of it look for a machine.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) searches: BTreeMap<String, Search>,
     /// The last call that was carried out.
     pub(crate) call: u64,
 }

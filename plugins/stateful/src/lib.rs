@@ -9,6 +9,7 @@
 
 mod answers;
 mod change;
+mod homes;
 mod keeping;
 mod launches;
 mod ledger;

@@ -83,7 +83,8 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
     look.tend_members();
     look.tend_primaries();
     look.tend_plans();
-    let due = look.keep_tasks();
+    let mut due = look.keep_tasks();
+    look.find_homes(&mut due);
     look.launch(&due);
     let status = look.status(refusal);
     look.work.say(status);
