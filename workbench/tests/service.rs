@@ -1,4 +1,4 @@
-//! The component of `kind: Service` in its scenarios: with the kernel's own offers, each of them
+//! The components of Service and Daemon in their scenarios: with the kernel's own offers, each
 //! warm, restored and with numbers of a later kernel.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
@@ -11,11 +11,20 @@ use kelson_workbench::{Scenario, Subject};
 
 #[test]
 fn the_scenarios_of_services_pass() {
+    play_all("service");
+}
+
+#[test]
+fn the_scenarios_of_daemons_pass() {
+    play_all("daemon");
+}
+
+fn play_all(name: &str) {
     let cache = concat!(env!("CARGO_TARGET_TMPDIR"), "/compiled");
     let host = Arc::new(WasmHost::new(HostConfig::new(cache).patient()).unwrap());
-    let component = kelson_sim::guest("kelson-plugin-service").unwrap();
+    let component = kelson_sim::guest(&format!("kelson-plugin-{name}")).unwrap();
     let subject = Subject::load(&host, &component).unwrap();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/service/scenarios");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../plugins/{name}/scenarios"));
     for file in std::fs::read_dir(folder).unwrap() {
         let file = file.unwrap().path();
         let verdict = subject.test(&Scenario::read(&file).unwrap());

@@ -173,10 +173,13 @@ impl Slots {
             if *is_open {
                 open.push((*start, self.weed(*start, own.unwrap_or_default(), work)));
             } else {
-                let is_new =
-                    |task: &&Task| task.template_id == work.row.template_id && task.is_live();
-                let new = own.into_iter().flatten().copied().find(is_new);
-                silent.extend(new.filter(|task| !work.cluster.is_reachable(task.agent)));
+                let is_cut_off = |task: &&Task| {
+                    task.state == TaskState::Lost
+                        || task.is_live() && !work.cluster.is_reachable(task.agent)
+                };
+                let mut own = own.into_iter().flatten().copied();
+                let new = own.rfind(|task| task.template_id == work.row.template_id);
+                silent.extend(new.filter(is_cut_off));
             }
         }
         slots.for_each(|others| clear(others, work));
