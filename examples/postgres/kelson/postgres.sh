@@ -21,6 +21,13 @@ serve() {
         -c ident_file="$PGDATA/pg_ident.conf" "$@"
 }
 
+# Whether the primary has dropped log that this copy may need. Names begin with a timeline.
+is_left_behind() {
+    needed=$(LC_ALL=C pg_controldata | sed -n 's/.*REDO WAL file: *[0-9A-F]\{8\}//p')
+    test "$(psql -Atc "select min(substr(name, 9)) > '$needed' from pg_ls_waldir()
+        where name ~ '^[0-9A-F]{24}\$'")" = t
+}
+
 case "$1.$ROLE" in
 init.primary)
     # Whole or not at all, and never over data.
@@ -41,8 +48,8 @@ serve.primary)
     ;;
 serve.follower)
     # What it has under an earlier primary may hold commits that nobody was told of.
-    if [ "$(cat data/epoch 2>/dev/null)" != "$PRIMARY_EPOCH" ]; then
-        rm -rf data/new
+    if [ "$(cat data/epoch 2>/dev/null)" != "$PRIMARY_EPOCH" ] || is_left_behind; then
+        rm -rf data/new data/epoch
         pg_basebackup --pgdata=data/new --checkpoint=fast
         touch data/new/standby.signal
         rm -rf "$PGDATA"

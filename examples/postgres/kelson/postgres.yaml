@@ -57,7 +57,9 @@ spec:
     - name: recover
       phases:
         - {name: promote, group: postgres, promote: true, tasks: [server]}
-        - {name: copy, group: postgres, tasks: [server]}
+        # Only where the volumes of both members were given up.
+        - {name: empty, group: postgres, role: primary, tasks: [init, server]}
+        - {name: copy, group: postgres, role: follower, tasks: [server]}
     - name: backup
       parameters: [{name: FILE}, {name: DATABASE, default: postgres}]
       phases:
