@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use kelson_kernel_core::command::{Command, RecordWords, TaskWords};
 use kelson_model::agent::AgentState;
+use kelson_model::id::Digest;
 use kelson_model::request::{DeclareGone, Request, StopTask};
 use serde_json::{Value, json};
 
@@ -96,6 +97,31 @@ fn a_finished_job_runs_again_for_another_task_or_trigger_and_for_nothing_else() 
             world.exit(JOB, 0, 0);
         }
         world.says(JOB, "Healthy Complete: run 3");
+    });
+}
+
+#[test]
+fn a_rotated_secret_neither_ends_a_run_nor_begins_one() {
+    each_way(1, |world| {
+        let commit = |world: &mut World, name: &str, file: &[u8]| {
+            let mut spec = world.judge("Job", &json!({"completions": 2})).unwrap();
+            spec["run"]["env"] = json!({"KEY": {"secretRef": name, "digest": Digest::of(file)}});
+            let job = kelson_sim::object("Job", "default", "a", spec).unwrap();
+            world.cluster.accept(vec![job], Vec::new()).unwrap();
+            world.go();
+        };
+        commit(world, "db", b"1");
+        let first = world.task(JOB, 0);
+        commit(world, "db", b"2");
+        assert_eq!(world.task(JOB, 0), first);
+        world.exit(JOB, 0, 0);
+        let second = world.cluster.state.tasks.get(world.task(JOB, 0)).unwrap();
+        assert_eq!(second.generation(), 2);
+        world.exit(JOB, 0, 0);
+        commit(world, "db", b"3");
+        world.says(JOB, "Healthy Complete: run 1");
+        commit(world, "other", b"3");
+        assert_eq!(world.variable(JOB, 0, "KELSON_RUN"), "2");
     });
 }
 

@@ -45,8 +45,22 @@ impl Spec for Job {
             completions: self.policy.completions,
             trigger: self.trigger.clone(),
         };
-        let is_done = work.kept::<Version>(DONE)?.as_ref() == Some(&version);
+        let mut done = work.kept::<Version>(DONE)?;
         let mut look = Look::open(work, &self.policy)?;
+        let same = look
+            .ledger
+            .written
+            .get_or_insert_default()
+            .follow(look.work);
+        if let Some(done) = done.as_mut().filter(|it| Some(it.template_id) == same) {
+            done.template_id = version.template_id;
+            look.work.keep(DONE, done);
+            // Tasks that start from now on get the new secrets.
+            for run in &mut look.ledger.runs {
+                run.template_id = version.template_id;
+            }
+        }
+        let is_done = done.as_ref() == Some(&version);
         let is_suspended = look.suspended_by().is_some();
         for run in &mut look.ledger.runs {
             run.pause(is_suspended, look.work.turn.now);

@@ -9,6 +9,7 @@ use crate::history::{HISTORY, History};
 use crate::outputs;
 use crate::policy::{MOST_PARALLEL, Policy};
 use crate::run::{Doing, Outcome, Reason, Run, cause_of_row};
+use crate::secrets::Written;
 
 /// Under which name it is kept.
 pub(crate) const LEDGER: &str = "ledger";
@@ -32,6 +33,9 @@ pub(crate) struct Ledger {
     pub(crate) suspended_by: Option<String>,
     /// The last call that was carried out.
     pub(crate) call: u64,
+    /// Of a Job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) written: Option<Written>,
     /// The last task that has failed. It is counted, and stays for people to look at until another
     /// of its slot has ended.
     shown: Option<u64>,

@@ -19,6 +19,7 @@ mod policy;
 mod ranges;
 mod run;
 mod schedule;
+mod secrets;
 mod status;
 mod verbs;
 
