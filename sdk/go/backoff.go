@@ -33,10 +33,10 @@ func (b Backoff) Pause(failures int) time.Duration {
 	return time.Duration(min(pause, longest)) * time.Millisecond
 }
 
-// Problems returns what is wrong with it, where it stands at this JSON pointer.
-func (b Backoff) Problems(pointer string) []Problem {
+// Problems returns what is wrong with it, where it stands at this place.
+func (b Backoff) Problems(at Path) []Problem {
 	if b.Max < b.Initial {
-		return []Problem{{pointer + "/max", "must not be shorter than initial"}}
+		return []Problem{at.Field("max").Problemf("must not be shorter than initial")}
 	}
 	return nil
 }
@@ -48,16 +48,20 @@ func (b Backoff) Problems(pointer string) []Problem {
 // Everything else pauses, a death by a signal from nowhere included: a program that faults looks
 // the same.
 func (b Backoff) RetryAt(ended Task, minHealthy time.Duration) Time {
-	if isForgiven(&ended, minHealthy) {
-		return ended.StateSince
+	return b.retryAt(ended.taskRow, minHealthy)
+}
+
+func (b Backoff) retryAt(ended taskRow, minHealthy time.Duration) Time {
+	if isForgiven(ended, minHealthy) {
+		return ended.StateSince()
 	}
-	return ended.StateSince.Add(b.Pause(ended.Attempts))
+	return ended.StateSince().Add(b.Pause(ended.Attempts()))
 }
 
 // isForgiven reports whether the end of a task is no part of a loop, as [Backoff.RetryAt] tells it.
-func isForgiven(ended *Task, minHealthy time.Duration) bool {
-	healthyFor := max(ended.StateSince.Sub(ended.HealthySince), 0)
-	wasHealthy := ended.HealthySince != 0 &&
-		(healthyFor >= steady || healthyFor >= minHealthy && ended.Attempts <= 1)
-	return ended.IsEndedByHand && ended.IsStopAsked || ended.IsAgentLost || wasHealthy
+func isForgiven(ended taskRow, minHealthy time.Duration) bool {
+	healthyFor := max(ended.StateSince().Sub(ended.HealthySince()), 0)
+	wasHealthy := ended.HealthySince() != 0 &&
+		(healthyFor >= steady || healthyFor >= minHealthy && ended.Attempts() <= 1)
+	return ended.IsEndedByHand() && ended.IsStopAsked() || ended.IsAgentLost() || wasHealthy
 }

@@ -1,44 +1,47 @@
 package kelson
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/kelson/kelson/sdk/go/internal/generated/tables"
 )
 
-// cluster holds the rows of the seat, and keeps them up to date from turn to turn.
+// cluster holds the tables of the seat, and keeps them up to date from turn to turn. Of a row it
+// looks only at what says whom it concerns.
 type cluster struct {
 	// kinds are the names of the framework's kinds.
 	kinds     []string
 	workloads map[WorkloadID]*record
-	// named has the workloads that were not removed.
-	named map[fullName]*record
-	// places tells where each task stands: the row of one that is gone may have only its id.
-	places map[TaskID]place
-	agents map[AgentID]Agent
+	versions  workloadTable
+	// named has the workloads that were not removed, as far as a verb has needed them.
+	named      map[fullName]*record
+	isAllNamed bool
+	tasks      taskTable
+	agents     agentTable
 	// unready has the few agents that are not ready, which are asked for at each task.
 	unready map[AgentID]AgentState
 }
 
-type fullName struct{ kind, name string }
-
-type place struct {
-	workload WorkloadID
-	slot     int
+type fullName struct {
+	kind int
+	name string
 }
 
 // record is all that is known of one workload.
 type record struct {
-	Workload
-	kind   int
-	isGone bool
-	// tasks are by slot and then by age.
-	tasks []Task
+	id WorkloadID
+	// fullName has no name until somebody has asked for it.
+	fullName
+	// row is its place in versions; 0: it was removed.
+	row int
+	// tasks are rows, by slot and then by age.
+	tasks []int
 	// added and hasLost are what is not in order yet, while tables are read.
-	added   []Task
+	added   []int
 	hasLost bool
+	isNamed bool
+	// hasNoForm tells that no version which counts forms has kept something of it.
+	hasNoForm bool
 	// spec and template are those of specGeneration.
 	spec           Spec
 	template       Template
@@ -46,14 +49,19 @@ type record struct {
 	memo           memo
 }
 
+func (r *record) isGone() bool { return r.row == 0 }
+
 func newCluster(kinds []string) cluster {
 	return cluster{
 		kinds:     kinds,
 		workloads: map[WorkloadID]*record{},
 		named:     map[fullName]*record{},
-		places:    map[TaskID]place{},
-		agents:    map[AgentID]Agent{},
-		unready:   map[AgentID]AgentState{},
+		tasks:     taskTable{rowOf: map[TaskID]int{}},
+		agents: agentTable{
+			rowOf:  map[AgentID]int{},
+			others: map[string]*tables.ResourceColumns{},
+		},
+		unready: map[AgentID]AgentState{},
 	}
 }
 
@@ -61,7 +69,7 @@ func newCluster(kinds []string) cluster {
 func (c *cluster) record(id WorkloadID) *record {
 	r := c.workloads[id]
 	if r == nil {
-		r = &record{Workload: Workload{ID: id}, isGone: true}
+		r = &record{id: id}
 		c.workloads[id] = r
 	}
 	return r
@@ -69,14 +77,64 @@ func (c *cluster) record(id WorkloadID) *record {
 
 // remove notes that a workload was removed; its name may be another's already.
 func (c *cluster) remove(r *record) {
-	r.isGone = true
-	if name := (fullName{r.Kind, r.Name}); c.named[name] == r {
-		delete(c.named, name)
+	if r.isGone() {
+		return
+	}
+	c.versions.release(r.row)
+	r.row = 0
+	if c.named[r.fullName] == r {
+		delete(c.named, r.fullName)
 	}
 }
 
-func (c *cluster) isReachable(agent AgentID) bool {
-	return Agent{State: c.unready[agent]}.IsReachable()
+// readName reports whether the kernel still knows the workload.
+func (r *record) readName() bool {
+	name, isKnown := tables.WorkloadName(uint64(r.id)).Get()
+	if isKnown {
+		r.name = name
+	}
+	return isKnown
+}
+
+// nameAll completes named, and returns how many names it has read.
+func (c *cluster) nameAll() (count int) {
+	if c.isAllNamed {
+		return 0
+	}
+	for _, r := range c.workloads {
+		if !r.isNamed && !r.isGone() && r.readName() {
+			c.named[r.fullName], r.isNamed = r, true
+			count++
+		}
+	}
+	c.isAllNamed = true
+	return count
+}
+
+// decode makes the row of a workload.
+func (c *cluster) decode(r *record, into *Workload) {
+	if into.ID = r.id; r.isGone() {
+		return
+	}
+	if r.name == "" {
+		r.readName()
+	}
+	if r.kind < len(c.kinds) {
+		into.Kind = c.kinds[r.kind]
+	}
+	v, row := &c.versions, r.row
+	into.Name, into.TemplateID = r.name, v.TemplateId[row]
+	into.Generation, into.GenerationSince = v.Generation[row], Time(v.GenerationSince[row])
+	into.GoodGeneration, into.GoodTemplateID = v.GoodGeneration[row], v.GoodTemplateId[row]
+	into.QuarantinedGeneration = v.QuarantinedGeneration[row]
+}
+
+// stateOf returns that of a task's agent.
+func (c *cluster) stateOf(task taskRow) AgentState {
+	if len(c.unready) == 0 {
+		return AgentReady
+	}
+	return c.unready[task.agent()]
 }
 
 // read takes in the rows of this call, and returns the workloads that they concern, in no order.
@@ -88,44 +146,56 @@ func (c *cluster) read() []WorkloadID {
 		return changed
 	}
 	for id, r := range c.workloads {
-		for i := range r.tasks {
-			if agents[r.tasks[i].Agent] {
+		for _, row := range r.tasks {
+			if agents[AgentID(c.tasks.Agent[row])] {
 				changed = append(changed, id)
 				break
 			}
 		}
 	}
+	c.dropAgents()
 	return changed
+}
+
+// dropAgents drops those that are gone and that no task names. That takes a look at each task, so
+// it waits until they are half of all.
+func (c *cluster) dropAgents() {
+	if 2*len(c.unready) < len(c.agents.rowOf) {
+		return
+	}
+	gone := map[AgentID]bool{}
+	for id, state := range c.unready {
+		if state == AgentGone {
+			gone[id] = true
+		}
+	}
+	if 2*len(gone) < len(c.agents.rowOf) {
+		return
+	}
+	for _, row := range c.tasks.rowOf {
+		delete(gone, AgentID(c.tasks.Agent[row]))
+	}
+	for id := range gone {
+		c.agents.release(c.agents.rowOf[id])
+		delete(c.agents.rowOf, id)
+		delete(c.unready, id)
+	}
 }
 
 // readAgents returns the agents that are in another state than before.
 func (c *cluster) readAgents() map[AgentID]bool {
-	changed := map[AgentID]bool{}
-	for page := uint32(0); ; page++ {
-		rows := tables.Agents(page)
-		if len(rows.Agent) == 0 {
+	changed, t := map[AgentID]bool{}, &c.agents
+	for number := uint32(0); ; number++ {
+		page := tables.Agents(number)
+		if len(page.Agent) == 0 {
 			return changed
 		}
-		others := make([][]supply, len(rows.Agent))
-		for at, name := range tables.ResourceNames() {
-			amounts := tables.AgentResource(page, uint32(at))
-			for i, total := range amounts.Total {
-				if total > 0 {
-					others[i] = append(others[i], supply{name, total, amounts.Free[i]})
-				}
-			}
-		}
-		for i, number := range rows.Agent {
-			id, state := AgentID(number), AgentState(rows.AgentState[i])
-			c.agents[id] = Agent{
-				ID:         id,
-				State:      state,
-				StateSince: Time(rows.AgentSince[i]),
-				Deadline:   Time(rows.AgentDeadline[i]),
-				FreeCPUs:   rows.FreeCpus[i],
-				FreeMemory: rows.FreeMemory[i],
-				FreeDisk:   rows.FreeDisk[i],
-				others:     others[i],
+		rows := make([]int, len(page.Agent))
+		for i := range rows {
+			id, state := AgentID(page.Agent[i]), AgentState(page.AgentState[i])
+			if rows[i] = t.rowOf[id]; rows[i] == 0 {
+				rows[i] = t.take()
+				t.rowOf[id] = rows[i]
 			}
 			if c.unready[id] == state {
 				continue
@@ -135,157 +205,87 @@ func (c *cluster) readAgents() map[AgentID]bool {
 				delete(c.unready, id)
 			}
 		}
+		t.put(&page, number, rows)
 	}
 }
 
 func (c *cluster) readWorkloads() (changed []WorkloadID) {
-	for page := uint32(0); ; page++ {
-		rows := tables.Workloads(page)
-		if len(rows.Id) == 0 {
+	for number := uint32(0); ; number++ {
+		page := tables.Workloads(number)
+		if len(page.Id) == 0 {
 			return changed
 		}
-		for i, id := range rows.Id {
+		rows := make([]int, len(page.Id))
+		for i, id := range page.Id {
 			r := c.record(WorkloadID(id))
-			changed = append(changed, r.ID)
-			if rows.WorkloadFlags[i]&1 != 0 {
+			if page.WorkloadFlags[i]&1 != 0 {
 				c.remove(r)
-				continue
+			} else if r.isGone() {
+				r.row, r.kind = c.versions.take(), int(page.Kind[i])
+				r.isNamed, c.isAllNamed = false, false
 			}
-			if r.isGone {
-				r.isGone, r.kind = false, int(rows.Kind[i])
-				if r.kind < len(c.kinds) {
-					r.Kind = c.kinds[r.kind]
-				}
-				var ok bool
-				if r.Name, ok = tables.WorkloadName(id).Get(); !ok {
-					r.Name = fmt.Sprint("wkl_", id)
-				}
-				c.named[fullName{r.Kind, r.Name}] = r
-			}
-			r.Generation, r.GenerationSince = rows.Generation[i], Time(rows.GenerationSince[i])
-			r.TemplateID = rows.TemplateId[i]
-			r.QuarantinedGeneration = rows.QuarantinedGeneration[i]
-			r.GoodGeneration, r.GoodTemplateID = rows.GoodGeneration[i], rows.GoodTemplateId[i]
+			changed, rows[i] = append(changed, r.id), r.row
 		}
+		c.versions.put(&page, rows)
 	}
 }
 
 func (c *cluster) readTasks() (changed []WorkloadID) {
-	for page := uint32(0); ; page++ {
-		rows := tables.Tasks(page)
-		if len(rows.Id) == 0 {
+	t := &c.tasks
+	var gone []TaskID
+	for number := uint32(0); ; number++ {
+		page := tables.Tasks(number)
+		if len(page.Id) == 0 {
 			break
 		}
-		deadlines := tables.TaskDeadlines(page)
-		for i := range rows.Id {
-			task := taskOf(&rows, i)
-			if i < len(deadlines) {
-				task.Deadline = Time(deadlines[i])
+		rows, known := make([]int, len(page.Id)), len(t.rowOf)
+		for i := range rows {
+			id, workload := TaskID(page.Id[i]), WorkloadID(page.Workload[i])
+			if page.TaskFlags[i]&flagGone != 0 {
+				// It may have no more than its id.
+				gone = append(gone, id)
+				continue
 			}
-			if id := c.put(task); id != 0 && (changed == nil || changed[len(changed)-1] != id) {
-				changed = append(changed, id)
+			if rows[i] = t.rowOf[id]; rows[i] == 0 {
+				r, row := c.record(workload), t.take()
+				rows[i], t.rowOf[id], r.added = row, row, append(r.added, row)
 			}
+			if changed == nil || changed[len(changed)-1] != workload {
+				changed = append(changed, workload)
+			}
+		}
+		if len(t.rowOf) > known {
+			t.putNew(&page, rows)
+		}
+		t.put(&page, tables.TaskDeadlines(number), rows)
+	}
+	for _, id := range gone {
+		if row := t.rowOf[id]; row != 0 {
+			r := c.workloads[WorkloadID(t.Workload[row])]
+			changed, r.hasLost, t.TaskFlags[row] = append(changed, r.id), true, flagGone
+			delete(t.rowOf, id)
+			t.release(row)
 		}
 	}
 	for _, id := range changed {
-		c.workloads[id].order()
+		c.workloads[id].order(t)
 	}
 	return changed
 }
 
-func taskOf(rows *tables.TaskColumns, i int) Task {
-	flags, health := rows.TaskFlags[i], Check(rows.Health[i])
-	if health > CheckUnhealthy {
-		health = CheckUnknown
-	}
-	return Task{
-		ID:             TaskID(rows.Id[i]),
-		Workload:       WorkloadID(rows.Workload[i]),
-		Generation:     rows.Generation[i],
-		TemplateID:     rows.TemplateId[i],
-		Slot:           int(rows.Slot[i]),
-		Agent:          AgentID(rows.Agent[i]),
-		State:          TaskState(rows.TaskState[i]),
-		StateSince:     Time(rows.StateSince[i]),
-		HealthySince:   Time(rows.HealthySince[i]),
-		ExitCode:       int(rows.ExitCode[i]),
-		Attempts:       int(rows.Attempts[i]),
-		Health:         health,
-		IsReady:        flags&1 != 0,
-		IsStopAsked:    flags&2 != 0,
-		IsEndedByHand:  flags&4 != 0,
-		IsOutOfMemory:  flags&8 != 0,
-		isGone:         flags&16 != 0,
-		IsAgentLost:    flags&32 != 0,
-		IsPortTaken:    flags&64 != 0,
-		IsMachineUnfit: flags&128 != 0,
-	}
-}
-
-// put takes the row of a task, and returns whose it is; 0: it was gone already.
-func (c *cluster) put(task Task) WorkloadID {
-	at, isKnown := c.places[task.ID]
-	if !isKnown {
-		if task.isGone {
-			return 0
-		}
-		c.places[task.ID] = place{task.Workload, task.Slot}
-		r := c.record(task.Workload)
-		r.added = append(r.added, task)
-		return r.ID
-	}
-	r := c.workloads[at.workload]
-	i := search(r.tasks, at.slot, task.ID)
-	if i == len(r.tasks) || r.tasks[i].ID != task.ID {
-		// It was added in this very call.
-		r.order()
-		i = search(r.tasks, at.slot, task.ID)
-	}
-	if task.isGone {
-		r.tasks[i].isGone, r.hasLost = true, true
-		delete(c.places, task.ID)
-	} else {
-		r.tasks[i] = task
-	}
-	return r.ID
-}
-
-// search returns where a task stands, or would. slices.BinarySearchFunc would copy each task that
-// it looks at, at several times the fuel.
-func search(tasks []Task, slot int, id TaskID) int {
-	low, high := 0, len(tasks)
-	for low < high {
-		middle := (low + high) / 2
-		if task := &tasks[middle]; task.Slot < slot || task.Slot == slot && task.ID < id {
-			low = middle + 1
-		} else {
-			high = middle
+// order merges the tasks that were added, moving each once, and drops those that are gone.
+func (r *record) order(t *taskTable) {
+	if added, end := r.added, len(r.tasks); added != nil {
+		slices.SortFunc(added, t.compare)
+		r.tasks, r.added = append(r.tasks, added...), nil
+		for before := len(added) - 1; before >= 0; before-- {
+			at, _ := slices.BinarySearchFunc(r.tasks[:end], added[before], t.compare)
+			copy(r.tasks[at+before+1:], r.tasks[at:end])
+			r.tasks[at+before], end = added[before], at
 		}
 	}
-	return low
-}
-
-// order drops the tasks that are gone and merges those that were added, moving each task once.
-func (r *record) order() {
 	if r.hasLost {
-		r.tasks = slices.DeleteFunc(r.tasks, func(task Task) bool { return task.isGone })
-	}
-	added, end := r.added, len(r.tasks)
-	r.added, r.hasLost = nil, false
-	sorted := make([]int, len(added))
-	for i := range sorted {
-		sorted[i] = i
-	}
-	slices.SortFunc(sorted, func(a, b int) int {
-		if bySlot := added[a].Slot - added[b].Slot; bySlot != 0 {
-			return bySlot
-		}
-		return cmp.Compare(added[a].ID, added[b].ID)
-	})
-	r.tasks = append(r.tasks, added...)
-	for before, i := range slices.Backward(sorted) {
-		at := search(r.tasks[:end], added[i].Slot, added[i].ID)
-		copy(r.tasks[at+before+1:], r.tasks[at:end])
-		r.tasks[at+before], end = added[i], at
+		isGone := func(row int) bool { return t.TaskFlags[row]&flagGone != 0 }
+		r.tasks, r.hasLost = slices.DeleteFunc(r.tasks, isGone), false
 	}
 }

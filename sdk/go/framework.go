@@ -38,6 +38,8 @@ type Kind struct {
 	PerAgent bool
 	// KeptBytes is how much one look may keep, where that is more than 2,048; 200 KiB at the most.
 	KeptBytes int
+	// KeptForm counts the forms that its kept values have had; raise it with a [Migrator].
+	KeptForm uint32
 }
 
 // Spec is the specification of a kind: a struct whose fields stand beside those of a task template
@@ -56,8 +58,9 @@ type Kind struct {
 // A field is required unless it has a default, is a pointer, slice or map, has omitzero or
 // omitempty, or is a struct of such fields. A [time.Duration] is written as 90s or 1m30s.
 //
-// A Spec may be a [Validator], [Hearer], [Caller] and [Querier] too. Its methods must not change
-// it: it is read once for each generation, or again whenever memory was dropped.
+// A Spec may be a [Validator], [ChangeValidator], [Giver], [Migrator], [Hearer], [Caller] and
+// [Querier] too. Its methods must not change it: it is read once for each generation, or again
+// whenever memory was dropped.
 type Spec interface {
 	// Tend says all that is wanted for one workload, whenever something about it has changed. What
 	// it starts, ends, forgets and keeps becomes true together or not at all. With an error the
@@ -65,18 +68,10 @@ type Spec interface {
 	Tend(work *Work) error
 }
 
-// Validator is a [Spec] that refuses what tags cannot.
-type Validator interface {
-	// Validate returns what is wrong. whole is all of the specification, the template included.
-	Validate(whole map[string]any) []Problem
-}
-
-// Problem is something that is wrong with a specification.
-type Problem struct {
-	// Pointer is a JSON pointer into it, such as /backoff/max; it becomes file, line and column.
-	Pointer string `json:"pointer"`
-	// Message says what is wrong and what to do.
-	Message string `json:"message"`
+// Giver is a [Spec] that gives variables to tasks as it starts them, by [Demand.Env].
+type Giver interface {
+	// Variables returns their names, so that manifests may write ${NAME}.
+	Variables() []string
 }
 
 // Export makes the component of a framework. Call it once, in func init: main is never run.
@@ -150,19 +145,22 @@ func (f *Framework) describe() (any, error) {
 	return description, nil
 }
 
-func (f *Framework) validate(name string, text []byte) []Problem {
+// read returns a specification of the kind with this name; nil where there is no such kind.
+func (f *Framework) read(name string, text []byte) (Spec, error) {
 	for _, kind := range f.Kinds {
-		if kind.name() != name {
-			continue
+		if kind.name() == name {
+			spec := kind.blank()
+			return spec, decode(text, spec)
 		}
-		spec := kind.blank()
-		if err := decode(text, spec); err != nil {
-			return []Problem{err.(*decodeError).Problem}
-		}
-		var whole object
-		if validator, ok := spec.(Validator); ok && decode(text, &whole) == nil {
-			return validator.Validate(whole)
-		}
+	}
+	return nil, nil
+}
+
+func (f *Framework) variables(kind string, text []byte) []string {
+	// What cannot be read is for validate to tell.
+	spec, err := f.read(kind, text)
+	if giver, ok := spec.(Giver); ok && err == nil {
+		return giver.Variables()
 	}
 	return nil
 }

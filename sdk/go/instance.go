@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/kelson/kelson/sdk/go/internal/generated/clock"
@@ -28,7 +29,7 @@ type instance struct {
 	words int
 	hears bool
 	// at is the workload that the framework's code is busy with, for the report of a panic.
-	at *record
+	at *Workload
 }
 
 func newInstance(framework *Framework) *instance {
@@ -51,13 +52,14 @@ func newInstance(framework *Framework) *instance {
 // Ask answers a question of the treaty.
 func (in *instance) Ask(question, arguments string) (_ string, err error) {
 	defer in.report(&err)
-	if question != "describe" && question != "validate" && question != "query" {
+	if !slices.Contains([]string{"describe", "validate", "variables", "query"}, question) {
 		// The kernel goes by these words.
 		return "", errors.New("unknown question")
 	}
 	var about struct {
 		Kind      string         `json:"kind"`
 		Spec      jsontext.Value `json:"spec"`
+		Before    jsontext.Value `json:"before"`
 		Verb      string         `json:"verb"`
 		Arguments jsontext.Value `json:"arguments"`
 	}
@@ -69,7 +71,9 @@ func (in *instance) Ask(question, arguments string) (_ string, err error) {
 	case "describe":
 		answer, err = in.framework.describe()
 	case "validate":
-		answer = object{"problems": in.framework.validate(about.Kind, about.Spec)}
+		answer = object{"problems": in.framework.validate(about.Kind, about.Spec, about.Before)}
+	case "variables":
+		answer = object{"variables": in.framework.variables(about.Kind, about.Spec)}
 	case "query":
 		in.followConfig()
 		t := &turn{instance: in, now: Time(clock.Now()), seed: clock.Seed(), number: clock.TurnNo()}
@@ -95,7 +99,6 @@ func (in *instance) Turn(now, seed, number uint64) (err error) {
 	in.tending.stir(in.cluster.read()...)
 	in.followConfig()
 	t := &turn{instance: in, now: Time(now), seed: seed, number: number, out: newWishes()}
-	t.readRefusals()
 	t.answerCalls()
 	t.hear()
 	t.tend()
@@ -167,18 +170,23 @@ type turn struct {
 	*instance
 	now          Time
 	seed, number uint64
-	refusals     []Refusal
+	// refusals is nil until they are asked for.
+	refusals []Refusal
 	// out is nil in a query.
 	out *wishes
 	// rows is how much fuel was spent, in looks at one task.
 	rows int
 }
 
-func (t *turn) readRefusals() {
+func (t *turn) readRefusals() []Refusal {
+	if t.refusals != nil {
+		return t.refusals
+	}
+	t.refusals = []Refusal{}
 	for page := uint32(0); ; page++ {
 		rows := tables.Refusals(page)
 		if len(rows.Subject) == 0 {
-			return
+			return t.refusals
 		}
 		details := tables.RefusalDetails(page)
 		for i, subject := range rows.Subject {
@@ -191,7 +199,8 @@ func (t *turn) readRefusals() {
 			switch refusal.Operation {
 			case OpKill, OpForget, OpSend:
 				refusal.Task = TaskID(subject)
-				refusal.Workload = t.cluster.places[refusal.Task].workload
+				at, _ := t.cluster.tasks.placeOf(refusal.Task)
+				refusal.Workload = at.workload
 			case OpLaunch, OpSay, OpDeclareGood, OpQuarantine, OpNote:
 				refusal.Workload = WorkloadID(subject)
 			}
@@ -202,11 +211,12 @@ func (t *turn) readRefusals() {
 
 // readSpec makes sure that a record has its newest specification.
 func (t *turn) readSpec(r *record) error {
-	if r.spec != nil && r.specGeneration == r.Generation {
+	generation := t.cluster.versions.Generation[r.row]
+	if r.spec != nil && r.specGeneration == generation {
 		return nil
 	}
 	t.rows += rowsOfASpec
-	text, ok := tables.WorkloadSpec(uint64(r.ID), r.Generation).Get()
+	text, ok := tables.WorkloadSpec(uint64(r.id), generation).Get()
 	if !ok || r.kind >= len(t.framework.Kinds) {
 		return errors.New("its specification is not there")
 	}
@@ -218,6 +228,6 @@ func (t *turn) readSpec(r *record) error {
 	if err != nil {
 		return fmt.Errorf("its specification cannot be read %w", err)
 	}
-	r.spec, r.template, r.specGeneration = spec, template, r.Generation
+	r.spec, r.template, r.specGeneration = spec, template, generation
 	return nil
 }

@@ -70,7 +70,7 @@ func decode(text []byte, into any) error {
 	}
 	problem := Problem{Message: "it is no JSON"}
 	if unfit, ok := errors.AsType[*json.SemanticError](err); ok {
-		problem = Problem{string(unfit.JSONPointer), fmt.Sprintf("it is no %v", unfit.GoType)}
+		problem = Problem{Path(unfit.JSONPointer), fmt.Sprintf("it is no %v", unfit.GoType)}
 		if unfit.Err != nil {
 			problem.Message = unfit.Err.Error()
 		}

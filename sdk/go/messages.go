@@ -69,7 +69,7 @@ func (t *turn) hear() {
 			break
 		}
 		for i, task := range rows.Task {
-			if at, ok := t.cluster.places[TaskID(task)]; ok {
+			if at, ok := t.cluster.tasks.placeOf(TaskID(task)); ok {
 				inbox = appendMessage(inbox, task, at, rows.Message[i], rows.Body[i])
 			}
 		}
@@ -103,13 +103,17 @@ func (t *turn) hear() {
 
 func (t *turn) hearOne(seat Seat, r *record, message Message) {
 	t.rows += 4 + len(message.Body)/bytesOfARow
-	if r == nil || r.isGone || t.readSpec(r) != nil {
+	if r == nil || r.isGone() || t.readSpec(r) != nil {
 		return
 	}
 	if hearer, ok := r.spec.(Hearer); ok {
-		t.tending.stir(r.ID)
-		if err := hearer.Hear(t.newWork(r, seat), message); err != nil {
-			seat.Logf(LevelWarn, "a message of %s.%d: %v", r.Name, message.Slot, err)
+		t.tending.stir(r.id)
+		_, err := seat.migrate(r)
+		if err == nil {
+			err = hearer.Hear(t.newWork(r, seat), message)
+		}
+		if err != nil {
+			seat.Logf(LevelWarn, "a message of %s.%d: %v", r.name, message.Slot, err)
 		}
 		t.at = nil
 	}

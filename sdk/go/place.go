@@ -4,7 +4,7 @@ import "container/heap"
 
 // candidate is an offer that has room left.
 type candidate struct {
-	*offer
+	offer
 	// load is how many tasks of the workload its agent has, and order its place among the offers.
 	load, order int
 }
@@ -17,11 +17,11 @@ type placer struct {
 	isPacked   bool
 }
 
-func newPlacer(offers []*offer, load map[AgentID]int, isPacked bool) *placer {
+func newPlacer(offers []offer, load map[AgentID]int, isPacked bool) *placer {
 	p := &placer{isPacked: isPacked}
 	for order, offer := range offers {
-		if offer.Count > 0 {
-			p.candidates = append(p.candidates, candidate{offer, load[offer.Agent], order})
+		if offer.count() > 0 {
+			p.candidates = append(p.candidates, candidate{offer, load[offer.agent()], order})
 		}
 	}
 	heap.Init(p)
@@ -29,11 +29,11 @@ func newPlacer(offers []*offer, load map[AgentID]int, isPacked bool) *placer {
 }
 
 // take uses a candidate for one task.
-func (p *placer) take(i int) *offer {
+func (p *placer) take(i int) offer {
 	taken := &p.candidates[i]
 	offer := taken.offer
 	taken.load++
-	if offer.Count--; offer.Count == 0 {
+	if offer.page.Count[offer.row]--; offer.count() == 0 {
 		heap.Remove(p, i)
 	} else {
 		heap.Fix(p, i)
@@ -46,9 +46,9 @@ func (p *placer) Less(i, j int) bool {
 	switch {
 	case a.load != b.load:
 		return a.load > b.load == p.isPacked
-	case p.isPacked && a.Count != b.Count:
+	case p.isPacked && a.count() != b.count():
 		// Where most of the rest has room.
-		return a.Count > b.Count
+		return a.count() > b.count()
 	}
 	return a.order < b.order
 }

@@ -1,6 +1,10 @@
 package kelson
 
-import "time"
+import (
+	"time"
+
+	"github.com/kelson/kelson/sdk/go/internal/generated/tables"
+)
 
 // WorkloadID names a workload for ever.
 type WorkloadID uint64
@@ -38,78 +42,6 @@ type Workload struct {
 	QuarantinedGeneration uint64
 }
 
-// TaskState is where a task stands. In a state that came after this SDK, it has not ended.
-type TaskState uint32
-
-// The states of a task.
-const (
-	TaskStaging  TaskState = iota // decided, not yet taken up by the agent
-	TaskStarting                  // the agent starts the program
-	TaskRunning                   // the program runs
-	TaskStopping                  // asked to end; still there
-	TaskFinished                  // ended by itself with status 0
-	TaskFailed                    // ended by itself otherwise, or never started
-	TaskKilled                    // ended because it was asked to
-	TaskLost                      // nobody knows: its agent is gone
-)
-
-// Check is what the health check of a task says.
-type Check uint32
-
-// The answers of a health check.
-const (
-	CheckUnknown   Check = iota // no probe has succeeded, or failed for good
-	CheckHealthy                // it works
-	CheckUnhealthy              // too many probes in a row have failed
-)
-
-// Task is one running or ended unit of a workload.
-type Task struct {
-	// It has no pointers, so that the collector need not look at tasks however many there are.
-
-	ID       TaskID
-	Workload WorkloadID
-	// Generation is the one that it runs, and TemplateID names the content of its template.
-	Generation, TemplateID uint64
-	Slot                   int
-	Agent                  AgentID
-	State                  TaskState
-	// StateSince is since when it is in that state.
-	StateSince Time
-	// HealthySince is since when it is healthy without a break.
-	HealthySince Time
-	// Deadline is until when it is to move off: others of a higher priority need its room, and the
-	// kernel ends it then; or it would stand better elsewhere, and stays.
-	Deadline Time
-	// ExitCode is -1 where there is none.
-	ExitCode int
-	// Attempts is how often its slot was tried in a row without a task that stayed healthy, this
-	// one included.
-	Attempts int
-	Health   Check
-
-	IsReady        bool // it may take traffic
-	IsStopAsked    bool // it was asked to end
-	IsEndedByHand  bool // a person ended it
-	IsOutOfMemory  bool // its memory limit ended it
-	IsAgentLost    bool // its agent was lost or drained, or it gave way: no fault of its own
-	IsPortTaken    bool // it never ran because others had its ports
-	IsMachineUnfit bool // it never ran because its machine could not start it
-
-	isGone bool
-}
-
-// HasEnded reports whether it has ended for good.
-func (t *Task) HasEnded() bool { return t.State >= TaskFinished && t.State <= TaskLost }
-
-// IsLive reports whether it is there and was not asked to end.
-func (t *Task) IsLive() bool { return !t.HasEnded() && t.State != TaskStopping && !t.IsStopAsked }
-
-// IsWorking reports whether it runs, is healthy and may take traffic, as far as its agent has said.
-func (t *Task) IsWorking() bool {
-	return t.State == TaskRunning && t.IsReady && t.Health == CheckHealthy && t.HealthySince != 0
-}
-
 // AgentState is whether an agent can be counted on. In a state that came after this SDK, its tasks
 // are as their rows say.
 type AgentState uint32
@@ -122,7 +54,7 @@ const (
 	AgentGone                          // it will not come back
 )
 
-// Agent is a machine that runs tasks.
+// Agent is a machine that runs tasks. It is valid as long as the [Seat] that it comes from.
 type Agent struct {
 	ID    AgentID
 	State AgentState
@@ -133,28 +65,23 @@ type Agent struct {
 	// FreeCPUs is in thousandths; FreeMemory and FreeDisk are in bytes.
 	FreeCPUs, FreeMemory, FreeDisk uint64
 
-	others []supply
-}
-
-// supply is how much an agent has of a resource that not all have.
-type supply struct {
-	name        string
-	total, free uint64
+	others map[string]*tables.ResourceColumns
+	row    int
 }
 
 // Resource returns how much it gives and how much is free of anything but cpus, memory and disk,
 // such as gpus, in thousandths of one.
 func (a Agent) Resource(name string) (total, free uint64) {
-	for _, other := range a.others {
-		if other.name == name {
-			return other.total, other.free
-		}
+	if other := a.others[name]; other != nil {
+		return other.Total[a.row], other.Free[a.row]
 	}
 	return 0, 0
 }
 
 // IsReachable reports whether what is said of its tasks is how they are now.
-func (a Agent) IsReachable() bool { return a.State != AgentUnreachable && a.State != AgentGone }
+func (a Agent) IsReachable() bool { return a.State.isReachable() }
+
+func (s AgentState) isReachable() bool { return s != AgentUnreachable && s != AgentGone }
 
 // Endpoint is where a task can be reached at one of its ports.
 type Endpoint struct {

@@ -28,6 +28,9 @@ type Seat struct {
 	// isCut tells that something was left out.
 	isCut      bool
 	hasWritten bool
+	// mayOverdraw has nothing left out. Where the turn is full then, none of the group counts, and
+	// all is done again in the next.
+	mayOverdraw bool
 }
 
 // Now returns the cluster time, which stands still during a turn.
@@ -95,8 +98,9 @@ func (s *Seat) Workloads() []Workload {
 	s.Spend(len(c.workloads))
 	var all []Workload
 	for _, id := range slices.Sorted(maps.Keys(c.workloads)) {
-		if r := c.workloads[id]; !r.isGone {
-			all = append(all, r.Workload)
+		if r := c.workloads[id]; !r.isGone() {
+			all = append(all, Workload{})
+			c.decode(r, &all[len(all)-1])
 		}
 	}
 	return all
@@ -107,10 +111,16 @@ func (s *Seat) Wake(workloads ...WorkloadID) { s.turn.tending.stir(workloads...)
 
 // TasksOf returns the tasks of a workload, ended ones included, by slot and then by age.
 func (s *Seat) TasksOf(workload WorkloadID) []Task {
-	if r := s.turn.cluster.workloads[workload]; r != nil {
-		return slices.Clone(r.tasks)
+	c := &s.turn.cluster
+	r := c.workloads[workload]
+	if r == nil {
+		return nil
 	}
-	return nil
+	tasks := make([]Task, len(r.tasks))
+	for i, row := range r.tasks {
+		tasks[i] = c.tasks.view(row)
+	}
+	return tasks
 }
 
 // EndOf returns how a task ended, for messages: "exited with status 1"; "" where it has not.
@@ -136,11 +146,7 @@ func (s *Seat) Endpoints(tasks ...TaskID) []Endpoint {
 
 // Agent returns one that is offered in this turn or runs a task of the seat. Of others nothing may
 // be known but their id.
-func (s *Seat) Agent(id AgentID) Agent {
-	agent := s.turn.cluster.agents[id]
-	agent.ID = id
-	return agent
-}
+func (s *Seat) Agent(id AgentID) Agent { return s.turn.cluster.agents.view(id) }
 
 // Attributes returns those of an agent that is ready or runs a task of the seat.
 func (s *Seat) Attributes(agent AgentID) map[string]string {
@@ -168,7 +174,7 @@ func (s *Seat) Devices(resource string, agents ...AgentID) map[AgentID][]uint64 
 }
 
 // Refusals returns what was refused of the last turn.
-func (s *Seat) Refusals() []Refusal { return slices.Clone(s.turn.refusals) }
+func (s *Seat) Refusals() []Refusal { return slices.Clone(s.turn.readRefusals()) }
 
 // Level is how much a line of the log matters.
 type Level uint32
@@ -208,7 +214,7 @@ func (s *Seat) hasRoom(texts int) bool {
 // hasSpare is the same for an operation that may take of what is left for such.
 func (s *Seat) hasSpare(texts int) bool {
 	out := s.wishes()
-	fits := out.left.operations > 1 && out.left.bytes-s.reserve-lastWords >= texts
+	fits := s.mayOverdraw || out.left.operations > 1 && out.left.bytes-s.reserve-lastWords >= texts
 	s.isCut = s.isCut || !fits
 	return fits
 }

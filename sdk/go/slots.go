@@ -42,9 +42,9 @@ type Slots struct {
 type slot struct {
 	start
 	// fresh is a task that is as it should be, and stale one that is to be replaced.
-	fresh, stale *Task
+	fresh, stale taskRow
 	// lastTry is the youngest task that has ended, where it ran the version that is wanted.
-	lastTry *Task
+	lastTry taskRow
 	// isOpen tells whether anything is done about it now.
 	isOpen                                       bool
 	isEnding, isProved, isStaleWorking, hasTasks bool
@@ -54,7 +54,7 @@ type slot struct {
 func (s *slot) isAway() bool { return s.hasTasks && !s.isProved && !s.isStaleWorking }
 
 func (s *slot) isLooping() bool {
-	return s.lastTry != nil && s.lastTry.Attempts >= failing && !isForgiven(s.lastTry, 0)
+	return s.lastTry.isThere() && s.lastTry.Attempts() >= failing && !isForgiven(s.lastTry, 0)
 }
 
 // Keep does what is to be done now, ends the tasks of all other slots, and says the status; only in
@@ -66,9 +66,9 @@ func (s Slots) Keep(work *Work) {
 	work.group = 0
 	wanted, tasks := s.wanted(work), work.record.tasks
 	work.Spend(max(len(wanted)-len(tasks), 0))
-	before := func(slot int) (taken []Task) {
+	before := func(slot int) (taken []int) {
 		n := 0
-		for n < len(tasks) && tasks[n].Slot < slot {
+		for n < len(tasks) && work.task(tasks[n]).slot() < slot {
 			n++
 		}
 		taken, tasks = tasks[:n], tasks[n:]
@@ -86,8 +86,10 @@ func (s Slots) Keep(work *Work) {
 			open = append(open, one)
 			continue
 		}
-		isNew := func(task Task) bool { return task.TemplateID == work.TemplateID && task.IsLive() }
-		if at := slices.IndexFunc(own, isNew); at >= 0 && !work.isReachable(&own[at]) {
+		isNew := func(row int) bool {
+			return work.task(row).TemplateID() == work.TemplateID && work.task(row).IsLive()
+		}
+		if at := slices.IndexFunc(own, isNew); at >= 0 && !work.isReachable(work.task(own[at])) {
 			silent = append(silent, one.slot)
 		}
 	}
@@ -97,7 +99,7 @@ func (s Slots) Keep(work *Work) {
 	work.group = group
 }
 
-func (w *Work) isReachable(task *Task) bool { return w.turn.cluster.isReachable(task.Agent) }
+func (w *Work) isReachable(task taskRow) bool { return w.turn.cluster.stateOf(task).isReachable() }
 
 // wanted returns the slots in order.
 func (s Slots) wanted(work *Work) []slot {
@@ -117,7 +119,7 @@ func (s Slots) wanted(work *Work) []slot {
 		for slot, agent := range work.Volumes() {
 			own[agent], taken[slot] = max(own[agent], slot), true
 		}
-		for _, task := range work.record.tasks {
+		for _, task := range work.Tasks() {
 			own[task.Agent], taken[task.Slot] = task.Slot, true
 		}
 		for _, suitable := range agents {
@@ -143,53 +145,53 @@ func (s Slots) wanted(work *Work) []slot {
 }
 
 // weed notes what a slot holds, ends what no slot may hold, and forgets what nobody needs to see.
-func (s Slots) weed(one *slot, tasks []Task, work *Work) {
+func (s Slots) weed(one *slot, tasks []int, work *Work) {
 	one.hasTasks = len(tasks) > 0
 	canMove := one.agent == 0 && !work.Template.HasVolumes
-	var ended *Task
+	var ended taskRow
 	for i := len(tasks) - 1; i >= 0; i-- {
-		task := &tasks[i]
+		task := work.task(tasks[i])
 		if task.HasEnded() {
-			if ended == nil {
+			if !ended.isThere() {
 				ended = task
 			} else {
-				work.Forget(task.ID)
+				work.Forget(task.id())
 			}
 			continue
 		}
-		isDraining := work.turn.cluster.unready[task.Agent] == AgentDraining
-		hasToGo := canMove && (task.Deadline != 0 || isDraining)
+		isDraining := work.turn.cluster.stateOf(task) == AgentDraining
+		hasToGo := canMove && (task.Deadline() != 0 || isDraining)
 		held := &one.stale
-		if task.TemplateID == work.TemplateID && !hasToGo {
+		if task.TemplateID() == work.TemplateID && !hasToGo {
 			held = &one.fresh
 		}
 		switch {
 		case !task.IsLive():
 			one.isEnding = true
-		case task.Health == CheckUnhealthy && work.isReachable(task):
-			work.Kill(task.ID, KillUnhealthy)
+		case task.Health() == CheckUnhealthy && work.isReachable(task):
+			work.Kill(task.id(), KillUnhealthy)
 			one.isEnding = true
-		case *held != nil:
+		case held.isThere():
 			// The one that works stays, and otherwise the younger.
 			goes := task
-			if task.IsWorking() && !(*held).IsWorking() {
+			if task.IsWorking() && !held.IsWorking() {
 				goes, *held = *held, task
 			}
-			work.Kill(goes.ID, KillReplaced)
+			work.Kill(goes.id(), KillReplaced)
 			one.isEnding = true
 		default:
 			*held = task
 		}
 	}
-	works := func(task *Task) bool {
-		return task != nil && task.IsWorking() && work.isReachable(task)
+	works := func(task taskRow) bool {
+		return task.isThere() && task.IsWorking() && work.isReachable(task)
 	}
 	one.isProved = works(one.fresh) &&
-		work.HasPassed(s.Rolling.MinHealthyTime, one.fresh.HealthySince)
+		work.HasPassed(s.Rolling.MinHealthyTime, one.fresh.HealthySince())
 	one.isStaleWorking = works(one.stale)
-	if ended != nil && one.isProved {
-		work.Forget(ended.ID)
-	} else if ended != nil && ended.TemplateID == work.TemplateID {
+	if ended.isThere() && one.isProved {
+		work.Forget(ended.id())
+	} else if ended.isThere() && ended.TemplateID() == work.TemplateID {
 		one.lastTry = ended
 	}
 }
@@ -208,7 +210,7 @@ func (s Slots) roll(open []*slot, all, silent int, work *Work) (starts []start) 
 		if one.isAway() {
 			away--
 		}
-		hasFresh, hasStale := one.fresh != nil, one.stale != nil
+		hasFresh, hasStale := one.fresh.isThere(), one.stale.isThere()
 		if hasFresh && hasStale || one.isEnding && (hasFresh || hasStale) {
 			surge--
 		}
@@ -218,18 +220,18 @@ func (s Slots) roll(open []*slot, all, silent int, work *Work) (starts []start) 
 		return *left >= 0
 	}
 	for _, one := range open {
-		isEmpty, isDue := one.fresh == nil && !one.isEnding, false
+		isEmpty, isDue := !one.fresh.isThere() && !one.isEnding, false
 		switch {
-		case one.stale == nil:
+		case !one.stale.isThere():
 			isDue = isEmpty
 		case !work.isReachable(one.stale):
 		case one.isProved || !one.isStaleWorking || isEmpty && take(&away):
-			work.Kill(one.stale.ID, KillReplaced)
+			work.Kill(one.stale.id(), KillReplaced)
 		default:
 			isDue = isEmpty && take(&surge)
 		}
-		if isDue && one.lastTry != nil {
-			isDue = work.HasPassed(0, s.Backoff.RetryAt(*one.lastTry, s.Rolling.MinHealthyTime))
+		if isDue && one.lastTry.isThere() {
+			isDue = work.HasPassed(0, s.Backoff.retryAt(one.lastTry, s.Rolling.MinHealthyTime))
 		}
 		if isDue {
 			starts = append(starts, one.start)
@@ -240,19 +242,19 @@ func (s Slots) roll(open []*slot, all, silent int, work *Work) (starts []start) 
 
 func (s Slots) status(open []*slot, all int, silent []int, waiting int, work *Work) Status {
 	var proved, stale int
-	var failed *Task
+	var failed taskRow
 	// Its first is the slot that a rollout waits for.
 	away := silent
 	for _, one := range open {
 		if len(away) == 0 && one.isAway() {
 			away = []int{one.slot}
 		}
-		if one.stale != nil {
+		if one.stale.isThere() {
 			stale++
 		}
 		if one.isProved {
 			proved++
-		} else if failed == nil && one.isLooping() {
+		} else if !failed.isThere() && one.isLooping() {
 			failed = one.lastTry
 		}
 	}
@@ -270,13 +272,13 @@ func (s Slots) status(open []*slot, all int, silent []int, waiting int, work *Wo
 		message += fmt.Sprintf("; on %d more, unreachable or draining, nothing is changed", others)
 	}
 	switch {
-	case failed != nil:
+	case failed.isThere():
 		what := "failed"
-		if failed.State == TaskFinished {
+		if failed.State() == TaskFinished {
 			what = "ended"
 		}
 		message += fmt.Sprintf("; %s.%d has %s %d times in a row: %s",
-			work.Name, failed.Slot, what, failed.Attempts, work.EndOf(failed.ID))
+			work.Name, failed.slot(), what, failed.Attempts(), work.EndOf(failed.id()))
 		return Status{Degraded, RolloutProgressing, "CrashLoop", message}
 	case waiting > 0:
 		return Status{Progressing, RolloutProgressing, "Waiting", message}

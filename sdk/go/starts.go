@@ -14,8 +14,8 @@ const (
 	mostChoices = 64
 )
 
-// StartOptions says how tasks are started. Calls of one look for the same generation and agent
-// wait as one, with the options of the first.
+// StartOptions says how tasks are started; a [Demand] builds them. Calls of one look for the same
+// generation and agent wait as one, with the options of the first.
 type StartOptions struct {
 	// Generation is the one to start; 0: the newest.
 	Generation uint64
@@ -60,40 +60,60 @@ type Offer struct {
 	Count int
 }
 
+type offerPage struct {
+	tables.OfferColumns
+	tables.OfferDemandColumns
+}
+
+// offer is a row of a page of this turn. Its count goes down as it is taken.
 type offer struct {
-	Offer
-	id         uint32
+	page *offerPage
+	row  int
+}
+
+func (o offer) id() uint32         { return o.page.Offer[o.row] }
+func (o offer) agent() AgentID     { return AgentID(o.page.Agent[o.row]) }
+func (o offer) count() int         { return int(o.page.Count[o.row]) }
+func (o offer) generation() uint64 { return o.page.Generation[o.row] }
+
+// purpose is the row of a workload's demand that an offer answers.
+type purpose struct {
 	generation uint64
-	// only is its agent where it answers demand for that one alone.
+	// only is its agent where that one alone will do.
 	only AgentID
 }
 
-func compareOffers(a, b offer) int {
-	return cmp.Or(cmp.Compare(a.generation, b.generation), cmp.Compare(a.only, b.only))
+func (o offer) purpose() purpose {
+	if o.page.Key[o.row]&pinned != 0 {
+		return purpose{o.generation(), o.agent()}
+	}
+	return purpose{o.generation(), 0}
+}
+
+func (o offer) compare(other purpose) int {
+	own := o.purpose()
+	if own.generation != other.generation {
+		return cmp.Compare(own.generation, other.generation)
+	}
+	return cmp.Compare(own.only, other.only)
 }
 
 // readOffers returns those of each workload, with those for one row of demand side by side. An
 // offer is taken for what it is, whichever instance has asked for it.
 func readOffers() map[WorkloadID][]offer {
 	all := map[WorkloadID][]offer{}
-	for page := uint32(0); ; page++ {
-		rows := tables.Offers(page)
+	for number := uint32(0); ; number++ {
+		rows := tables.Offers(number)
 		if len(rows.Offer) == 0 {
 			break
 		}
-		demands := tables.OfferDemands(page)
-		for i, id := range rows.Offer {
-			room := Offer{AgentID(rows.Agent[i]), int(rows.Count[i])}
-			one := offer{Offer: room, id: id, generation: demands.Generation[i]}
-			if rows.Key[i]&pinned != 0 {
-				one.only = one.Agent
-			}
-			workload := WorkloadID(demands.Workload[i])
-			all[workload] = append(all[workload], one)
+		page := &offerPage{rows, tables.OfferDemands(number)}
+		for row, id := range page.Workload {
+			all[WorkloadID(id)] = append(all[WorkloadID(id)], offer{page, row})
 		}
 	}
 	for _, offers := range all {
-		slices.SortStableFunc(offers, compareOffers)
+		slices.SortStableFunc(offers, func(a, b offer) int { return a.compare(b.purpose()) })
 	}
 	return all
 }
@@ -194,26 +214,26 @@ func (w *Work) startOn(agent AgentID, slots []int, options *StartOptions) (waiti
 
 // placerFor returns nil where nothing is offered.
 func (w *Work) placerFor(generation uint64, agent AgentID) *placer {
-	meant := offer{generation: generation, only: agent}
-	i, ok := slices.BinarySearchFunc(w.offers, meant, compareOffers)
+	meant := purpose{generation, agent}
+	i, ok := slices.BinarySearchFunc(w.offers, meant, offer.compare)
 	if !ok {
 		return nil
 	}
-	var offers []*offer
-	for ; i < len(w.offers) && compareOffers(w.offers[i], meant) == 0; i++ {
-		offers = append(offers, &w.offers[i])
+	end := i + 1
+	for end < len(w.offers) && w.offers[end].purpose() == meant {
+		end++
 	}
 	var load map[AgentID]int
 	// Where one agent alone will do, it does not matter what others have.
 	if agent == 0 {
 		load = map[AgentID]int{}
-		for i := range w.record.tasks {
-			if task := &w.record.tasks[i]; task.IsLive() {
-				load[task.Agent]++
+		for _, row := range w.record.tasks {
+			if task := w.task(row); task.IsLive() {
+				load[task.agent()]++
 			}
 		}
 	}
-	return newPlacer(offers, load, w.Template.IsPacked)
+	return newPlacer(w.offers[i:end], load, w.Template.IsPacked)
 }
 
 // launchAll launches slots as far as offers and the turn have room, and returns the others. The
@@ -262,11 +282,11 @@ func (w *Work) choose(p *placer, slot int, options *StartOptions) int {
 	w.Spend(1 + p.Len()/4)
 	offers := make([]Offer, p.Len())
 	for i, c := range p.candidates {
-		offers[i] = c.Offer
+		offers[i] = Offer{c.agent(), c.count()}
 	}
 	slices.SortFunc(offers, func(a, b Offer) int { return cmp.Compare(a.Agent, b.Agent) })
 	agent := options.Choose(slot, offers)
-	return slices.IndexFunc(p.candidates, func(c candidate) bool { return c.Agent == agent })
+	return slices.IndexFunc(p.candidates, func(c candidate) bool { return c.agent() == agent })
 }
 
 // launch is one task to start.
@@ -276,7 +296,7 @@ type launch struct {
 	takes map[string]uint64
 	// bytes is what env and takes count in a turn.
 	bytes int
-	offer *offer
+	offer offer
 }
 
 func (w *Work) newLaunch(slot int, options *StartOptions) launch {
@@ -312,8 +332,8 @@ func (w *Work) launch(one launch) {
 	l, v, s := &out.launches, &out.variables, &out.sizes
 	row := uint32(len(l.offer))
 	l.group, l.workload = append(l.group, w.group), append(l.workload, uint64(w.ID))
-	l.generation, l.template = append(l.generation, one.offer.generation), append(l.template, 0)
-	l.slot, l.offer = append(l.slot, uint32(one.slot)), append(l.offer, one.offer.id)
+	l.generation, l.template = append(l.generation, one.offer.generation()), append(l.template, 0)
+	l.slot, l.offer = append(l.slot, uint32(one.slot)), append(l.offer, one.offer.id())
 	if one.bytes == 0 {
 		return
 	}

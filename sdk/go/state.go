@@ -41,6 +41,20 @@ func (k Kept[T]) Set(work *Work, value T) bool {
 // Delete drops the value, and reports whether the turn had room.
 func (k Kept[T]) Delete(work *Work) bool { return work.write(keptKey(work.ID, string(k)), nil) }
 
+// KeptMap names values by key that each workload may have. Each is a [Kept], and is written alone.
+//
+//	const scores = kelson.KeptMap[int]("scores")
+//	scores.At("ada").Set(work, 3)
+type KeptMap[T any] string
+
+// At returns the value of a key. Name and key have 230 bytes together at the most.
+func (m KeptMap[T]) At(key string) Kept[T] { return Kept[T](entry(string(m), key)) }
+
+// Keys returns all keys in order.
+func (m KeptMap[T]) Keys(work *Work) iter.Seq[string] {
+	return work.keys(keptKey(work.ID, string(m.At(""))))
+}
+
 // Scope is a *[Seat] or a *[Work].
 type Scope interface{ seat() *Seat }
 
@@ -53,11 +67,13 @@ func (s *Seat) seat() *Seat { return s }
 //	const owners = kelson.Map[string]("owners")
 type Map[T any] string
 
-func (m Map[T]) key(key string) string {
-	if strings.Contains(string(m), "/") {
-		panic(fmt.Sprintf("the name of a Map has no slash: %q", string(m)))
+func (m Map[T]) key(key string) string { return mapPrefix + entry(string(m), key) }
+
+func entry(name, key string) string {
+	if strings.Contains(name, "/") {
+		panic(fmt.Sprintf("the name of a map has no slash: %q", name))
 	}
-	return mapPrefix + string(m) + "/" + key
+	return name + "/" + key
 }
 
 // Get returns the value, or the zero value where there is none. It fails where what is there is no
@@ -76,10 +92,13 @@ func (m Map[T]) Set(in Scope, key string, value T) bool {
 func (m Map[T]) Delete(in Scope, key string) bool { return in.seat().write(m.key(key), nil) }
 
 // Keys returns all keys in order.
-func (m Map[T]) Keys(in Scope) iter.Seq[string] {
+func (m Map[T]) Keys(in Scope) iter.Seq[string] { return in.seat().keys(m.key("")) }
+
+// keys counts the fuel, too.
+func (s *Seat) keys(prefix string) iter.Seq[string] {
 	return func(yield func(string) bool) {
-		for key := range keysBehind(m.key("")) {
-			if in.seat().Spend(1); !yield(key) {
+		for key := range keysBehind(prefix) {
+			if s.Spend(1); !yield(key) {
 				return
 			}
 		}
@@ -151,8 +170,9 @@ func (s *Seat) write(key string, value []byte) bool {
 		panic(fmt.Sprintf("'%s' has %d bytes, and a turn may write %d", key, size, most))
 	}
 	// Two writes are the SDK's own: its place, and messages that wait.
-	if out.left.writes <= 2 || size+s.unheard > writable ||
-		price > out.left.bytes-s.reserve-lastWords {
+	isFull := out.left.writes <= 2 || size+s.unheard > writable ||
+		price > out.left.bytes-s.reserve-lastWords
+	if isFull && !s.mayOverdraw {
 		s.isCut = true
 		return false
 	}

@@ -85,7 +85,7 @@ func (t *tending) restore(all []WorkloadID) {
 // due returns the workloads to look at in order, and leaves nothing pending.
 func (t *turn) due() []WorkloadID {
 	due := t.tending.pending
-	if len(t.refusals) > 0 {
+	if len(t.tending.asked) > 0 && len(tables.Refusals(0).Subject) > 0 {
 		due = append(due, t.tending.asked...)
 	}
 	t.tending.pending, t.tending.asked = nil, nil
@@ -123,10 +123,10 @@ func (t *turn) tend() {
 			// A large one waits for a turn that has the fuel.
 			break
 		}
-		if offers[r.ID] == nil {
-			last = r.ID
+		if offers[r.id] == nil {
+			last = r.id
 		}
-		t.lookAt(r, offers[r.ID])
+		t.lookAt(r, offers[r.id])
 	}
 	if done == len(queue) {
 		last = 0
@@ -161,27 +161,27 @@ func (t *turn) keepPlace(last WorkloadID) {
 func (t *turn) lookAt(r *record, offers []offer) {
 	t.rows += rowsOfAWorkload + len(r.tasks)
 	// A workload without tasks may have left without a last row.
-	if _, isKnown := tables.WorkloadName(uint64(r.ID)).Get(); !isKnown {
+	if !r.readName() {
 		t.cluster.remove(r)
 	}
 	bytes := t.out.left.bytes
 	work := t.newWork(r, Seat{turn: t, isTending: true})
 	work.offers = offers
-	if r.isGone {
+	if r.isGone() {
 		work.clearAway()
 	} else if err := work.tend(); err != nil {
 		work.Say(Status{Degraded, RolloutPaused, "NotScheduled", err.Error()})
 	}
 	t.at = nil
 	if work.isCut {
-		t.tending.stir(r.ID)
+		t.tending.stir(r.id)
 	}
 	if t.out.left.bytes != bytes {
-		t.tending.asked = append(t.tending.asked, r.ID)
+		t.tending.asked = append(t.tending.asked, r.id)
 	}
 	t.follow(r, work.memo)
-	if r.isGone && len(r.tasks) == 0 {
-		delete(t.cluster.workloads, r.ID)
+	if r.isGone() && len(r.tasks) == 0 {
+		delete(t.cluster.workloads, r.id)
 	}
 }
 
@@ -191,6 +191,12 @@ func (w *Work) tend() error {
 		return err
 	}
 	w.Template, w.group = w.record.template, t.out.newGroup()
+	if hasWritten, err := w.migrate(w.record); err != nil {
+		return err
+	} else if hasWritten && !t.canLook(0) {
+		w.isCut = true
+		return nil
+	}
 	err := w.record.spec.Tend(w)
 	if w.hasWritten && state.BytesLeft() == 0 {
 		return errStateIsFull
@@ -204,7 +210,7 @@ func (t *turn) follow(r *record, after memo) {
 	if after.statusOf == 0 {
 		after.status, after.statusOf = before.status, before.statusOf
 	} else if after.status != before.status || after.statusOf != before.statusOf {
-		s, id, generation := after.status, uint64(r.ID), after.statusOf
+		s, id, generation := after.status, uint64(r.id), after.statusOf
 		t.out.count(priceStatus, len(s.Reason)+len(s.Message))
 		t.out.others = append(t.out.others, func() {
 			health, rollout := uint32(s.Health), uint32(s.Rollout)
@@ -215,12 +221,12 @@ func (t *turn) follow(r *record, after memo) {
 	for by, alarms := range t.tending.alarms {
 		was, is := before.alarms[by], after.alarms[by]
 		if was.isSet && was != is {
-			i, _ := slices.BinarySearchFunc(alarms, alarm{was.at, r.ID}, compareAlarms)
+			i, _ := slices.BinarySearchFunc(alarms, alarm{was.at, r.id}, compareAlarms)
 			alarms = slices.Delete(alarms, i, i+1)
 		}
 		if is.isSet && was != is {
-			i, _ := slices.BinarySearchFunc(alarms, alarm{is.at, r.ID}, compareAlarms)
-			alarms = slices.Insert(alarms, i, alarm{is.at, r.ID})
+			i, _ := slices.BinarySearchFunc(alarms, alarm{is.at, r.id}, compareAlarms)
+			alarms = slices.Insert(alarms, i, alarm{is.at, r.id})
 		}
 		t.tending.alarms[by] = alarms
 	}

@@ -69,25 +69,28 @@ func (t *turn) answerCalls() {
 			}
 			call := Call{rows.Verb[i], []byte(arguments), rows.Caller[i], Time(rows.CallSince[i])}
 			seat := Seat{turn: t, group: t.out.newGroup(), reserve: reserve}
-			answer, err := t.call(seat, call)
+			answer, err := t.call(&seat, call)
 			t.reply(seat, id, answer, err)
 			t.at = nil
 		}
 	}
 }
 
-func (t *turn) call(seat Seat, call Call) (any, error) {
+func (t *turn) call(seat *Seat, call Call) (any, error) {
 	t.rows += rowsOfAWorkload + 2*len(call.Arguments)/bytesOfARow
 	if verb := t.framework.Calls[call.Verb]; verb != nil {
-		return verb(&seat, call)
+		return verb(seat, call)
 	}
 	r, err := t.named(call)
 	if err != nil {
 		return nil, err
 	}
-	t.tending.stir(r.ID)
+	t.tending.stir(r.id)
 	if caller, ok := r.spec.(Caller); ok {
-		return caller.Call(t.newWork(r, seat), call)
+		if _, err := seat.migrate(r); err != nil {
+			return nil, err
+		}
+		return caller.Call(t.newWork(r, *seat), call)
 	}
 	return nil, call.ErrUnknown()
 }
@@ -118,7 +121,11 @@ func (t *turn) query(call Call) (any, error) {
 		return nil, err
 	}
 	if querier, ok := r.spec.(Querier); ok {
-		return querier.Query(t.newWork(r, Seat{turn: t}), call)
+		work := t.newWork(r, Seat{turn: t})
+		if _, err := work.migrate(r); err != nil {
+			return nil, err
+		}
+		return querier.Query(work, call)
 	}
 	return nil, call.ErrUnknown()
 }
@@ -136,9 +143,10 @@ func (t *turn) named(call Call) (*record, error) {
 	if !hasKind {
 		kind, name = "", kind
 	}
+	t.rows += t.cluster.nameAll()
 	var found *record
-	for _, other := range t.cluster.kinds {
-		r := t.cluster.named[fullName{other, name}]
+	for i, other := range t.cluster.kinds {
+		r := t.cluster.named[fullName{i, name}]
 		if r == nil || kind != "" && !strings.EqualFold(kind, other) {
 			continue
 		}

@@ -55,6 +55,13 @@ type wishes struct {
 	written, mostWritten int
 	groups               uint32
 
+	unsent
+	// alarms are by cluster time and by wall time.
+	alarms [2]alarmTime
+}
+
+// unsent are the operations that the kernel has not been handed yet.
+type unsent struct {
 	launches struct {
 		group, template, slot, offer []uint32
 		workload, generation         []uint64
@@ -78,8 +85,6 @@ type wishes struct {
 	}
 	// others are the operations that cross one by one.
 	others []func()
-	// alarms are by cluster time and by wall time.
-	alarms [2]alarmTime
 }
 
 // alarmTime is the earliest of some times in milliseconds, or none.
@@ -153,9 +158,9 @@ func (w *wishes) newGroup() uint32 {
 
 func (w *wishes) wakeAt(at Time) { w.alarms[byCluster].set(int64(at)) }
 
-// flush hands everything to the kernel. Launches go before forgets, so that the kernel still sees
-// what a slot has been through when it counts attempts.
-func (w *wishes) flush() {
+// send hands the operations so far to the kernel. Launches go before forgets, so that the kernel
+// still sees what a slot has been through when it counts attempts.
+func (w *wishes) send() {
 	if k := &w.kills; len(k.task) > 0 {
 		outcome.Kill(k.group, k.task, k.reason)
 	}
@@ -174,6 +179,12 @@ func (w *wishes) flush() {
 	for _, say := range w.others {
 		say()
 	}
+	w.unsent = unsent{}
+}
+
+// flush ends the turn.
+func (w *wishes) flush() {
+	w.send()
 	if alarm := w.alarms[byCluster]; alarm.isSet {
 		outcome.WakeAt(uint64(alarm.at))
 	}

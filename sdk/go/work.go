@@ -32,18 +32,22 @@ type Work struct {
 }
 
 func (t *turn) newWork(r *record, seat Seat) *Work {
-	t.at = r
-	return &Work{Seat: seat, Workload: r.Workload, Template: r.template, record: r}
+	work := &Work{Seat: seat, Template: r.template, record: r}
+	t.cluster.decode(r, &work.Workload)
+	t.at = &work.Workload
+	return work
 }
 
-// Tasks returns its tasks, ended ones included, by slot and then by age. What is asked for in this
-// look shows in the next.
+func (w *Work) task(row int) taskRow { return taskRow{&w.turn.cluster.tasks, row} }
+
+// Tasks returns views of its tasks, ended ones included, by slot and then by age. What is asked for
+// in this look shows in the next.
 func (w *Work) Tasks() []Task { return w.TasksOf(w.ID) }
 
 // Refusals returns what was refused of the last turn that was about this workload or its tasks.
 func (w *Work) Refusals() []Refusal {
 	var own []Refusal
-	for _, refusal := range w.turn.refusals {
+	for _, refusal := range w.turn.readRefusals() {
 		if refusal.Workload == w.ID {
 			own = append(own, refusal)
 		}
@@ -268,12 +272,12 @@ func (w *Work) mustTend(method string) {
 }
 
 // clear ends and forgets tasks that are not wanted.
-func (w *Work) clear(tasks []Task, reason KillReason) {
-	for i := range tasks {
-		if task := &tasks[i]; task.HasEnded() {
-			w.Forget(task.ID)
+func (w *Work) clear(tasks []int, reason KillReason) {
+	for _, row := range tasks {
+		if task := w.task(row); task.HasEnded() {
+			w.Forget(task.id())
 		} else if task.IsLive() {
-			w.Kill(task.ID, reason)
+			w.Kill(task.id(), reason)
 		}
 	}
 }

@@ -55,17 +55,19 @@ func (p *progress) hasGivenUp() bool { return p.Phase == noRoom || p.Phase == fa
 
 // Validate refuses times that make no sense.
 func (g Gang) Validate(whole map[string]any) []kelson.Problem {
-	problems := g.Backoff.Problems("/backoff")
+	problems := g.Backoff.Problems(kelson.Field("backoff"))
 	if g.Timeout < time.Second {
-		message := "must be 1s at least"
-		problems = append(problems, kelson.Problem{Pointer: "/timeout", Message: message})
+		problems = append(problems, kelson.Field("timeout").Problemf("must be 1s at least"))
 	}
 	if volumes, _ := whole["volumes"].([]any); len(volumes) > 0 {
-		message := "a gang has none: they would tie its members to agents, which it cannot wait for"
-		problems = append(problems, kelson.Problem{Pointer: "/volumes", Message: message})
+		problems = append(problems, kelson.Field("volumes").Problemf(
+			"a gang has none: they would tie its members to agents, which it cannot wait for"))
 	}
 	return problems
 }
+
+// Variables are those that start gives to each member.
+func (Gang) Variables() []string { return []string{"RANK", "WORLD_SIZE"} }
 
 // Tend takes a gang as far as it can go now. Its launches and the phase that they lead to become
 // true together, so a launch that is refused leaves it waiting, with no member started.
@@ -108,12 +110,10 @@ func (g Gang) start(work *kelson.Work, p *progress) {
 	for rank := range ranks {
 		ranks[rank] = rank
 	}
-	left := work.Start(ranks, &kelson.StartOptions{
-		Together: &kelson.Together{Until: p.Since.Add(g.Timeout)},
-		Env: func(rank int) map[string]string {
-			return map[string]string{"RANK": strconv.Itoa(rank), "WORLD_SIZE": strconv.Itoa(g.Size)}
-		},
-	})
+	env := func(rank int) map[string]string {
+		return map[string]string{"RANK": strconv.Itoa(rank), "WORLD_SIZE": strconv.Itoa(g.Size)}
+	}
+	left := work.Want(ranks...).Together(g.Size, p.Since.Add(g.Timeout)).Env(env).Start()
 	if len(left) == 0 {
 		p.Phase = running
 	}
@@ -122,16 +122,16 @@ func (g Gang) start(work *kelson.Work, p *progress) {
 // watch ends a try when all members have finished, or one of them will not.
 func (g Gang) watch(work *kelson.Work, p *progress, members []kelson.Task) {
 	broken := slices.IndexFunc(members, func(m kelson.Task) bool {
-		isSick := m.IsLive() && m.Health == kelson.CheckUnhealthy
-		return isSick || m.HasEnded() && m.State != kelson.TaskFinished
+		isSick := m.IsLive() && m.Health() == kelson.CheckUnhealthy
+		return isSick || m.HasEnded() && m.State() != kelson.TaskFinished
 	})
 	// Members fail when they lose a peer, so one that was taken away goes before those, and so does
 	// one that is still being ended or cannot be reached.
 	taken := slices.IndexFunc(members, func(m kelson.Task) bool {
 		if m.HasEnded() {
-			return wasTaken(m)
+			return m.State() != kelson.TaskFinished && wasTaken(m)
 		}
-		return broken >= 0 && (m.IsStopAsked || !work.Agent(m.Agent).IsReachable())
+		return broken >= 0 && (m.IsStopAsked() || !work.Agent(m.Agent).IsReachable())
 	})
 	switch {
 	case taken >= 0:
@@ -157,11 +157,16 @@ func (g Gang) watch(work *kelson.Work, p *progress, members []kelson.Task) {
 	work.Notef("all members are ended: %s", p.Why)
 }
 
+// ending is what a task tells of how it has ended.
+type ending interface {
+	IsAgentLost() bool
+	IsEndedByHand() bool
+	IsStopAsked() bool
+}
+
 // wasTaken reports whether a member has ended for no fault of its own. A signal that nobody has
 // asked for is a failure: the program may have sent it, and would start again without end.
-func wasTaken(m kelson.Task) bool {
-	return m.State != kelson.TaskFinished && (m.IsAgentLost || m.IsEndedByHand && m.IsStopAsked)
-}
+func wasTaken(m ending) bool { return m.IsAgentLost() || m.IsEndedByHand() && m.IsStopAsked() }
 
 // end kills the members that still run.
 func end(work *kelson.Work, members []kelson.Task, forgets bool) {
@@ -220,7 +225,7 @@ func address(endpoint kelson.Endpoint) string {
 
 func count(members []kelson.Task, state kelson.TaskState) (n int) {
 	for _, member := range members {
-		if member.State == state {
+		if member.State() == state {
 			n++
 		}
 	}

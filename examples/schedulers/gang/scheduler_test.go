@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	kelson "github.com/kelson/kelson/sdk/go"
 	"github.com/kelson/kelson/sdk/go/kelsontest"
 )
 
@@ -28,11 +27,27 @@ func TestALargeGangIsToldItsPeersInParts(t *testing.T) {
 	}
 }
 
+type signalled struct{ isAsked bool }
+
+func (signalled) IsAgentLost() bool   { return false }
+func (signalled) IsEndedByHand() bool { return true }
+func (s signalled) IsStopAsked() bool { return s.isAsked }
+
+func TestAManifestMayNameTheVariablesOfAMember(t *testing.T) {
+	kelsontest.Play(t, framework, `
+		steps:
+		  - apply:
+		      kind: Gang
+		      name: train
+		      spec: {size: 2, run: {command: train, args: ["${RANK}", "${WORLD_SIZE}"]}}
+	`)
+}
+
 func TestASignalThatNobodyHasAskedForIsAFailure(t *testing.T) {
-	if wasTaken(kelson.Task{State: kelson.TaskFailed, IsEndedByHand: true}) {
+	if wasTaken(signalled{}) {
 		t.Error("it would start again at once, and use no retry")
 	}
-	if !wasTaken(kelson.Task{State: kelson.TaskKilled, IsEndedByHand: true, IsStopAsked: true}) {
+	if !wasTaken(signalled{isAsked: true}) {
 		t.Error("what a person has stopped would use a retry")
 	}
 }
