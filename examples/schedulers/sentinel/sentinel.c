@@ -61,13 +61,14 @@ static const kelson_field report_fields[] = {
     {0},
 };
 
+static const kelson_map reports = {"reports", report_fields};
+
 static const char *name_of_report(uint32_t slot) {
     return kelson_format("%u", slot);
 }
 
 static bool read_report(const kelson_work *work, uint32_t slot, report *into) {
-    kelson_json kept = kelson_kept(work, name_of_report(slot));
-    return kept.text && kelson_read(kept, report_fields, into, NULL);
+    return kelson_map_get(&reports, work, name_of_report(slot), into);
 }
 
 static const char *name_of_machine(uint32_t agent) {
@@ -86,7 +87,7 @@ static void hear(const kelson_work *work, const kelson_task *task, const kelson_
 
     report before, now = {latest.value, kelson_now()};
     bool was_high = read_report(work, task->slot, &before) && before.value > spec->alarm_at;
-    kelson_keep(work, name_of_report(task->slot), kelson_write(report_fields, &now));
+    kelson_map_set(&reports, work, name_of_report(task->slot), &now);
     if (was_high != (now.value > spec->alarm_at))
         kelson_note(work, "%s reports %g, %s %g", name_of_machine(task->agent), now.value,
                     was_high ? "no longer above" : "above", spec->alarm_at);
@@ -143,11 +144,11 @@ static int by_slot(const void *slot, const void *task) {
 // A machine that has left takes its report with it.
 static void drop_old_reports(const kelson_work *work) {
     size_t count;
-    const char *const *names = kelson_kept_names(work, "", &count);
+    const char *const *names = kelson_map_keys(&reports, work, &count);
     for (size_t place = 0; place < count; place++) {
         uint32_t slot = (uint32_t)strtoull(names[place], NULL, 10);
         if (bsearch(&slot, work->tasks, work->task_count, sizeof *work->tasks, by_slot)) continue;
-        if (!kelson_keep(work, names[place], NULL)) return;
+        if (!kelson_map_set(&reports, work, names[place], NULL)) return;
     }
 }
 
@@ -220,13 +221,14 @@ static const char *list_reports(const kelson_work *work, const kelson_request *r
 // Constraints on all tasks together make no sense where every agent has one.
 static void validate(const void *spec, kelson_json whole) {
     (void)spec;
-    kelson_json rules = kelson_json_at(whole, "/placement/constraints");
+    kelson_json rules = kelson_json_at(whole, KELSON_PATH("placement", "constraints"));
     size_t place = 0;
     for (kelson_item it = {0}; kelson_json_next(rules, &it); place++) {
-        if (kelson_json_at(it.value, "/is").text || kelson_json_at(it.value, "/like").text ||
-            kelson_json_at(it.value, "/unlike").text)
+        if (kelson_json_at(it.value, KELSON_PATH("is")).text ||
+            kelson_json_at(it.value, KELSON_PATH("like")).text ||
+            kelson_json_at(it.value, KELSON_PATH("unlike")).text)
             continue;
-        kelson_problem(kelson_format("/placement/constraints/%zu", place),
+        kelson_problem(KELSON_PATH("placement", "constraints", kelson_index(place)),
                        "a Sentinel is on every agent that suits: say which do with is, like or "
                        "unlike");
     }

@@ -59,10 +59,16 @@ typedef struct {
     kelson_json key, value;
 } kelson_item;
 
+/// A place within a value, by names: `KELSON_PATH("ports", kelson_index(0), "name")`.
+#define KELSON_PATH(...) kelson_path((const char *const[]){__VA_ARGS__, NULL})
+const char *kelson_path(const char *const *steps);
+/// The step to an element of an array, from 0.
+const char *kelson_index(size_t place);
+
 /// The value that a text begins with. Of a text that is no JSON, parts read as absent.
 kelson_json kelson_json_of(const char *text);
-/// The value at a JSON pointer, such as `/ports/0/name`.
-kelson_json kelson_json_at(kelson_json json, const char *pointer);
+/// The value at a `KELSON_PATH`.
+kelson_json kelson_json_at(kelson_json json, const char *path);
 /// Steps through an array or object: `for (kelson_item it = {0}; kelson_json_next(json, &it);)`.
 bool kelson_json_next(kelson_json json, kelson_item *item);
 /// The content of a string; NULL of anything else.
@@ -432,14 +438,28 @@ const char *const *kelson_state_keys(const char *prefix, size_t *count);
 /// How many bytes all that the seat keeps may still grow by.
 uint64_t kelson_state_left(void);
 
+/// Structs of one type by key. They are kept of a workload or, where `work` is NULL, for the seat.
+typedef struct {
+    const char *name; ///< Without a slash; with a key 200 bytes at the most.
+    const kelson_field *fields;
+} kelson_map;
+
+/// Reads a value, and returns whether there is one. One that does not fit is a `kelson_fail`.
+bool kelson_map_get(const kelson_map *map, const kelson_work *work, const char *key, void *into);
+/// Keeps a value as `kelson_keep` does; NULL deletes it.
+bool kelson_map_set(const kelson_map *map, const kelson_work *work, const char *key,
+                    const void *from);
+/// The keys, in order.
+const char *const *kelson_map_keys(const kelson_map *map, const kelson_work *work, size_t *count);
+
 // ---- Kinds and the framework --------------------------------------------------------------------
 
 /// Says why it does not go on; what was asked for until then holds. In `tend` the workload is
 /// Degraded with this message, and a verb is refused with it. Returns NULL, for a verb to return.
 const char *kelson_fail(const char *format, ...) KELSON_PRINTF(1);
 
-/// In `validate`: says what is wrong at a JSON pointer into the specification, and what to do.
-void kelson_problem(const char *pointer, const char *format, ...) KELSON_PRINTF(2);
+/// In `validate` and `validate_change`: says what is wrong at a `KELSON_PATH`, and what to do.
+void kelson_problem(const char *path, const char *format, ...) KELSON_PRINTF(2);
 
 /// Something that a task has said over its socket.
 typedef struct {
@@ -472,6 +492,18 @@ typedef struct kelson_kind {
     void (*tend)(const kelson_work *work);
     /// Tells with `kelson_problem` what is wrong beyond the fields' types and ranges.
     void (*validate)(const void *spec, kelson_json whole);
+    /// Tells in the same way what cannot change, so that `kelson plan` tells and the commit is not
+    /// accepted. It is not asked of every change: `tend` has the last word.
+    void (*validate_change)(const void *spec, const void *before);
+    /// The names that `prepare` gives to tasks, up to a NULL, so that manifests may write
+    /// `${NAME}`. The list is static, or from `kelson_alloc`.
+    const char *const *(*variables)(const void *spec);
+    uint32_t kept_form; ///< Counts the forms that its kept values have had.
+    /// Brings what is kept of a workload from an earlier form to `kept_form`: once, before another
+    /// function is called for it, but not for `kelson_view`. Its writes always have room and become
+    /// true together, so they must be no more than one turn holds. After `kelson_fail` the workload
+    /// is Degraded and it is asked again; what was written holds, so read all before you write.
+    void (*migrate)(const kelson_work *work, uint32_t from);
     /// Takes what one task has said, in its order; `tend` follows. Keep what matters: it is gone
     /// afterwards. Where very many tasks speak at once, the same may come again.
     void (*hear)(const kelson_work *work, const kelson_task *task, const kelson_message *said,

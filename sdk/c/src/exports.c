@@ -1,6 +1,7 @@
 // The three functions that the kernel calls.
 #include "internal.h"
 
+#ifdef __wasm__
 // Tells the adapter that `kelson` wraps the module with what time it is (sdk/README.md). The SDK
 // takes nothing from WASI; this is for code beside it that does.
 __attribute__((import_module("wasi_snapshot_preview1"), import_name("kelson_begin")))
@@ -8,6 +9,9 @@ void kelson_begin(int64_t now, int64_t wall, int64_t seed);
 
 // The bindings name this to pull in an object with the treaty. `kelson` embeds the treaty itself.
 void __component_type_object_force_link_framework(void) {}
+#else
+#define kelson_begin(now, wall, seed) ((void)0)
+#endif
 
 static void begin(void) {
     kl_call = (kl_export){
@@ -24,20 +28,49 @@ static void end(void) {
     kl_empty(&kl_lasting);
 }
 
-static const char *validate(kelson_json about) {
+// The kind that a question is about; NULL where it is none of this framework.
+static const kelson_kind *kind_of(kelson_json about) {
     const char *name = kelson_json_string(kl_member(about, "kind"));
-    kelson_json whole = kl_member(about, "spec");
-    if (!name || !whole.text) return kelson_fail("the arguments of validate cannot be read");
-    kl_this.role = KL_VALIDATES;
-    for (const kelson_kind *kind = kelson_this_framework.kinds; kind && kind->name; kind++) {
-        if (strcmp(kind->name, name) != 0) continue;
-        kl_problem problem;
-        const void *spec = kl_read(whole, kind->fields, &kl_scratch, &problem);
-        if (!spec) kelson_problem(problem.pointer, "%s", problem.message);
-        else if (kind->validate) kind->validate(spec, whole);
+    if (!name || !kl_member(about, "spec").text) {
+        kelson_fail("the question names no kind and specification");
+        return NULL;
     }
+    for (const kelson_kind *kind = kelson_this_framework.kinds; kind && kind->name; kind++)
+        if (strcmp(kind->name, name) == 0) return kind;
+    return NULL;
+}
+
+static void find_problems(const kelson_kind *kind, kelson_json whole, kelson_json before) {
+    kl_problem problem;
+    const void *spec = kl_read(whole, kind->fields, &kl_scratch, &problem);
+    if (!spec) kelson_problem(problem.pointer, "%s", problem.message);
+    else if (kind->validate) kind->validate(spec, whole);
+    bool is_change = before.text && *before.text == '{';
+    if (kl_this.problem_count || !is_change || !kind->validate_change) return;
+    // What this version cannot read must be free to change.
+    const void *old = kl_read(before, kind->fields, &kl_scratch, &problem);
+    if (old) kind->validate_change(spec, old);
+}
+
+static const char *validate(kelson_json about) {
+    const kelson_kind *kind = kind_of(about);
+    kl_this.role = KL_VALIDATES;
+    if (kind) find_problems(kind, kl_member(about, "spec"), kl_member(about, "before"));
     const char *problems = kl_this.problems.size ? kl_this.problems.chars : "";
     return kelson_format("{\"problems\":[%s]}", problems);
+}
+
+static const char *variables(kelson_json about) {
+    const kelson_kind *kind = kind_of(about);
+    const char *const *names = NULL;
+    kl_this.role = KL_VALIDATES;
+    if (kind && kind->variables) {
+        // What cannot be read is for `validate` to tell.
+        kl_problem problem;
+        const void *spec = kl_read(kl_member(about, "spec"), kind->fields, &kl_scratch, &problem);
+        if (spec) names = kind->variables(spec);
+    }
+    return kelson_format("{\"variables\":%s}", names ? kl_list_of(names) : "[]");
 }
 
 static const char *query(kelson_json about) {
@@ -49,9 +82,10 @@ static const char *query(kelson_json about) {
     return kl_answer_query(&request);
 }
 
-static const char *ask(const char *question, kelson_json about) {
+const char *kl_ask(const char *question, kelson_json about) {
     if (strcmp(question, "describe") == 0) return kl_describe();
     if (strcmp(question, "validate") == 0) return validate(about);
+    if (strcmp(question, "variables") == 0) return variables(about);
     if (strcmp(question, "query") == 0) return query(about);
     // The kernel goes by these words.
     return kelson_fail("unknown question");
@@ -61,7 +95,7 @@ bool exports_kelson_scheduler_scheduler_ask(framework_string_t *question,
                                             framework_string_t *arguments, framework_string_t *ret,
                                             framework_string_t *err) {
     begin();
-    const char *json = ask(KL_TEXT(*question), kelson_json_of(KL_TEXT(*arguments)));
+    const char *json = kl_ask(KL_TEXT(*question), kelson_json_of(KL_TEXT(*arguments)));
     bool is_ok = !kl_this.failure;
     const char *text = is_ok ? json : kl_this.failure;
     // The bindings free it once the host has read it, unless it is empty.

@@ -93,7 +93,7 @@ static const char *number_text(double number) {
     return kelson_format("%.15g", KL_MAX(-most, KL_MIN(number, most)));
 }
 
-static const char *list_of(const char *const *choices) {
+const char *kl_list_of(const char *const *choices) {
     kelson_text list = {0};
     for (; *choices; choices++)
         kelson_append(&list, "%s%s", list.size ? "," : "", kelson_quote(*choices));
@@ -160,7 +160,7 @@ static const char *read_choice(const char *text, const kelson_field *field, void
         else *(uint32_t *)into = place;
         return NULL;
     }
-    return kelson_format("must be one of %s", list_of(field->choices));
+    return kelson_format("must be one of %s", kl_list_of(field->choices));
 }
 
 static const char *read_value(kelson_json json, const kelson_field *field, void *into,
@@ -299,7 +299,7 @@ static void put_type(kelson_text *out, const kelson_field *field) {
     } else if (field->choices || field->type == KELSON_TYPE_STRING) {
         put_text(out, "type", "string");
         put_text(out, "format", field->format);
-        if (field->choices) put(out, "enum", list_of(field->choices));
+        if (field->choices) put(out, "enum", kl_list_of(field->choices));
     } else if (field->type == KELSON_TYPE_DURATION) {
         put_text(out, "type", "string");
         put_text(out, "format", "duration");
@@ -349,7 +349,7 @@ static void put_properties(kelson_text *out, const kelson_field *fields) {
     kelson_append(out, "}");
     if (!required.count) return;
     *KL_PUSH(&required, const char *) = NULL;
-    put(out, "required", list_of(required.items));
+    put(out, "required", kl_list_of(required.items));
 }
 
 static void put_kind(kelson_text *out, const kelson_kind *kind) {

@@ -103,6 +103,8 @@ typedef struct {
 kelson_json kl_member(kelson_json object, const char *name);
 // Reads a struct, which is made in `arena` with its texts. NULL: there is a problem.
 void *kl_read(kelson_json json, const kelson_field *fields, kl_arena *arena, kl_problem *problem);
+// Texts up to a NULL, as JSON.
+const char *kl_list_of(const char *const *choices);
 // The answer to the question `describe`.
 const char *kl_describe(void);
 
@@ -110,9 +112,10 @@ const char *kl_describe(void);
 
 // A workload as it is cached. There may be one without a row: for its tasks, or what was kept.
 typedef struct {
-    kelson_work row; // Without its tasks.
-    bool is_there;   // It has a row, and was not removed.
-    kl_tree tasks;   // By slot and id.
+    kelson_work row;  // Without its tasks.
+    bool is_there;    // It has a row, and was not removed.
+    bool has_no_form; // No version that counts forms has kept something of it.
+    kl_tree tasks;    // By slot and id.
     uint64_t read_generation;
     kl_arena of_spec; // Holds `row.spec` and `row.shape`, which are of that generation.
     // What it asked for when it was last tended.
@@ -204,6 +207,8 @@ void kl_wish_for(kl_wish wish);
 void kl_write(const char *key, const char *value);
 // Replaces the row with this key; one for no task ends it.
 void kl_change_demand(kl_demand row);
+// Hands over the wishes so far; `kl_flush` does so with demand too.
+void kl_send_wishes(void);
 void kl_flush(void);
 
 // ---- work.c -------------------------------------------------------------------------------------
@@ -255,6 +260,16 @@ void kl_clear_away(const kelson_work *work);
 // Has all workloads tended of which something is kept.
 void kl_stir_owners(void);
 
+// ---- migration.c --------------------------------------------------------------------------------
+
+// The name under which the form of a workload's values is kept beside them, in all SDKs.
+#define KL_FORM "#form"
+#define KL_STATE_IS_FULL "its framework keeps as much in this namespace as it may: remove workloads"
+
+// Has what is kept of `kl_this.work` brought to the form of this version, which a query cannot.
+// Returns whether the function of the author may be called now.
+bool kl_migrate(void);
+
 // ---- verbs.c, tending.c -------------------------------------------------------------------------
 
 // Slots and tasks that one turn tends at the most, and what else costs as much as they do. It is
@@ -266,5 +281,16 @@ void kl_answer_calls(void);
 // Returns whether all messages were heard.
 bool kl_hear(void);
 void kl_take_turn(void);
+
+// ---- exports.c, native/ -------------------------------------------------------------------------
+
+// Answers a question with JSON, unless `kl_this.failure` says why not.
+const char *kl_ask(const char *question, kelson_json about);
+// Ends the call as void.
+_Noreturn void kl_trap(const char *why);
+// Says a line to the harness. Its answer lasts until the next.
+typedef kelson_json kl_say(const char *line);
+// Takes a call of an export, and returns what the harness says after it.
+typedef kelson_json kl_entry(kelson_json call, kl_say *say);
 
 #endif

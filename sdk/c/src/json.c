@@ -87,8 +87,26 @@ static kelson_json element(kelson_json array, const char *digits) {
     return absent;
 }
 
+const char *kelson_path(const char *const *steps) {
+    size_t most = 1;
+    for (const char *const *step = steps; *step; step++) most += 1 + 2 * strlen(*step);
+    char *path = kelson_alloc(most, 1), *into = path;
+    for (; *steps; steps++) {
+        *into++ = '/';
+        for (const char *at = *steps; *at; at++) {
+            if (*at == '~' || *at == '/') *into++ = '~';
+            *into++ = *at == '~' ? '0' : *at == '/' ? '1' : *at;
+        }
+    }
+    return path;
+}
+
+const char *kelson_index(size_t place) {
+    return kelson_format("%zu", place);
+}
+
 kelson_json kelson_json_at(kelson_json json, const char *pointer) {
-    if (*pointer && *pointer != '/') kl_misuse("the JSON pointer '%s' must begin with /", pointer);
+    if (*pointer && *pointer != '/') kl_misuse("'%s' is no path: use KELSON_PATH", pointer);
     char *step = kl_take(&kl_scratch, strlen(pointer) + 1);
     while (*pointer && json.text) {
         char *into = step;

@@ -9,8 +9,15 @@ typedef struct kl_chunk {
     _Alignas(8) char bytes[];
 } kl_chunk;
 
+#ifdef __wasm__
 // With their heads, chunks just fill a block of the heap.
 kl_arena kl_scratch = {.chunk_size = 65536 - 16}, kl_lasting = {.chunk_size = 16384 - 16};
+enum { GRAIN = 8 };
+#else
+// Each thing is a block of just its size, so that a sanitizer sees where and when it ends.
+kl_arena kl_scratch, kl_lasting;
+enum { GRAIN = 1 };
+#endif
 
 static void *enough(void *memory) {
     if (!memory) kl_misuse("out of memory: see spec.limits.memory of the Framework");
@@ -23,8 +30,8 @@ void *kl_new(size_t size) {
 
 void *kl_take(kl_arena *arena, size_t size) {
     if (size > SIZE_MAX / 2) enough(NULL);
-    size = (size + 7) & ~(size_t)7;
-    if (!arena->last || arena->last->size - arena->used < size) {
+    size = (size + GRAIN - 1) / GRAIN * GRAIN;
+    if (!arena->last || !arena->chunk_size || arena->last->size - arena->used < size) {
         size_t room = KL_MAX(size, arena->chunk_size);
         kl_chunk *chunk = enough(malloc(sizeof *chunk + room));
         chunk->before = arena->last;
@@ -61,6 +68,7 @@ void *kelson_alloc(size_t count, size_t size) {
     return memset(kl_take(&kl_scratch, bytes), 0, bytes);
 }
 
+#ifdef __wasm__
 // The host asks here for the memory of all that it hands in. This goes over the weak function of
 // the bindings, so that none of it needs to be freed, and each text has a NUL behind it.
 __attribute__((export_name("cabi_realloc")))
@@ -71,6 +79,7 @@ void *cabi_realloc(void *old, size_t old_size, size_t align, size_t size) {
     memory[size] = '\0';
     return memory;
 }
+#endif
 
 void *kl_push(kl_arena *arena, kl_list *list, size_t size) {
     if (list->count == list->capacity) {

@@ -301,8 +301,7 @@ static void send_each(kl_wish_type type) {
     }
 }
 
-void kl_flush(void) {
-    send_demand();
+void kl_send_wishes(void) {
     if (!kl_turn.wishes) return;
     send_each(KL_GOOD);
     send_each(KL_QUARANTINE);
@@ -310,4 +309,10 @@ void kl_flush(void) {
     send_launches();
     send_kills_or_forgets(KL_FORGET);
     for (kl_wish_type type = KL_STATUS; type <= KL_SEND; type++) send_each(type);
+    kl_turn.wishes = 0;
+}
+
+void kl_flush(void) {
+    send_demand();
+    kl_send_wishes();
 }

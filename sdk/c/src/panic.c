@@ -21,7 +21,12 @@ void kelson_panic_at(const char *file, int line, const char *format, ...) {
     if (file) snprintf(where, sizeof where, "%s:%d: ", file, line);
     const char *name = kl_this.work ? kl_this.work->name : NULL;
     snprintf(all, sizeof all, name ? "%s%s (workload %s)" : "%s%s", where, what, name);
-    kelson_scheduler_log_write(KELSON_ERROR, KL_STRING(all));
+    kl_trap(all);
+}
+
+#ifdef __wasm__
+void kl_trap(const char *why) {
+    kelson_scheduler_log_write(KELSON_ERROR, KL_STRING(why));
     __builtin_trap();
 }
 
@@ -47,3 +52,4 @@ void __ubsan_handle_divrem_overflow(const place *at, uintptr_t dividend, uintptr
     (void)dividend, (void)divisor;
     kelson_panic_at(at->file, (int)at->line, "a division by zero");
 }
+#endif

@@ -86,10 +86,9 @@ static void tend(kl_workload *workload) {
     uint64_t written = kl_turn.written_bytes;
     kl_this.failure = unreadable;
     kl_begin_group();
-    if (!unreadable) work->kind->tend(work);
+    if (!unreadable && kl_migrate()) work->kind->tend(work);
     kl_group = 0;
-    if (kl_turn.written_bytes != written && kelson_state_left() == 0)
-        kelson_fail("its framework keeps as much in this namespace as it may: remove workloads");
+    if (kl_turn.written_bytes != written && kelson_state_left() == 0) kelson_fail(KL_STATE_IS_FULL);
     if (kl_this.failure)
         kl_this.status = (kelson_status){KELSON_DEGRADED, KELSON_ROLLOUT_PAUSED, "NotScheduled",
                                          kl_this.failure};

@@ -68,6 +68,7 @@ static const char *answer(const kelson_request *request, bool is_call) {
         verb = find_verb(is_call ? kind->calls : kind->queries, request->verb);
         if (!verb) return kelson_fail("there is no verb '%s'", request->verb);
         kl_this.work = kl_with_tasks(workload);
+        if (!kl_migrate()) return NULL;
     }
     const char *json = verb->answer(kl_this.work, request);
     return json ? json : "null";
@@ -200,7 +201,7 @@ static size_t hear_task(const kelson_work *work, const heard *first, size_t coun
     kl_this.may_overdraw = !kl_has_room_for_work(0);
     kelson_spend(count);
     kl_begin_group();
-    work->kind->hear(work, first->task, said, count);
+    if (kl_migrate()) work->kind->hear(work, first->task, said, count);
     if (kl_this.failure) kelson_log(KELSON_WARN, "%s: %s", work->name, kl_this.failure);
     size_t rows = kl_this.rows;
     kl_this = (kl_visit){0};

@@ -202,8 +202,10 @@ static bool keep(const char *key, const char *json, const char *function) {
     return true;
 }
 
-// The keys that begin with `prefix` behind `owner`, without `owner`.
-static const char *const *names(const char *owner, const char *prefix, size_t *count) {
+// The keys that begin with `prefix` behind `owner`, without `owner`. `is_kept`: the form of the
+// values may stand among them, which is no author's.
+static const char *const *names(const char *owner, const char *prefix, bool is_kept,
+                                size_t *count) {
     kl_list found = {0};
     size_t skipped = strlen(owner);
     prefix = kelson_format("%s%s", owner, prefix);
@@ -213,6 +215,7 @@ static const char *const *names(const char *owner, const char *prefix, size_t *c
         if (!keys.len) break;
         for (size_t row = 0; row < keys.len; row++) {
             after = KL_TEXT(keys.ptr[row]);
+            if (is_kept && strcmp(after + skipped, KL_FORM) == 0) continue;
             *KL_PUSH(&found, const char *) = after + skipped;
         }
     }
@@ -233,7 +236,7 @@ kelson_json kelson_kept(const kelson_work *work, const char *name) {
 
 const char *const *kelson_kept_names(const kelson_work *work, const char *prefix, size_t *count) {
     if (!work) kl_misuse("kelson_kept_names needs a workload; see kelson_state_keys");
-    return names(key_of(work, ""), prefix, count);
+    return names(key_of(work, ""), prefix, true, count);
 }
 
 bool kelson_state_set(const char *key, const char *json) {
@@ -245,7 +248,29 @@ kelson_json kelson_state_get(const char *key) {
 }
 
 const char *const *kelson_state_keys(const char *prefix, size_t *count) {
-    return names(OF_SEAT, prefix, count);
+    return names(OF_SEAT, prefix, false, count);
+}
+
+static const char *entry_of(const kelson_map *map, const kelson_work *work, const char *key) {
+    if (strchr(map->name, '/')) kl_misuse("the name of a map has no slash: '%s'", map->name);
+    return key_of(work, kelson_format("%s/%s", map->name, key));
+}
+
+bool kelson_map_get(const kelson_map *map, const kelson_work *work, const char *key, void *into) {
+    const char *why, *json = kl_state(entry_of(map, work, key));
+    if (!json) return false;
+    if (kelson_read(kelson_json_of(json), map->fields, into, &why)) return true;
+    kelson_fail("what is kept as '%s/%s' cannot be read %s", map->name, key, why);
+    return false;
+}
+
+bool kelson_map_set(const kelson_map *map, const kelson_work *work, const char *key,
+                    const void *from) {
+    return keep(entry_of(map, work, key), from ? kelson_write(map->fields, from) : NULL, __func__);
+}
+
+const char *const *kelson_map_keys(const kelson_map *map, const kelson_work *work, size_t *count) {
+    return names(entry_of(map, work, ""), "", false, count);
 }
 
 uint64_t kelson_state_left(void) {

@@ -1,4 +1,4 @@
-// Tests of the SDK's own parts. They run in the component, as the query `check`.
+// Tests of the SDK's own parts. They run as the query `check`.
 #include <assert.h>
 #include <kelson.h>
 #include <stdio.h>
@@ -11,23 +11,12 @@
         if (!got || strcmp(got, wanted) != 0) kelson_panic("'%s' is not '%s'", got, wanted);       \
     } while (0)
 
-static void formats_are_those_of_printf(void) {
-    SAME(kelson_format("%d|%5u|%-3x|%04d|%%|%c", -7, 42u, 255u, -5, 'a'), "-7|   42|ff |-005|%|a");
-    SAME(kelson_format("%lld %.2s", (long long)INT64_MIN, "abc"), "-9223372036854775808 ab");
-    SAME(kelson_format("%f %.1f %.0f", 0.001, 99.96, 8080.0), "0.001000 100.0 8080");
-    SAME(kelson_format("%g %g %g %g %g", 0.0, 91.5, 1e-5, 999999.5, 1e5),
-         "0 91.5 1e-05 1e+06 100000");
-    char little[4];
-    int size = snprintf(little, sizeof little, "%s", kelson_format("%0500d", 1));
-    assert(size == 500);
-    SAME(little, "000");
-}
-
 static void json_is_read_by_pointer(void) {
     kelson_json json = kelson_json_of(" {\"a/b\" : [1, {\"\\u0063\": \"]\\\"\\ud83d\\ude00\\n\"}],"
                                       "\"n\":-1.5e2, \"e\": []} ");
     double number;
-    SAME(kelson_json_string(kelson_json_at(json, "/a~1b/1/c")), "]\"\xf0\x9f\x98\x80\n");
+    SAME(kelson_json_string(kelson_json_at(json, KELSON_PATH("a/b", kelson_index(1), "c"))),
+         "]\"\xf0\x9f\x98\x80\n");
     assert(kelson_json_number(kelson_json_at(json, "/n"), &number) && number == -150);
     assert(!kelson_json_at(json, "/a~1b/2").text && !kelson_json_at(json, "/e/0").text);
     assert(!kelson_json_at(json, "/n/x").text && !kelson_json_number(json, &number));
@@ -77,6 +66,20 @@ static void pauses_grow_by_the_factor_up_to_the_longest(void) {
     assert(kelson_retry_at(&vast, &(kelson_task){.attempts = 2}, 0) == (1ull << 62) + 1);
 }
 
+// Natively the C library is the system's.
+#ifdef __wasm__
+static void formats_are_those_of_printf(void) {
+    SAME(kelson_format("%d|%5u|%-3x|%04d|%%|%c", -7, 42u, 255u, -5, 'a'), "-7|   42|ff |-005|%|a");
+    SAME(kelson_format("%lld %.2s", (long long)INT64_MIN, "abc"), "-9223372036854775808 ab");
+    SAME(kelson_format("%f %.1f %.0f", 0.001, 99.96, 8080.0), "0.001000 100.0 8080");
+    SAME(kelson_format("%g %g %g %g %g", 0.0, 91.5, 1e-5, 999999.5, 1e5),
+         "0 91.5 1e-05 1e+06 100000");
+    char little[4];
+    int size = snprintf(little, sizeof little, "%s", kelson_format("%0500d", 1));
+    assert(size == 500);
+    SAME(little, "000");
+}
+
 static int by_value(const void *one, const void *other) {
     return *(const int *)one - *(const int *)other;
 }
@@ -94,14 +97,17 @@ static void the_heap_grows_sorts_and_is_used_again(void) {
     assert(address % 16 == 0 && (uintptr_t)malloc(1009 * sizeof *numbers) == address);
     assert(!malloc(SIZE_MAX) && !calloc(SIZE_MAX, 2));
 }
+#endif
 
 const char *check_sdk(const kelson_work *work, const kelson_request *request) {
     (void)work, (void)request;
-    formats_are_those_of_printf();
     json_is_read_by_pointer();
     structs_are_read_with_defaults_and_written_back();
     the_largest_double_is_read_back();
     pauses_grow_by_the_factor_up_to_the_longest();
+#ifdef __wasm__
+    formats_are_those_of_printf();
     the_heap_grows_sorts_and_is_used_again();
+#endif
     return "true";
 }
