@@ -79,7 +79,9 @@ func (s Slots) Keep(work *Work) {
 	var silent []int
 	for i := range wanted {
 		one := &wanted[i]
-		work.clear(before(one.slot), KillScaledDown)
+		if unwanted := before(one.slot); len(unwanted) > 0 {
+			work.clear(unwanted, KillScaledDown)
+		}
 		own := before(one.slot + 1)
 		if one.isOpen {
 			s.weed(one, own, work)
@@ -183,12 +185,10 @@ func (s Slots) weed(one *slot, tasks []int, work *Work) {
 			*held = task
 		}
 	}
-	works := func(task taskRow) bool {
-		return task.isThere() && task.IsWorking() && work.isReachable(task)
-	}
-	one.isProved = works(one.fresh) &&
+	works := func(task taskRow) bool { return task.IsWorking() && work.isReachable(task) }
+	one.isProved = one.fresh.isThere() && works(one.fresh) &&
 		work.HasPassed(s.Rolling.MinHealthyTime, one.fresh.HealthySince())
-	one.isStaleWorking = works(one.stale)
+	one.isStaleWorking = one.stale.isThere() && works(one.stale)
 	if ended.isThere() && one.isProved {
 		work.Forget(ended.id())
 	} else if ended.isThere() && ended.TemplateID() == work.TemplateID {
