@@ -55,6 +55,7 @@ pub(crate) enum Step {
     Apply(Manifest),
     Invalid(Invalid),
     Remove(String),
+    Namespace(Value),
     Wait(Millis),
     Exit(Exit),
     Sick(String),

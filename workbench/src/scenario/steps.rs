@@ -67,6 +67,7 @@ impl Play<'_> {
             Step::Agents(agents) => self.attach(agents)?,
             Step::Apply(manifest) => self.apply(manifest)?,
             Step::Remove(name) => self.remove(vec![self.workload(name)?])?,
+            Step::Namespace(spec) => self.declare(spec)?,
             Step::Wait(span) if *span > YEAR => return Err("wait a year at the most".to_owned()),
             Step::Wait(span) => return Ok(Some(*span)),
             Step::Exit(Exit { task, code }) => self.cluster.exit(self.task(task)?, *code),
@@ -212,6 +213,12 @@ impl Play<'_> {
         let copy = |number| object(kind, "default", &copied(name, number), spec.clone());
         let objects: anyhow::Result<Vec<_>> = (0..self.copies).map(copy).collect();
         let accepted = objects.and_then(|objects| self.cluster.accept(objects, Vec::new()));
+        accepted.map_err(|error| error.to_string())
+    }
+
+    fn declare(&mut self, spec: &Value) -> Result<(), String> {
+        let declared = object("Namespace", "default", "default", spec.clone());
+        let accepted = declared.and_then(|it| self.cluster.accept(vec![it], Vec::new()));
         accepted.map_err(|error| error.to_string())
     }
 
