@@ -81,11 +81,16 @@ bool exports_kelson_scheduler_scheduler_restore(framework_string_t *err) {
     return true;
 }
 
+// Weak, so that the tests of the SDK can take turns with the bindings alone.
+__attribute__((weak)) void kl_on_turn(void) {
+    kl_take_turn();
+}
+
 bool exports_kelson_scheduler_scheduler_turn(uint64_t now, uint64_t seed, uint64_t turn_no,
                                              framework_string_t *err) {
     (void)now, (void)seed, (void)turn_no, (void)err; // `clock` tells the same, in questions too.
     begin();
-    kl_take_turn();
+    kl_on_turn();
     end();
     return true;
 }

@@ -45,6 +45,11 @@ export function focused() {
   return subject;
 }
 
+/** The imports of the call that is being answered, for the tests of the SDK. */
+export function presentTreaty() {
+  return present?.treaty;
+}
+
 /** @param {string} what */
 function clockFor(what) {
   if (present?.hasClock) return present.treaty.clock;
