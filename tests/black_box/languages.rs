@@ -95,6 +95,30 @@ impl Desk {
         self.enter("copy");
     }
 
+    /// Plays the suite of the treaty, with one command: a large component takes long to load.
+    fn play_the_suite(&self, component: &str) {
+        let scenarios = crate::treaty::scenarios();
+        let words = ["framework", "test", "-o", "json", "--component", component];
+        let mut command = self.command("kelson", &words);
+        command.args(scenarios.iter().map(|(file, _)| file));
+        let output = command.output().unwrap();
+        let told: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let verdicts = told["items"].as_array().cloned().unwrap_or_default();
+        let talk = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(verdicts.len(), scenarios.len(), "{talk}");
+        for ((file, text), verdict) in scenarios.iter().zip(&verdicts) {
+            let failure = verdict["failure"].as_str().unwrap_or_default();
+            let failure = failure.replace("\n  ", " ");
+            let meant: Vec<&str> = text
+                .lines()
+                .filter_map(|line| line.strip_prefix("# Fails with: "))
+                .collect();
+            let is_as_meant = verdict["passed"] == meant.is_empty()
+                && meant.iter().all(|words| failure.contains(words));
+            assert!(is_as_meant, "{file:?}: `{failure:.3000}`, not {meant:?}");
+        }
+    }
+
     /// Has the project's own test runner play its scenarios, with which its component must agree.
     fn test_natively(&self) {
         let toolchain = std::fs::read(self.folder.join(".kelson/sdk/toolchain.json")).unwrap();
@@ -173,11 +197,12 @@ fn certify_example(language: &str, example: &str) {
     }
 }
 
-/// Its scenario has it call each function of the treaty. `checks`: the SDK's own tests and lints.
+/// Plays its own scenarios, and the suite of all. `checks`: the SDK's own tests and lints.
 fn probe(language: &str, checks: &str) {
     if let Some(mut desk) = Desk::of(language) {
         desk.copy(&format!("tests/languages/{language}"));
         desk.run("kelson framework test");
+        desk.play_the_suite("frameworks/probe.wasm");
         desk.run(checks);
     }
 }
@@ -290,6 +315,14 @@ fn the_example_in_go_is_certified() {
 #[test]
 fn the_example_in_c_is_certified() {
     certify_example("c", "sentinel");
+}
+
+#[test]
+fn the_probe_in_rust_calls_all_of_the_treaty() {
+    let desk = Desk::of("rust").unwrap();
+    let component = crate::frameworks::component("kelson-component-probe");
+    std::fs::write(desk.folder.join("probe.wasm"), component).unwrap();
+    desk.play_the_suite("probe.wasm");
 }
 
 #[test]

@@ -38,6 +38,7 @@ mod sources;
 mod spark;
 mod stateful;
 mod storm;
+mod treaty;
 mod unattended;
 mod upgrade;
 mod volumes;

@@ -5,6 +5,7 @@
 #include <kelson.h>
 
 const char *check_sdk(const kelson_work *work, const kelson_request *request);
+const char *suite_query(const kelson_work *work, const kelson_request *request);
 
 typedef struct {
     uint32_t count;
@@ -18,7 +19,8 @@ static const kelson_field probe_fields[] = {
     {KELSON_FIELD("how", probe, how), .by_default = "slots",
      .choices = (const char *const[]){"slots", "choosy", "gang", "talker", NULL}},
     {KELSON_FIELD("backoff", probe, backoff)},
-    {KELSON_FIELD("update", probe, update)},
+    // Not `update`: the kernel reads that too, and no task of the suite would give way.
+    {KELSON_FIELD("rolling", probe, update)},
     {0},
 };
 
@@ -106,6 +108,8 @@ static void tend_restless(const kelson_work *work) {
 static void validate(const void *spec, kelson_json whole) {
     (void)whole;
     if (((const probe *)spec)->count == 13) kelson_problem("/count", "%d is unlucky", 13);
+    if (((const probe *)spec)->count == 7)
+        for (int told = 0; told < 101; told++) kelson_problem("/count", "seven is unlucky");
 }
 
 static void hear(const kelson_work *work, const kelson_task *task, const kelson_message *said,
@@ -198,5 +202,7 @@ const kelson_framework kelson_this_framework = {
         {0},
     },
     .calls = (const kelson_verb[]){{"mark", mark}, {0}},
-    .queries = (const kelson_verb[]){{"survey", survey}, {"check", check_sdk}, {0}},
+    .queries = (const kelson_verb[]){
+        {"survey", survey}, {"check", check_sdk}, {"read", suite_query}, {0},
+    },
 };

@@ -1,4 +1,5 @@
-module probe
+// Below the SDK's path, so that suite.go may import its bindings, which are internal.
+module github.com/kelson/kelson/sdk/go/probe
 
 go 1.27
 

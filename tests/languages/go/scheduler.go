@@ -7,6 +7,7 @@ import (
 	"time"
 
 	kelson "github.com/kelson/kelson/sdk/go"
+	"github.com/kelson/kelson/sdk/go/internal/exported"
 )
 
 // Probe starts two tasks with all options, and does what its verbs say.
@@ -35,7 +36,8 @@ func (Each) Tend(work *kelson.Work) error {
 
 func (p Probe) Validate(map[string]any) []kelson.Problem {
 	if p.Count == 7 {
-		return []kelson.Problem{{Pointer: "/count", Message: "seven is unlucky"}}
+		problem := kelson.Problem{Pointer: "/count", Message: "seven is unlucky"}
+		return slices.Repeat([]kelson.Problem{problem}, 101)
 	}
 	return nil
 }
@@ -140,9 +142,12 @@ var framework = &kelson.Framework{
 	Version: "0.1.0",
 	Kinds:   []kelson.Kind{{Spec: Probe{}, Count: "count"}, {Spec: Each{}, PerAgent: true}},
 	Config:  Config{},
-	Queries: map[string]kelson.Verb{"survey": survey},
+	Queries: map[string]kelson.Verb{"survey": survey, "read": suiteQuery},
 }
 
-func init() { kelson.Export(framework) }
+func init() {
+	kelson.Export(framework)
+	exported.Scheduler = withSuite{exported.Scheduler}
+}
 
 func main() {}

@@ -1,6 +1,7 @@
 // Drives every import of the treaty through the SDK, and says what it sees. It is of no other use.
 
 import { Slots, UserError, framework, log, s } from "#kelson";
+import { evaluate } from "./suite.js";
 
 /** @import { Work } from "#kelson" */
 
@@ -23,6 +24,12 @@ export default framework({
   version: "0.1.0",
   config: { greeting: s.string({ default: "grüß 🌍" }) },
 })
+  .kind("Probe", {
+    spec: { count: s.integer({ default: 1 }) },
+    validate: ({ count }) =>
+      Array(count === 7 ? 101 : 0).fill({ pointer: "/count", message: "seven is unlucky" }),
+    tend() {},
+  })
   .kind("Gang", {
     spec: { size: s.integer({ min: 1, default: 2 }) },
     variables: ["RANK"],
@@ -94,6 +101,7 @@ export default framework({
     log.info("put", key);
     return map.keys();
   })
+  .query("read", (_, { args }) => evaluate(args, 0))
   .query("look", (seat) => ({
     value: seat.state("map", s.string()).get("é"),
     hasRoom: seat.stateBytesLeft() > 0,

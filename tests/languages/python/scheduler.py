@@ -32,6 +32,8 @@ from kelson import (
     query,
 )
 
+import suite
+
 
 @dataclass(frozen=True)
 class Config:
@@ -43,12 +45,14 @@ class Config:
 class Probe(Spec):
     """Starts tasks in one way, once for each slot."""
 
-    way: Literal["choosing", "together", "pinned", "crowd"]
+    way: Literal["choosing", "together", "pinned", "crowd"] = "pinned"
     count: int = 1
 
     def validate(self, whole: Json) -> Iterator[Problem]:
         if self.count == 13:
             yield Problem("/count", "is unlucky")
+        if self.count == 7:
+            yield from [Problem("/count", "seven is unlucky")] * 101
 
     def tend(self, work: Work) -> None:
         seat = work.seat
@@ -167,6 +171,11 @@ def ambient(seat: Seat, arguments: Json) -> Json:
 @framework.query
 def crash(seat: Seat, arguments: Json) -> Json:
     return seat.limits()["nothing"]
+
+
+@framework.query
+def read(seat: Seat, arguments: Json) -> Json:
+    return suite.evaluate(seat._host, arguments)
 
 
 def _fault(step: Callable[[], object]) -> str:

@@ -4,6 +4,9 @@
 //! must be able to break the treaty: columns of unequal length, calls at the wrong time. A line is
 //! `CALL VERB ARGUMENTS`: `turn launch 0 1 1 0 3 0`, `restore trap`. What it sees it tells in
 //! notes.
+//!
+//! It is also Rust's probe in the suite that all languages play: `suite.rs`.
 
 mod bindings;
 mod probe;
+mod suite;

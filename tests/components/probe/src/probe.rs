@@ -5,10 +5,11 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::bindings::exports::kelson::scheduler::scheduler::Guest;
 use crate::bindings::kelson::scheduler::{clock, limits, log, outcome, state, tables};
+use crate::suite;
 
 pub(crate) struct Probe;
 
-const DESCRIPTION: &str = r#"{"name":"probe","version":"1.0.0","kinds":[{"kind":"Probe","schema":{"type":"object"},"templates":[""]}]}"#;
+const DESCRIPTION: &str = r#"{"name":"probe","version":"1.0.0","kinds":[{"kind":"Probe","schema":{"type":"object"},"templates":[""]}],"configSchema":{}}"#;
 const UNKNOWN: &str = "unknown question";
 
 /// What the instance remembers: it is a cache of the tables, and the count of turns gives a warm
@@ -30,7 +31,8 @@ impl Guest for Probe {
     fn ask(question: String, arguments: String) -> Result<String, String> {
         match question.as_str() {
             "describe" => Ok(DESCRIPTION.to_owned()),
-            "validate" => validate(&arguments),
+            "validate" => suite::validate(&arguments).map_or_else(|| validate(&arguments), Ok),
+            "query" if suite::is_on() => suite::query(&arguments),
             "query" => query(&arguments),
             _ => Err(UNKNOWN.to_owned()),
         }
@@ -43,6 +45,9 @@ impl Guest for Probe {
     }
 
     fn turn(now: u64, seed: u64, _turn_no: u64) -> Result<(), String> {
+        if suite::is_on() {
+            return suite::turn();
+        }
         remember();
         if let Ok(mut seen) = SEEN.lock() {
             seen.turns += 1;

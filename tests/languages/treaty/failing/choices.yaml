@@ -1,0 +1,7 @@
+# Fails with: 65 agents are more than 64
+config: {greeting: suite}
+steps:
+  - call:
+      verb: do
+      arguments:
+        - outcome.demand-choices: [[7], [limit: [demand-choices, 1]]]

@@ -1,0 +1,7 @@
+# Fails with: out of fuel
+config: {greeting: suite}
+steps:
+  - call:
+      verb: do
+      arguments:
+        - burn: [limit: [fuel, 0]]

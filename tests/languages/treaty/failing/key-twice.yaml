@@ -1,0 +1,7 @@
+# Fails with: two rows have one key
+config: {greeting: suite}
+steps:
+  - call:
+      verb: do
+      arguments:
+        - outcome.demand: [&1s [1, 1], *1s, *1s, *1s, *1s, *1s, *1s]

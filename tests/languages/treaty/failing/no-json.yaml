@@ -1,0 +1,7 @@
+# Fails with: send: this is not JSON
+config: {greeting: suite}
+steps:
+  - call:
+      verb: do
+      arguments:
+        - outcome.send: [0, 1, "{"]

@@ -1,0 +1,7 @@
+# Fails with: kill: no reason 4
+config: {greeting: suite}
+steps:
+  - call:
+      verb: do
+      arguments:
+        - outcome.kill: [[0], [1], [4]]
