@@ -55,8 +55,8 @@ export class Backoff {
  * @param {number} minHealthy
  */
 export function isForgiven(ended, minHealthy) {
-  const { stateSince, healthySince, attempts } = ended;
-  const healthyFor = healthySince === undefined ? -1 : Math.max(stateSince - healthySince, 0);
-  const wasHealthy = healthyFor >= STEADY || (healthyFor >= minHealthy && attempts <= 1);
+  const since = ended.healthySince;
+  const healthyFor = since === undefined ? -1 : Math.max(ended.stateSince - since, 0);
+  const wasHealthy = healthyFor >= STEADY || (healthyFor >= minHealthy && ended.attempts <= 1);
   return wasHealthy || ended.isAgentLost || (ended.isEndedByHand && ended.isStopAsked);
 }

@@ -1,7 +1,11 @@
 // The seat's rows, kept up to date from turn to turn. A cache: `restore` rebuilds it.
 
+import { NOWHERE, columnsOf } from "./columns.js";
 import { FUEL } from "./fuel.js";
-import { Agent, Task, Workload, updateAgent, updateTask, updateWorkload } from "./rows.js";
+import {
+  Agent, OF_AGENTS, OF_TASKS, OF_WORKLOADS, Task, Workload, dropTask, dropWorkload, updateAgent,
+  updateTask, updateWorkload,
+} from "./rows.js";
 
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { AgentColumns, Tables, TaskColumns, WorkloadColumns } from "./treaty.js" */
@@ -30,6 +34,8 @@ export class Cluster {
   tasks = {};
   /** @type {ById<Agent>} */
   agents = {};
+  /** The states of those that are not ready, as the treaty numbers them. @type {ById<number>} */
+  unready = {};
   /** Workloads whose own row, or a task, or the state of a task's agent has changed. @type {Ids} */
   changed = {};
   /** Workloads whose own row has changed. @type {Workload[]} */
@@ -41,6 +47,9 @@ export class Cluster {
   /** Agents that are in another state than before. @type {Ids | undefined} */
   #turned;
   #kinds;
+  #ofWorkloads = columnsOf(OF_WORKLOADS);
+  #ofTasks = columnsOf(OF_TASKS);
+  #ofAgents = { ...columnsOf(OF_AGENTS), supplies: [] };
 
   /** @param {readonly string[]} kinds */
   constructor(kinds) {
@@ -111,6 +120,14 @@ export class Cluster {
   }
 
   /**
+   * An agent that is offered. One whose row was never shown is ready, and has nothing free.
+   * @param {number} id
+   */
+  offered(id) {
+    return this.agents[id] ?? new Agent(this.#ofAgents, id, NOWHERE);
+  }
+
+  /**
    * How many tasks a workload has, at the most.
    * @param {number} workload
    */
@@ -127,6 +144,7 @@ export class Cluster {
     const row = this.workloads[workload];
     if (row) this.#unname(row);
     if (this.tasksOf(workload).length > 0) return;
+    if (row) dropWorkload(row);
     delete this.workloads[workload];
     delete this.#rosters[workload];
   }
@@ -166,10 +184,12 @@ export class Cluster {
     for (let row = from; row < to; row++) {
       const id = page.agent[row];
       fuel += this.agents[id] ? FUEL.knownRow : FUEL.newRow;
-      const agent = (this.agents[id] ??= new Agent(id));
-      const before = agent.state;
-      updateAgent(agent, page, row, resources);
-      if (agent.state !== before) (this.#turned ??= {})[id] = id;
+      updateAgent((this.agents[id] ??= new Agent(this.#ofAgents, id)), page, row, resources);
+      const state = page.agentState[row];
+      if (state === (this.unready[id] ?? 0)) continue;
+      if (state === 0) delete this.unready[id];
+      else this.unready[id] = state;
+      (this.#turned ??= {})[id] = id;
     }
     return fuel;
   }
@@ -188,7 +208,7 @@ export class Cluster {
       fuel += workload ? FUEL.knownRow : FUEL.newRow;
       if (!workload) {
         const name = tables.workloadName(id) ?? `wkl_${id}`;
-        workload = new Workload(id, this.#kinds[page.kind[row]] ?? "", name);
+        workload = new Workload(this.#ofWorkloads, id, this.#kinds[page.kind[row]] ?? "", name);
         this.workloads[id] = workload;
       }
       updateWorkload(workload, page, row);
@@ -220,11 +240,12 @@ export class Cluster {
       let task = tasks[id];
       if (taskFlags[row] & TASK_GONE) {
         if (!task) continue;
+        dropTask(task);
         delete tasks[id];
         /** @type {Roster} */ (rosters[task.workload]).hasGaps = true;
       } else {
         if (!task) {
-          task = tasks[id] = new Task(page, row);
+          task = tasks[id] = new Task(this.#ofTasks, page, row);
           (rosters[task.workload] ??= { sorted: [], added: [], hasGaps: false }).added.push(task);
           fuel += FUEL.newRow - FUEL.knownRow;
         }

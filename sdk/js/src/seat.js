@@ -15,6 +15,12 @@ import { TOPIC } from "./watchers.js";
 const MOST_AT_ONCE = 4096;
 
 /**
+ * Opens `Cluster.unready` to `Slots`, which has no fuel for a call about the agent of each task.
+ * @type {(seat: Seat) => Context["cluster"]["unready"]}
+ */
+export let unreadyOf;
+
+/**
  * One framework in one namespace, as of this turn. A workload that reads other workloads, their
  * tasks or state here is tended again when that changes.
  * @template [C=unknown]
@@ -22,6 +28,10 @@ const MOST_AT_ONCE = 4096;
 export class Seat {
   #context;
   #config;
+
+  static {
+    unreadyOf = (seat) => seat.#context.cluster.unready;
+  }
 
   /**
    * @param {Context} context

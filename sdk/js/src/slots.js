@@ -5,6 +5,8 @@ import { Backoff, isForgiven } from "./backoff.js";
 import { whole } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { amountOf } from "./quantity.js";
+import { soundSince } from "./rows.js";
+import { unreadyOf } from "./seat.js";
 import { LAST_SLOT } from "./starts.js";
 
 /** @import { ById } from "./ids.js" */
@@ -20,7 +22,7 @@ import { LAST_SLOT } from "./starts.js";
 /**
  * What one slot holds.
  * @typedef {object} Held
- * @property {Task} [fresh] A task that is as it should be.
+ * @property {boolean} [hasFresh] Whether it has a task that is as it should be.
  * @property {Task} [stale] One that is to be replaced.
  * @property {Task} [lastTry] The youngest that has ended, where it ran the version that is wanted.
  * @property {boolean} [isEnding]
@@ -43,6 +45,8 @@ import { LAST_SLOT } from "./starts.js";
 const FAILING = 3;
 /** A slot that never had room does not count as away. @type {Held} */
 const EMPTY = {};
+/** A slot whose only task has yet to prove healthy. @type {Held} */
+const STARTING = { hasFresh: true, isAway: true };
 const USUAL_BACKOFF = new Backoff();
 /** @type {Rolling} */
 const USUAL_ROLLING = { maxUnavailable: 0, maxSurge: 0, minHealthyTime: 5000 };
@@ -139,7 +143,8 @@ export class Slots {
   #survey(work) {
     /** @type {Survey} */
     const survey = { settled: 0, starts: [], helds: [], silent: [] };
-    const { tasks, seat } = work;
+    const { tasks } = work;
+    const unready = unreadyOf(work.seat);
     const { templateId } = work.workload;
     const pinned = this.#pinned;
     const size = this.#size;
@@ -147,6 +152,7 @@ export class Slots {
     const canMove = !pinned && !work.template.hasVolumes;
     const { minHealthyTime } = this.#rolling;
     const provedSince = work.now - minHealthyTime;
+    let unprovedSince = Infinity;
     let weeded = 0;
     let next = 0;
     for (let place = 0; place < size; place++) {
@@ -160,21 +166,29 @@ export class Slots {
         if (task && !isReachable(task, work)) survey.silent.push(task);
         continue;
       }
-      // Most slots are as they should be, and this finds it for a third of the fuel of `weed`.
-      const only = next - from === 1 ? tasks[from] : undefined;
-      if (
-        only?.isWorking &&
-        only.isLive &&
-        only.templateId === templateId &&
-        only.deadline === undefined &&
-        (only.healthySince ?? Infinity) <= provedSince &&
-        seat.agent(only.agent)?.state === "ready"
-      ) {
+      if (from === next) {
+        survey.starts.push(own ?? slot);
+        survey.helds.push(EMPTY);
+        continue;
+      }
+      // Most slots have one task, sound or ended, and this tells for a third of the fuel of `weed`.
+      const only = next - from > 1 ? undefined : tasks[from];
+      const since = only && !unready[only.agent] && soundSince(only);
+      let held;
+      if (!since) {
+        held = only?.hasEnded
+          ? { lastTry: only.templateId === templateId ? only : undefined, isAway: true }
+          : weed(work, from, next, templateId, canMove, minHealthyTime);
+      } else if (only.templateId !== templateId) {
+        held = { stale: only, isStaleWorking: since < Infinity, isAway: since === Infinity };
+      } else if (since > provedSince) {
+        held = STARTING;
+        if (since < unprovedSince) unprovedSince = since;
+      } else {
         survey.settled += 1;
         continue;
       }
       weeded += next - from;
-      const held = from === next ? EMPTY : weed(work, from, next, canMove, minHealthyTime);
       if (held) {
         survey.starts.push(own ?? slot);
         survey.helds.push(held);
@@ -182,6 +196,7 @@ export class Slots {
         survey.settled += 1;
       }
     }
+    if (unprovedSince < Infinity) work.wakeAt(unprovedSince + minHealthyTime);
     work.spend(weeded * FUEL.unsettledSlot);
     while (next < all) clear(tasks[next++], work);
     return survey;
@@ -203,13 +218,15 @@ export class Slots {
     for (const held of helds) {
       if (held === EMPTY) continue;
       if (held.isAway) away -= 1;
-      if ((held.fresh ? 1 : 0) + (held.stale ? 1 : 0) + (held.isEnding ? 1 : 0) > 1) surge -= 1;
+      if ((held.hasFresh ? 1 : 0) + (held.stale ? 1 : 0) + (held.isEnding ? 1 : 0) > 1) surge -= 1;
     }
-    return starts.filter((_, place) => {
+    const { now } = work;
+    let nextTry = Infinity;
+    const due = starts.filter((_, place) => {
       const held = helds[place];
       if (held === EMPTY) return true;
       const { stale, lastTry } = held;
-      const isEmpty = !held.fresh && !held.isEnding;
+      const isEmpty = !held.hasFresh && !held.isEnding;
       if (stale) {
         if (!isReachable(stale, work)) return false;
         if (held.isProved || !held.isStaleWorking || (isEmpty && away-- > 0)) {
@@ -218,8 +235,12 @@ export class Slots {
         }
       }
       if (!isEmpty || (stale && surge-- <= 0)) return false;
-      return !lastTry || work.hasPassed(0, this.#backoff.retryAt(lastTry, minHealthyTime));
+      const at = lastTry ? this.#backoff.retryAt(lastTry, minHealthyTime) : now;
+      if (at > now && at < nextTry) nextTry = at;
+      return at <= now;
     });
+    if (nextTry < Infinity) work.wakeAt(nextTry);
+    return due;
   }
 
   /**
@@ -307,13 +328,14 @@ export class Slots {
  * @param {Work} work
  * @param {number} from
  * @param {number} to
+ * @param {number} templateId
  * @param {boolean} canMove
  * @param {number} minHealthyTime
  * @returns {Held | undefined}
  */
-function weed(work, from, to, canMove, minHealthyTime) {
+function weed(work, from, to, templateId, canMove, minHealthyTime) {
   const { tasks, seat } = work;
-  const { templateId } = work.workload;
+  const unready = unreadyOf(seat);
   /** @type {Task | undefined} */
   let fresh, stale, ended;
   let isEnding = false;
@@ -328,7 +350,7 @@ function weed(work, from, to, canMove, minHealthyTime) {
       isEnding = true;
       continue;
     }
-    const agent = seat.agent(task.agent);
+    const agent = unready[task.agent] ? seat.agent(task.agent) : undefined;
     if (task.health === "unhealthy" && agent?.isReachable !== false) {
       work.kill(task, "unhealthy");
       isEnding = true;
@@ -354,7 +376,7 @@ function weed(work, from, to, canMove, minHealthyTime) {
   const isStaleWorking = stale !== undefined && stale.isWorking && isReachable(stale, work);
   const lastTry = !isProved && ended?.templateId === templateId ? ended : undefined;
   const isAway = !isProved && !isStaleWorking;
-  return { fresh, stale, lastTry, isEnding, isProved, isStaleWorking, isAway };
+  return { hasFresh: !!fresh, stale, lastTry, isEnding, isProved, isStaleWorking, isAway };
 }
 
 /**
@@ -406,8 +428,8 @@ function renumber(pinned, work) {
  * @param {Task} task
  * @param {Work} work
  */
-function isReachable(task, work) {
-  return work.seat.agent(task.agent)?.isReachable !== false;
+function isReachable({ agent }, { seat }) {
+  return !unreadyOf(seat)[agent] || seat.agent(agent)?.isReachable !== false;
 }
 
 /** @param {Task} ended */

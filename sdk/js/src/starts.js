@@ -6,7 +6,6 @@ import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
 import { place } from "./place.js";
 import { byteLength, sentence } from "./quantity.js";
-import { Agent } from "./rows.js";
 import { PRICE } from "./turn.js";
 
 /** @import { Context } from "./context.js" */
@@ -216,7 +215,7 @@ function chosen(context, slots, needed, offers, choose) {
   /** @type {Offer[]} */
   const places = [];
   let open = offers.map((offer) => {
-    const agent = context.cluster.agents[offer.agent] ?? new Agent(offer.agent);
+    const agent = context.cluster.offered(offer.agent);
     return { offer, agent, left: offer.count };
   });
   for (const slot of slots) {

@@ -207,6 +207,7 @@ export class Turn {
 
   /** Hands all operations to the kernel. */
   flush() {
+    if (this.#wishes.length === 0) return;
     /** @type {Partial<Record<Wish, unknown[][]>>} */
     const byWish = {};
     for (const { wish, row } of this.#wishes) (byWish[wish] ??= []).push(row);
