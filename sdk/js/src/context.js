@@ -46,6 +46,14 @@ export class Context {
     this.#turn = turn;
   }
 
+  /**
+   * Lets go of the turn, which points back here. QuickJS frees at once what is in no cycle; its
+   * collector writes to every object, and so to memory that all seats would else share.
+   */
+  end() {
+    this.#turn = undefined;
+  }
+
   get limits() {
     return (this.#limits ??= Object.fromEntries(this.treaty.limits.all()));
   }

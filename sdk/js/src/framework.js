@@ -1,13 +1,12 @@
 // A framework as its author declares it.
 
-import { problemsOf } from "./checks.js";
-import { settled } from "./errors.js";
+import { settled, whole } from "./errors.js";
 import { object } from "./fields.js";
 import { Mismatch, pointerTo } from "./schema.js";
 
 /** @import { Schema } from "./schema.js" */
 /** @import { Seat } from "./seat.js" */
-/** @import { Call, Document, Fields, Infer, Kind, Problem, Query, Remains } from "./types.js" */
+/** @import { Call, Document, Fields, Infer, Kind, Query, Remains } from "./types.js" */
 
 /**
  * All that was declared, without its types.
@@ -81,6 +80,7 @@ export class Framework {
     if (kind.count !== undefined && !Object.hasOwn(kind.spec, kind.count)) {
       throw new RangeError(`the count of ${name} is '${kind.count}', which is no field of it`);
     }
+    whole(`keptForm of ${name}`, kind.keptForm ?? 0, 2 ** 32 - 1);
     kinds.set(name, { schema: object(kind.spec, { description: kind.description }), kind });
     return this;
   }
@@ -152,21 +152,48 @@ export function describe({ name, version, config, kinds }) {
 /**
  * Answers the question `validate`.
  * @param {Declared} declared
- * @param {{ kind: string, spec: Document }} question
- * @returns {Problem[]}
+ * @param {{ kind: string, spec: Document, before?: Document }} question
  */
-export function validate({ kinds }, { kind: name, spec: whole }) {
-  const found = kinds.get(name);
+export function validate({ kinds }, question) {
+  const found = kinds.get(question.kind);
   if (!found) return [];
   const { schema, kind } = found;
-  let spec;
-  try {
-    spec = /** @type {any} */ (schema.parse(whole));
-  } catch (error) {
-    if (!(error instanceof Mismatch)) throw error;
-    return [{ pointer: error.pointer, message: error.fault }];
+  const spec = read(schema, question.spec);
+  if (spec instanceof Mismatch) return [{ pointer: spec.pointer, message: spec.fault }];
+  const problems = [...(settled("validate", kind.validate?.(spec, question.spec)) ?? [])];
+  const before = question.before && read(schema, question.before);
+  // Against a specification that this version cannot read, nothing is said.
+  if (before && !(before instanceof Mismatch)) {
+    problems.push(...(settled("validateChange", kind.validateChange?.(spec, before)) ?? []));
   }
-  const own = [...(settled("validate", kind.validate?.(spec, whole)) ?? [])];
-  const problems = problemsOf(whole, kind.variables ?? []).concat(own);
-  return problems.map(({ pointer, message }) => ({ pointer, message }));
+  return problems.map(({ field = [], message }) => ({
+    pointer: [field].flat().map(pointerTo).join(""),
+    message,
+  }));
+}
+
+/**
+ * Answers the question `variables`.
+ * @param {Declared} declared
+ * @param {{ kind: string, spec: Document }} question
+ */
+export function variables({ kinds }, question) {
+  const found = kinds.get(question.kind);
+  if (typeof found?.kind.variables !== "function") return found?.kind.variables ?? [];
+  const spec = read(found.schema, question.spec);
+  return spec instanceof Mismatch ? [] : settled("variables", found.kind.variables(spec));
+}
+
+/**
+ * Gives a specification as it is read, or the `Mismatch` that says why it cannot be.
+ * @param {Schema<any>} schema
+ * @param {Document} written
+ */
+function read(schema, written) {
+  try {
+    return schema.parse(written);
+  } catch (error) {
+    if (error instanceof Mismatch) return error;
+    throw error;
+  }
 }

@@ -7,7 +7,8 @@ import { UserError, settled } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
 import { readCalls, readMessages, readRefusals } from "./inbox.js";
-import { prefixOf } from "./kept.js";
+import { ownersOf, prefixOf } from "./kept.js";
+import { checkForm, migrate } from "./migration.js";
 import { byteLength, sentence } from "./quantity.js";
 import { Mismatch } from "./schema.js";
 import { Seat } from "./seat.js";
@@ -22,7 +23,7 @@ import { KILL_REASONS, Work } from "./work.js";
 /** @import { Workload } from "./rows.js" */
 /** @import { Tender } from "./tending.js" */
 /** @import { Treaty } from "./treaty.js" */
-/** @import { Call, Document, Query } from "./types.js" */
+/** @import { Call, Document, Kind, Query } from "./types.js" */
 
 /** @typedef {{ now: number, seed: number, number: number }} Moment */
 
@@ -37,6 +38,8 @@ export class Instance {
   #treaty;
   #cluster;
   #tending;
+  /** Whether any form was kept at the restore. Where not, kinds of form 0 need read none. */
+  #hasForms;
   /** The configuration as it is written, and once it was asked for as it is read. */
   #config = /** @type {{ text: string, value?: unknown }} */ ({ text: "" });
 
@@ -51,7 +54,9 @@ export class Instance {
     this.#cluster = new Cluster([...declared.kinds.keys()]);
     this.#cluster.fetch(treaty.tables);
     this.#cluster.catchUp();
-    this.#tending = new Tending(treaty);
+    const { owners, hasForms } = ownersOf(treaty);
+    this.#tending = new Tending(treaty, owners);
+    this.#hasForms = hasForms;
     if (declared.config) this.#config = { text: treaty.tables.config() };
   }
 
@@ -75,6 +80,7 @@ export class Instance {
       clearAway: (id) => this.#clearAway(context, seat, id),
     };
     this.#tending.finish(context, tender, isMoreToDo);
+    context.end();
   }
 
   /**
@@ -87,7 +93,9 @@ export class Instance {
     const own = this.#declared.queries.get(query.verb);
     if (own) return settled(query.verb, own(seat, query));
     const workload = this.#named(query.args);
-    const answer = verbOf(this.#kindOf(workload).kind.queries, query.verb);
+    const { kind } = this.#kindOf(workload);
+    const answer = verbOf(kind.queries, query.verb);
+    checkForm(context, kind, workload.id);
     return settled(query.verb, answer(this.#handle(context, seat, workload), query));
   }
 
@@ -105,7 +113,8 @@ export class Instance {
     try {
       look = { workload, known: this.#know(context, workload, known), isTending: true, offers };
       focus(workload);
-      settled("tend", this.#kindOf(workload).kind.tend(new Work(context, seat, look)));
+      const { kind } = this.#kindOf(workload);
+      settled("tend", kind.tend(this.#migrated(context, kind, new Work(context, seat, look))));
     } catch (error) {
       if (!(error instanceof UserError)) throw error;
       if (!look) return { status: notScheduled(workload, error.message) };
@@ -164,7 +173,8 @@ export class Instance {
       if (!kind.hear) continue;
       context.turn.begin();
       try {
-        settled("hear", kind.hear(this.#handle(context, seat, workload), messages[id] ?? []));
+        const work = this.#migrated(context, kind, this.#handle(context, seat, workload));
+        settled("hear", kind.hear(work, messages[id] ?? []));
       } catch (error) {
         // A task that talks nonsense is not to void the turns of all others.
         if (!(error instanceof UserError)) throw error;
@@ -219,9 +229,20 @@ export class Instance {
     const own = this.#declared.calls.get(call.verb);
     if (own) return own(seat, call);
     const workload = this.#named(call.args);
-    const answer = verbOf(this.#kindOf(workload).kind.calls, call.verb);
+    const { kind } = this.#kindOf(workload);
+    const answer = verbOf(kind.calls, call.verb);
     this.#tending.stir(workload.id);
-    return answer(this.#handle(context, seat, workload), call);
+    return answer(this.#migrated(context, kind, this.#handle(context, seat, workload)), call);
+  }
+
+  /**
+   * @param {Context} context
+   * @param {Kind<any, any>} kind
+   * @param {Work<any, any>} work
+   */
+  #migrated(context, kind, work) {
+    if (kind.keptForm || this.#hasForms) migrate(context, kind, work);
+    return work;
   }
 
   /**

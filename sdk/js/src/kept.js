@@ -10,6 +10,8 @@ import { byteLength } from "./quantity.js";
 /** @import { Treaty } from "./treaty.js" */
 
 const OF_WORKLOADS = "of/";
+/** The name under which the form of a workload's values is kept beside them. */
+export const FORM = "#form";
 const KEY_BYTES = 256;
 
 /**
@@ -21,17 +23,19 @@ export function prefixOf(workload) {
 }
 
 /**
- * Finds the workloads of which something is kept.
+ * Finds the workloads of which something is kept, and whether any of that has a later form than 0.
  * @param {Treaty} treaty
  */
 export function ownersOf(treaty) {
   /** @type {Ids} */
   const owners = {};
+  let hasForms = false;
   for (const key of keysOf(treaty, OF_WORKLOADS)) {
     const id = parseInt(key.slice(OF_WORKLOADS.length), 10);
     if (id > 0) owners[id] = id;
+    hasForms ||= key.endsWith(FORM);
   }
-  return owners;
+  return { owners, hasForms };
 }
 
 /**
@@ -162,6 +166,25 @@ export class StateMap {
     const prefix = this.#prefix;
     this.#context.topics.read.push(prefix);
     return this.#context.keys(prefix).map((key) => key.slice(prefix.length));
+  }
+
+  /**
+   * Whether there is a value under a key.
+   * @param {string} key
+   */
+  has(key) {
+    return this.get(key) !== undefined;
+  }
+
+  /**
+   * All keys in order, each with its value, which is read when its turn comes.
+   * @returns {Generator<[string, T]>}
+   */
+  *[Symbol.iterator]() {
+    for (const key of this.keys()) {
+      const value = this.get(key);
+      if (value !== undefined) yield [key, value];
+    }
   }
 
   /** @param {string} key */

@@ -1,6 +1,6 @@
 // One look at one workload: what it is given, and what it leaves behind.
 
-import type { Row } from "./demand.js";
+import type { Row } from "./stated.js";
 import type { Offer } from "./inbox.js";
 import type { Workload } from "./rows.js";
 import type { Status, Template } from "./types.js";

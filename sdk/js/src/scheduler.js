@@ -2,7 +2,7 @@
 
 import { during, focused } from "./ambient.js";
 import { UserError } from "./errors.js";
-import { declaredOf, describe, validate } from "./framework.js";
+import { declaredOf, describe, validate, variables } from "./framework.js";
 import { Instance } from "./instance.js";
 
 /** @import { Treaty } from "./treaty.js" */
@@ -51,6 +51,8 @@ export function schedulerOf(framework, treaty, trace) {
         return describe(declared);
       case "validate":
         return { problems: validate(declared, JSON.parse(json)) };
+      case "variables":
+        return { variables: variables(declared, JSON.parse(json)) };
       case "query": {
         const { verb, arguments: args } = JSON.parse(json);
         const { clock } = treaty;

@@ -74,13 +74,13 @@ export class Seat {
     topics.read.push(TOPIC.workloads);
     const ids = ascending(cluster.present);
     this.#context.spent += ids.length * FUEL.task;
-    return ids.map((id) => /** @type {Readonly<Workload>} */ (cluster.workloads[id]));
+    return ids.map((id) => /** @type {Workload} */ (cluster.workloads[id]));
   }
 
   /**
    * One workload, unless it was removed.
    * @param {string} name With its kind: `Lamp/hall`.
-   * @returns {Readonly<Workload> | undefined}
+   * @returns {Workload | undefined}
    */
   workload(name) {
     this.#context.topics.read.push(TOPIC.workload(name));
@@ -90,7 +90,7 @@ export class Seat {
   /**
    * The tasks of a workload, ended ones included, by slot and then by age.
    * @param {Workload} workload
-   * @returns {Readonly<Task>[]}
+   * @returns {Task[]}
    */
   tasksOf({ id }) {
     this.#context.topics.read.push(TOPIC.tasks(id));
@@ -128,7 +128,7 @@ export class Seat {
   /**
    * An agent that runs tasks of the seat, or is offered to it.
    * @param {number} id
-   * @returns {Readonly<Agent> | undefined}
+   * @returns {Agent | undefined}
    */
   agent(id) {
     return this.#context.cluster.agents[id];

@@ -11,7 +11,7 @@ import { LAST_SLOT } from "./starts.js";
 
 /** @import { ById } from "./ids.js" */
 /** @import { Task } from "./rows.js" */
-/** @import { Rolling, SlotsReport, Start, StartOptions, Status } from "./types.js" */
+/** @import { How, Rolling, SlotsReport, Start, Status } from "./types.js" */
 /** @import { Work } from "./work.js" */
 
 /**
@@ -57,7 +57,7 @@ export class Slots {
   #pinned;
   #backoff = USUAL_BACKOFF;
   #rolling = USUAL_ROLLING;
-  /** @type {((slot: number) => StartOptions | undefined) | undefined} */
+  /** @type {((slot: number) => How | undefined) | undefined} */
   #options;
 
   /**
@@ -110,9 +110,9 @@ export class Slots {
   }
 
   /**
-   * With these options for starts, or with those that a function gives for each slot. Slots for
+   * With this demand for starts, or with the one that a function gives for each slot. Slots for
    * which it gives the same object are started in one go.
-   * @param {StartOptions | ((slot: number) => StartOptions | undefined)} options
+   * @param {How | ((slot: number) => How | undefined)} options
    */
   startWith(options) {
     this.#options = typeof options === "function" ? options : () => options;
@@ -251,7 +251,7 @@ export class Slots {
   #start(starts, work) {
     if (starts.length === 0) return [];
     if (!this.#options) return work.start(starts).waiting;
-    /** @type {Map<StartOptions | undefined, Start[]>} */
+    /** @type {Map<How | undefined, Start[]>} */
     const alike = new Map();
     for (const start of starts) {
       const options = this.#options(slotOf(start));

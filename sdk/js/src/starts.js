@@ -1,6 +1,6 @@
 // From slots that want a task to launches and demand.
 
-import { MANNER, nameOf, nameOfOffer } from "./demand.js";
+import { MANNER, nameOf, nameOfOffer } from "./stated.js";
 import { UserError, whole } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
@@ -9,7 +9,7 @@ import { byteLength, sentence } from "./quantity.js";
 import { PRICE } from "./turn.js";
 
 /** @import { Context } from "./context.js" */
-/** @import { Terms } from "./demand.js" */
+/** @import { Terms } from "./stated.js" */
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { Offer } from "./inbox.js" */
 /** @import { Look } from "./look.js" */

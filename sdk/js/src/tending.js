@@ -2,11 +2,10 @@
 // statuses and wake-ups.
 
 import { Alarms } from "./alarms.js";
-import { Demand } from "./demand.js";
+import { Stated } from "./stated.js";
 import { FUEL } from "./fuel.js";
 import { ascending, partitionPoint } from "./ids.js";
 import { readOffers } from "./inbox.js";
-import { ownersOf } from "./kept.js";
 import { byteLength, sentence } from "./quantity.js";
 import { PRICE } from "./turn.js";
 import { TOPIC, Watchers } from "./watchers.js";
@@ -67,16 +66,19 @@ export class Tending {
   #hasLooked = false;
   /** Launch nothing until the state has room for so many bytes. @type {Map<string, number>} */
   #cramped = new Map();
-  #demand = new Demand();
+  #demand = new Stated();
   #watchers = new Watchers();
   #byCluster = new Alarms();
   #byWall = new Alarms();
 
-  /** @param {Treaty} treaty */
-  constructor(treaty) {
+  /**
+   * @param {Treaty} treaty
+   * @param {Ids} owners The workloads of which something is kept.
+   */
+  constructor(treaty, owners) {
     this.#last = Number(treaty.state.get(PLACE)) || 0;
     // Some may have been removed while there was no instance.
-    this.#pending = ownersOf(treaty);
+    this.#pending = owners;
   }
 
   /**

@@ -1,5 +1,6 @@
 // The public types that have no code of their own.
 
+import type { Demand } from "./demand.js";
 import type { Kept } from "./kept.js";
 import type { Agent, Task } from "./rows.js";
 import type { Schema } from "./schema.js";
@@ -39,7 +40,9 @@ export interface Kind<F extends Fields, C> {
   /** Whether it wants a task on each agent: it is tended whenever agents change. */
   perAgent?: boolean;
   /** The variables that it gives to tasks, so that manifests may name them. */
-  variables?: readonly string[];
+  variables?: readonly string[] | ((spec: Infer<F>) => readonly string[]);
+  /** Counts the forms that its kept values have had, from 0; raise it where they need `migrate`. */
+  keptForm?: number;
   /**
    * Says all that is wanted for one workload, whenever something about it has changed. A
    * `UserError` makes the workload Degraded; what was asked for until then holds.
@@ -47,6 +50,17 @@ export interface Kind<F extends Fields, C> {
   tend(work: Work<Infer<F>, C>): void;
   /** Says what is wrong beyond the schema. `whole` has the fields of every task too. */
   validate?(spec: Infer<F>, whole: Document): Iterable<Problem> | undefined;
+  /**
+   * Says what cannot change from `before`, so that `kelson plan` tells and the commit is not
+   * accepted. It is not asked of every change: `tend` has the last word.
+   */
+  validateChange?(spec: Infer<F>, before: Infer<F>): Iterable<Problem> | undefined;
+  /**
+   * Brings what is kept of a workload from an earlier form to `keptForm`: once, before `tend`,
+   * `hear` or a verb of the kind sees it. After a `UserError` the workload is Degraded, and it is
+   * asked again at the next look. What was written until then holds, so read all before you write.
+   */
+  migrate?(work: Handle<Infer<F>, C>, from: number): void;
   /**
    * Takes what tasks have said, those of each in their order; `tend` follows. They are gone after
    * this turn, so keep what matters. Where one turn cannot hold all that comes of them, the same
@@ -81,8 +95,11 @@ export interface Remains<C> {
 
 /** Something wrong with a specification. */
 export interface Problem {
-  /** A JSON pointer into it, which becomes file, line and column: `/ports/0/name`. */
-  pointer: string;
+  /**
+   * A field, or the way to one, which becomes file, line and column: `"count"`,
+   * `["ports", 0, "name"]`. Absent: all of it.
+   */
+  field?: string | readonly (string | number)[];
   /** What is wrong, and what to do. */
   message: string;
 }
@@ -129,7 +146,10 @@ export type KillReason = "replaced" | "scaledDown" | "removed" | "unhealthy";
 /** A slot that wants a task: its number, or that and the only agent that will do. */
 export type Start = number | { readonly slot: number; readonly agent: number };
 
-/** How tasks are started. */
+/** How tasks are started: what `demand()` has built, or the same as a literal. */
+export type How = Demand | StartOptions;
+
+/** All that a `Demand` can say. */
 export interface StartOptions {
   /** Of which generation; absent: the newest. */
   generation?: number;

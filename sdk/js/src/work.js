@@ -1,5 +1,6 @@
 // One look at one workload: what there is of it, and all that can be wanted for it.
 
+import { Demand } from "./demand.js";
 import { numberOf, whole } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { byteLength, sentence } from "./quantity.js";
@@ -41,14 +42,14 @@ export class Work {
     this.#look = look;
     /** All beyond this workload: other workloads, agents, state, limits. @readonly */
     this.seat = seat;
-    /** Its row: id, generations and so on. @readonly @type {Readonly<Workload>} */
+    /** Its row: id, generations and so on. @readonly @type {Workload} */
     this.workload = look.workload;
     /** The fields of its newest specification. @readonly */
     this.spec = /** @type {S} */ (look.known.spec);
     /**
      * Its tasks, ended ones included, by slot and then by age.
      * @readonly
-     * @type {readonly Readonly<Task>[]}
+     * @type {readonly Task[]}
      */
     this.tasks = context.cluster.tasksOf(look.workload.id).slice();
   }
@@ -122,9 +123,10 @@ export class Work {
    * Has tasks started in these slots, the most urgent first: now where there is room, and else in a
    * later look that says the same. Nobody checks whether a slot has a task already.
    * @param {readonly types.Start[]} slots
-   * @param {types.StartOptions} options
+   * @param {types.How} how
    */
-  start(slots, options = {}) {
+  start(slots, how = {}) {
+    const options = how instanceof Demand ? how.options : how;
     return start(this.#context, this.#tending("start"), slots, options);
   }
 

@@ -2,13 +2,14 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Backoff, Slots, UserError, framework, ms, s } from "#kelson";
+import { Backoff, Slots, UserError, demand, framework, ms, s } from "#kelson";
 import { play } from "#kelson/testing";
 import { Alarms } from "./.kelson/sdk/src/alarms.js";
 import { Cluster } from "./.kelson/sdk/src/cluster.js";
 import { FUEL } from "./.kelson/sdk/src/fuel.js";
+import { schedulerOf } from "./.kelson/sdk/src/scheduler.js";
 
-/** @import { Kind } from "#kelson" */
+/** @import { Kind, Task } from "#kelson" */
 
 // These frameworks are not the probe, so its component cannot agree with them.
 delete process.env.KELSON_COMPONENT;
@@ -69,7 +70,7 @@ test("a look that no turn can hold makes its workload Degraded", () => {
 
 test("tasks that cannot start together in any turn do not start in parts", () => {
   const gang = lamps({
-    tend: (work) => void Slots.count(work.spec.count).startWith({ together: {} }).keep(work),
+    tend: (work) => void Slots.count(work.spec.count).startWith(demand().together()).keep(work),
   });
   const expect = { workload: "hall", running: 0, says: "20 tasks cannot start together" };
   play(gang, { limits: { operations: 16 }, steps: [agents, apply("hall", 20), { expect }] });
@@ -169,7 +170,7 @@ test("slots that wait together do so with the priority of the first start", () =
     tend(work) {
       if (work.tasks.length > 0) return;
       const priorities = work.name === "urgent" ? [9, -9] : [0];
-      priorities.forEach((priority, slot) => work.start([slot], { priority }));
+      priorities.forEach((priority, slot) => work.start([slot], demand().priority(priority)));
     },
   });
   const large = ["usual", "urgent"].map((name) => ({
@@ -177,6 +178,97 @@ test("slots that wait together do so with the priority of the first start", () =
   }));
   const expect = { workload: "urgent", slots: [0] };
   play(ranked, { steps: [...large, { agents: { count: 1 } }, { expect }] });
+});
+
+/**
+ * @param {unknown} asked
+ * @param {string} question
+ * @param {object} about
+ */
+function ask(asked, question, about) {
+  const scheduler = schedulerOf(asked, /** @type {any} */ ({}), String);
+  return JSON.parse(scheduler.ask(question, JSON.stringify({ kind: "Lamp", spec: {}, ...about })));
+}
+
+test("a kind tells the variables that it gives", () => {
+  /** @param {Kind<typeof spec, {}>["variables"]} variables */
+  const told = (variables) => ask(lamps({ tend() {}, variables }), "variables", { template: "" });
+  assert.deepEqual(told(undefined), { variables: [] });
+  assert.deepEqual(told(["RANK"]), { variables: ["RANK"] });
+  assert.deepEqual(told(({ count }) => [`PEER_${count}`]), { variables: ["PEER_1"] });
+});
+
+test("a change is checked where what was before can be read", () => {
+  const growing = lamps({
+    tend() {},
+    validate: () => [{ field: ["a/b", 0], message: "is odd" }],
+    *validateChange({ count }, before) {
+      if (count !== before.count) yield { field: "count", message: "cannot change" };
+    },
+  });
+  /** @param {object} [before] */
+  const problems = (before) => ask(growing, "validate", { before }).problems;
+  const odd = { pointer: "/a~1b/0", message: "is odd" };
+  assert.deepEqual(problems({ count: 2 }), [odd, { pointer: "/count", message: "cannot change" }]);
+  for (const before of [undefined, {}, { count: "two" }]) assert.deepEqual(problems(before), [odd]);
+});
+
+test("kept values are migrated once and never backwards, and a new workload needs none", () => {
+  const feeder = lamps({
+    keptForm: 2,
+    migrate(work, from) {
+      const seeds = work.kept("seeds", s.integer());
+      seeds.set((seeds.get() ?? 1) * 10 ** (2 - from));
+    },
+    tend() {},
+    calls: {
+      // As another version would have left it.
+      plant(work, { args }) {
+        work.kept("seeds", s.integer()).set(3);
+        work.kept("#form", s.integer()).set(s.object({ form: s.integer() }).parse(args).form);
+      },
+    },
+    queries: { seeds: (work) => work.kept("seeds", s.integer()).get() ?? 0 },
+  });
+  const seeds = { verb: "seeds", arguments: { name: "hall" } };
+  /** @param {number} form */
+  const plant = (form) => ({ verb: "plant", arguments: { name: "hall", form } });
+  const steps = [
+    apply("hall"),
+    { query: { ...seeds, answer: 0 } },
+    { call: plant(1) },
+    apply("hall", 2),
+    { query: { ...seeds, answer: 30 } },
+    { call: plant(3) },
+    { expect: { workload: "hall", health: "Degraded", says: "has form 3" } },
+    { query: { ...seeds, error: "has form 3" } },
+    { call: { ...plant(2), error: "has form 3" } },
+  ];
+  play(feeder, { steps });
+});
+
+test("a row has JSON, and one that has gone shows no cells of a later one", () => {
+  /** @type {Task | undefined} */
+  let first;
+  const watched = lamps({
+    tend(work) {
+      first ??= work.tasks[0];
+      Slots.count(work.spec.count).keep(work);
+      if (work.tasks[0]?.isWorking) assert.match(JSON.stringify(work.tasks), /"state":"running"/);
+    },
+  });
+  play(watched, { steps: [agents, apply("hall"), apply("hall", 0), apply("hall")] });
+  assert.equal(first?.isLive, false);
+});
+
+test("a map of the seat is gone through in the order of its keys", () => {
+  const mapped = lamps({ tend() {} }).call("fill", (seat) => {
+    const map = seat.state("watts", s.integer());
+    ["b", "a"].forEach((key, place) => map.set(key, place));
+    return [...map, map.has("b"), map.has("c")];
+  });
+  const answer = [["a", 1], ["b", 0], true, false];
+  play(mapped, { steps: [apply("hall"), { call: { verb: "fill", answer } }] });
 });
 
 test("an alarm that has rung is set again where the clock went back before the look", () => {

@@ -1,6 +1,6 @@
 // What `tsc` must infer, and what it must refuse. It is checked, and never run.
 
-import { type Infer, Slots, framework, s } from "#kelson";
+import { type Infer, Slots, demand, framework, s } from "#kelson";
 
 type Same<A, B> =
   (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
@@ -41,8 +41,10 @@ framework({ name: "lamps", version: "1", config: { max: s.integer() } }).kind("L
     work.tasks[0].state = "failed";
     // @ts-expect-error: there is no such reason.
     work.kill(work.tasks[0], "bored");
-    Slots.count(work.spec.count).keep(work);
+    Slots.count(work.spec.count).startWith(demand().sparing()).keep(work);
   },
+  variables: ({ shades }) => shades.map(({ name }) => name),
+  validateChange: (_, before) => void same<typeof before.count, number>(true),
   // @ts-expect-error: only tend starts tasks.
   calls: { light: (work) => work.start([0]) },
   // @ts-expect-error: a query changes nothing.
