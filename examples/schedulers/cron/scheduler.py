@@ -65,11 +65,14 @@ class Crontab(Spec):
         try:
             parse_schedule(self.schedule)
         except ValueError as error:
-            yield Problem("/schedule", str(error))
+            yield Problem("schedule", str(error))
         if self.start_within < timedelta(seconds=10):
-            yield Problem("/startWithin", "must be 10s at least, or firings are lost to a failover")
+            yield Problem("start_within", "must be 10s at least, or firings are lost to a failover")
         if whole.get("volumes"):
-            yield Problem("/volumes", "belong to a slot, and each run has another: remove them")
+            yield Problem("volumes", "belong to a slot, and each run has another: remove them")
+
+    def given_variables(self) -> list[str]:
+        return ["CRON_PLANNED_AT"]
 
     def tend(self, work: Work) -> None:
         book = work.kept("book", Book) or Book()

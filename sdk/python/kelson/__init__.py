@@ -11,6 +11,7 @@ Read next: `Spec`, `Work`, `Slots`, `kelson.testing`.
 
 from ._ambient import log
 from ._codec import Amount, Field, Json, Refused, parse
+from ._demand import Demand
 from ._framework import Framework, Problem, Spec, call, query
 from ._rows import (
     Agent,
@@ -45,6 +46,7 @@ __all__ = [
     "Change",
     "Check",
     "Choices",
+    "Demand",
     "Endpoint",
     "Field",
     "Framework",

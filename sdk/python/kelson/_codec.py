@@ -24,10 +24,11 @@ _PERCENT = re.compile(r"^(100|[1-9]?[0-9])%$")
 
 
 class Refused(Exception):
-    """Says in one sentence why nothing is done, and undoes what was asked for until then.
+    """Says in one sentence why something cannot be done.
 
-    Raised in `tend`, it makes the workload Degraded; in a verb, it is what the caller hears. Any
-    other exception is a fault of the scheduler, and voids the turn.
+    Raised in `tend`, it makes the workload Degraded, and what was asked for until then holds. In a
+    verb it is what the caller hears, and nothing is done. Any other exception is a fault of the
+    scheduler, and voids the turn.
     """
 
 
@@ -141,8 +142,12 @@ def _read_at(step: object, read: Callable[[Json], Any], value: Json) -> Any:
     try:
         return read(value)
     except Unreadable as error:
-        name = str(step).replace("~", "~0").replace("/", "~1")
-        raise Unreadable(error.message, f"/{name}{error.pointer}") from None
+        raise Unreadable(error.message, pointer_to(step) + error.pointer) from None
+
+
+def pointer_to(step: object) -> str:
+    """One step of a JSON pointer."""
+    return "/" + str(step).replace("~", "~0").replace("/", "~1")
 
 
 def _choice(members: dict[Json, object]) -> Codec:

@@ -4,9 +4,9 @@ import dataclasses
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, Self, TypeVar
 
-from ._codec import Json, Unreadable, codec_of, dumps, key_of
+from ._codec import Json, Unreadable, codec_of, dumps, key_of, parse, pointer_to
 from ._rows import Call, Message
 from ._seat import Seat
 from ._work import Change, View, Work
@@ -23,8 +23,8 @@ _MARK = "_kelson_verb"
 class Problem:
     """Something wrong with a specification, beyond its schema."""
 
-    pointer: str
-    """A JSON pointer into the specification, `/ports/0/name`, which becomes file and line."""
+    field: str | tuple[str | int, ...]
+    """A field or the way to one, which becomes file and line: `"max_surge"`, `("ports", 0)`."""
     message: str
     """What is wrong and what to do."""
 
@@ -42,6 +42,8 @@ class Spec(ABC):
     """The field that says how many tasks are to run, for `kelson status`."""
     PER_AGENT: ClassVar[bool] = False
     """Whether it wants a task on each agent: it is looked at whenever agents change."""
+    KEPT_FORM: ClassVar[int] = 0
+    """Counts the forms that its kept values have had; raise it where they need `migrate`."""
 
     @abstractmethod
     def tend(self, work: Work) -> None:
@@ -54,6 +56,25 @@ class Spec(ABC):
     def validate(self, whole: Json) -> Iterable[Problem]:
         """What is wrong beyond the schema; `whole` is all of the specification."""
         return ()
+
+    def validate_change(self, before: Self) -> Iterable[Problem]:
+        """What cannot change from `before`, so that `kelson plan` tells and no commit brings it.
+
+        It is not asked of every change: `tend` has the last word.
+        """
+        return ()
+
+    def given_variables(self) -> Iterable[str]:
+        """The variables that it gives to tasks as it starts them, which manifests may name."""
+        return ()
+
+    def migrate(self, change: Change, form: int) -> None:
+        """Brings what is kept of a workload from an earlier form to `KEPT_FORM`.
+
+        It is called once, before `tend`, `hear` or a verb of the kind sees it. After `Refused` the
+        workload is Degraded, and it is asked again at the next look. What was written until then
+        holds, so read all before you write.
+        """
 
     def hear(self, change: Change, messages: Sequence[Message]) -> None:
         """Takes what tasks of the workload have said, those of each in their order.
@@ -110,12 +131,40 @@ class Kind:
         count = {"count": f"/{key_of(self.spec.COUNT)}"} if self.spec.COUNT else {}
         return {"kind": self.name, "schema": schema, "templates": [""], **count}
 
-    def validate(self, whole: Json) -> list[Problem]:
+    def validate(self, whole: Json, before: Json) -> list[Json]:
         try:
             spec: Spec = self.codec.read(whole)
         except Unreadable as error:
-            return [Problem(error.pointer, error.message)]
-        return list(spec.validate(whole))
+            return [{"pointer": error.pointer, "message": error.message}]
+        problems = list(spec.validate(whole))
+        # Against a specification that this version cannot read, nothing is said.
+        if (old := self._read(before)) is not None:
+            problems += spec.validate_change(old)
+        return [{"pointer": _pointer(it, whole), "message": it.message} for it in problems]
+
+    def variables(self, whole: Json) -> list[str]:
+        spec = self._read(whole)
+        return [] if spec is None else sorted(spec.given_variables())
+
+    def _read(self, whole: Json) -> Spec | None:
+        try:
+            return parse(self.spec, whole)
+        except Unreadable:
+            return None
+
+
+def _pointer(problem: Problem, value: Json) -> str:
+    pointer = ""
+    for step in (problem.field,) if isinstance(problem.field, str) else problem.field:
+        # Keys of a mapping, such as the names of variables, stay as they are written.
+        if isinstance(step, str) and not (isinstance(value, dict) and step in value):
+            step = key_of(step)
+        pointer += pointer_to(step)
+        try:
+            value = value[step]
+        except (LookupError, TypeError):
+            value = None
+    return pointer
 
 
 class Framework:

@@ -7,8 +7,9 @@ from functools import partial
 from . import _ambient
 from ._cluster import pages, rows
 from ._codec import Json, Refused, dumps
-from ._framework import Framework
+from ._framework import Framework, Kind
 from ._host import Host
+from ._migration import check_form, migrate
 from ._rows import Call, Message, Refusal, Workload
 from ._seat import Seat
 from ._tending import FUEL_OF_A_LOOK, Known, Tending
@@ -46,7 +47,8 @@ class Runner:
         """Answers a question of the treaty."""
         if question == "describe":
             return self._framework._description
-        answer = {"validate": self._validate, "query": self._query}.get(question)
+        answers = {"validate": self._validate, "variables": self._variables, "query": self._query}
+        answer = answers.get(question)
         if answer is None:
             # The kernel goes by these words.
             raise Failed("unknown question")
@@ -76,15 +78,24 @@ class Runner:
             self._seat._turn = None
 
     def _validate(self, about: Json) -> Json:
-        kinds = [kind for kind in self._framework._kinds if kind.name == about["kind"]]
-        return {"problems": kinds[0].validate(about["spec"]) if kinds else []}
+        kind = self._kind(about)
+        return {"problems": kind.validate(about["spec"], about.get("before")) if kind else []}
+
+    def _variables(self, about: Json) -> Json:
+        kind = self._kind(about)
+        return {"variables": kind.variables(about["spec"]) if kind else []}
+
+    def _kind(self, about: Json) -> Kind | None:
+        return next((kind for kind in self._framework._kinds if kind.name == about["kind"]), None)
 
     def _query(self, about: Json) -> object:
         verb, arguments = about["verb"], about["arguments"]
         if own := self._framework._queries.get(verb):
             return own(self._seat, arguments)
         row, known, method = self._verb("query", verb, arguments)
-        return method(known.spec, View(self._seat, row, known.template), arguments)
+        view = View(self._seat, row, known.template)
+        check_form(known.spec, view)
+        return method(known.spec, view, arguments)
 
     def _restore(self) -> None:
         self._seat._cluster.read(self._host.tables)
@@ -140,7 +151,9 @@ class Runner:
         def hear() -> None:
             known, tasks = self._tending.known(row), seat._cluster.tasks
             messages = [Message(tasks[task], number, text) for task, number, text in said[:count]]
-            known.spec.hear(Change(seat, row, known.template, turn), messages)
+            change = Change(seat, row, known.template, turn)
+            migrate(known.spec, change)
+            known.spec.hear(change, messages)
 
         while count and turn.has_room():
             turn.fuel += FUEL_OF_A_LOOK + _FUEL_OF_A_ROW * count
@@ -181,7 +194,9 @@ class Runner:
             self._tending.pending.update(self._seat._cluster.workloads)
         else:
             row, known, method = self._verb("call", call.verb, call.arguments)
-            answer = method(known.spec, Change(self._seat, row, known.template, turn), call)
+            change = Change(self._seat, row, known.template, turn)
+            migrate(known.spec, change)
+            answer = method(known.spec, change, call)
             self._tending.pending.add(row.id)
         text = dumps(answer)
         turn.say(REPLY, (turn.group, call.id, self._host.ok(text)), size(text))

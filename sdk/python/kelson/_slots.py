@@ -13,6 +13,7 @@ from operator import eq, itemgetter
 from typing import Annotated, Self
 
 from ._codec import MS, Amount, Field
+from ._demand import Demand
 from ._rows import (
     DRAINING,
     ENDED,
@@ -146,15 +147,17 @@ class Slots:
         """
         return cls(None, backoff, rolling)
 
-    def keep(self, work: Work) -> None:
+    def keep(self, work: Work, demand: Demand = Demand()) -> None:
         """Does what is to be done now, ends the tasks of all other slots, and says the status.
 
         Each of its operations stands alone: one that is refused holds up no other.
         """
-        turn = work._turn
+        turn, how = work._turn, work._how(demand)
+        if how.together or how.generation != work.row.generation:
+            raise ValueError("Slots starts each task by itself, and of the newest generation")
         group, turn.group = turn.group, 0
         try:
-            _Keeping(work, self._count, self._backoff, self._rolling).keep()
+            _Keeping(work, self._count, self._backoff, self._rolling).keep(how)
         finally:
             turn.group = group
 
@@ -201,7 +204,7 @@ class _Keeping:
         # These count as well: it may be the new version that has cut their agents off.
         self.silent: list[int] = []
 
-    def keep(self) -> None:
+    def keep(self, how: _How) -> None:
         work, tasks = self.work, self.work.tasks
         work.spend(_FUEL_OF_A_SLOT * len(self.open))
         slots = list(map(_SLOT, tasks))
@@ -217,8 +220,8 @@ class _Keeping:
         if self.is_per_agent:
             by_agent = {self.agents[slot]: [slot] for slot in starts}
         else:
-            by_agent = {0: starts} if starts else {}
-        self._say(len(work._start(by_agent, _How(work.row.generation)).waiting))
+            by_agent = {how.agent: starts} if starts else {}
+        self._say(len(work._start(by_agent, how).waiting))
 
     def _survey(self, slots: list[int]) -> list[int]:
         """Counts the slots that are not busy, and returns the others in order."""

@@ -47,7 +47,7 @@ class _Row(NamedTuple):
     agent: int
 
 
-class Demand:
+class Stated:
     """What is wanted, and what of it the kernel has been told."""
 
     def __init__(self) -> None:

@@ -7,12 +7,13 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from ._codec import MS, Refused, Unreadable
-from ._demand import PINNED, Demand
 from ._framework import Kind, Spec
+from ._migration import migrate
 from ._rows import Health, KillReason, Operation, Refusal, Rollout, Workload
 from ._seat import EPOCH, PAGE_ROWS, Seat
 from ._slots import clear
 from ._starts import Offers
+from ._stated import PINNED, Stated
 from ._template import Template, read_template
 from ._turn import FUEL, STATUS, Turn, size
 from ._work import KEPT, Wishes, Work
@@ -78,7 +79,7 @@ class Tending:
         self._cramped: dict[int, int] = {}
         self._known: dict[int, Known] = {}
         self._wishes: dict[int, Wishes] = {}
-        self._demand = Demand()
+        self._demand = Stated()
         self._alarms, self._wall_alarms = _Alarms(), _Alarms()
         self._last = 0
 
@@ -219,11 +220,15 @@ class Tending:
             why = str(refused)
             work._wishes.demand.clear()
             work._is_cut = False
-        work.say(Health.DEGRADED, why, reason="NotScheduled", rollout=Rollout.PAUSED)
+        _give_up(work, why)
         return True
 
     def _step(self, spec: Spec, work: Work) -> None:
-        spec.tend(work)
+        try:
+            migrate(spec, work)
+            spec.tend(work)
+        except Refused as refused:
+            _give_up(work, str(refused))
         # Its launches would be refused, wanted anew and offered again, turn after turn.
         if needed := work._turn.state_needed():
             self._cramped[work.row.id] = needed
@@ -265,3 +270,7 @@ class Tending:
         if last != self._last:
             turn.write(_PLACE, str(last).encode() if last else None)
         self._last = last
+
+
+def _give_up(work: Work, why: str) -> None:
+    work.say(Health.DEGRADED, why, reason="NotScheduled", rollout=Rollout.PAUSED)

@@ -2,19 +2,20 @@
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import cached_property, partial
 from itertools import chain, starmap
-from typing import TypeVar
+from typing import TypeVar, Unpack
 
 from ._cluster import pages
 from ._codec import MS, Json, dumps
-from ._demand import Terms, Wanted
+from ._demand import Demand, Options
 from ._rows import NOT_LIVE, STOP_ASKED, Health, KillReason, Refusal, Rollout, Task, Workload
 from ._seat import EPOCH, Seat, natural, read_kept
 from ._starts import Choices, Offer, Offers, Started, Together, Variables, choose, place
+from ._stated import Terms, Wanted
 from ._template import Template
 from ._turn import FORGET, GOOD, KILL, LAUNCH, NOTE, QUARANTINE, SEND, WRITE, Turn, size
 
@@ -194,17 +195,7 @@ class Work(Change):
         self._is_per_agent = False
 
     def start(
-        self,
-        slots: Iterable[int],
-        *,
-        variables: Variables | None = None,
-        resources: Mapping[str, int] | None = None,
-        agent: int | None = None,
-        choices: Choices | None = None,
-        together: Together | None = None,
-        sparing: bool = False,
-        priority: int = 0,
-        generation: int | None = None,
+        self, slots: Iterable[int], demand: Demand = Demand(), **options: Unpack[Options]
     ) -> Started:
         """Has tasks started in these slots, the most urgent first: now, or when there is room.
 
@@ -212,33 +203,13 @@ class Work(Change):
         next look. Of calls in one look that name the same agent, or none, the first one says how
         all of their slots wait.
 
-        Args:
-            variables: go over those of the template, 32 of 4,096 bytes together. A function is
-                given the slot.
-            resources: what each task takes, where that is less than the template asks for: bytes
-                of `memory` and `disk`, thousandths of all others.
-            agent: the only one that will do.
-            choices: has the scheduler choose among agents.
-            together: has the tasks start together or not at all; those that are bound to an agent
-                by their volumes, only with the others of that agent.
-            sparing: whether nobody is to give way to these tasks, whatever their priority.
-            priority: higher first, among the workloads of the seat.
-            generation: another than the newest, to go back to.
+        A keyword is short for a step of `demand`: `agent=3` for `.on(3)`.
         """
         wanted = list(slots)
         if wanted and ({*map(type, wanted)} != {int} or min(wanted) < 0 or max(wanted) > LAST_SLOT):
             raise ValueError(f"slots are whole numbers from 0 to {LAST_SLOT}")
-        if not isinstance(priority, int) or abs(priority) >= 2**31:
-            raise ValueError(f"a priority is a whole number of 32 bits, not {priority!r}")
-        if choices:
-            natural(choices.most, "Choices.most", 64)
-        if together:
-            natural(together.min, "Together.min", 2000)
-            natural(together.until, "Together.until", _LARGEST)
-        less = [(name, natural(it, name, _LARGEST)) for name, it in (resources or {}).items()]
-        how = _How(self._generation(generation), variables, less, choices, together)
-        how.is_sparing, how.priority = sparing, priority
-        return self._start({natural(agent or 0, "an agent"): wanted} if wanted else {}, how)
+        how = self._how(demand._with(**options) if options else demand)
+        return self._start({how.agent: wanted} if wanted else {}, how)
 
     def say(
         self, health: Health, message: str, *, reason: str = "", rollout: Rollout | None = None
@@ -282,6 +253,31 @@ class Work(Change):
     def _has_room(self, beside: int = 0) -> bool:
         self._is_cut = self._is_cut or not self._turn.can_say(beside)
         return not self._is_cut
+
+    def _how(self, demand: Demand) -> "_How":
+        """Checks what a demand says."""
+        said = demand._options
+        if not said:
+            return _How(self.row.generation)
+        priority = said.get("priority", 0)
+        if not isinstance(priority, int) or abs(priority) >= 2**31:
+            raise ValueError(f"a priority is a whole number of 32 bits, not {priority!r}")
+        if choices := said.get("choices"):
+            natural(choices.most, "Choices.most", 64)
+        if together := said.get("together"):
+            natural(together.min, "Together.min", 2000)
+            natural(together.until, "Together.until", _LARGEST)
+        less = said.get("resources") or {}
+        return _How(
+            self._generation(said.get("generation")),
+            said.get("variables"),
+            [(name, natural(it, name, _LARGEST)) for name, it in less.items()],
+            choices,
+            together,
+            said.get("sparing", False),
+            priority,
+            natural(said.get("agent") or 0, "an agent"),
+        )
 
     def _start(self, by_agent: dict[int, list[int]], how: "_How") -> Started:
         """Starts slots by the only agent that will do for them, or 0."""
@@ -363,7 +359,7 @@ class Work(Change):
 
 @dataclass(slots=True)
 class _How:
-    """The options of one call of `Work.start`."""
+    """A `Demand` that was checked."""
 
     generation: int
     variables: Variables | None = None
@@ -372,6 +368,7 @@ class _How:
     together: Together | None = None
     is_sparing: bool = False
     priority: int = 0
+    agent: int = 0
 
     def given(self, slot: int, turn: Turn) -> tuple[list[tuple[str, str]], int]:
         """The variables of a slot's task, and the bytes that they and its resources count."""

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 import pytest
-from kelson import Change, Framework, Health, Json, Message, Spec, Together, Work, testing
+from kelson import Change, Framework, Health, Json, Message, Refused, Spec, Together, Work, testing
 
 
 @dataclass(frozen=True)
@@ -111,3 +111,18 @@ def test_a_message_to_a_task_that_has_ended_does_not_undo_a_hearing() -> None:
         {"say": {"task": "one.1", "body": 5}},
         {"expect": {"workload": "one", "says": "heard 5"}},
     )
+
+
+@dataclass(frozen=True)
+class Grumpy(Spec):
+    def tend(self, work: Work) -> None:
+        if not work.tasks and work.start([0]).launched:
+            work.keep("started", True)
+        raise Refused(f"started: {work.kept('started', bool)}")
+
+
+def test_what_a_look_has_asked_for_before_it_refuses_holds() -> None:
+    expect = {"workload": "one", "running": 1, "health": "Degraded", "says": "started: True"}
+    one = {"kind": "Grumpy", "name": "one", "spec": {}}
+    steps = [{"agents": {}}, {"apply": one}, {"expect": expect}]
+    testing.play(Framework("grumpy", "1", kinds=[Grumpy]), {"steps": steps})
