@@ -1,14 +1,14 @@
 // When time alone changes something of a workload.
 
-import { partitionPoint } from "./ids.js";
-
 export class Alarms {
-  /** By time, and then by workload. @type {{ at: number, id: number }[]} */
-  #alarms = [];
+  // By time, and then by workload. In QuickJS `splice` takes hundreds of units of fuel for each
+  // item that it moves, where a typed array is moved as bytes.
+  #times = new Float64Array(8);
+  #ids = new Float64Array(8);
+  #size = 0;
 
-  /** @returns {number | undefined} */
   get next() {
-    return this.#alarms[0]?.at;
+    return this.#size > 0 ? this.#times[0] : undefined;
   }
 
   /**
@@ -18,16 +18,19 @@ export class Alarms {
    * @param {number | undefined} after
    */
   follow(id, before, after) {
-    const alarms = this.#alarms;
     if (before !== undefined) {
       const place = this.#placeOf(before, id);
       // One that has rung is gone.
-      if (alarms[place]?.id === id) {
+      if (place < this.#size && this.#ids[place] === id) {
         if (before === after) return;
-        alarms.splice(place, 1);
+        this.#shift(place + 1, -1);
       }
     }
-    if (after !== undefined) alarms.splice(this.#placeOf(after, id), 0, { at: after, id });
+    if (after === undefined) return;
+    const place = this.#placeOf(after, id);
+    this.#shift(place, 1);
+    this.#times[place] = after;
+    this.#ids[place] = id;
   }
 
   /**
@@ -36,7 +39,25 @@ export class Alarms {
    */
   take(now) {
     const count = this.#placeOf(now, Infinity);
-    return count === 0 ? [] : this.#alarms.splice(0, count).map(({ id }) => id);
+    if (count === 0) return [];
+    const due = Array.from(this.#ids.subarray(0, count));
+    this.#shift(count, -count);
+    return due;
+  }
+
+  /**
+   * Moves all from a place on.
+   * @param {number} from
+   * @param {number} by
+   */
+  #shift(from, by) {
+    if (this.#size + by > this.#ids.length) {
+      this.#times = doubled(this.#times);
+      this.#ids = doubled(this.#ids);
+    }
+    this.#times.copyWithin(from + by, from, this.#size);
+    this.#ids.copyWithin(from + by, from, this.#size);
+    this.#size += by;
   }
 
   /**
@@ -44,6 +65,21 @@ export class Alarms {
    * @param {number} id
    */
   #placeOf(at, id) {
-    return partitionPoint(this.#alarms, (it) => it.at < at || (it.at === at && it.id < id));
+    const times = this.#times;
+    let low = 0;
+    let high = this.#size;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (times[middle] < at || (times[middle] === at && this.#ids[middle] < id)) low = middle + 1;
+      else high = middle;
+    }
+    return low;
   }
+}
+
+/** @param {Float64Array} numbers */
+function doubled(numbers) {
+  const more = new Float64Array(2 * numbers.length);
+  more.set(numbers);
+  return more;
 }

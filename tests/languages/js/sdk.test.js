@@ -279,6 +279,16 @@ test("an alarm that has rung is set again where the clock went back before the l
   assert.equal(alarms.next, 100);
 });
 
+test("many alarms ring in their order, however they were moved", () => {
+  const alarms = new Alarms();
+  for (let id = 1; id <= 20; id++) alarms.follow(id, undefined, 100 - id);
+  alarms.follow(19, 81, undefined);
+  alarms.follow(1, 99, 82);
+  assert.deepEqual(alarms.take(82), [20, 1, 18]);
+  assert.equal(alarms.take(100).length, 16);
+  assert.equal(alarms.next, undefined);
+});
+
 test("pauses grow by the factor up to the longest", () => {
   const usual = new Backoff();
   const pauses = [3, 1, 2, 1000, 2 ** 32].map((attempts) => usual.pause(attempts));
