@@ -1,16 +1,15 @@
 // From slots that want a task to launches and demand.
 
-import { MANNER, nameOf, nameOfOffer } from "./demand.js";
+import { MANNER, nameOf, nameOfOffer } from "./stated.js";
 import { UserError, whole } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
 import { place } from "./place.js";
 import { byteLength, sentence } from "./quantity.js";
-import { Agent } from "./rows.js";
 import { PRICE } from "./turn.js";
 
 /** @import { Context } from "./context.js" */
-/** @import { Terms } from "./demand.js" */
+/** @import { Terms } from "./stated.js" */
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { Offer } from "./inbox.js" */
 /** @import { Look } from "./look.js" */
@@ -216,7 +215,7 @@ function chosen(context, slots, needed, offers, choose) {
   /** @type {Offer[]} */
   const places = [];
   let open = offers.map((offer) => {
-    const agent = context.cluster.agents[offer.agent] ?? new Agent(offer.agent);
+    const agent = context.cluster.offered(offer.agent);
     return { offer, agent, left: offer.count };
   });
   for (const slot of slots) {
