@@ -238,10 +238,10 @@ impl<D: Defined> Schedules<D> {
             if let Some((row, kind)) = row.and_then(|row| Some((row, self.framework.kind_of(row)?)))
             {
                 turn.together(|turn| {
-                    let (group, orders) = (turn.groups, turn.orders());
+                    let orders = turn.orders();
                     (kind.hear)(row.id, turn, said);
                     // An order that is refused takes along what was kept, and so the answer.
-                    groups.extend((turn.orders() == orders).then_some(group));
+                    groups.extend((turn.orders() == orders).then_some(turn.group));
                 });
                 self.tending.stir(row.id);
             }

@@ -19,6 +19,8 @@ pub(crate) fn migrate<S: Spec>(workload: u64, turn: &mut Turn<'_>) -> Result<(),
             S::migrate(workload, found, turn)?;
         }
         turn.keep(workload, FORM, &own);
+        // Later looks of this turn write the new form, whatever is refused of this one.
+        turn.begin_group();
     }
     Ok(())
 }
@@ -77,6 +79,7 @@ mod tests {
         }
         migrate::<Feeder<3>>(1, &mut turn).unwrap();
         assert_eq!(turn.read.kept(1, "seeds"), Ok(Some(3000)));
+        assert_eq!(turn.group, 2, "what follows a migration is another group");
         assert!(check_form::<Feeder<4>>(1, turn.read).is_err());
         let older = migrate::<Feeder<0>>(1, &mut turn).unwrap_err();
         assert!(older.contains("has form 3"), "{older}");

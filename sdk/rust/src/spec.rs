@@ -73,7 +73,7 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     }
 
     /// Brings what is kept of a workload from an earlier form to [`Self::KEPT_FORM`]: once, before
-    /// anything else in a turn sees it.
+    /// anything else in a turn sees it. What it writes counts among [`Self::KEPT_BYTES`].
     ///
     /// # Errors
     /// The workload is Degraded with this message, and it is asked again at the next look. What

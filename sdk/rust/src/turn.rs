@@ -153,7 +153,7 @@ pub struct Turn<'a> {
     pub(crate) messages: Vec<Message>,
     /// How many pairs were set.
     pub(crate) writes: usize,
-    group: u32,
+    pub(crate) group: u32,
     /// How many groups were begun.
     pub(crate) groups: u32,
     launches: LaunchColumns,

@@ -27,7 +27,7 @@ export default framework({
   .kind("Probe", {
     spec: { count: s.integer({ default: 1 }) },
     validate: ({ count }) =>
-      Array(count === 7 ? 101 : 0).fill({ pointer: "/count", message: "seven is unlucky" }),
+      Array(count === 7 ? 101 : 0).fill({ field: "count", message: "seven is unlucky" }),
     tend() {},
   })
   .kind("Gang", {

@@ -50,9 +50,9 @@ class Probe(Spec):
 
     def validate(self, whole: Json) -> Iterator[Problem]:
         if self.count == 13:
-            yield Problem("/count", "is unlucky")
+            yield Problem("count", "is unlucky")
         if self.count == 7:
-            yield from [Problem("/count", "seven is unlucky")] * 101
+            yield from [Problem("count", "seven is unlucky")] * 101
 
     def tend(self, work: Work) -> None:
         seat = work.seat
