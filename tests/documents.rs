@@ -1,7 +1,7 @@
 //! The documents agree with the sources: codes and pages, paths and links, the manifest reference
 //! and the schemas, the commands of the README.
 //!
-//! `KELSON_BLESS=1 cargo test -p kelson --test documents` writes the manifest reference anew; read
+//! `KELSON_BLESS=1 cargo test -p kelson --test documents` writes the references anew; read
 //! the difference before you commit it. What the documents tell people to type is run by
 //! `tests/black_box/documents.rs`.
 #![expect(clippy::unwrap_used, reason = "tests")]
@@ -267,14 +267,53 @@ fn the_page_about_volumes_shows_a_manifest_that_a_service_takes() {
     assert!(spec.unwrap().get("volumes").is_some());
 }
 
-#[test]
-fn the_manifest_reference_is_what_the_schemas_say() {
-    let page = reference(&kinds());
+fn is_made_of_its_source(file: &str, page: &str) {
     if std::env::var_os("KELSON_BLESS").is_some() {
-        std::fs::write(root().join("docs/reference/manifests.md"), &page).unwrap();
+        std::fs::write(root().join(file), page).unwrap();
     }
     assert!(
-        read("docs/reference/manifests.md") == page,
-        "the schemas have changed; if that is meant, run this test with KELSON_BLESS=1"
+        read(file) == page,
+        "what {file} is made of has changed; if that is meant, run this test with KELSON_BLESS=1"
     );
+}
+
+#[test]
+fn the_manifest_reference_is_what_the_schemas_say() {
+    is_made_of_its_source("docs/reference/manifests.md", &reference(&kinds()));
+}
+
+#[test]
+fn the_reference_of_functions_is_what_the_treaty_says() {
+    let mut page = "# The functions of the treaty\n\nMade from `wit/`. \
+                    [The treaty](treaty.md) is the way through it.\n"
+        .to_owned();
+    for interface in [
+        "scheduler",
+        "tables",
+        "outcome",
+        "state",
+        "clock",
+        "limits",
+        "log",
+    ] {
+        let (text, mut said) = (read(format!("wit/{interface}.wit")), String::new());
+        let mut lines = text.lines().map(|it| it.strip_prefix("    ").unwrap_or(it));
+        while let Some(line) = lines.next() {
+            if let Some(words) = line.strip_prefix("///") {
+                said += &format!("{}\n", words.strip_prefix(' ').unwrap_or(words));
+            } else if line.starts_with("interface ") {
+                page += &format!("\n## {interface}\n\n{}", std::mem::take(&mut said));
+            } else if line.starts_with("record ") || line.contains(": func(") {
+                let name = line.trim_start_matches("record ").trim_start_matches('%');
+                let (name, mut item) = (name.split([' ', ':']).next().unwrap(), line.to_owned());
+                let end = if line.ends_with('{') { "\n}" } else { ";" };
+                while !item.ends_with(end) {
+                    item += &format!("\n{}", lines.next().unwrap());
+                }
+                let said = std::mem::take(&mut said);
+                page += &format!("\n### {interface}.{name}\n\n```wit\n{item}\n```\n\n{said}");
+            }
+        }
+    }
+    is_made_of_its_source("docs/reference/functions.md", &page);
 }

@@ -105,6 +105,7 @@ fn a_rotated_secret_neither_ends_a_run_nor_begins_one() {
     each_way(1, |world| {
         let commit = |world: &mut World, name: &str, file: &[u8]| {
             let mut spec = world.judge("Job", &json!({"completions": 2})).unwrap();
+            spec["retries"] = json!(file[0]);
             spec["run"]["env"] = json!({"KEY": {"secretRef": name, "digest": Digest::of(file)}});
             let job = kelson_sim::object("Job", "default", "a", spec).unwrap();
             world.cluster.accept(vec![job], Vec::new()).unwrap();

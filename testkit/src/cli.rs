@@ -210,6 +210,7 @@ pub(crate) fn isolate(command: &mut Command) {
         "GIT_DIR",
         "GIT_WORK_TREE",
         "GIT_INDEX_FILE",
+        "RUSTC_WORKSPACE_WRAPPER",
     ] {
         command.env_remove(variable);
     }

@@ -154,6 +154,18 @@ fn a_trap_is_recorded_and_replayed_and_its_workload_is_skipped() {
         told.contains("launch slot 19") && told.contains("void: trapped"),
         "{told}"
     );
+    let stepped = cluster
+        .dev
+        .run(&[&replay[..], &["--step"]].concat())
+        .unwrap();
+    assert!(
+        stepped.to_string().contains("Enter takes the next turn"),
+        "{stepped}"
+    );
+    cluster
+        .dev
+        .ok(&["frameworks", "reset", "careless"])
+        .unwrap();
     // Another scheduler, and no kernel.
     cluster
         .repo

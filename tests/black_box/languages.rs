@@ -15,6 +15,9 @@ use tempfile::TempDir;
 
 use crate::cluster::DEADLINE;
 
+const COMMIT: &str =
+    "git add -A && git -c user.name=Ada -c user.email=ada@example.org commit -qm next";
+
 /// An author's machine.
 struct Desk {
     home: TempDir,
@@ -151,6 +154,14 @@ fn commands_of_page(language: &str) -> String {
     let blocks = page.split("```sh\n").skip(1);
     let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
     let installs = |line: &str| line.starts_with("pip install") || line.starts_with("npm install");
+    let installed = std::fs::read_to_string(target().join("test-packages/pypi/unpacked"));
+    for packages in lines
+        .clone()
+        .filter_map(|it| it.strip_prefix("pip install "))
+    {
+        let is_installed = |it| installed.as_ref().unwrap().contains(it);
+        assert!(packages.split(' ').all(is_installed), "{packages}");
+    }
     let lines: Vec<&str> = lines.filter(|line| !installs(line)).collect();
     lines
         .join("\n")
@@ -374,8 +385,7 @@ fn what_is_saved_stands_in_for_the_commit_and_a_manifest_may_want_a_signed_certi
     };
     desk.run("kelson framework new --lang c my-kind");
     desk.enter("my-kind");
-    let commit = "git add -A && git -c user.name=Ada -c user.email=ada@example.org commit -qm next";
-    desk.run(&format!("kelson framework build && {commit}"));
+    desk.run(&format!("kelson framework build && {COMMIT}"));
     let dev = Dev::builder().repo(&desk.folder).start().unwrap();
     let is = |field: &str, value: &str| {
         let has = |now: &Value| {
@@ -416,11 +426,41 @@ END
         code == Some(1) && said.contains("awards alpha, and beta is wanted"),
         "{said}"
     );
-    desk.run(commit);
+    desk.run(COMMIT);
     is("reason", "NotCertified");
     runs("0.1.0");
     desk.run(&format!(
-        "kelson framework certify --level beta --sign ../key && {commit}"
+        "kelson framework certify --level beta --sign ../key && {COMMIT}"
     ));
     runs("0.2.0");
+}
+
+#[test]
+fn an_upgrade_migrates_what_is_kept_and_going_back_undoes_that() {
+    let Some(mut desk) = Desk::of("c") else {
+        return;
+    };
+    desk.run("kelson framework new --lang c my-kind");
+    desk.enter("my-kind");
+    let release = |form: u32| {
+        desk.run(&format!(
+            "(echo '#define FORM {form}'; cat $ROOT/tests/black_box/migrating.c) > scheduler.c
+             kelson framework build && {COMMIT}"
+        ));
+    };
+    release(0);
+    let dev = Dev::builder().repo(&desk.folder).start().unwrap();
+    let says = |words: &str| {
+        let has = |now: &Value| {
+            status::object(now, "MyKind/first").is_some_and(|it| it["message"] == words)
+        };
+        dev.wait_until(words, DEADLINE, has).unwrap();
+    };
+    says("has 3 seeds");
+    release(1);
+    says("has 30 seeds");
+    desk.run(&format!(
+        "sed -i 's/count: 2/count: 13/' kelson/first.yaml && {COMMIT}"
+    ));
+    says("has 3 seeds");
 }

@@ -164,3 +164,41 @@ fn a_canary_waits_until_a_person_promotes_it() {
     assert_eq!(outcome.code, Some(5), "{outcome}");
     assert!(!outcome.to_string().contains("author"), "{outcome}");
 }
+
+#[test]
+fn the_built_in_prober_lets_one_version_of_a_group_pass_and_gives_the_next_one_up() {
+    let cluster = Cluster::empty();
+    let release = |variables: &str| {
+        let manifest = format!(
+            "apiVersion: kelson/v1
+kind: Service
+metadata: {{name: web}}
+spec:
+  run: {{command: example-http, env: {{{variables}}}}}
+  ports: [{{name: http}}]
+  health: {{tcp: {{port: http}}, interval: 200ms}}
+  sidecars: [{{name: side, run: {{command: sleep, args: ['600']}}}}]
+  actions:
+    - name: answers
+      run:
+        command: kelson
+        args: [probe, '${{TARGETS_HTTP}}', --path, /env/CART, --times, '1', --timeout, 30s]
+  update: {{minHealthyTime: 100ms, steps: [{{share: 1, gates: [answers]}}]}}"
+        );
+        cluster
+            .repo
+            .commit_file("kelson/web.yaml", manifest, "a version")
+            .unwrap();
+        cluster
+            .dev
+            .run(&["wait", "web", "--revision", "HEAD"])
+            .unwrap()
+    };
+    for good in ["CART: one", "CART: two"] {
+        let outcome = release(good);
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+    }
+    let outcome = release("");
+    assert_eq!(outcome.code, Some(1), "{outcome}");
+    assert!(outcome.to_string().contains("answers"), "{outcome}");
+}

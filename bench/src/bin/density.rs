@@ -45,7 +45,7 @@ fn main() -> Result<()> {
         }
         report.measures.push(seat);
         report.breakdown.extend([
-            Measure::of(format!("{language}: two want a task, a round"), &round),
+            Measure::of(format!("{language}: two want a task, all planning"), &round),
             Measure::of(format!("{language}: until both run"), &running),
         ]);
     }
@@ -59,7 +59,7 @@ fn main() -> Result<()> {
     report.publish(&plot)
 }
 
-/// Gives the MiB of a seat; and where two want a task, the ms in which a round is planned, and
+/// Gives the MiB of a seat; and where two want a task, the ms in which rounds are planned, and
 /// those until both run.
 fn run(options: Options, keepers: &[Keeper], seats: usize) -> Result<[Series; 3]> {
     let mut cluster = Cluster::raise(options, Plan::new(seats, EACH))?;
@@ -89,10 +89,10 @@ fn run(options: Options, keepers: &[Keeper], seats: usize) -> Result<[Series; 3]
     seat.push_value(held()?.saturating_sub(before) as f64 / f64::from(1 << 20) / seats as f64);
     for sample in 0..SAMPLES {
         let more = |seat| workload((2 * sample + seat) % seats, &format!("more{sample}"), 1);
-        let [time, rounds] = cluster.planned()?;
+        let [before, _] = cluster.planned()?;
         running.push(cluster.place(&[more(0)?, more(1)?], 2)?.took());
-        let [time_after, rounds_after] = cluster.planned()?;
-        round.push_value((time_after - time) / (rounds_after - rounds));
+        let [after, _] = cluster.planned()?;
+        round.push_value(after - before);
     }
     Ok([seat, round, running])
 }

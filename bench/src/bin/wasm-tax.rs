@@ -6,10 +6,11 @@
 //! of the two is the first in turn.
 
 use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use kelson_bench::{
     Insider, Measure, Native, Options, Placed, Report, Series, Tenant, config_alone,
 };
@@ -42,6 +43,8 @@ struct Host {
     native: Option<Mutex<Native>>,
     /// The processor time of all turns.
     turns: Mutex<Duration>,
+    /// Whether a turn was void: the two do not do the same then.
+    is_spoilt: AtomicBool,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -60,6 +63,7 @@ impl SchedulerHost for Host {
             None => self.sandbox.turn(request),
         };
         *locked(&self.turns) += thread_time().saturating_sub(begun);
+        self.is_spoilt.fetch_or(outcome.is_err(), Ordering::Relaxed);
         outcome.inspect_err(|fault| eprintln!("a turn is void: {fault}"))
     }
 
@@ -108,6 +112,7 @@ fn main() -> Result<()> {
             sandbox: WasmHost::new(HostConfig::new(cache.path()))?,
             native: is_native.then(Mutex::default),
             turns: Mutex::default(),
+            is_spoilt: AtomicBool::new(false),
         });
         let took = tokio::runtime::Runtime::new()?.block_on(run(options, &host, agents, services));
         let [whole, turns] = if is_native {
@@ -115,6 +120,7 @@ fn main() -> Result<()> {
         } else {
             &mut sandboxed
         };
+        ensure!(!host.is_spoilt.load(Ordering::Relaxed), "a turn was void");
         whole.push(took?);
         turns.push(*locked(&host.turns));
     }

@@ -5,25 +5,45 @@ use kelson_sdk::Work;
 use kelson_sdk::serde_json::Value;
 use serde::{Deserialize, Serialize};
 
+/// The fields of a Job that are no part of its task.
+const HOW: [&str; 13] = [
+    "after",
+    "backoff",
+    "completions",
+    "deadline",
+    "history",
+    "onFailure",
+    "parallelism",
+    "priority",
+    "retries",
+    "success",
+    "suspend",
+    "timeout",
+    "trigger",
+];
+
 /// What is kept of the newest specification.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Written {
     generation: u64,
     template_id: u64,
-    /// Of all but the files of its secrets; none where it names no secret.
+    /// Of its task, but for the files of its secrets; none where it names no secret.
     hash: Option<u64>,
 }
 
 impl Written {
-    /// Follows the workload. Gives its template before, where nothing but secrets has changed.
+    /// Follows the workload. Gives its template before, where only the secrets of that are others.
     pub(crate) fn follow(&mut self, work: &mut Work<'_, '_>) -> Option<u64> {
-        let (before, row) = (*self, work.row);
+        let (before, row) = (*self, work.row.clone());
         if before.generation == row.generation {
             return None;
         }
         work.spend(100);
         let mut spec = work.turn.read.spec(row.id, row.generation)?;
+        for field in HOW {
+            spec.as_object_mut()?.remove(field);
+        }
         *self = Self {
             generation: row.generation,
             template_id: row.template_id,

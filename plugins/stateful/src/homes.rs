@@ -96,6 +96,8 @@ impl Look<'_, '_, '_> {
         if search.tried.is_empty() {
             let demand = work.demand(generation, place, None, homeless.len());
             demand.placement = keeper.listed.template.placement;
+            // Or others would give way on machine after machine, for a task that fits on none.
+            demand.spares_others = !search.tight.is_empty();
         }
     }
 }

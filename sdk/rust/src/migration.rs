@@ -2,6 +2,7 @@
 
 use crate::kept;
 use crate::spec::Spec;
+use crate::tending::STATE_FULL;
 use crate::treaty::Reads;
 use crate::turn::Turn;
 
@@ -19,6 +20,9 @@ pub(crate) fn migrate<S: Spec>(workload: u64, turn: &mut Turn<'_>) -> Result<(),
             S::migrate(workload, found, turn)?;
         }
         turn.keep(workload, FORM, &own);
+        if turn.read.state_left() == 0 {
+            return Err(STATE_FULL.to_owned());
+        }
         // Later looks of this turn write the new form, whatever is refused of this one.
         turn.begin_group();
     }
