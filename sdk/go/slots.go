@@ -88,10 +88,7 @@ func (s Slots) Keep(work *Work) {
 			open = append(open, one)
 			continue
 		}
-		isNew := func(row int) bool {
-			return work.task(row).TemplateID() == work.TemplateID && work.task(row).IsLive()
-		}
-		if at := slices.IndexFunc(own, isNew); at >= 0 && !work.isReachable(work.task(own[at])) {
+		if work.isCutOff(own) {
 			silent = append(silent, one.slot)
 		}
 	}
@@ -99,6 +96,16 @@ func (s Slots) Keep(work *Work) {
 	waiting := work.start(s.roll(open, len(wanted), len(silent), work), StartOptions{})
 	work.Say(s.status(open, len(wanted), silent, len(waiting), work))
 	work.group = group
+}
+
+// isCutOff reports whether the youngest new task of a slot is lost or cannot be reached.
+func (w *Work) isCutOff(rows []int) bool {
+	for _, row := range slices.Backward(rows) {
+		if task := w.task(row); task.TemplateID() == w.TemplateID {
+			return task.State() == TaskLost || task.IsLive() && !w.isReachable(task)
+		}
+	}
+	return false
 }
 
 func (w *Work) isReachable(task taskRow) bool { return w.turn.cluster.stateOf(task).isReachable() }

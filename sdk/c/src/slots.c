@@ -177,10 +177,13 @@ static void clear(const kelson_task *task) {
     else if (kelson_is_live(task)) kelson_kill(task, KELSON_KILL_SCALED_DOWN);
 }
 
-static void count_silent(keeping *all, const kelson_task *task, const kelson_task *end) {
-    while (task < end && !(task->template_id == all->work->template_id && kelson_is_live(task)))
-        task++;
-    if (task < end && !kelson_is_reachable(task->agent) && !all->silent++) all->first_silent = task;
+static void count_silent(keeping *all, const kelson_task *first, const kelson_task *end) {
+    while (end > first && end[-1].template_id != all->work->template_id) end--;
+    if (end == first) return;
+    const kelson_task *task = end - 1;
+    bool is_cut_off = task->state == KELSON_TASK_LOST ||
+                      (kelson_is_live(task) && !kelson_is_reachable(task->agent));
+    if (is_cut_off && !all->silent++) all->first_silent = task;
 }
 
 static void survey(keeping *all) {

@@ -162,8 +162,8 @@ export class Slots {
       const from = next;
       while (next < all && tasks[next].slot === slot) next++;
       if (own && !own.isOpen) {
-        const task = firstNew(tasks.slice(from, next), work);
-        if (task && !isReachable(task, work)) survey.silent.push(task);
+        const task = cutOff(tasks.slice(from, next), work);
+        if (task) survey.silent.push(task);
         continue;
       }
       if (from === next) {
@@ -380,11 +380,13 @@ function weed(work, from, to, templateId, canMove, minHealthyTime) {
 }
 
 /**
+ * The youngest new task of a slot, where it is lost or cannot be reached.
  * @param {Task[]} tasks
  * @param {Work} work
  */
-function firstNew(tasks, { workload }) {
-  return tasks.find((task) => task.templateId === workload.templateId && task.isLive);
+function cutOff(tasks, work) {
+  const task = tasks.filter((it) => it.templateId === work.workload.templateId).at(-1);
+  return task?.state === "lost" || (task?.isLive && !isReachable(task, work)) ? task : undefined;
 }
 
 /**

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Any, NamedTuple, Self
 
 # Hot loops compare plain numbers: a member of an enum costs a look-up each time.
-RUNNING, STOPPING = 2, 3
+RUNNING, STOPPING, LOST = 2, 3, 7
 ENDED = frozenset((4, 5, 6, 7))
 NOT_LIVE = ENDED | {STOPPING}
 HEALTHY, UNHEALTHY = 1, 2

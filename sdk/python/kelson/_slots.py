@@ -17,6 +17,7 @@ from ._demand import Demand
 from ._rows import (
     DRAINING,
     ENDED,
+    LOST,
     NOT_LIVE,
     SILENT,
     STOP_ASKED,
@@ -274,9 +275,11 @@ class _Keeping:
         """Leaves a slot alone whose agent takes no tasks now, and clears one that is not wanted."""
         work = self.work
         if slot in self.closed:
-            new = (it for it in tasks if it.template_id == work.row.template_id and it.is_live)
+            new = (it for it in reversed(tasks) if it.template_id == work.row.template_id)
             task = next(new, None)
-            if task and self.unready.get(task.agent) in SILENT:
+            if task and (
+                task.raw_state == LOST or (task.is_live and self.unready.get(task.agent) in SILENT)
+            ):
                 self.silent.append(slot)
         elif not work._is_cut:
             clear(work, tasks, KillReason.SCALED_DOWN)
