@@ -1,6 +1,7 @@
 package kelson
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 
@@ -156,11 +157,15 @@ func (f *Framework) read(name string, text []byte) (Spec, error) {
 	return nil, nil
 }
 
-func (f *Framework) variables(kind string, text []byte) []string {
-	// What cannot be read is for validate to tell.
+func (f *Framework) variables(kind string, text []byte) (any, error) {
 	spec, err := f.read(kind, text)
-	if giver, ok := spec.(Giver); ok && err == nil {
-		return giver.Variables()
+	if spec == nil || err != nil {
+		// With an empty list, each ${NAME} would be told as a problem beside the true one.
+		return nil, errors.New("the specification cannot be read")
 	}
-	return nil
+	var names []string
+	if giver, ok := spec.(Giver); ok {
+		names = giver.Variables()
+	}
+	return object{"variables": names}, nil
 }

@@ -73,7 +73,7 @@ func (in *instance) Ask(question, arguments string) (_ string, err error) {
 	case "validate":
 		answer = object{"problems": in.framework.validate(about.Kind, about.Spec, about.Before)}
 	case "variables":
-		answer = object{"variables": in.framework.variables(about.Kind, about.Spec)}
+		answer, err = in.framework.variables(about.Kind, about.Spec)
 	case "query":
 		in.followConfig()
 		t := &turn{instance: in, now: Time(clock.Now()), seed: clock.Seed(), number: clock.TurnNo()}

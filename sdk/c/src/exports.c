@@ -62,14 +62,13 @@ static const char *validate(kelson_json about) {
 
 static const char *variables(kelson_json about) {
     const kelson_kind *kind = kind_of(about);
-    const char *const *names = NULL;
     kl_this.role = KL_VALIDATES;
-    if (kind && kind->variables) {
-        // What cannot be read is for `validate` to tell.
-        kl_problem problem;
-        const void *spec = kl_read(kl_member(about, "spec"), kind->fields, &kl_scratch, &problem);
-        if (spec) names = kind->variables(spec);
-    }
+    kl_problem problem;
+    kelson_json whole = kl_member(about, "spec");
+    const void *spec = kind ? kl_read(whole, kind->fields, &kl_scratch, &problem) : NULL;
+    // With an empty list, each ${NAME} would be told as a problem beside the true one.
+    if (!spec) return kelson_fail("the specification cannot be read");
+    const char *const *names = kind->variables ? kind->variables(spec) : NULL;
     return kelson_format("{\"variables\":%s}", names ? kl_list_of(names) : "[]");
 }
 

@@ -1,6 +1,6 @@
 // A framework as its author declares it.
 
-import { settled, whole } from "./errors.js";
+import { UserError, settled, whole } from "./errors.js";
 import { object } from "./fields.js";
 import { Mismatch, pointerTo } from "./schema.js";
 
@@ -179,9 +179,11 @@ export function validate({ kinds }, question) {
  */
 export function variables({ kinds }, question) {
   const found = kinds.get(question.kind);
-  if (typeof found?.kind.variables !== "function") return found?.kind.variables ?? [];
-  const spec = read(found.schema, question.spec);
-  return spec instanceof Mismatch ? [] : settled("variables", found.kind.variables(spec));
+  const spec = found && read(found.schema, question.spec);
+  // With an empty list, each ${NAME} would be told as a problem beside the true one.
+  if (!found || spec instanceof Mismatch) throw new UserError("the specification cannot be read");
+  if (typeof found.kind.variables !== "function") return found.kind.variables ?? [];
+  return settled("variables", found.kind.variables(spec));
 }
 
 /**

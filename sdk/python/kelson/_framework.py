@@ -138,15 +138,11 @@ class Kind:
             return [{"pointer": error.pointer, "message": error.message}]
         problems = list(spec.validate(whole))
         # Against a specification that this version cannot read, nothing is said.
-        if (old := self._read(before)) is not None:
+        if (old := self.read(before)) is not None:
             problems += spec.validate_change(old)
         return [{"pointer": _pointer(it, whole), "message": it.message} for it in problems]
 
-    def variables(self, whole: Json) -> list[str]:
-        spec = self._read(whole)
-        return [] if spec is None else sorted(spec.given_variables())
-
-    def _read(self, whole: Json) -> Spec | None:
+    def read(self, whole: Json) -> Spec | None:
         try:
             return parse(self.spec, whole)
         except Unreadable:

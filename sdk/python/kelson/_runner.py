@@ -83,7 +83,11 @@ class Runner:
 
     def _variables(self, about: Json) -> Json:
         kind = self._kind(about)
-        return {"variables": kind.variables(about["spec"]) if kind else []}
+        spec = kind.read(about["spec"]) if kind else None
+        if spec is None:
+            # With an empty list, each ${NAME} would be told as a problem beside the true one.
+            raise Refused("the specification cannot be read")
+        return {"variables": sorted(spec.given_variables())}
 
     def _kind(self, about: Json) -> Kind | None:
         return next((kind for kind in self._framework._kinds if kind.name == about["kind"]), None)

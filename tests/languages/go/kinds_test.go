@@ -38,7 +38,12 @@ func mustAnswer(t *testing.T, question, about, wanted string) {
 func TestAKindTellsItsVariables(t *testing.T) {
 	const about = `{"kind": %q, "spec": {"size": 2}, "template": ""}`
 	mustAnswer(t, "variables", fmt.Sprintf(about, "Shelf"), `{"variables":["OF_2"]}`)
-	mustAnswer(t, "variables", fmt.Sprintf(about, "Other"), `{"variables":[]}`)
+	unreadable := `{"kind": "Shelf", "spec": {"size": "x"}}`
+	for _, about := range []string{unreadable, fmt.Sprintf(about, "Other")} {
+		if answer, err := only(t, Shelf{}).NewInstance().Ask("variables", about); err == nil {
+			t.Errorf("%s: %s, and no error", about, answer)
+		}
+	}
 }
 
 func TestAChangeIsCheckedAgainstWhatCanBeReadOfBefore(t *testing.T) {

@@ -6,6 +6,7 @@ steps:
       arguments: {kind: Feeder, spec: {size: 1}, template: ""}
       answer: {variables: [ONE, TWO]}
   - query: {verb: variables, arguments: {kind: Feeder, spec: {}}, answer: {variables: []}}
+  - query: {verb: variables, arguments: {kind: Feeder, spec: {size: x}}, error: cannot be read}
   - query:
       verb: validate
       arguments: {kind: Feeder, spec: {size: -1}, before: {size: 3}}
