@@ -3,14 +3,15 @@
 import { NOWHERE, columnsOf } from "./columns.js";
 import { FUEL } from "./fuel.js";
 import {
-  Agent, OF_AGENTS, OF_TASKS, OF_WORKLOADS, Task, Workload, dropTask, dropWorkload, updateAgent,
-  updateTask, updateWorkload,
+  Agent, OF_AGENTS, OF_TASKS, OF_WORKLOADS, Task, Workload, dropAgent, dropTask, dropWorkload,
+  updateAgent, updateTask, updateWorkload,
 } from "./rows.js";
 
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { AgentColumns, Tables, TaskColumns, WorkloadColumns } from "./treaty.js" */
 
 const TASK_GONE = 16;
+const AGENT_GONE = 3;
 /** How many rows are taken in at once. */
 const PART = 128;
 
@@ -46,6 +47,8 @@ export class Cluster {
   #backlog = [];
   /** Agents that are in another state than before. @type {Ids | undefined} */
   #turned;
+  /** Agents that are gone and not dropped yet. @type {number[]} */
+  #gone = [];
   #kinds;
   #ofWorkloads = columnsOf(OF_WORKLOADS);
   #ofTasks = columnsOf(OF_TASKS);
@@ -189,6 +192,7 @@ export class Cluster {
       if (state === (this.unready[id] ?? 0)) continue;
       if (state === 0) delete this.unready[id];
       else this.unready[id] = state;
+      if (state === AGENT_GONE) this.#gone.push(id);
       (this.#turned ??= {})[id] = id;
     }
     return fuel;
@@ -263,7 +267,27 @@ export class Cluster {
     this.#turned = undefined;
     const tasks = /** @type {Task[]} */ (Object.values(this.tasks));
     for (const { agent, workload } of tasks) if (agent in turned) this.changed[workload] = workload;
-    return tasks.length * FUEL.due;
+    return tasks.length * FUEL.due + this.#dropAgents(tasks);
+  }
+
+  /**
+   * Drops agents that are gone and that no task names; returns the fuel that it took.
+   * @param {Task[]} tasks
+   */
+  #dropAgents(tasks) {
+    const gone = this.#gone;
+    if (gone.length === 0) return 0;
+    /** @type {Ids} */
+    const named = {};
+    for (const { agent } of tasks) named[agent] = agent;
+    this.#gone = gone.filter((id) => id in named);
+    for (const id of gone) {
+      if (id in named || this.unready[id] !== AGENT_GONE) continue;
+      dropAgent(/** @type {Agent} */ (this.agents[id]));
+      delete this.agents[id];
+      delete this.unready[id];
+    }
+    return tasks.length * FUEL.due + gone.length * FUEL.knownRow;
   }
 }
 

@@ -46,6 +46,8 @@ export let dropTask;
 export let soundSince;
 /** @type {(agent: Agent, page: AgentColumns, row: number, supplies: Supply[]) => void} */
 export let updateAgent;
+/** @type {(agent: Agent) => void} */
+export let dropAgent;
 
 /** One object of a kind of the framework. */
 export class Workload {
@@ -303,6 +305,10 @@ export class Agent {
       columns.supplies[place] =
         supplies.length > 0 ? supplies.map((it) => [it.name, it.total[row], it.free[row]]) : null;
     };
+    dropAgent = (agent) => {
+      agent.#columns.free.push(agent.#place);
+      agent.#place = NOWHERE;
+    };
   }
 
   /**
@@ -311,7 +317,7 @@ export class Agent {
    * }} columns
    * @param {number} id
    */
-  constructor(columns, id, place = columns.size++) {
+  constructor(columns, id, place = columns.free.pop() ?? columns.size++) {
     this.#columns = columns;
     this.#place = place;
     /** Names it. @readonly */

@@ -2,10 +2,10 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from itertools import count, repeat
+from itertools import count, filterfalse, repeat
 from typing import Any, TypeVar
 
-from ._rows import TASK_GONE, Agent, Task, Workload
+from ._rows import AGENT_GONE, TASK_GONE, Agent, Task, Workload
 
 R = TypeVar("R", bound=tuple[Any, ...])
 
@@ -40,6 +40,8 @@ class Cluster:
         self._of_workload: defaultdict[int, dict[int, Task]] = defaultdict(dict)
         # For each agent, the workload of each of its tasks.
         self._on_agent: defaultdict[int, dict[int, int]] = defaultdict(dict)
+        # Agents that are gone, for as long as a task names them.
+        self._gone: set[int] = set()
 
     def tasks_of(self, workload: int) -> list[Task]:
         """The tasks of a workload, by slot and then by age."""
@@ -61,6 +63,8 @@ class Cluster:
         for number, page in pages(tables.tasks, "id"):
             self._put_tasks(page, tables.task_deadlines(number) or repeat(0))
             shown += len(page.id)
+        if self._gone:
+            self._drop_agents()
         return shown
 
     def drop(self, workload: int) -> None:
@@ -70,6 +74,13 @@ class Cluster:
         self._of_workload.pop(workload, None)
         if row := self.workloads.pop(workload, None):
             self._unname(workload, (row.raw_kind, self.names.pop(workload)))
+
+    def _drop_agents(self) -> None:
+        for agent in list(filterfalse(self._on_agent.get, self._gone)):
+            self._gone.remove(agent)
+            if self.unready.get(agent) == AGENT_GONE:
+                del self.agents[agent], self.unready[agent]
+                self._on_agent.pop(agent, None)
 
     def _unname(self, workload: int, name: tuple[int, str]) -> None:
         if self.ids.get(name) == workload:
@@ -95,6 +106,8 @@ class Cluster:
         for agent, state in zip(page.agent, page.agent_state):
             if self.unready.get(agent, 0) != state:
                 self.changed.update(self._on_agent.get(agent, {}).values())
+                if state == AGENT_GONE:
+                    self._gone.add(agent)
                 if state:
                     self.unready[agent] = state
                 else:
