@@ -9,6 +9,18 @@ export class UserError extends Error {
   name = "UserError";
 }
 
+export const STATE_FULL =
+  "its framework keeps as much in this namespace as it may: remove workloads";
+
+/** A step needs more state than the seat has left. */
+export class StateFull extends UserError {
+  /** @param {number} needed In bytes. */
+  constructor(needed) {
+    super(STATE_FULL);
+    this.needed = needed;
+  }
+}
+
 /**
  * Checks a number before it crosses to the kernel, where a wrong one traps without a word.
  * @param {string} what

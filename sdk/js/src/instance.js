@@ -3,7 +3,7 @@
 import { focus } from "./ambient.js";
 import { Cluster } from "./cluster.js";
 import { Context } from "./context.js";
-import { UserError, settled } from "./errors.js";
+import { StateFull, UserError, settled } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
 import { readCalls, readMessages, readRefusals } from "./inbox.js";
@@ -28,6 +28,8 @@ import { KILL_REASONS, Work } from "./work.js";
 /** @typedef {{ now: number, seed: number, number: number }} Moment */
 
 const REMOVED = KILL_REASONS.indexOf("removed");
+/** Stands for the answer to a call for which a migration has left no room. */
+const NOT_YET = Symbol();
 
 /**
  * Assumes: the kernel drops an instance after a void turn, so that what is cached here is what the
@@ -114,11 +116,13 @@ export class Instance {
       look = { workload, known: this.#know(context, workload, known), isTending: true, offers };
       focus(workload);
       const { kind } = this.#kindOf(workload);
-      settled("tend", kind.tend(this.#migrated(context, kind, new Work(context, seat, look))));
+      if (!this.#migrate(context, seat, kind, workload)) context.turn.isCut = true;
+      else settled("tend", kind.tend(new Work(context, seat, look)));
     } catch (error) {
       if (!(error instanceof UserError)) throw error;
       if (!look) return { status: notScheduled(workload, error.message) };
       look.status = notScheduled(workload, error.message);
+      if (error instanceof StateFull) look.needed = error.needed;
     }
     // It is remembered until the next look, and offers are for this turn alone.
     if (offers) look.offers = look.offersByName = undefined;
@@ -173,8 +177,9 @@ export class Instance {
       if (!kind.hear) continue;
       context.turn.begin();
       try {
-        const work = this.#migrated(context, kind, this.#handle(context, seat, workload));
-        settled("hear", kind.hear(work, messages[id] ?? []));
+        // Messages cannot wait for room: they come again only where the turn gets full.
+        if (!this.#migrate(context, seat, kind, workload)) context.turn.next();
+        settled("hear", kind.hear(this.#handle(context, seat, workload), messages[id] ?? []));
       } catch (error) {
         // A task that talks nonsense is not to void the turns of all others.
         if (!(error instanceof UserError)) throw error;
@@ -192,26 +197,27 @@ export class Instance {
   #answerCalls(context, seat) {
     const { turn } = context;
     for (const [id, call] of readCalls(context)) {
-      const { isEmpty } = turn;
-      if (!isEmpty && (!turn.hasRoom() || context.spent > FUEL.turn)) return false;
-      const mark = turn.begin();
+      if (!turn.isEmpty && (!turn.hasRoom() || context.spent > FUEL.turn)) return false;
+      turn.begin();
       /** @type {(tag: "ok" | "err", val: string) => void} */
       const reply = (tag, val) => {
         context.spent += val.length * FUEL.byte;
         turn.ask("reply", PRICE.note, [turn.group, id, { tag, val }], byteLength(val));
       };
+      let isLeft = false;
       try {
         const answer = settled(call.verb, this.#answer(context, seat, call));
-        reply("ok", JSON.stringify(answer) ?? "null");
+        if (answer === NOT_YET) isLeft = true;
+        else reply("ok", JSON.stringify(answer) ?? "null");
       } catch (error) {
         if (!(error instanceof UserError)) throw error;
-        turn.undo(mark);
+        turn.undo();
         reply("err", sentence(error.message));
       }
-      const isLeft = !turn.holdsAll && !isEmpty;
       if (!turn.holdsAll) {
-        turn.undo(mark);
-        if (isEmpty) reply("err", "it asks for more than one turn holds");
+        turn.undo();
+        isLeft = !turn.isEmpty;
+        if (!isLeft) reply("err", "it asks for more than one turn holds");
       }
       this.#tending.endStep(context);
       if (isLeft) return false;
@@ -232,17 +238,27 @@ export class Instance {
     const { kind } = this.#kindOf(workload);
     const answer = verbOf(kind.calls, call.verb);
     this.#tending.stir(workload.id);
-    return answer(this.#migrated(context, kind, this.#handle(context, seat, workload)), call);
+    if (!this.#migrate(context, seat, kind, workload)) return NOT_YET;
+    return answer(this.#handle(context, seat, workload), call);
   }
 
   /**
+   * Migrates where that is due, and returns whether there is room for what is to follow. A
+   * migration that the turn cannot hold stays the step that goes on, for the caller to take back.
    * @param {Context} context
+   * @param {Seat} seat
    * @param {Kind<any, any>} kind
-   * @param {Work<any, any>} work
+   * @param {Workload} workload
    */
-  #migrated(context, kind, work) {
-    if (kind.keptForm || this.#hasForms) migrate(context, kind, work);
-    return work;
+  #migrate(context, seat, kind, workload) {
+    if (!kind.keptForm && !this.#hasForms) return true;
+    const handle = () => this.#handle(context, seat, workload);
+    if (!migrate(context, kind, workload.id, handle)) return true;
+    const { turn } = context;
+    if (!turn.holdsAll) return false;
+    // It has a group to itself: the rest of this turn writes the new form, whatever is refused.
+    turn.next();
+    return turn.hasRoom() && context.spent <= FUEL.turn;
   }
 
   /**

@@ -21,6 +21,8 @@ export interface Memo {
   wakeAtWall?: number;
   /** What it has read of others. */
   topics?: string[];
+  /** For how many bytes of state its migration waits. */
+  needed?: number;
 }
 
 export interface Look extends Memo {

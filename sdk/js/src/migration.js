@@ -1,6 +1,6 @@
 // Kept values whose form has changed from one version of a scheduler to the next.
 
-import { UserError, settled } from "./errors.js";
+import { StateFull, UserError, settled } from "./errors.js";
 import { FORM, prefixOf } from "./kept.js";
 
 /** @import { Context } from "./context.js" */
@@ -8,19 +8,30 @@ import { FORM, prefixOf } from "./kept.js";
 /** @import { Work } from "./work.js" */
 
 /**
- * Has what is kept of a workload brought to the form of this version.
+ * Has what is kept of a workload brought to the form of this version, whole or not at all, as the
+ * step that has just begun. Returns whether it had another form.
  * @param {Context} context
  * @param {Kind<any, any>} kind
- * @param {Work<any, any>} work
+ * @param {number} workload
+ * @param {() => Work<any, any>} handle
  */
-export function migrate(context, kind, work) {
-  const prefix = prefixOf(work.workload.id);
+export function migrate(context, kind, workload, handle) {
+  const prefix = prefixOf(workload);
   const found = Number(context.get(prefix + FORM));
   const own = kind.keptForm ?? 0;
-  if (found === own) return;
+  if (found === own) return false;
   if (found > own) throw otherForm(found, own);
-  if (context.keys(prefix).length > 0) settled("migrate", kind.migrate?.(work, found));
-  context.turn.write(prefix + FORM, `${own}`);
+  const { turn } = context;
+  try {
+    if (context.keys(prefix).length > 0) settled("migrate", kind.migrate?.(handle(), found));
+    turn.write(prefix + FORM, `${own}`);
+    const needed = turn.stateNeeded();
+    if (needed > 0) throw new StateFull(needed);
+  } catch (error) {
+    turn.undo();
+    throw error;
+  }
+  return true;
 }
 
 /**

@@ -2,6 +2,7 @@
 // statuses and wake-ups.
 
 import { Alarms } from "./alarms.js";
+import { STATE_FULL } from "./errors.js";
 import { Stated } from "./stated.js";
 import { FUEL } from "./fuel.js";
 import { ascending, partitionPoint } from "./ids.js";
@@ -28,7 +29,6 @@ import { HEALTHS, ROLLOUTS } from "./work.js";
 /** Where the seat's state has the workload that was looked at last, while others had to wait. */
 const PLACE = "place";
 const TOO_MUCH = "it asks for more than one turn holds: raise the limits of its Framework";
-const STATE_FULL = "its framework keeps as much in this namespace as it may: remove workloads";
 
 /**
  * The status of a workload that cannot be tended.
@@ -229,8 +229,8 @@ export class Tending {
     const isThere = id in cluster.present && context.treaty.tables.workloadName(id) !== null;
     const workload = isThere ? cluster.workloads[id] : undefined;
     const before = this.#memos[id] ?? {};
-    const { isEmpty, bytesLeft } = turn;
-    const mark = turn.begin();
+    const { bytesLeft } = turn;
+    turn.begin();
     topics.read = [];
     /** @type {Memo} */
     let after = {};
@@ -238,11 +238,12 @@ export class Tending {
     else tender.clearAway(id);
     if (turn.bytesLeft !== bytesLeft) this.#asked.push(id);
     if (this.#cramped.size > 0) this.#cramped.delete(`${id}`);
-    const needed = workload ? stateNeeded(context) : 0;
+    if (after.needed) this.#cramped.set(`${id}`, after.needed);
+    const needed = workload ? turn.stateNeeded() : 0;
     if (workload && needed > 0) {
       // Its launches would be refused, wanted anew and offered again, turn after turn.
       if (turn.isLaunching) {
-        turn.undo(mark);
+        turn.undo();
         turn.isCut = false;
         after.demand = undefined;
         this.#cramped.set(`${id}`, needed);
@@ -251,9 +252,10 @@ export class Tending {
     }
     say(context, id, before, after);
     if (!turn.holdsAll) {
-      turn.undo(mark);
-      turn.end();
-      if (!isEmpty) return undefined;
+      turn.undo();
+      // Others may watch what a migration has written before.
+      this.endStep(context);
+      if (!turn.isEmpty) return undefined;
       if (!workload) throw new RangeError("onRemoved asks for more than one turn holds");
       turn.isCut = false;
       after = { known: after.known, status: notScheduled(workload, TOO_MUCH) };
@@ -287,24 +289,6 @@ export class Tending {
     for (const id of stirred) this.stir(id);
     return stirred;
   }
-}
-
-/**
- * By how much the step that goes on has the seat's state grow; 0 where that fits.
- * @param {Context} context
- */
-function stateNeeded({ turn, treaty: { state } }) {
-  if (turn.writes.size === 0) return 0;
-  const left = state.bytesLeft();
-  const writes = [...turn.writes];
-  if (writes.reduce((sum, [, { bytes }]) => sum + bytes, 0) <= left) return 0;
-  let growth = 0;
-  for (const [key, { text, bytes }] of writes) {
-    const before = state.get(key);
-    growth += text === null ? 0 : bytes;
-    growth -= before === null ? 0 : byteLength(key) + byteLength(before);
-  }
-  return growth > left ? growth : 0;
 }
 
 /**

@@ -49,6 +49,8 @@ export class Turn {
   /** @type {{ wish: Wish, row: unknown[] }[]} */
   #wishes = [];
   #used = { bytes: 0, operations: 0, launches: 0, writes: 0, written: 0 };
+  /** Where the step that goes on has begun. */
+  #mark = { wishes: 0, topics: 0, used: this.#used };
   #groups = 0;
   #context;
   #prices;
@@ -162,11 +164,28 @@ export class Turn {
     this.writes.set(key, { group: this.group, text, bytes });
   }
 
-  /** Begins a step in a group of its own; returns what `undo` goes back to. */
+  /** Begins a step in a group of its own. */
   begin() {
     this.group = this.newGroup();
     this.isCut = false;
-    return { wishes: this.#wishes.length, used: { ...this.#used } };
+    const topics = this.#context.topics.written.length;
+    this.#mark = { wishes: this.#wishes.length, topics, used: { ...this.#used } };
+  }
+
+  /** By how much the step that goes on has the seat's state grow; 0 where that fits. */
+  stateNeeded() {
+    if (this.writes.size === 0) return 0;
+    const { state } = this.#context.treaty;
+    const left = state.bytesLeft();
+    const writes = [...this.writes];
+    if (writes.reduce((sum, [, { bytes }]) => sum + bytes, 0) <= left) return 0;
+    let growth = 0;
+    for (const [key, { text, bytes }] of writes) {
+      const before = state.get(key);
+      growth += text === null ? 0 : bytes;
+      growth -= before === null ? 0 : byteLength(key) + byteLength(before);
+    }
+    return growth > left ? growth : 0;
   }
 
   /** Whether the turn holds all that was asked for, and the place to go on at. */
@@ -182,15 +201,13 @@ export class Turn {
     return this.#wishes.some(({ wish, row }) => wish === "launch" && row[0] === this.group);
   }
 
-  /**
-   * Takes back all of the step that goes on.
-   * @param {ReturnType<Turn["begin"]>} mark
-   */
-  undo({ wishes, used }) {
+  /** Takes back all of the step that goes on. */
+  undo() {
+    const { wishes, topics, used } = this.#mark;
     this.#wishes.length = wishes;
     this.#used = { ...used };
     this.writes.clear();
-    this.#context.topics.written = [];
+    this.#context.topics.written.length = topics;
   }
 
   /** Ends a step: its writes cross, so that those after it read them from the kernel. */
@@ -203,6 +220,12 @@ export class Turn {
       else state.set(group, key, text);
     }
     this.writes.clear();
+  }
+
+  /** Ends a step and begins another. */
+  next() {
+    this.end();
+    this.begin();
   }
 
   /** Hands all operations to the kernel. */

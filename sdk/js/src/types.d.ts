@@ -57,8 +57,9 @@ export interface Kind<F extends Fields, C> {
   validateChange?(spec: Infer<F>, before: Infer<F>): Iterable<Problem> | undefined;
   /**
    * Brings what is kept of a workload from an earlier form to `keptForm`: once, before `tend`,
-   * `hear` or a verb of the kind sees it. After a `UserError` the workload is Degraded, and it is
-   * asked again at the next look. What was written until then holds, so read all before you write.
+   * `hear` or a verb of the kind sees it. Its writes become true together, so they must be no more
+   * than one turn holds. After a `UserError` none does: the workload is Degraded, and it is asked
+   * again at the next look.
    */
   migrate?(work: Handle<Infer<F>, C>, from: number): void;
   /**

@@ -71,9 +71,9 @@ class Spec(ABC):
     def migrate(self, change: Change, form: int) -> None:
         """Brings what is kept of a workload from an earlier form to `KEPT_FORM`.
 
-        It is called once, before `tend`, `hear` or a verb of the kind sees it. After `Refused` the
-        workload is Degraded, and it is asked again at the next look. What was written until then
-        holds, so read all before you write.
+        It is called once, before `tend`, `hear` or a verb of the kind sees it. Its writes become
+        true together, so they must be no more than one turn holds. After `Refused` none does: the
+        workload is Degraded, and it is asked again at the next look.
         """
 
     def hear(self, change: Change, messages: Sequence[Message]) -> None:

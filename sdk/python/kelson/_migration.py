@@ -2,21 +2,35 @@
 
 from ._codec import Refused
 from ._framework import Spec
+from ._turn import StateFull, Turn
 from ._work import Change, View
 
 # The name under which the form of a workload's values is kept beside them.
 _FORM = "#form"
 
 
-def migrate(spec: Spec, change: Change) -> None:
-    """Has what is kept of a workload brought to the form of this version."""
-    found, own = change.kept(_FORM, int) or 0, spec.KEPT_FORM
+def migrate(spec: Spec, view: View, turn: Turn) -> bool:
+    """Has what is kept of a workload brought to the form of this version, whole or not at all.
+
+    It has a group to itself: the rest of this turn writes the new form, whatever is refused.
+    Returns whether it has that form, and the turn room for what is to follow.
+    """
+    found, own = view.kept(_FORM, int) or 0, spec.KEPT_FORM
+    if found == own:
+        return True
     if found > own:
         raise _other_form(found, own)
-    if found < own:
-        if change.seat._keys(change._key("")):
+    has_values = bool(view.seat._keys(view._key("")))
+
+    def step() -> None:
+        change = Change(view.seat, view.row, view.template, turn)
+        if has_values:
             spec.migrate(change, found)
         change.keep(_FORM, own)
+        if needed := turn.state_needed(is_for_launches=False):
+            raise StateFull(needed)
+
+    return turn.attempt(step) and (not has_values or turn.has_room())
 
 
 def check_form(spec: Spec, view: View) -> None:

@@ -1,7 +1,7 @@
 """From the exported functions to a framework: questions, restore, and the parts of a turn."""
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from . import _ambient
@@ -152,17 +152,18 @@ class Runner:
         """Hands over as many of the first messages as the turn has room for; returns how many."""
         seat, count = self._seat, len(said)
 
-        def hear() -> None:
-            known, tasks = self._tending.known(row), seat._cluster.tasks
+        def hear(known: Known) -> None:
+            tasks = seat._cluster.tasks
             messages = [Message(tasks[task], number, text) for task, number, text in said[:count]]
-            change = Change(seat, row, known.template, turn)
-            migrate(known.spec, change)
-            known.spec.hear(change, messages)
+            known.spec.hear(Change(seat, row, known.template, turn), messages)
 
         while count and turn.has_room():
             turn.fuel += FUEL_OF_A_LOOK + _FUEL_OF_A_ROW * count
             try:
-                if turn.attempt(hear):
+                known = self._tending.known(row)
+                if not migrate(known.spec, View(seat, row, known.template), turn):
+                    return 0
+                if turn.attempt(partial(hear, known)):
                     self._tending.pending.add(row.id)
                     return count
             except Refused as refused:
@@ -185,25 +186,29 @@ class Runner:
                 turn.fuel += FUEL_OF_A_LOOK + 200 * len(text)
                 call = Call(number, since, verb, caller, json.loads(text))
                 try:
-                    if not turn.attempt(partial(self._answer, call, turn)):
+                    if not self._answer(call, turn):
                         return False
                 except Refused as refused:
                     why = str(refused)[:500]
                     turn.say(REPLY, (0, number, self._host.err(why)), size(why))
         return True
 
-    def _answer(self, call: Call, turn: Turn) -> None:
+    def _answer(self, call: Call, turn: Turn) -> bool:
+        """Answers one call. Returns whether the turn had room for that."""
+        seat = self._seat
+
+        def reply(answer: object, stirred: Iterable[int]) -> None:
+            self._tending.pending.update(stirred)
+            text = dumps(answer)
+            turn.say(REPLY, (turn.group, call.id, self._host.ok(text)), size(text))
+
         if own := self._framework._calls.get(call.verb):
-            answer = own(self._seat, call)
-            self._tending.pending.update(self._seat._cluster.workloads)
-        else:
-            row, known, method = self._verb("call", call.verb, call.arguments)
-            change = Change(self._seat, row, known.template, turn)
-            migrate(known.spec, change)
-            answer = method(known.spec, change, call)
-            self._tending.pending.add(row.id)
-        text = dumps(answer)
-        turn.say(REPLY, (turn.group, call.id, self._host.ok(text)), size(text))
+            return turn.attempt(lambda: reply(own(seat, call), seat._cluster.workloads))
+        row, known, method = self._verb("call", call.verb, call.arguments)
+        change = Change(seat, row, known.template, turn)
+        if not migrate(known.spec, change, turn):
+            return False
+        return turn.attempt(lambda: reply(method(known.spec, change, call), [row.id]))
 
     def _verb(
         self, sort: str, verb: str, arguments: Json

@@ -15,7 +15,7 @@ from ._slots import clear
 from ._starts import Offers
 from ._stated import PINNED, Stated
 from ._template import Template, read_template
-from ._turn import FUEL, STATUS, Turn, size
+from ._turn import FUEL, STATE_FULL, STATUS, StateFull, Turn, size
 from ._work import KEPT, Wishes, Work
 
 FUEL_OF_A_LOOK = 600_000
@@ -27,7 +27,6 @@ _FUEL_OF_A_SPEC_BYTE = 200
 _PLACE = "place"
 _GONE = Workload(0, 0, 0, 0, 0, 0, 0, 0, raw_flags=1)
 _NO_TEMPLATE = Template(False, False, False, "")
-_STATE_FULL = "its framework keeps as much in this namespace as it may: remove workloads"
 _OF_TASKS = (Operation.KILL, Operation.FORGET, Operation.SEND)
 
 
@@ -211,12 +210,16 @@ class Tending:
         try:
             known = self.known(work.row)
             work.template, work._is_per_agent = known.template, known.spec.PER_AGENT
+            if not migrate(known.spec, work, turn):
+                return False
             if not turn.attempt(lambda: self._step(known.spec, work)):
                 return False
             if turn.writes_left == writes_before or self._seat.state_left():
                 return True
-            why = _STATE_FULL
+            why = STATE_FULL
         except Refused as refused:
+            if isinstance(refused, StateFull):
+                self._cramped[work.row.id] = refused.needed
             why = str(refused)
             work._wishes.demand.clear()
             work._is_cut = False
@@ -225,14 +228,12 @@ class Tending:
 
     def _step(self, spec: Spec, work: Work) -> None:
         try:
-            migrate(spec, work)
             spec.tend(work)
         except Refused as refused:
             _give_up(work, str(refused))
         # Its launches would be refused, wanted anew and offered again, turn after turn.
-        if needed := work._turn.state_needed():
-            self._cramped[work.row.id] = needed
-            raise Refused(_STATE_FULL)
+        if needed := work._turn.state_needed(is_for_launches=True):
+            raise StateFull(needed)
 
     def _clear_away(self, work: Work) -> None:
         """Ends and drops all that is left of a workload that was removed."""

@@ -28,9 +28,19 @@ _LAST_BYTES = 1536
 _LAST_WRITES = 2
 _LAST_STATE_BYTES = 64
 
+STATE_FULL = "its framework keeps as much in this namespace as it may: remove workloads"
+
 
 class TooMuch(Refused):
     """One step says more than an empty turn holds."""
+
+
+class StateFull(Refused):
+    """One step needs so many more bytes of state, which the seat has not."""
+
+    def __init__(self, needed: int) -> None:
+        super().__init__(STATE_FULL)
+        self.needed = needed
 
 
 def size(text: str) -> int:
@@ -104,14 +114,16 @@ class Turn:
         self.fuel += _FUEL_OF_A_WRITE
         self.writes[key] = value
 
-    def state_needed(self) -> int:
-        """By how much the state grows with the launches of this attempt; 0 where that fits."""
+    def state_needed(self, is_for_launches: bool) -> int:
+        """By how much the state grows with this attempt, or its launches; 0 where that fits."""
         if not self.writes:
             return 0
         state = self.host.state
         left = state.bytes_left()
         growth = sum(size(key) + len(it) for key, it in self.writes.items() if it is not None)
-        if growth <= left or not any(
+        if growth <= left:
+            return 0
+        if is_for_launches and not any(
             what == LAUNCH and row[0] == self.group for what, row in self._said
         ):
             return 0

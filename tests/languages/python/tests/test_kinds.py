@@ -7,8 +7,9 @@ from typing import Self
 from unittest.mock import Mock
 
 import kelson
+import pytest
 from kelson import Call, Change, Demand, Framework, Json, Problem, Slots, Spec, View, Work, testing
-from kelson._runner import Runner
+from kelson._runner import Failed, Runner
 
 SPARING = Demand().sparing()
 
@@ -71,6 +72,8 @@ def play(*steps: Json) -> str:
 
 def test_a_kind_tells_the_variables_that_it_gives() -> None:
     assert ask("variables", template="") == {"variables": ["RANK"]}
+    with pytest.raises(Failed, match="cannot be read"):
+        ask("variables", spec={"mostBirds": "two"})
 
 
 def test_a_change_is_checked_where_what_was_before_can_be_read() -> None:
@@ -102,3 +105,73 @@ def test_values_are_migrated_once_and_never_backwards_and_a_new_workload_needs_n
         {"query": {**seeds, "error": "has form 3"}},
         {"call": {**plant(2), "error": "has form 3"}},
     )
+
+
+@dataclass(frozen=True)
+class Barn(Spec):
+    """Has heaps that grow tenfold with a migration, and copies the first ones in each look."""
+
+    KEPT_FORM = 1
+
+    heaps: int = 1
+    copies: int = 0
+    straw: int = 0
+    is_stuck: bool = False
+
+    def migrate(self, change: Change, form: int) -> None:
+        for heap in range(self.heaps):
+            change.keep(f"heap{heap}", 10 * (change.kept(f"heap{heap}", int) or 1))
+        change.keep("straw", "x" * self.straw)
+        if self.is_stuck:
+            raise kelson.Refused("is stuck")
+
+    def tend(self, work: Work) -> None:
+        for heap in range(self.copies):
+            work.keep(f"copy{heap}", work.kept(f"heap{heap}", int) or 0)
+        work.say(kelson.Health.HEALTHY, f"has {work.kept('heap0', int)} seeds")
+
+    @kelson.call
+    def age(self, change: Change, call: Call) -> None:
+        change.keep("#form", 0)
+
+
+def barn(name: str = "a", **spec: Json) -> Json:
+    return {"apply": {"kind": "Barn", "name": name, "spec": spec}}
+
+
+def age(name: str = "a") -> Json:
+    return {"call": {"verb": "age", "arguments": {"name": name}}}
+
+
+def says(words: str) -> Json:
+    return {"expect": {"workload": "a", "says": words}}
+
+
+def play_barns(*steps: Json, **limits: Json) -> None:
+    testing.play(Framework("barns", "1", kinds=[Barn]), {"limits": limits, "steps": [*steps]})
+
+
+def test_a_migration_may_fill_a_turn_and_the_look_has_the_next() -> None:
+    play_barns(barn(heaps=12, copies=6), age(), says("has 10 seeds"), operations=16)
+
+
+def test_nothing_holds_of_a_migration_that_fails() -> None:
+    play_barns(barn(isStuck=True), age(), says("is stuck"), barn(), says("has 10 seeds"))
+
+
+def test_a_migration_waits_until_the_state_has_room() -> None:
+    full = barn("b", straw=40_000), age("b"), barn(straw=40_000), age(), says("keeps as much")
+    play_barns(*full, {"remove": "b"}, says("has 10 seeds"), state="64Ki")
+
+
+def test_agents_that_are_gone_are_let_go() -> None:
+    @dataclass(frozen=True)
+    class Mayfly(Spec):
+        def tend(self, work: Work) -> None:
+            assert len(work.seat.agents) < 4
+            Slots.count(1).keep(work)
+
+    steps: list[Json] = [{"apply": {"kind": "Mayfly", "name": "a", "spec": {}}}]
+    for number in range(1, 6):
+        steps += [{"agents": {"count": 1}}, {"wait": "10s"}, {"lose": f"m{number}"}]
+    testing.play(Framework("mayflies", "1", kinds=[Mayfly]), {"steps": steps})
