@@ -51,6 +51,8 @@ export class Turn {
   #used = { bytes: 0, operations: 0, launches: 0, writes: 0, written: 0 };
   /** Where the step that goes on has begun. */
   #mark = { wishes: 0, topics: 0, used: this.#used };
+  /** The keys that have crossed in another group than 0. @type {Set<string> | undefined} */
+  #grouped;
   #groups = 0;
   #context;
   #prices;
@@ -216,8 +218,11 @@ export class Turn {
     if (this.writes.size === 0) return;
     const { state } = this.#context.treaty;
     for (const [key, { group, text }] of this.writes) {
-      if (text === null) state.delete(group, key);
-      else state.set(group, key, text);
+      // Group 0 is carried out first, so an earlier write of this turn would go over it.
+      const own = group === 0 && this.#grouped?.has(key) ? this.newGroup() : group;
+      if (own !== 0) (this.#grouped ??= new Set()).add(key);
+      if (text === null) state.delete(own, key);
+      else state.set(own, key, text);
     }
     this.writes.clear();
   }

@@ -9,7 +9,7 @@ import { Cluster } from "./.kelson/sdk/src/cluster.js";
 import { FUEL } from "./.kelson/sdk/src/fuel.js";
 import { schedulerOf } from "./.kelson/sdk/src/scheduler.js";
 
-/** @import { Kind, Task } from "#kelson" */
+/** @import { Kind, Task, Work } from "#kelson" */
 
 // These frameworks are not the probe, so its component cannot agree with them.
 delete process.env.KELSON_COMPONENT;
@@ -196,6 +196,8 @@ test("a kind tells the variables that it gives", () => {
   assert.deepEqual(told(undefined), { variables: [] });
   assert.deepEqual(told(["RANK"]), { variables: ["RANK"] });
   assert.deepEqual(told(({ count }) => [`PEER_${count}`]), { variables: ["PEER_1"] });
+  const unreadable = { spec: { count: "two" } };
+  assert.throws(() => ask(lamps({ tend() {} }), "variables", unreadable), /cannot be read/);
 });
 
 test("a change is checked where what was before can be read", () => {
@@ -245,6 +247,78 @@ test("kept values are migrated once and never backwards, and a new workload need
     { call: { ...plant(2), error: "has form 3" } },
   ];
   play(feeder, { steps });
+});
+
+// Its heaps grow tenfold with a migration, and each look copies the first ones.
+const barns = framework({ name: "barns", version: "1" }).kind("Barn", {
+  spec: {
+    heaps: s.integer({ default: 1 }),
+    copies: s.integer({ default: 0 }),
+    straw: s.integer({ default: 0 }),
+    isStuck: s.boolean({ default: false }),
+  },
+  keptForm: 1,
+  migrate(work) {
+    for (let heap = 0; heap < work.spec.heaps; heap++) {
+      const seeds = work.kept(`heap${heap}`, s.integer());
+      seeds.set(10 * (seeds.get() ?? 1));
+    }
+    work.kept("straw", s.string()).set("x".repeat(work.spec.straw));
+    if (work.spec.isStuck) throw new UserError("is stuck");
+  },
+  tend(work) {
+    const seeds = work.kept("heap0", s.integer()).get() ?? 0;
+    for (let at = 0; at < work.spec.copies; at++) work.kept(`copy${at}`, s.integer()).set(seeds);
+    work.say({ health: "healthy", message: `has ${seeds} seeds` });
+  },
+  calls: { age: (work) => work.kept("#form", s.integer()).set(0) },
+});
+const barn = (spec = {}, name = "a") => ({ apply: { kind: "Barn", name, spec } });
+const age = (name = "a") => ({ call: { verb: "age", arguments: { name } } });
+/** @param {string} words */
+const says = (words) => ({ expect: { workload: "a", says: words } });
+
+test("a migration may fill a turn, and the look has the next", () => {
+  const steps = [barn({ heaps: 13, copies: 6 }), age(), says("has 10 seeds")];
+  play(barns, { limits: { operations: 16 }, steps });
+});
+
+test("nothing holds of a migration that fails", () => {
+  const stuck = [barn({ isStuck: true }), age(), says("is stuck")];
+  play(barns, { steps: [...stuck, barn(), says("has 10 seeds")] });
+});
+
+test("a migration waits until the state has room", () => {
+  const large = { straw: 40_000 };
+  const full = [barn(large, "b"), age("b"), barn(large), age(), says("keeps as much")];
+  const steps = [...full, { remove: "b" }, says("has 10 seeds")];
+  play(barns, { limits: { state: "64Ki" }, steps });
+});
+
+test("what is written separately goes over what the turn has written before", () => {
+  /** @param {Pick<Work, "kept">} work */
+  const seeds = (work) => work.kept("seeds", s.integer());
+  const eater = lamps({
+    tend: (work) => void work.separately(() => seeds(work).set(0)),
+    calls: { feed: (work) => seeds(work).set(3) },
+    queries: { seeds: (work) => seeds(work).get() },
+  });
+  const hall = { arguments: { name: "hall" } };
+  const query = { verb: "seeds", ...hall, answer: 0 };
+  play(eater, { steps: [apply("hall"), { call: { verb: "feed", ...hall } }, { query }] });
+});
+
+test("agents that are gone are let go", () => {
+  const numbers = [1, 2, 3, 4, 5];
+  const mayfly = lamps({
+    tend(work) {
+      assert.ok(numbers.filter((id) => work.seat.agent(id)).length < 4);
+      Slots.count(1).keep(work);
+    },
+  });
+  const one = { agents: { count: 1 } };
+  const steps = numbers.flatMap((number) => [one, { wait: "10s" }, { lose: `m${number}` }]);
+  play(mayfly, { steps: [apply("hall"), ...steps] });
 });
 
 test("a row has JSON, and one that has gone shows no cells of a later one", () => {
