@@ -71,9 +71,9 @@ class Spec(ABC):
     def migrate(self, change: Change, form: int) -> None:
         """Brings what is kept of a workload from an earlier form to `KEPT_FORM`.
 
-        It is called once, before `tend`, `hear` or a verb of the kind sees it. After `Refused` the
-        workload is Degraded, and it is asked again at the next look. What was written until then
-        holds, so read all before you write.
+        It is called once, before `tend`, `hear` or a verb of the kind sees it. Its writes become
+        true together, so they must be no more than one turn holds. After `Refused` none does: the
+        workload is Degraded, and it is asked again at the next look.
         """
 
     def hear(self, change: Change, messages: Sequence[Message]) -> None:
@@ -138,15 +138,11 @@ class Kind:
             return [{"pointer": error.pointer, "message": error.message}]
         problems = list(spec.validate(whole))
         # Against a specification that this version cannot read, nothing is said.
-        if (old := self._read(before)) is not None:
+        if (old := self.read(before)) is not None:
             problems += spec.validate_change(old)
         return [{"pointer": _pointer(it, whole), "message": it.message} for it in problems]
 
-    def variables(self, whole: Json) -> list[str]:
-        spec = self._read(whole)
-        return [] if spec is None else sorted(spec.given_variables())
-
-    def _read(self, whole: Json) -> Spec | None:
+    def read(self, whole: Json) -> Spec | None:
         try:
             return parse(self.spec, whole)
         except Unreadable:
