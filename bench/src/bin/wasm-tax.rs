@@ -7,6 +7,7 @@
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -37,10 +38,13 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(20);
 
+/// What a turn came to, and its processor time.
+type Taken = (Result<TurnOutcome, TurnFault>, Duration);
+
 /// The sandbox, but for turns where there is a native scheduler.
 struct Host {
     sandbox: WasmHost,
-    native: Option<Mutex<Native>>,
+    native: Option<Sender<(TurnRequest, Sender<Taken>)>>,
     /// The processor time of all turns.
     turns: Mutex<Duration>,
     /// Whether a turn was void: the two do not do the same then.
@@ -53,16 +57,15 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl SchedulerHost for Host {
     fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
-        let failed = |error: anyhow::Error| TurnFault::Failed {
-            call: "turn",
-            message: error.to_string(),
+        let (outcome, took) = match &self.native {
+            Some(native) => {
+                let (answer, answered) = channel();
+                native.send((request.clone(), answer)).map_err(failed)?;
+                answered.recv().map_err(failed)?
+            }
+            None => take(|| self.sandbox.turn(request)),
         };
-        let begun = thread_time();
-        let outcome = match &self.native {
-            Some(native) => locked(native).turn(request).map_err(failed),
-            None => self.sandbox.turn(request),
-        };
-        *locked(&self.turns) += thread_time().saturating_sub(begun);
+        *locked(&self.turns) += took;
         self.is_spoilt.fetch_or(outcome.is_err(), Ordering::Relaxed);
         outcome.inspect_err(|fault| eprintln!("a turn is void: {fault}"))
     }
@@ -92,9 +95,29 @@ impl SchedulerHost for Host {
     }
 }
 
-fn thread_time() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    time.try_into().unwrap_or_default()
+fn failed(error: impl std::fmt::Display) -> TurnFault {
+    TurnFault::Failed {
+        call: "turn",
+        message: error.to_string(),
+    }
+}
+
+fn take(turn: impl FnOnce() -> Result<TurnOutcome, TurnFault>) -> Taken {
+    let now = || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    let (begun, outcome) = (now(), turn());
+    (outcome, (now() - begun).try_into().unwrap_or_default())
+}
+
+/// A scheduler cannot go from thread to thread, so it has its own, which ends with the sender.
+fn spawn_native() -> Sender<(TurnRequest, Sender<Taken>)> {
+    let (ask, asked) = channel::<(TurnRequest, Sender<Taken>)>();
+    std::thread::spawn(move || {
+        let mut native = Native::default();
+        for (request, answer) in asked {
+            drop(answer.send(take(|| native.turn(&request).map_err(failed))));
+        }
+    });
+    ask
 }
 
 fn main() -> Result<()> {
@@ -110,7 +133,7 @@ fn main() -> Result<()> {
         let is_native = matches!(number % 4, 1 | 2);
         let host = Arc::new(Host {
             sandbox: WasmHost::new(HostConfig::new(cache.path()))?,
-            native: is_native.then(Mutex::default),
+            native: is_native.then(spawn_native),
             turns: Mutex::default(),
             is_spoilt: AtomicBool::new(false),
         });
