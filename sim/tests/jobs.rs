@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::command::{Command, RecordWords, TaskWords};
+use kelson_kernel_core::command::{Command, RecordBlobs, RecordWords, TaskWords};
 use kelson_model::agent::AgentState;
 use kelson_model::id::Digest;
 use kelson_model::request::{DeclareGone, Request, StopTask};
@@ -105,6 +105,10 @@ fn a_rotated_secret_neither_ends_a_run_nor_begins_one() {
     each_way(1, |world| {
         let commit = |world: &mut World, name: &str, file: &[u8]| {
             let mut spec = world.judge("Job", &json!({"completions": 2})).unwrap();
+            let blobs = vec![(Digest::of(file), 1)];
+            world
+                .cluster
+                .apply(Command::RecordBlobs(RecordBlobs { blobs }));
             spec["retries"] = json!(file[0]);
             spec["run"]["env"] = json!({"KEY": {"secretRef": name, "digest": Digest::of(file)}});
             let job = kelson_sim::object("Job", "default", "a", spec).unwrap();

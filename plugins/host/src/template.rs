@@ -305,7 +305,7 @@ fn fault_of_variables(text: &str, is_there: &mut IsGiven<'_>) -> Option<String> 
                 _ => "write $$ for a dollar",
             };
             Some(format!(
-                "takes ${{{name}}}, which is neither in env nor given to every task; {hint}"
+                "takes ${{{name}}}, which is neither in env nor given to tasks of this kind; {hint}"
             ))
         }
         Ok(Piece::Name(_) | Piece::Text(_) | Piece::Dollar) => None,

@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn what_it_answers_is_what_the_schemas_beside_the_treaty_say() {
         let (runner, stage) = (Runner::<Service>::default(), Stage::default());
-        let mut spec = json!({"run": {"command": "true"}, "ports": [{"name": "a"}, {"name": "a"}]});
+        let mut spec = json!({"run": {"command": "true"}, "update": {"maxSurge": 0}});
         fill(&service(), &mut spec);
         for (question, arguments, part) in [
             ("describe", json!({}), "/kinds/0"),
@@ -218,6 +218,11 @@ mod tests {
                 "validate",
                 json!({"kind": "Service", "spec": spec}),
                 "/problems/0",
+            ),
+            (
+                "variables",
+                json!({"kind": "Service", "spec": spec, "template": "/sidecars/0"}),
+                "/variables/0",
             ),
         ] {
             let answer = runner.ask(&stage, question, &arguments.to_string());

@@ -348,7 +348,8 @@ typedef struct {
 /// Each of its operations stands alone: one that is refused holds up no other.
 kelson_status kelson_keep_slots(const kelson_work *work, kelson_slots slots);
 
-/// From which cluster time on the slot of an ended task may be tried again.
+/// From which cluster time on the slot of an ended task may be tried again. `backoff` may be
+/// NULL, for the defaults. There is no pause after a first try that was healthy for so long.
 uint64_t kelson_retry_at(const kelson_backoff *backoff, const kelson_task *ended,
                          uint64_t min_healthy_ms);
 

@@ -82,6 +82,8 @@ pub(crate) enum Step {
 pub(crate) struct Invalid {
     pub(crate) kind: String,
     pub(crate) spec: Value,
+    /// The specification that it would replace.
+    pub(crate) before: Option<Value>,
     pub(crate) says: String,
 }
 

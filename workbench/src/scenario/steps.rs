@@ -99,8 +99,18 @@ impl Play<'_> {
             Step::Call(verb) => return self.call(verb).map(|()| None),
             Step::Query(verb) => return self.query(verb).map(|()| None),
             Step::Expect(expected) => return self.expect(expected).map(|()| None),
-            Step::Invalid(Invalid { kind, spec, says }) => {
-                return match self.judge(kind, spec) {
+            Step::Invalid(Invalid {
+                kind,
+                spec,
+                before,
+                says,
+            }) => {
+                let before = before
+                    .as_ref()
+                    .map(|it| self.judge(kind, it, None))
+                    .transpose();
+                let before = before.map_err(|why| format!("`before` is refused: {why}"))?;
+                return match self.judge(kind, spec, before) {
                     Err(why) if why.contains(says) => Ok(None),
                     Err(why) => Err(format!("it is refused with other words: {why}")),
                     Ok(_) => Err("this manifest is not refused".to_owned()),
@@ -175,7 +185,7 @@ impl Play<'_> {
     }
 
     /// A specification with its defaults, as a commit would give it; or why it is refused.
-    fn judge(&self, kind: &str, spec: &Value) -> Result<Value, String> {
+    fn judge(&self, kind: &str, spec: &Value, before: Option<Value>) -> Result<Value, String> {
         let subject = self.subject;
         let mut kinds = subject.description.kinds.iter();
         let Some(described) = kinds.find(|it| it.kind == kind) else {
@@ -196,7 +206,8 @@ impl Play<'_> {
             let parts = [unfit.message, unfit.hint];
             parts.join("; ").trim_end_matches("; ").to_owned()
         })?;
-        let problems = (subject.host).validate(&subject.digest, kind, &spec.to_string());
+        let (new, old) = (spec.to_string(), before.map(|it| it.to_string()));
+        let problems = (subject.host).validate_change(&subject.digest, kind, &new, old.as_deref());
         match problems.map_err(|fault| fault.to_string())?.first() {
             Some(problem) => Err(format!("{}: {}", problem.pointer, problem.message)),
             None => Ok(spec),
@@ -209,7 +220,7 @@ impl Play<'_> {
                 "the name '{name}' is not 1 to 63 of a-z, 0-9 and -"
             ));
         }
-        let spec = self.judge(kind, spec)?;
+        let spec = self.judge(kind, spec, None)?;
         let copy = |number| object(kind, "default", &copied(name, number), spec.clone());
         let objects: anyhow::Result<Vec<_>> = (0..self.copies).map(copy).collect();
         let accepted = objects.and_then(|objects| self.cluster.accept(objects, Vec::new()));

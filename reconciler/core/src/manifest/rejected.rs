@@ -17,9 +17,6 @@ pub fn rejected(object: &LoadedObject, pointer: &str, message: &str) -> Fault {
         &pointer,
         Code::Rejected,
         format!("{name}: {message}"),
-        format!(
-            "the form is right, and the framework of kind {kind} does not take it: change {name}, \
-             or what it has to fit"
-        ),
+        format!("the form is right, and no {kind} can be so: change {name}, or what it has to fit"),
     )
 }
