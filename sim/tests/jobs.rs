@@ -100,20 +100,41 @@ fn a_finished_job_runs_again_for_another_task_or_trigger_and_for_nothing_else() 
     });
 }
 
+fn commit_with_secret(world: &mut World, kind: &str, spec: &Value, name: &str, file: &[u8]) {
+    let blobs = vec![(Digest::of(file), 1)];
+    world
+        .cluster
+        .apply(Command::RecordBlobs(RecordBlobs { blobs }));
+    let mut spec = world.judge(kind, spec).unwrap();
+    spec["run"]["env"] = json!({"KEY": {"secretRef": name, "digest": Digest::of(file)}});
+    let object = kelson_sim::object(kind, "default", "a", spec).unwrap();
+    world.cluster.accept(vec![object], Vec::new()).unwrap();
+    world.go();
+}
+
+#[test]
+fn a_rotated_secret_reaches_the_retry_of_a_cron_job_and_hides_no_failure() {
+    each_way(1, |world| {
+        let (cron, spec) = ("CronJob/a", json!({"schedule": "@hourly", "retries": 1}));
+        commit_with_secret(world, "CronJob", &spec, "db", b"1");
+        world.wait(3600);
+        commit_with_secret(world, "CronJob", &spec, "db", b"2");
+        world.exit(cron, 0, 1);
+        world.wait(10);
+        let retry = world.cluster.state.tasks.get(world.task(cron, 0)).unwrap();
+        assert_eq!(retry.generation(), 2);
+        world.exit(cron, 0, 1);
+        commit_with_secret(world, "CronJob", &spec, "db", b"3");
+        world.says(cron, "Degraded");
+    });
+}
+
 #[test]
 fn a_rotated_secret_neither_ends_a_run_nor_begins_one() {
     each_way(1, |world| {
         let commit = |world: &mut World, name: &str, file: &[u8]| {
-            let mut spec = world.judge("Job", &json!({"completions": 2})).unwrap();
-            let blobs = vec![(Digest::of(file), 1)];
-            world
-                .cluster
-                .apply(Command::RecordBlobs(RecordBlobs { blobs }));
-            spec["retries"] = json!(file[0]);
-            spec["run"]["env"] = json!({"KEY": {"secretRef": name, "digest": Digest::of(file)}});
-            let job = kelson_sim::object("Job", "default", "a", spec).unwrap();
-            world.cluster.accept(vec![job], Vec::new()).unwrap();
-            world.go();
+            let spec = json!({"completions": 2, "retries": file[0], "suspend": name == "held"});
+            commit_with_secret(world, "Job", &spec, name, file);
         };
         commit(world, "db", b"1");
         let first = world.task(JOB, 0);
@@ -123,6 +144,7 @@ fn a_rotated_secret_neither_ends_a_run_nor_begins_one() {
         let second = world.cluster.state.tasks.get(world.task(JOB, 0)).unwrap();
         assert_eq!(second.generation(), 2);
         world.exit(JOB, 0, 0);
+        commit(world, "held", b"2");
         commit(world, "db", b"3");
         world.says(JOB, "Healthy Complete: run 1");
         commit(world, "other", b"3");

@@ -40,26 +40,13 @@ impl Spec for Job {
     const KEPT_BYTES: u64 = KEPT_BYTES;
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        let done = work.kept::<Version>(DONE)?;
+        let mut look = Look::open(work, &self.policy)?;
         let version = Version {
-            template_id: work.row.template_id,
+            template_id: look.work.row.template_id,
             completions: self.policy.completions,
             trigger: self.trigger.clone(),
         };
-        let mut done = work.kept::<Version>(DONE)?;
-        let mut look = Look::open(work, &self.policy)?;
-        let same = look
-            .ledger
-            .written
-            .get_or_insert_default()
-            .follow(look.work);
-        if let Some(done) = done.as_mut().filter(|it| Some(it.template_id) == same) {
-            done.template_id = version.template_id;
-            look.work.keep(DONE, done);
-            // Tasks that start from now on get the new secrets.
-            for run in &mut look.ledger.runs {
-                run.template_id = version.template_id;
-            }
-        }
         let is_done = done.as_ref() == Some(&version);
         let is_suspended = look.suspended_by().is_some();
         for run in &mut look.ledger.runs {

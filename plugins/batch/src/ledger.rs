@@ -33,9 +33,7 @@ pub(crate) struct Ledger {
     pub(crate) suspended_by: Option<String>,
     /// The last call that was carried out.
     pub(crate) call: u64,
-    /// Of a Job.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) written: Option<Written>,
+    written: Option<Written>,
     /// The last task that has failed. It is counted, and stays for people to look at until another
     /// of its slot has ended.
     shown: Option<u64>,
@@ -59,6 +57,16 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
     pub(crate) fn open(work: &'w mut Work<'a, 'b>, policy: &'w Policy) -> Result<Self, String> {
         let mut ledger: Ledger = work.kept(LEDGER)?.unwrap_or_default();
         work.spend(20);
+        let known = if ledger.begun > 0 {
+            work.row.template_id
+        } else {
+            0
+        };
+        // To all that follows, a rotated secret makes no other template.
+        work.row.template_id = ledger
+            .written
+            .get_or_insert(Written::of(known))
+            .follow(work);
         let (all, mut tasks) = (work.tasks.clone(), Vec::new());
         let shown = ledger.shown.filter(|id| work.cluster.task(*id).is_some());
         ledger.shown = shown;

@@ -3,54 +3,71 @@
 
 use kelson_sdk::Work;
 use kelson_sdk::serde_json::Value;
+use kelson_sdk::template::Listed;
 use serde::{Deserialize, Serialize};
 
-/// The fields of a Job that are no part of its task.
-const HOW: [&str; 13] = [
+/// The fields of a Job or CronJob that are no part of its task.
+const HOW: [&str; 17] = [
     "after",
     "backoff",
     "completions",
+    "concurrency",
     "deadline",
     "history",
+    "missed",
     "onFailure",
     "parallelism",
-    "priority",
     "retries",
+    "schedule",
+    "startingDeadline",
     "success",
     "suspend",
+    "timeZone",
     "timeout",
     "trigger",
 ];
 
 /// What is kept of the newest specification.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Written {
     generation: u64,
     template_id: u64,
     /// Of its task, but for the files of its secrets; none where it names no secret.
     hash: Option<u64>,
+    /// Names its task: it stays while the template does, or the hash.
+    id: u64,
 }
 
 impl Written {
-    /// Follows the workload. Gives its template before, where only the secrets of that are others.
-    pub(crate) fn follow(&mut self, work: &mut Work<'_, '_>) -> Option<u64> {
-        let (before, row) = (*self, work.row.clone());
-        if before.generation == row.generation {
-            return None;
+    /// That of a workload whose runs so far went by this template.
+    pub(crate) fn of(template_id: u64) -> Self {
+        Self {
+            template_id,
+            id: template_id,
+            ..Self::default()
         }
-        work.spend(100);
-        let mut spec = work.turn.read.spec(row.id, row.generation)?;
-        for field in HOW {
-            spec.as_object_mut()?.remove(field);
-        }
-        *self = Self {
-            generation: row.generation,
-            template_id: row.template_id,
-            hash: unpin(&mut spec).then(|| hash(&spec.to_string())),
-        };
-        (self.hash? == before.hash?).then_some(before.template_id)
     }
+
+    /// Follows the workload; gives the id of its task.
+    pub(crate) fn follow(&mut self, work: &mut Work<'_, '_>) -> u64 {
+        let (generation, template_id) = (work.row.generation, work.row.template_id);
+        if self.generation != generation {
+            work.spend(100);
+            let hash = work.turn.read.spec(work.row.id, generation).and_then(hash);
+            if template_id != self.template_id && (hash.is_none() || hash != self.hash) {
+                self.id = hash.unwrap_or(template_id);
+            }
+            (self.generation, self.template_id, self.hash) = (generation, template_id, hash);
+        }
+        self.id
+    }
+}
+
+fn hash(mut spec: Value) -> Option<u64> {
+    spec.as_object_mut()?
+        .retain(|field, _| !HOW.contains(&field.as_str()));
+    unpin(&mut spec).then(|| Listed::from(spec).content)
 }
 
 /// Takes out the digest of each secret; says whether there was one.
@@ -64,10 +81,4 @@ fn unpin(value: &mut Value) -> bool {
         Value::Array(items) => items.iter_mut().fold(false, among),
         _ => false,
     }
-}
-
-/// FNV-1a: it is kept, and that of the standard library may change with the compiler.
-fn hash(text: &str) -> u64 {
-    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
 }
