@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_sdk::Span;
+use kelson_sdk::serde_json::Value;
+use kelson_sdk::{Span, field};
 use serde::{Deserialize, Serialize};
 
 use crate::launches::Due;
-use crate::look::Look;
+use crate::look::{Look, ROWS_OF_A_SPEC};
 use crate::spec::{Goal, TaskType};
 
 /// How long a first task waits for room on one machine.
@@ -28,6 +29,24 @@ pub(crate) struct Search {
     since: u64,
     /// The agents that had none.
     tight: BTreeSet<u32>,
+}
+
+/// The constraints of a task, as it is written, that count other tasks, each with its word.
+pub(crate) fn counting(task: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
+    let all = task
+        .pointer("/placement/constraints")
+        .and_then(Value::as_array);
+    all.into_iter().flatten().filter_map(|constraint| {
+        let says = |word: &&str| {
+            constraint
+                .get(word)
+                .is_some_and(|it| it.is_number() || it.as_bool() == Some(true))
+        };
+        let word = ["unique", "maxPer", "groupBy", "cluster"]
+            .into_iter()
+            .find(says)?;
+        Some((word, constraint))
+    })
 }
 
 impl Look<'_, '_, '_> {
@@ -64,7 +83,35 @@ impl Look<'_, '_, '_> {
         }
     }
 
+    /// The agent of each member that has volumes and no keeper yet: room there only looks free.
+    fn promised(&mut self, (keeper, place): (&TaskType, u32)) -> Vec<u32> {
+        let members = self.ledger.members.range(self.spec.slots(&keeper.group));
+        let idle = members.filter(|(_, member)| {
+            let record = member.tasks.get(&keeper.name);
+            record.is_none_or(|it| it.launched.is_none())
+        });
+        let mut agents: Vec<u32> = idle
+            .filter_map(|(slot, _)| *self.homes.get(slot)?)
+            .collect();
+        if !agents.is_empty() {
+            self.work.spend(ROWS_OF_A_SPEC);
+            let (read, place) = (
+                self.work.turn.read,
+                usize::try_from(place).unwrap_or_default(),
+            );
+            let whole = read
+                .spec(self.work.row.id, self.ledger.generation)
+                .unwrap_or_default();
+            // These have counted the volumes already, and `groupBy` wants all offers taken.
+            if counting(field!(tasks[place]).of(&whole)).any(|(word, _)| word != "cluster") {
+                agents.clear();
+            }
+        }
+        agents
+    }
+
     fn search(&mut self, search: &mut Search, keeper: (&TaskType, u32), homeless: &[Due<'_>]) {
+        let promised = self.promised(keeper);
         let (work, generation, (keeper, place)) = (&mut *self.work, self.ledger.generation, keeper);
         let waits = |slot: u32| homeless.iter().any(|it| it.slot == slot);
         search.tried.retain(|slot, _| waits(*slot));
@@ -81,6 +128,14 @@ impl Look<'_, '_, '_> {
         let offers = work.offers_for(generation, place, None);
         let offers = offers.filter(|it| !search.tight.contains(&it.agent));
         let mut offers: Vec<_> = offers.collect();
+        for agent in &promised {
+            if let Some(offer) = offers
+                .iter_mut()
+                .find(|it| it.count > 0 && it.agent == *agent)
+            {
+                offer.count -= 1;
+            }
+        }
         for first in homeless {
             let own = self.spec.placed(&first.task.group, &first.task.name);
             let own = own.map_or(place, |(_, own)| own);
@@ -94,7 +149,7 @@ impl Look<'_, '_, '_> {
             }
         }
         if search.tried.is_empty() {
-            let demand = work.demand(generation, place, None, homeless.len());
+            let demand = work.demand(generation, place, None, homeless.len() + promised.len());
             demand.placement = keeper.listed.template.placement;
             // Or others would give way on machine after machine, for a task that fits on none.
             demand.spares_others = !search.tight.is_empty();

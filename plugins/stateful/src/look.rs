@@ -37,6 +37,8 @@ pub(crate) struct Look<'l, 'a, 'b> {
     pub(crate) undecided: BTreeSet<&'l str>,
     /// The same, were a follower in sync.
     pub(crate) heirless: BTreeSet<&'l str>,
+    /// The members that would be promoted, if their machines took tasks.
+    pub(crate) barred: BTreeSet<u32>,
     /// The members for which `update` waits, and which only their own step of it can mend.
     pub(crate) urgent: BTreeSet<u32>,
 }
@@ -67,6 +69,7 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
         obstacles: BTreeMap::new(),
         undecided: BTreeSet::new(),
         heirless: BTreeSet::new(),
+        barred: BTreeSet::new(),
         urgent: BTreeSet::new(),
     };
     let is_new = is_changed && refusal.is_none();

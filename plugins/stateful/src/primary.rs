@@ -218,18 +218,26 @@ impl<'l> Look<'l, '_, '_> {
     }
 
     /// Whom a person has named, or else of those that are in sync the one that was ready last.
-    fn successor(&self, group: &Group) -> Option<u32> {
+    /// Its machine is waited for: another may lack what it has.
+    fn successor(&mut self, group: &Group) -> Option<u32> {
         let asked = self.ledger.leads.get(&group.name)?.asked;
+        if asked.is_some_and(|slot| self.spec.wants(slot)) {
+            return asked;
+        }
         let members = self.ledger.members.range(self.spec.slots(&group.name));
-        let fit = members.filter(|(slot, it)| {
-            it.is_in_sync && !it.is_lost && !is_away(it) && self.can_start(group, **slot, it)
-        });
-        let best = fit.min_by_key(|(_, member)| {
+        let fit = members.filter(|(_, it)| it.is_in_sync && !it.is_lost && !is_away(it));
+        let ranks = fit.map(|(slot, member)| {
             let ready_until = member.behind_since.unwrap_or(u64::MAX);
-            (Reverse(ready_until), member.launched().next().is_none())
+            let is_barred = !self.can_start(group, *slot, member);
+            let is_idle = member.launched().next().is_none();
+            (Reverse(ready_until), is_barred, is_idle, *slot)
         });
-        let asked = asked.filter(|slot| self.spec.wants(*slot));
-        asked.or(best.map(|(slot, _)| *slot))
+        let (_, is_barred, _, slot) = ranks.min()?;
+        if is_barred {
+            self.barred.insert(slot);
+            return None;
+        }
+        Some(slot)
     }
 
     /// Begins `recover`, and returns whether neither a gate nor a pause holds a promotion up.

@@ -49,6 +49,14 @@ impl Look<'_, '_, '_> {
     }
 
     fn of_primaries(&self) -> Option<Finding> {
+        if let Some(slot) = self.barred.first() {
+            let what = format!(
+                "{} is next to be the primary, but its machine takes no task of it: if that is \
+                 drained, say `kelson agents resume`",
+                self.spec.member(*slot)
+            );
+            return Some((Health::Degraded, "NoPrimary", what));
+        }
         let what = self.spec.groups.iter().find_map(|group| {
             let name = group.name.as_str();
             if self.undecided.contains(name) {

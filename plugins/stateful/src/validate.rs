@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Field, Problem, field};
 
+use crate::homes::counting;
 use crate::launches;
-use crate::plans::{self, Gate, Phase, Plan, RECOVER};
+use crate::plans::{self, DEPLOY, Gate, Phase, Plan, RECOVER, Role};
 use crate::spec::{Goal, Group, Stateful, TaskType};
 
 /// The ledger is written whole, and has to fit a turn.
@@ -42,6 +43,9 @@ pub(crate) fn problems(spec: &Stateful, whole: &Value) -> Vec<Problem> {
             let at = field!(plans[place].phases[number]);
             tell(at, of_phase(spec, plan, phase));
         }
+    }
+    for group in &spec.groups {
+        problems.extend(of_constraints(spec, group, whole));
     }
     let members: u32 = spec.groups.iter().map(|group| group.count).sum();
     let tasks = spec.tasks.iter().map(|task| spec.slots(&task.group).len());
@@ -89,6 +93,71 @@ fn of_group(spec: &Stateful, group: &Group) -> Vec<Problem> {
         ));
     }
     faults
+}
+
+/// Where `unique` and its like would not hold: those of the keeper choose a member's machine, and
+/// they count volumes.
+fn of_constraints(spec: &Stateful, group: &Group, whole: &Value) -> Vec<Problem> {
+    let tasks = spec.tasks.iter().enumerate();
+    let tasks = tasks.filter(|(_, it)| it.group == group.name);
+    let keeper = tasks
+        .clone()
+        .find(|(_, it)| it.goal == Goal::Running && it.has_volumes());
+    let Some((place, TaskType { name, .. })) = keeper else {
+        return Vec::new();
+    };
+    let held: Vec<_> = counting(field!(tasks[place]).of(whole)).collect();
+    let mut faults = Vec::new();
+    for (place, _) in tasks {
+        let mut own = counting(field!(tasks[place]).of(whole));
+        if let Some((word, _)) = own.find(|it| !held.contains(it)) {
+            let why = format!("{name} chooses the machine of a member: say this `{word}` there");
+            faults.push(Problem::new(
+                field!(tasks[place].placement.constraints),
+                why,
+            ));
+        }
+    }
+    for (place, plan) in spec.plans.iter().enumerate() {
+        if let Some((word, _)) = held.first()
+            && [DEPLOY, RECOVER].contains(&plan.name.as_str())
+            && let Some(number) = binds_without_volumes(spec, group, plan)
+        {
+            let why = format!(
+                "`{word}` of {name} counts only members that have volumes: put a task with the \
+                 volumes into this phase, or one before it"
+            );
+            faults.push(Problem::new(field!(plans[place].phases[number].tasks), why));
+        }
+    }
+    faults
+}
+
+/// The place of a phase that leaves a member running on a machine before it has volumes.
+fn binds_without_volumes(spec: &Stateful, group: &Group, plan: &Plan) -> Option<usize> {
+    let has = |phase: &Phase, is_such: fn(&TaskType) -> bool| {
+        let names = phase.tasks.iter();
+        names
+            .filter_map(|name| spec.task(&group.name, name))
+            .any(is_such)
+    };
+    let phases = plan.phases.iter().enumerate();
+    let phases = phases.filter(|(_, it)| it.group == group.name && !it.promote);
+    let binding =
+        phases.filter(|(_, it)| has(it, |it| it.has_volumes() || it.goal == Goal::Running));
+    let binding: Vec<_> = binding.collect();
+    (0..group.count).find_map(|ordinal| {
+        let role = if ordinal == 0 {
+            Role::Primary
+        } else {
+            Role::Follower
+        };
+        let (place, first) = binding.iter().find(|(_, phase)| {
+            phase.only.as_ref().is_none_or(|it| it.contains(&ordinal))
+                && phase.role.is_none_or(|it| it == role)
+        })?;
+        (!has(first, TaskType::has_volumes)).then_some(*place)
+    })
 }
 
 fn of_task(spec: &Stateful, task: &TaskType, written: &Value) -> Vec<Problem> {

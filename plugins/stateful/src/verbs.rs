@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kelson_sdk::serde_json::{Value, json};
-use kelson_sdk::{Call, Turn, Workload};
+use kelson_sdk::{Call, Reads, Turn, Workload};
 use serde::Deserialize;
 
 use crate::launches::PARAMETER_BYTES;
@@ -57,7 +57,7 @@ pub(crate) fn call(row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<V
         "replace" => asked.hold(Some(Hold::Replaced)),
         "suspend" => asked.hold(Some(Hold::Suspended)),
         "resume" => asked.hold(None),
-        "promote" => asked.promote(),
+        "promote" => asked.promote(turn.read, row.id),
         other => Err(format!(
             "there is no verb '{other}': start, stop, pause, continue or skip for a plan; \
              complete, restart, replace, suspend, resume or promote for a member"
@@ -218,8 +218,22 @@ impl<'a> Asked<'a> {
         })
     }
 
-    fn promote(&mut self) -> Result<String, String> {
+    /// Whether the machine with a member's volumes takes its server; absent: it has none.
+    fn has_place(&self, read: Reads<'_>, workload: u64, slot: u32) -> Option<bool> {
+        let server = self.spec.server(&self.spec.group_of(slot)?.name)?;
+        let (_, place) = self.spec.placed(&server.group, &server.name)?;
+        let record = self.ledger.members.get(&slot)?.tasks.get(&server.name);
+        let (generation, place) = match record.and_then(|it| it.launched.as_ref()) {
+            Some(launched) => (launched.version.generation, launched.template),
+            None => (self.ledger.generation, place),
+        };
+        let home = *read.volumes(workload, generation, place).get(&slot)?;
+        Some(home.is_some_and(|agent| read.takes(agent, workload, generation, place)))
+    }
+
+    fn promote(&mut self, read: Reads<'_>, workload: u64) -> Result<String, String> {
         let (slot, name) = self.member()?;
+        let has_place = self.has_place(read, workload, slot);
         let group = self.spec.group_of(slot);
         let lead = group.and_then(|group| self.ledger.leads.get_mut(&group.name));
         let both = lead.zip(self.ledger.members.get(&slot));
@@ -234,6 +248,12 @@ impl<'a> Asked<'a> {
         if (!member.is_in_sync || member.is_lost) && !self.arguments.force {
             return Err(format!(
                 r#"{name} is not known to have all data: with "force": true, what it lacks is lost"#
+            ));
+        }
+        if lead.primary.is_some() && has_place == Some(false) {
+            return Err(format!(
+                "the machine of {name} takes no task of it: if that is drained, say `kelson agents \
+                 resume` first"
             ));
         }
         lead.asked = Some(slot);
