@@ -33,9 +33,7 @@ pub(crate) struct Search {
 
 /// The constraints of a task, as it is written, that count other tasks, each with its word.
 pub(crate) fn counting(task: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
-    let all = task
-        .pointer("/placement/constraints")
-        .and_then(Value::as_array);
+    let all = field!(placement.constraints).of(task).as_array();
     all.into_iter().flatten().filter_map(|constraint| {
         let says = |word: &&str| {
             constraint

@@ -226,6 +226,8 @@ impl<'l> Look<'l, '_, '_> {
         }
         let members = self.ledger.members.range(self.spec.slots(&group.name));
         let fit = members.filter(|(_, it)| it.is_in_sync && !it.is_lost && !is_away(it));
+        let has_data = |slot| self.homes.get(slot) != Some(&None);
+        let fit = fit.filter(|(slot, it)| it.launched().next().is_some() || has_data(*slot));
         let ranks = fit.map(|(slot, member)| {
             let ready_until = member.behind_since.unwrap_or(u64::MAX);
             let is_barred = !self.can_start(group, *slot, member);
