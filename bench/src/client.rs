@@ -74,7 +74,10 @@ impl Client {
         wait_for("the kind is known", PATIENCE, || {
             let kinds = self.way.ask(address, "GET", "/v1/kinds", "")?;
             let items = kinds.get("items").and_then(Value::as_array);
-            let mut names = items.into_iter().flatten().filter_map(|it| it.get("kind"));
+            let mut names = items
+                .into_iter()
+                .flatten()
+                .filter_map(|it| it.pointer("/kind/kind"));
             Ok(if names.any(|name| name == kind) {
                 Look::Found(())
             } else {
