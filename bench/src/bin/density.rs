@@ -78,7 +78,7 @@ fn run(options: Options, keepers: &[Keeper], seats: usize) -> Result<[Series; 3]
     let before = held()?;
     let workload = |seat: usize, name: &str, tasks| -> Result<DesiredObject> {
         let keeper = keepers.iter().cycle().nth(seat).context("no component")?;
-        Ok(keeper.workload(format!("seat-{seat}").parse()?, name, tasks))
+        Ok(keeper.workload(format!("default/seat-{seat}").parse()?, name, tasks))
     };
     let all = (0..seats).flat_map(|seat| (0..WORKLOADS).map(move |number| (seat, number)));
     let all = all.map(|(seat, number)| workload(seat, &format!("w{number}"), TASKS));
