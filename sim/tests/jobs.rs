@@ -141,9 +141,9 @@ fn a_rotated_secret_neither_ends_a_run_nor_begins_one() {
         commit(world, "db", b"2");
         assert_eq!(world.task(JOB, 0), first);
         world.exit(JOB, 0, 0);
-        let second = world.cluster.state.tasks.get(world.task(JOB, 0)).unwrap();
+        let second = world.cluster.state.tasks.get(world.task(JOB, 1)).unwrap();
         assert_eq!(second.generation(), 2);
-        world.exit(JOB, 0, 0);
+        world.exit(JOB, 1, 0);
         commit(world, "held", b"2");
         commit(world, "db", b"3");
         world.says(JOB, "Healthy Complete: run 1");
