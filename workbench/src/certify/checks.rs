@@ -218,7 +218,9 @@ impl<'a> Trial<'a> {
         }
         let request = plan_query(&play.cluster.state, &play.seat, play.cluster.now);
         let rows = request.into_iter().flat_map(|it| it.view.all_rows().tasks);
-        let ended = rows.filter(|it| it.state.is_terminal()).count();
+        let ended = rows
+            .filter(|it| it.state.is_terminal() && !it.is_gone)
+            .count();
         let peak: usize = play.transcript.peaks.values().sum();
         ensure(ended <= ENDED_ROWS * peak, || {
             format!("{ended} ended tasks are not forgotten, where {peak} run at a time")
