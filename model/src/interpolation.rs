@@ -75,7 +75,7 @@ mod tests {
         format!("is {out}")
     }
 
-    /// Schedulers share no code with this: their tests read the same table.
+    /// The checks of templates are tested with the same table.
     #[test]
     fn every_text_of_the_table_comes_to_what_it_says() {
         for line in include_str!("../tests/dollars.txt").lines() {

@@ -31,7 +31,7 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
                 .args(["nextest", "run", "--workspace", "--no-fail-fast"])
                 .args(filters),
         )?;
-        // nextest runs no examples. The SDK has all that there are, and by itself it would be built
+        // nextest runs no examples. Not those of the SDK alone: by itself it would be built
         // again, with other features of its libraries.
         if filters.is_empty() {
             shell::run(
