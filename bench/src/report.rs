@@ -65,7 +65,8 @@ impl Report {
             date: WallTime(u64::try_from(since.as_millis()).unwrap_or_default()).to_string(),
             revision: revision(),
             is_quick: options.is_quick,
-            is_optimised: !cfg!(debug_assertions),
+            is_optimised: kelson_testkit::programs::folder()
+                .is_ok_and(|it| it.ends_with("release")),
             machine: Machine::here(),
             peak_memory: None,
             measures: Vec::new(),

@@ -375,7 +375,7 @@ impl Cluster {
             Some(Fault::Twice) => {
                 self.apply(command.clone());
                 let again = self.apply(command);
-                debug_assert!(matches!(again, Reply::Void { .. }));
+                assert!(matches!(again, Reply::Void { .. }));
                 self.memory.turn_counted(&turn, &self.state);
             }
         }

@@ -53,10 +53,8 @@ pub fn build_faulty_kelson() -> Result<()> {
     // other features of some libraries, and these would be built once more.
     let built = build(&[
         "--workspace",
-        "--exclude",
-        "kelson-bench",
-        "--exclude",
-        "xtask",
+        "--bin",
+        "kelson",
         "--features",
         "kelson/faults",
         // It is built anew for the feature, and optimising it takes minutes that no test wins back.

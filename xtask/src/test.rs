@@ -1,6 +1,7 @@
 //! `cargo xtask test`: everything a change must pass, on a machine that has rustup, git and a C
 //! compiler.
 
+use std::panic::resume_unwind;
 use std::path::Path;
 
 use anyhow::Result;
@@ -12,13 +13,15 @@ use crate::{packages, setup, shell};
 /// match the filters).
 pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
     setup::ensure_tools(root)?;
-    packages::ensure_all(root)?;
-    // All tests, and the programs that they start as processes: built together, so that both are
-    // made from the same dependencies, and nothing is built twice.
-    shell::run(
-        root,
-        shell::cargo().args(["test", "--workspace", "--no-run"]),
-    )?;
+    // The one waits for the network, the other for processors.
+    std::thread::scope(|scope| {
+        let fetching = scope.spawn(|| packages::ensure_all(root));
+        // All tests, and the programs that they start as processes: built together, so that both
+        // are made from the same dependencies, and nothing is built twice.
+        let all = ["test", "--workspace", "--no-run"];
+        let built = shell::run(root, shell::cargo().args(all));
+        built.and(fetching.join().unwrap_or_else(|why| resume_unwind(why)))
+    })?;
     programs::build_faulty_kelson()?;
     // It has the schedulers in the box compiled, which the first tests would all do side by side.
     // Should it fail, it does so again among the others.

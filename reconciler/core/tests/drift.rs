@@ -1,10 +1,10 @@
 //! Drift on the three planes, and its ledger.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-mod support;
-
 use std::sync::Arc;
 
+use crate::support::plans::{Observed, change_all, plan};
+use crate::support::*;
 use kelson_model::drift::{ByHand, DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::id::TaskId;
 use kelson_model::object::DriftPolicy;
@@ -19,8 +19,6 @@ use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::{Context, StepKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use support::plans::{Observed, change_all, plan};
-use support::*;
 
 struct World {
     loaded: Option<Loaded>,

@@ -1,12 +1,10 @@
 //! What `kelson validate --fix` writes where people slip, once or several times in one file.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-mod support;
-
+use crate::support::{kinds, load_commit};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::fix;
 use proptest::prelude::*;
-use support::{kinds, load_commit};
 
 const GOOD: &str = "\
 apiVersion: kelson/v1

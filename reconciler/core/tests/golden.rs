@@ -1,20 +1,18 @@
 //! Manifests and the faults that people see of them, side by side in `golden/`: `NAME.yaml`,
 //! `NAME.faults`, and `NAME.fixed` where something can be put right beyond doubt.
 //!
-//! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test golden` writes them anew; read the
+//! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test core golden` writes them anew; read the
 //! difference before you commit it.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
-
-mod support;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use crate::support::{kinds, load_commit, resolved};
 use kelson_model::code::{Area, Code, ToldCode};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::fix;
 use kelson_reconciler_core::render::{fault_place, replacement_line, shown_source};
-use support::{kinds, load_commit, resolved};
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")

@@ -1,16 +1,14 @@
 //! A rewritten history: what would go is shown before a person's word lets it go.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-mod support;
-
+use crate::support::plans::*;
+use crate::support::*;
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Release;
 use kelson_reconciler_core::manifest::Loaded;
 use kelson_reconciler_core::plan::{Plan, Why};
 use kelson_reconciler_core::render::{Texts, summary};
-use support::plans::*;
-use support::*;
 
 fn rewritten(loaded: &Loaded, observed: &Observed, released: &[Release]) -> Plan {
     plan_in(loaded, observed, released, true)

@@ -1,10 +1,9 @@
 //! Whole commits: isolation, identity, the cache, bombs, positions.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-mod support;
-
 use std::sync::Arc;
 
+use crate::support::*;
 use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
@@ -13,7 +12,6 @@ use kelson_reconciler_core::manifest::{
     check_frameworks, fault_at, load, read_value, resolve,
 };
 use serde_json::json;
-use support::*;
 
 const FULL: &[u8] = include_bytes!("golden/good-full.yaml");
 

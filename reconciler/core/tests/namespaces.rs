@@ -2,16 +2,14 @@
 #![expect(clippy::indexing_slicing, reason = "tests")]
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-mod support;
-
+use crate::support::plans::{deletions, plan_in};
+use crate::support::*;
 use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_reconciler_core::manifest::{
     Kinds, Loaded, ParseCache, check_namespaces, check_priorities,
 };
 use serde_json::json;
-use support::plans::{deletions, plan_in};
-use support::*;
 
 fn namespace(around: &str, name: &str, spec: &str) -> String {
     format!(

@@ -1,8 +1,8 @@
 //! Diff, plan, guard and what people read of it.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-mod support;
-
+use crate::support::plans::*;
+use crate::support::*;
 use kelson_model::object::{DriftPolicy, PrunePolicy, Sync};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Release;
@@ -13,8 +13,6 @@ use kelson_reconciler_core::plan::{Context, Plan, StepKind, Why};
 use kelson_reconciler_core::render::{Texts, plan_lines, summary};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use support::plans::*;
-use support::*;
 
 fn plan_of(loaded: &Loaded, observed: &Observed) -> Plan {
     plan_with(loaded, observed, &[])

@@ -1,13 +1,13 @@
 //! Plans as reviewers see them, in `comments/`, and the templates of notifications.
 //!
-//! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test review` writes the comments anew;
+//! `KELSON_BLESS=1 cargo test -p kelson-reconciler-core --test core review` writes the comments anew;
 //! read the difference before you commit it.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-mod support;
-
 use std::path::Path;
 
+use crate::support::plans::{plan_in, revision, services};
+use crate::support::{accepted_all, key, load_commit, service};
 use kelson_model::code::Code;
 use kelson_model::history::Happening;
 use kelson_model::object::ObjectKey;
@@ -18,8 +18,6 @@ use kelson_reconciler_core::render::Texts;
 use kelson_reconciler_core::review::{MAX_COMMENT, Review, markdown, marker_of, remarks};
 use kelson_reconciler_core::template::{DEFAULT, check_template, fill};
 use serde_json::json;
-use support::plans::{plan_in, revision, services};
-use support::{accepted_all, key, load_commit, service};
 
 #[derive(Default)]
 struct Case {

@@ -2,8 +2,7 @@
 //! box says by its own; and what those beside the treaty tell authors of others.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-mod support;
-
+use crate::support::{first_of, kinds, load_with};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::placement::{Rule, Strategy};
 use kelson_model::template::TaskTemplate;
@@ -11,7 +10,6 @@ use kelson_reconciler_core::manifest::{
     Changed, Kinds, KindsError, ParseCache, editor_schema, reference,
 };
 use serde_json::{Value, json};
-use support::{first_of, kinds, load_with};
 
 fn good() -> Value {
     json!({

@@ -1,16 +1,14 @@
 //! What a plan says of volumes that it leaves behind.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-mod support;
-
+use crate::support::plans::plan_in;
+use crate::support::{accepted_all, load_with};
 use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{Kinds, ParseCache};
 use kelson_reconciler_core::plan::left_volumes;
 use serde_json::json;
-use support::plans::plan_in;
-use support::{accepted_all, load_with};
 
 /// The warnings of a commit, for a kind whose templates stand in a list.
 fn warnings(before: &str, after: &str) -> Vec<Fault> {

@@ -1,16 +1,14 @@
 //! A framework and what it brings in one commit: what is not judged yet waits, and is no fault.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-mod support;
-
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_reconciler_core::manifest::{Kinds, Loaded, ParseCache, Standing, check_frameworks};
 use kelson_reconciler_core::plan::{Context, Why};
 use serde_json::{Value, json};
 
-use support::plans::{Observed, plan};
-use support::{load_with, places, resolved};
+use crate::support::plans::{Observed, plan};
+use crate::support::{load_with, places, resolved};
 
 const FRAMEWORK: &str = "apiVersion: kelson/v1\nkind: Framework\nmetadata: {name: birds}\nspec: {component: {path: site/index.html}}\n";
 const COMPONENT: &[u8] = b"<h1>hello</h1>\n";
@@ -110,7 +108,10 @@ fn what_is_to_be_renamed_stays_while_its_new_manifest_waits() {
     let old = checked(&[("geese.yaml", &old)], &before);
     let mut observed = Observed::new();
     for it in old.objects.iter() {
-        observed.insert(it.desired.key.clone(), support::accepted(&it.desired));
+        observed.insert(
+            it.desired.key.clone(),
+            crate::support::accepted(&it.desired),
+        );
     }
     let renamed = "{name: swans, lifecycle: {movedFrom: {name: geese}}}";
     let new = GEESE.replace("{name: geese}", renamed);

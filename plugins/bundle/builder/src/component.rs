@@ -63,7 +63,8 @@ pub fn build_component(
             "--target",
             TARGET,
         ])
-        .args(["--package", package])
+        // Without the SDK, libraries would have other features, and be built once more.
+        .args(["--package", package, "--package", "kelson-sdk"])
         .arg("--target-dir")
         .arg(guests)
         .output()

@@ -3,8 +3,8 @@
 use kelson_model::code::Code;
 use kelson_model::object::Lifecycle;
 
+use super::world::*;
 use crate::support::codes;
-use crate::world::*;
 
 #[test]
 fn a_circle_is_told_at_each_of_its_places_and_the_rest_goes_ahead() {

@@ -4,8 +4,8 @@ use kelson_model::object::Health;
 use kelson_model::reason::HoldReason;
 use kelson_reconciler_core::manifest::Loaded;
 
+use super::world::*;
 use crate::support::plans::release;
-use crate::world::*;
 
 fn held(world: &World) -> Option<HoldReason> {
     world.plan().held.map(|it| it.reason)

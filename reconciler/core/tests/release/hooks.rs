@@ -7,8 +7,8 @@ use kelson_model::time::WallTime;
 use kelson_reconciler_core::render::summary;
 use serde_json::json;
 
+use super::world::*;
 use crate::support::set_by_hand;
-use crate::world::*;
 
 const ALL: [&str; 3] = ["migrate", "web", "smoke"];
 

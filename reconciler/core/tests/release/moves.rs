@@ -3,8 +3,8 @@
 use kelson_model::object::Health;
 use kelson_reconciler_core::render::Texts;
 
+use super::world::*;
 use crate::support::plans::{release, told};
-use crate::world::*;
 
 #[test]
 fn a_rename_is_a_change_and_nothing_goes_whatever_guards_it() {

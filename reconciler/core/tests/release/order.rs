@@ -10,9 +10,9 @@ use kelson_reconciler_core::render::{Texts, summary};
 use proptest::prelude::*;
 use serde_json::json;
 
+use super::world::*;
 use crate::support::plans::told;
 use crate::support::set_by_hand;
-use crate::world::*;
 
 #[test]
 fn a_wave_begins_when_all_below_it_are_healthy() {

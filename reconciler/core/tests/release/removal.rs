@@ -2,8 +2,8 @@
 
 use kelson_model::object::Health;
 
+use super::world::*;
 use crate::support::plans::release;
-use crate::world::*;
 
 #[test]
 fn objects_go_in_reverse_each_once_the_former_has_really_gone() {

@@ -6,7 +6,7 @@ use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::check_rights;
 use serde_json::{Value, json};
 
-use crate::world::load_texts;
+use super::world::load_texts;
 
 /// Whether a manifest is taken of a source with these rights, which one with those has declared.
 fn is_taken(manifest: &str, may: &Value, above: &Value) -> bool {

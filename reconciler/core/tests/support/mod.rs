@@ -1,5 +1,4 @@
 //! What the tests of this crate share: the kinds, and commits made of texts.
-#![expect(dead_code, reason = "each test file uses a part")]
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 pub(crate) mod plans;

@@ -7,8 +7,6 @@ mod hooks;
 mod moves;
 mod order;
 mod removal;
-#[path = "../support/mod.rs"]
-mod support;
 mod tenancy;
 mod transfers;
 mod windows;

@@ -1,0 +1,15 @@
+//! From manifests to plans and drift. One program, so that it is compiled and linked once.
+
+mod drift;
+mod fixing;
+mod golden;
+mod history;
+mod loading;
+mod namespaces;
+mod planning;
+mod release;
+mod review;
+mod schemas;
+mod support;
+mod volumes;
+mod waiting;
