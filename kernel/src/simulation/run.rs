@@ -44,6 +44,8 @@ const CALM: Duration = Duration::from_secs(15);
 const WHOLE: Duration = Duration::from_secs(180);
 /// How long a change of members may hold up the storm.
 const STEP: Duration = Duration::from_secs(1);
+/// In how many ways a leader is lost.
+pub(super) const WAYS: u64 = 8;
 const CLIENTS: u64 = 3;
 /// The machines of agents, and whether each follows the leader.
 const AGENTS: [(u8, bool); 2] = [(11, true), (12, false)];
@@ -414,7 +416,7 @@ impl Cluster {
     /// enough. Each way to lose it has its turn among seeds that follow one another.
     async fn lose_one(&mut self, seed: u64) {
         let victim = self.leader().unwrap_or_default();
-        let what = seed % 8;
+        let what = seed % WAYS;
         self.wires.note((victim, what));
         match what {
             0 => self.kill(victim),

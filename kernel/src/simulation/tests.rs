@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use kelson_testkit::programs::build_preload;
 
-use super::run::{idle, run};
+use super::run::{WAYS, idle, run};
 
 /// What always gives the same numbers. C, since a process has it before any of our code runs.
 const ALWAYS: &str = "#include <string.h>\n#include <sys/types.h>\n\
@@ -154,11 +154,12 @@ fn a_cluster_of_which_nobody_asks_anything_writes_no_entry_while_its_agents_beat
 /// How many seeds may be needed to find a bug.
 const ENOUGH: u64 = 60;
 
-/// Plants a bug and tries seeds from `first` on until one finds it.
+/// Plants a bug and tries seeds from `first` on until one finds it: those that lose a leader in
+/// the same way, since some bugs show in one way alone.
 fn is_found(bug: &str, first: u64) {
     let folder = tempfile::tempdir().unwrap();
     let always = build_always(folder.path());
-    let found = (first..first + ENOUGH).find_map(|seed| {
+    let found = (0..ENOUGH).map(|nth| first + nth * WAYS).find_map(|seed| {
         let output = command(seed, &always)
             .env("KELSON_BUG", bug)
             .env("RUST_BACKTRACE", "0")
@@ -190,7 +191,7 @@ bugs! {
     vote_not_saved: 4,
     read_without_barrier: 1,
     unfenced_turn: 3,
-    lease_without_majority: 3,
+    lease_without_majority: 5,
     renewed_while_cut_off: 89,
     retry_without_number: 1,
     answer_of_another: 1,
