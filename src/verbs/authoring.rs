@@ -110,6 +110,10 @@ pub(crate) struct Certify {
     /// Check up to this level, and fail where it is not reached: alpha, beta or production
     #[arg(long)]
     level: Option<Level>,
+    /// Make this check alone, after `scenarios`, and award nothing
+    #[arg(long, value_name = "CHECK", conflicts_with_all = ["level", "sign"])]
+    #[arg(value_parser = clap::builder::PossibleValuesParser::new(Check::names()))]
+    only: Option<String>,
     /// With how many seeds it is drawn which turns are restored
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     seeds: u32,
@@ -304,6 +308,7 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
     let terms = Terms {
         scenarios: &scenarios,
         level: arguments.level.unwrap_or(Level::Production),
+        only: arguments.only.as_deref(),
         seeds: arguments.seeds,
         previous: previous.as_ref().map(|(subject, _)| subject),
     };
@@ -315,6 +320,10 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
         }
     });
     print(format, &certificate, |_| award(&certificate))?;
+    if terms.only.is_some() {
+        let holds = certificate.checks.iter().all(|it| it.holds == Some(true));
+        return Ok(if holds { Exit::Done } else { Exit::No });
+    }
     let fails = |it: &Check| it.name == Check::UPGRADE && it.holds == Some(false);
     let is_reached = certificate.level >= arguments.level.or(Some(Level::Alpha))
         && !certificate.checks.iter().any(fails);

@@ -16,7 +16,7 @@ fn host() -> Arc<WasmHost> {
 }
 
 /// What comes of `tests/components/careless` with one of its switches.
-fn certified(fails: &str, level: Level) -> Certificate {
+fn certified(fails: &str, level: Level, only: Option<&str>) -> Certificate {
     let host = host();
     let component = kelson_sim::guest("kelson-test-careless").unwrap();
     // An empty section of its own makes another version of it.
@@ -27,6 +27,7 @@ fn certified(fails: &str, level: Level) -> Certificate {
     let terms = Terms {
         scenarios: &[Scenario::read(file.path()).unwrap()],
         level,
+        only,
         seeds: 2,
         previous: Some(&Subject::load(&host, &before).unwrap()),
     };
@@ -35,8 +36,10 @@ fn certified(fails: &str, level: Level) -> Certificate {
 
 /// Each of these checks fails with these words, and its level is not awarded.
 fn fail(level: Level, checks: &[(&str, &str)]) {
-    for (name, words) in checks {
-        let certificate = certified(name, level);
+    for (place, (name, words)) in checks.iter().enumerate() {
+        // The last is made among all others, which shows what a failure does to the level.
+        let only = name.split('/').next().filter(|_| place + 1 < checks.len());
+        let certificate = certified(name, level, only);
         let check = certificate
             .checks
             .iter()
@@ -49,13 +52,21 @@ fn fail(level: Level, checks: &[(&str, &str)]) {
 
 #[test]
 fn without_a_fault_all_holds_and_the_same_is_said_again() {
-    let certificate = certified("nothing", Level::Production);
+    let certificate = certified("nothing", Level::Production, None);
     for check in &certificate.checks {
         assert_eq!(check.holds, Some(true), "{check:?}");
     }
     assert_eq!(certificate.level, Some(Level::Production));
     assert!(certificate.cost.unwrap().rows >= 5000);
-    assert_eq!(certificate, certified("nothing", Level::Production));
+    assert_eq!(certificate, certified("nothing", Level::Production, None));
+}
+
+#[test]
+fn a_check_that_is_made_alone_awards_nothing() {
+    let certificate = certified("nothing", Level::Production, Some("drain"));
+    let made = Vec::from_iter(certificate.checks.iter().map(|it| (it.name, it.holds)));
+    assert_eq!(made, [("scenarios", Some(true)), ("drain", Some(true))]);
+    assert_eq!(certificate.level, None);
 }
 
 /// No component can fail `deterministic`: that one tries the sandbox.

@@ -16,6 +16,8 @@ pub struct Terms<'a> {
     pub scenarios: &'a [Scenario],
     /// Checks of higher levels are left out.
     pub level: Level,
+    /// The one check that is made after `scenarios`; nothing is awarded then.
+    pub only: Option<&'a str>,
     /// With the seeds from 1 to this it is drawn which turns are restored.
     pub seeds: u32,
     /// The version that it is to take over from, in the same host.
@@ -38,6 +40,12 @@ pub struct Check {
 impl Check {
     /// The name of the one that needs the version before.
     pub const UPGRADE: &str = "upgrade";
+
+    /// What all are called.
+    #[must_use]
+    pub fn names() -> Vec<&'static str> {
+        CHECKS.iter().map(|(_, name, _)| *name).collect()
+    }
 }
 
 /// What 5,000 rows have cost.
@@ -108,6 +116,9 @@ pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)
     let trial = Trial::new(subject, terms);
     let mut checks: Vec<Check> = Vec::new();
     for (level, name, check) in CHECKS.into_iter().filter(|it| it.0 <= terms.level) {
+        if !checks.is_empty() && terms.only.is_some_and(|only| only != name) {
+            continue;
+        }
         let (holds, why) = if checks.first().is_some_and(|it| it.holds == Some(false)) {
             (None, Some("the scenarios have to pass first".to_owned()))
         } else if name == Check::UPGRADE && terms.previous.is_none() {
@@ -130,6 +141,7 @@ pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)
             .any(|it| it.level == *level && it.holds == Some(false))
     };
     let levels = Level::ALL.into_iter().filter(|level| *level <= terms.level);
+    let reached = levels.take_while(|level| !fails(level)).last();
     let mut limits: Vec<Limits> = terms.scenarios.iter().map(|it| it.limits.clone()).collect();
     limits.sort();
     limits.dedup();
@@ -140,7 +152,7 @@ pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)
         previous: terms.previous.map(|it| it.digest.clone()),
         treaty: "kelson:scheduler@0.1.0",
         checker: env!("CARGO_PKG_VERSION"),
-        level: levels.take_while(|level| !fails(level)).last(),
+        level: reached.filter(|_| terms.only.is_none()),
         seeds: terms.seeds,
         limits,
         checks,
