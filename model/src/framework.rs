@@ -119,6 +119,12 @@ impl KindDescription {
     pub fn is_per_agent(&self) -> bool {
         self.schema.get("x-kelson-per-agent") == Some(&Value::Bool(true))
     }
+
+    /// Whether its scheduler ends the tasks of a workload that is removed, as the annotation
+    /// `x-kelson-ordered-removal` of its schema says.
+    pub fn has_ordered_removal(&self) -> bool {
+        self.schema.get("x-kelson-ordered-removal") == Some(&Value::Bool(true))
+    }
 }
 
 /// What a component may use; each a limit per turn or per seat.

@@ -32,6 +32,7 @@ pub(crate) use self::reservations::explain_reservations;
 use self::together::explain_held_back;
 use self::volumes::explain_volumes;
 use crate::leaving::why_it_stays;
+use crate::lifecycle::goes_in_order;
 use crate::pools;
 use crate::port::SeatId;
 use crate::report::{framework_fault, object_status};
@@ -95,6 +96,12 @@ pub fn explain_object(
     }
     if let Some(reason) = why_it_stays(state, key) {
         lines.push(line(FaultCause::Held.reason(), reason));
+    } else if goes_in_order(state, key) {
+        lines.push(line(
+            "Removed",
+            "no manifest wants it any more; its scheduler ends its tasks in order, and \
+             `kelson stop` ends one out of turn",
+        ));
     } else if object.is_removed {
         lines.push(line(
             "Removed",

@@ -7,15 +7,16 @@ use kelson_model::declared::{
     self, ENVIRONMENT, MAX_SOURCES, OnRemove, SOURCE, SourceSpec, declares,
 };
 use kelson_model::history::{Change, Happening, Operation, Outcome};
-use kelson_model::id::{Index, Revision, TaskId};
+use kelson_model::id::{Index, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::request::Refusal;
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
-use kelson_model::task::StopReason;
 
-use super::{grow_volumes, order_stop, orphan_volumes, settle_reservations};
+use super::removal::{end_at_once, free_name, goes_in_order};
+use super::volumes::own_volumes_again;
+use super::{grow_volumes, orphan_volumes, settle_reservations};
 use crate::context::Context;
 use crate::leaving;
 use crate::object::{Object, Status};
@@ -32,14 +33,14 @@ pub(crate) fn set_object(
     let pointers = state.template_pointers(&desired.key);
     let seat = state.seat_of(&desired.key);
     let before = state.objects.get(&desired.key);
-    // A framework that was leaving stays after all.
-    let is_back = before.is_some() && leaving::is_leaving(state, &desired.key);
+    // A framework that was leaving stays after all, and so does a workload that was going in order.
+    let is_back = before.is_some()
+        && (leaving::is_leaving(state, &desired.key) || goes_in_order(state, &desired.key));
     let is_new = !is_back && before.is_none_or(|object| object.is_removed);
     if is_new && state.objects.contains_key(&desired.key) {
         // It was removed, its last tasks are still ending, and git wants it again: those tasks
-        // belong to the old one. They were asked to end, and are kept under their old number until
-        // the last one has.
-        state.orphan_tasks(&desired.key);
+        // belong to the old one.
+        free_name(state, context, &desired.key);
     }
     let mut object = match state.objects.get(&desired.key) {
         Some(object) => Object::clone(object),
@@ -49,9 +50,10 @@ pub(crate) fn set_object(
         }
     };
     if is_back {
-        // A new generation, so that its component is looked at again: others may have taken kinds.
+        // A new generation, so that it is looked at again: others may have taken its kinds.
         object.is_removed = false;
         object.spec = Spec::default();
+        own_volumes_again(state, &object);
     }
     object.labels.clone_from(&desired.labels);
     object.lifecycle.clone_from(&desired.lifecycle);
@@ -173,11 +175,8 @@ pub(crate) fn remove_object(
     orphan_volumes(state, context, key);
     // One that came in the box has a record without an object.
     let is_framework = state.frameworks.get(key).is_some_and(|it| !it.is_built_in);
-    let running: Vec<TaskId> = match object.workload {
-        Some(workload) => state.live_tasks_of(workload).map(|it| it.id()).collect(),
-        None => Vec::new(),
-    };
-    if running.is_empty() && !is_framework {
+    let has_tasks = (object.workload).is_some_and(|it| state.live_tasks_of(it).next().is_some());
+    if !has_tasks && !is_framework {
         state.drop_object(key);
         settle_reservations(state, context, key);
         if declares(&key.kind) {
@@ -189,8 +188,8 @@ pub(crate) fn remove_object(
     object.is_removed = true;
     object.desired = None;
     state.put_object(object);
-    for task in running {
-        order_stop(state, context, task, StopReason::Removed);
+    if !goes_in_order(state, key) {
+        end_at_once(state, context, key);
     }
     Some((policy, change))
 }

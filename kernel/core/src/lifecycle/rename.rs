@@ -8,6 +8,7 @@ use kelson_model::history::{Change, Operation};
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::request::Refusal;
 
+use super::removal::free_name;
 use crate::context::Context;
 use crate::record::{Seat, Volume};
 use crate::reply::refusal;
@@ -45,8 +46,7 @@ pub(crate) fn rename(
             "without `movedFrom` it takes over what is left; else take another name, or delete that if nobody needs it: see `kelson volumes`",
         ));
     }
-    // The last tasks of one that was removed end under their old number.
-    state.orphan_tasks(key);
+    free_name(state, context, key);
     state.rekey_object(former, key);
     let volumes: Vec<Arc<Volume>> = state.volumes_of(former).cloned().collect();
     for volume in volumes {

@@ -12,9 +12,11 @@ use kelson_model::volume::{KEEPS_VOLUMES, VolumeState};
 
 use crate::allocator::attribute;
 use crate::context::Context;
+use crate::object::Object;
 use crate::record::Volume;
 use crate::state::{State, VOLUMES_SINCE, kept_from};
 use crate::tasks::TaskRef;
+use crate::volumes::is_held;
 
 /// A slot that a task is launched in.
 #[derive(Debug, Clone, Copy)]
@@ -207,6 +209,20 @@ pub(crate) fn settle_volumes(state: &mut State, task: TaskRef<'_>, has_run: bool
         // Its session tells it so.
         state.touch_agent(task.agent());
         state.show_again(task.object());
+    }
+}
+
+/// Gives its volumes back to an object whose removal is taken back: tasks that run on are not
+/// launched again to take them.
+pub(super) fn own_volumes_again(state: &mut State, object: &Object) {
+    let all = state.volumes_of(&object.key);
+    let left = all.filter(|it| it.orphaned.is_some() && !is_held(state, it, object.workload));
+    let left: Vec<Arc<Volume>> = left.cloned().collect();
+    for volume in left {
+        state.put_volume(Volume {
+            orphaned: None,
+            ..Arc::unwrap_or_clone(volume)
+        });
     }
 }
 

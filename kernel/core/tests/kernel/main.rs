@@ -27,6 +27,7 @@ mod priorities;
 mod properties;
 mod rebalance;
 mod refusals;
+mod removal;
 mod renames;
 mod repeats;
 mod reservations;

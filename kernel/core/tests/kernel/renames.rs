@@ -25,7 +25,7 @@ fn world() -> World {
     world
 }
 
-fn moved(key: &ObjectKey, from: &str, spec: Value) -> DesiredObject {
+pub(crate) fn moved(key: &ObjectKey, from: &str, spec: Value) -> DesiredObject {
     let mut object = desired(key, spec);
     object.lifecycle.moved_from = Some(MovedFrom {
         name: Some(from.to_owned()),

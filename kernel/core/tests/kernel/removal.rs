@@ -1,0 +1,73 @@
+//! A workload whose kind leaves it to its scheduler to end its tasks when it is removed.
+
+use kelson_kernel_core::assignment::{Order, assignment};
+use kelson_kernel_core::command::{Command, SetClusterVersion};
+use kelson_model::id::{TaskId, WorkloadId};
+use kelson_model::task::{StopReason, TaskState};
+use serde_json::{Value, json};
+
+use crate::renames::moved;
+use crate::world::{World, install, service, spec, through_snapshot, with_volume};
+
+/// A cluster of this version in which `db` was just removed, with its two tasks.
+fn removed(version: u32, spec: Value) -> (World, WorkloadId, [TaskId; 2]) {
+    let mut world = World::new();
+    let mut ordered = install("2");
+    ordered.description.kinds[0].schema = json!({"x-kelson-ordered-removal": true});
+    world.done(Command::InstallFramework(Box::new(ordered)));
+    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    let (agent, db) = (world.agent(4, 1024), service("db"));
+    let workload = world.serve(&db, spec);
+    let tasks = [0, 1].map(|slot| world.launch(&db, slot, agent));
+    for task in tasks {
+        world.say(task, TaskState::Running);
+    }
+    world.commit(Vec::new(), vec![db]);
+    (world, workload, tasks)
+}
+
+fn runs(world: &World, task: TaskId) -> bool {
+    let order = assignment(&world.state, world.seen(task)).order;
+    matches!(order, Order::Run(_))
+}
+
+#[test]
+fn its_tasks_run_until_its_scheduler_ends_them_and_it_goes_with_the_last() {
+    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    for task in tasks {
+        assert!(world.object(&service("db")).is_removed && runs(&world, task));
+        world.kill(task, StopReason::Removed);
+        world.say(task, TaskState::Killed);
+    }
+    assert!(world.state.objects.is_empty() && world.state.tasks.is_empty());
+}
+
+#[test]
+fn wanted_again_meanwhile_it_is_the_same_workload_with_its_tasks_and_volumes() {
+    let with_data = || with_volume(spec("a", 2), 8);
+    let (mut world, workload, tasks) = removed(2, with_data());
+    world.kill(tasks[1], StopReason::Removed);
+    assert_eq!(world.serve(&service("db"), with_data()), workload);
+    let object = world.object(&service("db"));
+    assert_eq!((object.is_removed, object.generation), (false, 2));
+    assert_eq!(tasks.map(|task| runs(&world, task)), [true, false]);
+    let volumes = world.state.volumes.values();
+    assert_eq!(volumes.filter(|it| it.orphaned.is_none()).count(), 2);
+    assert!(through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn its_tasks_are_asked_to_end_when_another_workload_takes_its_name() {
+    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    world.serve(&service("next"), spec("b", 1));
+    let renamed = moved(&service("db"), "next", spec("b", 1));
+    world.commit(vec![renamed], Vec::new());
+    assert!(tasks.iter().all(|it| world.seen(*it).stop().is_some()));
+}
+
+#[test]
+fn beside_members_that_do_not_know_of_an_order_it_goes_as_any_other() {
+    let (mut world, workload, tasks) = removed(1, spec("a", 2));
+    assert_eq!(tasks.map(|task| runs(&world, task)), [false, false]);
+    assert_ne!(world.serve(&service("db"), spec("a", 2)), workload);
+}
