@@ -16,7 +16,7 @@ use crate::scheduler::Scheduler;
 use crate::schema;
 use crate::spec::Spec;
 use crate::template::{self, Template};
-use crate::tending::{STATE_FULL, Tending, named};
+use crate::tending::{Removal, STATE_FULL, Tending, named};
 use crate::treaty::Reads;
 use crate::turn::Turn;
 use crate::work::Work;
@@ -43,6 +43,7 @@ pub struct Framework {
 struct Handled {
     name: String,
     kept_bytes: u64,
+    removal: Option<Removal>,
     describe: fn() -> Kind,
     read: fn(&Value) -> Result<Box<dyn AnySpec>, Problem>,
     hear: fn(u64, &mut Turn<'_>, &[Message]),
@@ -96,6 +97,9 @@ fn describe<S: Spec>() -> Kind {
     if let Some(schema) = schema.as_object_mut().filter(|_| S::IS_PER_AGENT) {
         schema.insert("x-kelson-per-agent".to_owned(), true.into());
     }
+    if let Some(schema) = schema.as_object_mut().filter(|_| S::REMOVAL.is_some()) {
+        schema.insert("x-kelson-ordered-removal".to_owned(), true.into());
+    }
     Kind {
         kind: S::schema_name().into_owned(),
         schema,
@@ -137,6 +141,7 @@ impl Framework {
         self.kinds.push(Handled {
             name: S::schema_name().into_owned(),
             kept_bytes: S::KEPT_BYTES,
+            removal: S::REMOVAL,
             describe: describe::<S>,
             read: read::<S>,
             hear: |workload, turn, said| {
@@ -216,6 +221,7 @@ impl<D: Defined> Default for Schedules<D> {
         let mut tending = Tending::default();
         let kinds = framework.kinds.iter();
         tending.kept_bytes = kinds.clone().map(|it| it.kept_bytes).max().unwrap_or(0);
+        tending.removals = kinds.clone().map(|it| it.removal).collect();
         Self {
             kinds: kinds.map(|kind| kind.name.clone()).collect(),
             framework,

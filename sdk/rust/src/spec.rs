@@ -27,6 +27,11 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     const KEPT_BYTES: u64 = 0;
     /// Counts the forms that its kept values have had; raise it where they need [`Self::migrate`].
     const KEPT_FORM: u32 = 0;
+    /// Ends the tasks of a removed workload in an order of its own; absent: the kernel ends all at
+    /// once. It is called in place of [`Self::tend`] until the last has ended, with what was kept,
+    /// which may be of an earlier form, and can start nothing. A manifest that comes back meanwhile
+    /// is the next generation of the same workload.
+    const REMOVAL: Option<fn(&mut Work<'_, '_>)> = None;
 
     /// Says all that is wanted for one workload, whenever something about it has changed. What it
     /// starts, ends, forgets and keeps becomes true together or not at all.

@@ -29,12 +29,16 @@ const PLACE: &str = "place";
 pub(crate) const STATE_FULL: &str =
     "its framework keeps as much in this namespace as it may: remove workloads";
 
+/// What ends the tasks of a removed workload in order.
+pub(crate) type Removal = fn(&mut Work<'_, '_>);
+
 /// Looks after the workloads of one seat, one at a time; `M` is what a scheduler caches of each.
 ///
 /// *Flow*: a turn looks at workloads that were offered something, changed, were refused something,
 /// or are due by time. Where there is no room for all, those with offers come first, and the others
 /// go on in the next turn behind the one that was looked at last. Of a workload that was removed,
-/// tasks are ended and forgotten and what was kept is deleted; the scheduler is not asked.
+/// tasks are ended and forgotten and what was kept is deleted; the scheduler is not asked, but for
+/// a [`REMOVAL`](crate::Spec::REMOVAL).
 /// *Guarantees*: a workload with nothing to do costs nothing, and none starves, however many wait.
 /// One whose groups are refused for a full state rests until that has more room, it changes, or a
 /// later time has come that it has asked for; not one with slots, which are filled all the same.
@@ -62,6 +66,8 @@ pub struct Tending<M> {
     watchers: BTreeSet<(u32, String, u64)>,
     /// Bytes that one look at a workload may write of state, beside [`WORDS`].
     pub(crate) kept_bytes: u64,
+    /// By the place of each kind.
+    pub(crate) removals: Vec<Option<Removal>>,
 }
 
 /// What a workload has asked for when it was last looked at.
@@ -242,8 +248,9 @@ impl<M: Default> Tending<M> {
         let words = WORDS.saturating_add(self.kept_bytes);
         let (bytes, first_group) = (turn.bytes_left(), turn.groups.saturating_add(1));
         // A workload without tasks may have left without a last row.
-        let row = cluster.workload(id);
-        let row = row.filter(|row| !row.is_gone && turn.read.is_known(id));
+        let row = cluster.workload(id).filter(|_| turn.read.is_known(id));
+        let removal = row.and_then(|row| *self.removals.get(usize::try_from(row.kind).ok()?)?);
+        let row = row.filter(|row| !row.is_gone);
         let mut work = Work::new(id, row, tasks, cluster, turn, offers, words);
         match row {
             Some(_) if self.cramped.contains(&id) => {
@@ -254,7 +261,10 @@ impl<M: Default> Tending<M> {
                 work.give_up(STATE_FULL.to_owned());
             }
             Some(_) => tend(&mut own, &mut work),
-            None => work.clear_away(),
+            None => match removal {
+                Some(remove) => remove(&mut work),
+                None => work.clear_away(),
+            },
         }
         let (rows, is_cut, has_published) = (work.rows, work.is_cut, work.has_published);
         let mut after = work.memo;

@@ -30,7 +30,9 @@ type WorkloadColumns struct {
 
 	// Bits: 1 gone (removed; the kernel has asked its tasks to end, and drops them with it
 	// once they have). `restore` does not show one that was dropped: state that was kept for
-	// it stays until it is deleted.
+	// it stays until it is deleted. Where the schema of its kind has
+	// `"x-kelson-ordered-removal": true`, the scheduler ends them, and one that is wanted
+	// again before the last has ended loses the bit, with a new generation.
 	WorkloadFlags []uint32
 }
 
