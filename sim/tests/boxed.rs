@@ -98,8 +98,10 @@ impl World {
     /// A specification with its defaults, and a command where it has none; or what is wrong.
     pub(crate) fn judge(&self, kind: &str, spec: &Value) -> Result<Value, String> {
         let mut spec = spec.clone();
-        let run = json!({"command": "work"});
-        spec.as_object_mut().unwrap().entry("run").or_insert(run);
+        if kind != "Stateful" {
+            let run = json!({"command": "work"});
+            spec.as_object_mut().unwrap().entry("run").or_insert(run);
+        }
         let spec = self.kinds.normalise(kind, &spec);
         let spec = spec.map_err(|unfit| unfit.message)?;
         let (host, digest) = (&self.components.host, self.digests.get(kind).unwrap());

@@ -12,5 +12,6 @@ mod hostile;
 mod jobs;
 mod many;
 mod priorities;
+mod statefuls;
 mod treaty;
 mod turns;

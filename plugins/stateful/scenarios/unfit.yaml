@@ -1,7 +1,7 @@
-# Nobody takes the primary's place who cannot serve: not by hand, nor beside an earlier primary.
+# Nobody takes the primary's place who cannot serve, not even by hand.
 steps:
   - agents: {count: 2}
-  - apply: &db
+  - apply:
       kind: Stateful
       name: db
       spec:
@@ -16,14 +16,6 @@ steps:
   - mend: m2
   - wait: 1m
   - expect: {workload: db, started: 2, health: Healthy}
-  - cut: m1
-  - remove: db
-  - wait: 10s
-  - apply: *db
-  - wait: 10s
-  - call: {verb: promote, arguments: {name: db, member: db-1, force: true}}
-  - wait: 1m
-  - expect: {workload: db, reason: NoPrimary}
   - invalid:
       kind: Stateful
       spec:

@@ -1,8 +1,9 @@
-//! Finds a machine for a member whose first task is not the one that keeps its volumes.
+//! Finds a machine for a member that is to keep more running than its first task.
 //!
 //! *Flow*: the first task binds the member to a machine for good, and demand for one agent is not
-//! held to `unique` and its like. So room is asked for the keeper, nothing is launched from that,
-//! and the first task is started where it was offered. *Caveats*: that room is not held meanwhile.
+//! held to `unique` and its like. So room is asked for the keeper of its volumes, or the first task
+//! where it has none, and nothing is launched from that. The first task is started where it was
+//! offered, once `room.rs` has found that the rest fits. *Caveats*: that room is not held meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,10 +26,20 @@ const MOST_TIGHT: usize = 64;
 #[serde(default)]
 pub(crate) struct Search {
     /// The agent of which room is asked, by slot, and since which cluster time.
-    tried: BTreeMap<u32, u32>,
-    since: u64,
+    pub(crate) tried: BTreeMap<u32, u32>,
+    pub(crate) since: u64,
+    /// Those of these slots of which it is not known yet that all their tasks fit there.
+    pub(crate) unsure: BTreeSet<u32>,
     /// The agents that had none.
     tight: BTreeSet<u32>,
+}
+
+impl Search {
+    /// The agent on which the first task of a member is to start.
+    pub(crate) fn found(&self, slot: u32) -> Option<u32> {
+        let agent = self.tried.get(&slot).copied();
+        agent.filter(|_| !self.unsure.contains(&slot))
+    }
 }
 
 /// The constraints of a task, as it is written, that count other tasks, each with its word.
@@ -47,37 +58,61 @@ pub(crate) fn counting(task: &Value) -> impl Iterator<Item = (&'static str, &Val
     })
 }
 
-impl Look<'_, '_, '_> {
+impl<'l> Look<'l, '_, '_> {
     /// Names the agents of such first tasks, and takes those out of `due` that have none yet.
     pub(crate) fn find_homes(&mut self, due: &mut Vec<Due<'_>>) {
         let mut searches = std::mem::take(&mut self.ledger.searches);
-        let tasks = self.spec.tasks.iter().zip(0..);
-        for (keeper, place) in tasks.filter(|(it, _)| it.goal == Goal::Running && it.has_volumes())
-        {
+        let spec = self.spec;
+        for group in spec.groups.iter().map(|group| &group.name) {
             let binds = |it: &Due<'_>| {
                 let stays = it.task.has_volumes() || it.task.goal == Goal::Running;
-                stays && it.agent.is_none() && it.task.group == keeper.group
+                stays && it.agent.is_none() && it.task.group == *group
             };
-            if !due
-                .iter()
-                .any(|it| binds(it) && it.task.name != keeper.name)
-            {
+            let firsts: Vec<&Due<'_>> = due.iter().filter(|it| binds(it)).collect();
+            let Some((chooser, place)) = self.chooser(group, &firsts) else {
                 continue;
-            }
+            };
             let homeless: Vec<Due<'_>> = due.extract_if(.., |it| binds(it)).collect();
-            let mut search = searches.remove(&keeper.group).unwrap_or_default();
-            self.search(&mut search, (keeper, place), &homeless);
+            let mut search = searches.remove(group).unwrap_or_default();
+            self.search(&mut search, (chooser, place), &homeless);
+            self.measure(&mut search, group, place);
             for mut first in homeless {
-                first.agent = search.tried.get(&first.slot).copied();
+                first.agent = search.found(first.slot);
                 if first.agent.is_some() {
                     due.push(first);
                 } else {
-                    let (name, shape) = (&keeper.name, &keeper.listed.template.shape);
-                    let wait = format!("a machine for that and for {name}: {shape}");
-                    self.waits.insert(first.slot, wait);
+                    self.waits.insert(first.slot, self.lack(&first, chooser));
                 }
             }
-            self.ledger.searches.insert(keeper.group.clone(), search);
+            self.ledger.searches.insert(group.clone(), search);
+        }
+    }
+
+    /// The task whose placement chooses the machines of members that begin with these; none where
+    /// each can go wherever it is offered room.
+    fn chooser(&self, group: &str, firsts: &[&Due<'_>]) -> Option<(&'l TaskType, u32)> {
+        let first = firsts.first()?.task;
+        let mut tasks = self.spec.tasks_of(group);
+        let keeper = tasks.find(|it| it.goal == Goal::Running && it.has_volumes());
+        // What is in force says nothing of a member that starts again as it was.
+        let is_older = |it: &&Due<'_>| it.generation.is_some_and(|it| it != self.ledger.generation);
+        if keeper.is_none() && firsts.iter().any(is_older) {
+            return None;
+        }
+        let (chooser, place) = self.spec.placed(group, &keeper.unwrap_or(first).name)?;
+        let has_more = |it: &&Due<'_>| {
+            keeper.is_some_and(|keeper| keeper.name != it.task.name)
+                || self.unstarted(it.slot).iter().any(|other| *other != place)
+        };
+        firsts.iter().any(has_more).then_some((chooser, place))
+    }
+
+    /// What a member without a machine waits for.
+    fn lack(&self, first: &Due<'_>, chooser: &TaskType) -> String {
+        let (name, shape) = (&chooser.name, &chooser.listed.template.shape);
+        match first.task.name == *name || self.unstarted(first.slot).len() > 1 {
+            true => format!("a machine for all its tasks, {name} among them: {shape}"),
+            false => format!("a machine for that and for {name}: {shape}"),
         }
     }
 
@@ -113,10 +148,12 @@ impl Look<'_, '_, '_> {
         let (work, generation, (keeper, place)) = (&mut *self.work, self.ledger.generation, keeper);
         let waits = |slot: u32| homeless.iter().any(|it| it.slot == slot);
         search.tried.retain(|slot, _| waits(*slot));
+        search.unsure.retain(|slot| waits(*slot));
         // No more are tried meanwhile: constraints count only the volumes that are there.
         if !search.tried.is_empty() && !work.has_passed(PATIENCE, search.since) {
             return;
         }
+        search.unsure.clear();
         let in_vain = std::mem::take(&mut search.tried);
         search.tight.extend(in_vain.into_values());
         let tight = search.tight.len();
@@ -141,6 +178,7 @@ impl Look<'_, '_, '_> {
             if let Some(offer) = offers.iter_mut().find(|it| it.count > 0 && suits(it.agent)) {
                 offer.count -= 1;
                 search.tried.insert(first.slot, offer.agent);
+                search.unsure.insert(first.slot);
                 search.since = work.turn.now;
             } else {
                 break;

@@ -48,7 +48,8 @@ pub(crate) struct Member {
     /// Whether a program has had its volumes.
     pub(crate) has_data: bool,
     /// Whether its server, since it was last started, has been ready as a follower of this primary,
-    /// and that has not worked without it for `staleAfter`.
+    /// and that has not worked without it for `staleAfter`. To take it back needs no room.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_in_sync: bool,
     /// Cluster time since which it is not ready though the primary was, while it is in sync.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -408,6 +409,15 @@ impl Ledger {
         Some(match lead.primary == Some(slot) {
             true => Role::Primary,
             false => Role::Follower,
+        })
+    }
+
+    /// Which of these members goes next: the last group first, in it the highest, and its primary
+    /// last.
+    pub(crate) fn first_to_go(&self, slots: impl Iterator<Item = u32>) -> Option<u32> {
+        slots.max_by_key(|slot| {
+            let is_primary = self.leads.values().any(|it| it.primary == Some(*slot));
+            (slot / SLOTS_OF_A_GROUP, !is_primary, *slot)
         })
     }
 

@@ -18,6 +18,8 @@ mod members;
 mod once;
 mod plans;
 mod primary;
+mod removal;
+mod room;
 mod rows;
 mod spec;
 mod status;

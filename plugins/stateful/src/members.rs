@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::ledger::{Hold, Lead, Member, Stage};
 use crate::look::Look;
-use crate::plans::Role;
-use crate::spec::{Group, SLOTS_OF_A_GROUP};
+use crate::spec::Group;
 
 impl Look<'_, '_, '_> {
     pub(crate) fn tend_members(&mut self) {
@@ -38,14 +37,11 @@ impl Look<'_, '_, '_> {
         }
     }
 
-    /// The member that goes now: the last group first, in it the highest, and its primary last.
+    /// The member that goes now.
     pub(crate) fn leaving(&self) -> Option<u32> {
         let slots = self.ledger.members.keys().copied();
         let unwanted = slots.filter(|slot| !self.spec.wants(*slot));
-        unwanted.max_by_key(|slot| {
-            let is_primary = self.ledger.role(self.spec, *slot) == Some(Role::Primary);
-            (slot / SLOTS_OF_A_GROUP, !is_primary, *slot)
-        })
+        self.ledger.first_to_go(unwanted)
     }
 
     /// Makes a member. Where an earlier one has left volumes, nothing is run on them that is meant

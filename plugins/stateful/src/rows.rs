@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use kelson_sdk::{Check, Endpoint, KillReason, Span, Task, TaskState, Work};
+use kelson_sdk::{AgentState, Check, Endpoint, KillReason, Span, Task, TaskState, Work};
 
 use crate::ledger::{Ending, Failed, Launched, Record, Seen};
 use crate::look::Look;
@@ -29,6 +29,15 @@ impl Look<'_, '_, '_> {
         let mut known = BTreeSet::new();
         for (slot, member) in &mut self.ledger.members {
             let group = spec.group_of(*slot).map_or("", |group| &group.name);
+            // A seat is told of an agent only while it has a row there, and a follower that may be
+            // promoted is waited for until its machine is gone.
+            let last = work.cluster.tasks_in(work.row.id, *slot).last();
+            let witness = last.filter(|row| member.is_in_sync && row.state.is_terminal());
+            if let Some(row) = witness {
+                known.insert(row.id);
+                let agent = work.cluster.agent(row.agent);
+                member.is_lost |= agent.is_some_and(|it| it.state == AgentState::Gone);
+            }
             for (name, record) in &mut member.tasks {
                 let Some(launched) = &mut record.launched else {
                     continue;
@@ -57,7 +66,7 @@ impl Look<'_, '_, '_> {
                     if is_wanted && launched.seen.is_proved {
                         record.reached = Some(content);
                     }
-                } else if work.forget(row.id) {
+                } else if witness.is_some_and(|it| it.id == row.id) || work.forget(row.id) {
                     member.is_lost |= row.state == TaskState::Lost;
                     let has_succeeded = count(record, row, is_kept, work);
                     let step = member.step.as_mut();
@@ -68,10 +77,11 @@ impl Look<'_, '_, '_> {
             }
         }
         for row in rows.iter().filter(|row| !known.contains(&row.id)) {
+            if row.state.is_terminal() && work.forget(row.id) {
+                continue;
+            }
             self.strays.insert(row.slot);
-            if row.state.is_terminal() {
-                work.forget(row.id);
-            } else if row.is_live() {
+            if row.is_live() {
                 work.kill(row.id, KillReason::Replaced);
             }
         }

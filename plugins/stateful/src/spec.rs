@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 
 use crate::plans::Plan;
-use crate::{answers, change, launches, ledger, look, validate, verbs};
+use crate::{answers, change, launches, ledger, look, removal, validate, verbs};
 
 /// What groups, tasks, plans and phases are called.
 pub(crate) const NAME: &str = "^[a-z][a-z0-9-]{0,23}$";
@@ -220,6 +220,7 @@ impl Stateful {
 impl Spec for Stateful {
     const TEMPLATES: Option<&'static str> = Some("tasks");
     const KEPT_BYTES: u64 = ledger::MOST_BYTES;
+    const REMOVAL: Option<fn(&mut Work<'_, '_>)> = Some(removal::tend);
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
         look::tend(self, work)

@@ -52,7 +52,7 @@ impl Look<'_, '_, '_> {
         if let Some(slot) = self.barred.first() {
             let what = format!(
                 "{} is next to be the primary, but its machine takes no task of it: if that is \
-                 drained, say `kelson agents resume`; if it is gone, `promote` another",
+                 drained, say `kelson agents resume`; if it is gone, `kelson agents gone`",
                 self.spec.member(*slot)
             );
             return Some((Health::Degraded, "NoPrimary", what));

@@ -1,0 +1,59 @@
+//! Statefuls, under what no scenario can say.
+
+use kelson_kernel_core::command::{Command, RecordVolumes};
+use kelson_model::agent::{AgentDescription, AgentState};
+use kelson_model::request::{DrainAgent, Request};
+use kelson_model::volume::KEEPS_VOLUMES;
+use serde_json::json;
+
+use crate::boxed::{Way, World};
+
+const DB: &str = "Stateful/db";
+
+#[test]
+fn the_freshest_follower_is_not_waited_for_once_its_volume_is_missing() {
+    let mut world = World::new(Way::Warm, 1);
+    let plain = world.cluster.state.agents.values().next().cloned().unwrap();
+    for name in ["a", "b", "c"] {
+        let keeper = AgentDescription {
+            name: name.to_owned(),
+            attributes: [(KEEPS_VOLUMES.to_owned(), "bind".to_owned())].into(),
+            ..AgentDescription::clone(&plain.description)
+        };
+        world.cluster.attach_as(keeper).unwrap();
+    }
+    let server = json!({"name": "server", "group": "db", "run": {"command": "serve"},
+        "ports": [{"name": "sql"}], "readiness": {"tcp": {"port": "sql"}},
+        "volumes": [{"name": "data", "size": "1Mi", "path": "data"}]});
+    let spec = json!({"groups": [{"name": "db", "count": 3, "primary": {}}], "tasks": [server],
+        "restart": {"backoff": {"initial": "10s"}}});
+    world.commit(&[(DB, &spec)]);
+    for _ in 0..3 {
+        world.wait(6);
+    }
+    world.says(DB, "Healthy");
+    let [primary, freshest] = [0, 1].map(|slot| {
+        let mut volumes = world.cluster.state.volumes.values();
+        volumes.find(|it| it.slot == slot).cloned().unwrap()
+    });
+    let drain = DrainAgent {
+        agent: freshest.agent,
+        reason: String::new(),
+        deadline: None,
+    };
+    world.cluster.request(Request::DrainAgent(drain)).unwrap();
+    world.exit(DB, 2, 1);
+    world.exit(DB, 1, 1);
+    world.set_agent(primary.agent, AgentState::Gone);
+    world.go();
+    world.wait(15);
+    world.says(DB, "Degraded NoPrimary");
+    world.cluster.apply(Command::RecordVolumes(RecordVolumes {
+        agent: freshest.agent,
+        incarnation: 1,
+        found: Vec::new(),
+        missing: vec![freshest.id],
+    }));
+    world.go();
+    assert_eq!(world.variable(DB, 2, "ROLE"), "primary");
+}
