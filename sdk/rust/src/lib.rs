@@ -18,6 +18,7 @@ mod budget;
 mod cluster;
 mod columns;
 mod describe;
+mod draft;
 mod export;
 mod framework;
 #[cfg(not(target_arch = "wasm32"))]

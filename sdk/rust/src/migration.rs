@@ -11,16 +11,41 @@ const FORM: &str = "#form";
 
 /// Has what is kept of a workload brought to the form of this version.
 pub(crate) fn migrate<S: Spec>(workload: u64, turn: &mut Turn<'_>) -> Result<(), String> {
-    let (found, own) = (form_of(workload, turn.read)?, S::KEPT_FORM);
+    bring_to(S::KEPT_FORM, S::migrate, workload, turn)
+}
+
+fn bring_to(
+    own: u32,
+    migrate: fn(u64, u32, &mut Turn<'_>) -> Result<(), String>,
+    workload: u64,
+    turn: &mut Turn<'_>,
+) -> Result<(), String> {
+    // Reads show it as migrated, but the kernel will refuse that.
+    if turn.unmigrated.contains(&workload) {
+        return Err(STATE_FULL.to_owned());
+    }
+    let found = form_of(workload, turn.read)?;
     if found > own {
         return Err(other_form(found, own));
     }
     if found < own {
         if !kept::keys(turn.read, workload).is_empty() {
-            S::migrate(workload, found, turn)?;
+            turn.draft.open();
+            let (outcome, writes) = (migrate(workload, found, turn), turn.draft.close());
+            outcome?;
+            // First what makes room.
+            for (key, _) in writes.iter().filter(|(_, value)| value.is_none()) {
+                turn.delete_state(key);
+            }
+            for (key, value) in &writes {
+                if let Some(value) = value {
+                    turn.set_state(key, value);
+                }
+            }
         }
         turn.keep(workload, FORM, &own);
         if turn.read.state_left() == 0 {
+            turn.unmigrated.push(workload);
             return Err(STATE_FULL.to_owned());
         }
         // Later looks of this turn write the new form, whatever is refused of this one.
@@ -52,6 +77,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
+    use crate::draft::Draft;
     use crate::testing::Stage;
     use crate::work::Work;
 
@@ -69,14 +95,20 @@ mod tests {
         fn migrate(workload: u64, from: u32, turn: &mut Turn<'_>) -> Result<(), String> {
             let seeds: u32 = turn.read.kept(workload, "seeds")?.ok_or("no seeds")?;
             turn.keep(workload, "seeds", &(seeds * 10_u32.pow(FORM - from)));
-            Ok(())
+            turn.discard(workload, "husks");
+            turn.keep(workload, "water", &1);
+            assert_eq!(turn.read.kept(workload, "water"), Ok(Some(1)));
+            let names = ["seeds", "water"].map(|name| kept::key(workload, name));
+            assert_eq!(turn.read.keys("of/", &kept::key(workload, "a")), names);
+            (seeds != 13).then_some(()).ok_or("unlucky".to_owned())
         }
     }
 
     #[test]
     fn values_are_migrated_once_and_never_backwards_and_a_new_workload_needs_none() {
         let stage = Stage::default();
-        let mut turn = Turn::new(&stage, 0, 0, 1, Vec::new(), Vec::new());
+        let draft = Draft::default();
+        let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
         turn.keep(1, "seeds", &3);
         for _ in 0..2 {
             migrate::<Feeder<1>>(1, &mut turn).unwrap();
@@ -91,5 +123,31 @@ mod tests {
         turn.keep(2, "seeds", &5);
         migrate::<Feeder<3>>(2, &mut turn).unwrap();
         assert_eq!(turn.read.kept(2, "seeds"), Ok(Some(5)));
+    }
+
+    #[test]
+    fn a_migration_that_fails_has_written_nothing() {
+        let stage = Stage::default();
+        let draft = Draft::default();
+        let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
+        turn.keep(1, "seeds", &13);
+        turn.keep(1, "husks", &2);
+        let before = (kept::keys(turn.read, 1), turn.bytes_left());
+        assert_eq!(migrate::<Feeder<1>>(1, &mut turn).unwrap_err(), "unlucky");
+        assert_eq!(turn.read.kept(1, "seeds"), Ok(Some(13)));
+        assert_eq!((kept::keys(turn.read, 1), turn.bytes_left()), before);
+    }
+
+    #[test]
+    fn nothing_of_a_turn_builds_on_a_migration_that_a_full_state_refuses() {
+        let mut stage = Stage::default();
+        stage.ballast = Reads::new(&stage).state_left() - 12;
+        let draft = Draft::default();
+        let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
+        turn.keep(1, "seeds", &3);
+        // As for a message, and then for the look.
+        for _ in 0..2 {
+            assert_eq!(migrate::<Feeder<1>>(1, &mut turn).unwrap_err(), STATE_FULL);
+        }
     }
 }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::columns;
+use crate::draft::Draft;
 use crate::scheduler::Scheduler;
 use crate::stated::Stated;
 use crate::treaty::{Reads, Treaty};
@@ -131,7 +132,8 @@ impl<S: Scheduler> Runner<S> {
             }
             calls.extend(columns::calls(rows, |call| treaty.call_arguments(call)));
         }
-        let mut turn = Turn::new(treaty, now, seed, number, offers, refusals);
+        let draft = Draft::default();
+        let mut turn = Turn::new(treaty, &draft, now, seed, number, offers, refusals);
         for page in 0.. {
             let rows = treaty.messages(page);
             if rows.task.is_empty() {

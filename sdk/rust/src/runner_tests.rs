@@ -293,7 +293,8 @@ fn a_turn_that_fails_asks_for_nothing() {
 #[test]
 fn what_is_asked_for_together_has_a_group_of_its_own() {
     let stage = Stage::default();
-    let mut turn = Turn::new(&stage, 0, 0, 1, Vec::new(), Vec::new());
+    let draft = Draft::default();
+    let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
     let offer = crate::rows::Offer::default();
     turn.launch(1, 1, 0, 0, &offer);
     for slot in [1, 3] {
@@ -344,7 +345,8 @@ fn a_scheduler_knows_the_wall_time_and_is_woken_by_it() {
 #[test]
 fn a_task_gets_the_variables_that_it_is_launched_with_and_no_others() {
     let mut stage = Stage::default();
-    let mut turn = Turn::new(&stage, 0, 0, 1, Vec::new(), Vec::new());
+    let draft = Draft::default();
+    let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
     let offer = crate::rows::Offer::default();
     turn.launch(1, 1, 0, 0, &offer);
     turn.launch_with(1, 1, 0, 1, &offer, &[("RANK", "1"), ("PEERS", "a:1")]);
@@ -360,7 +362,8 @@ fn a_task_gets_the_variables_that_it_is_launched_with_and_no_others() {
 #[test]
 fn the_task_that_is_launched_next_takes_less_and_the_others_all_that_their_template_asks_for() {
     let mut stage = Stage::default();
-    let mut turn = Turn::new(&stage, 0, 0, 1, Vec::new(), Vec::new());
+    let draft = Draft::default();
+    let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
     let offer = crate::rows::Offer::default();
     let before = turn.bytes_left();
     turn.launch(1, 1, 0, 0, &offer);

@@ -76,8 +76,8 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     /// anything else in a turn sees it. What it writes counts among [`Self::KEPT_BYTES`].
     ///
     /// # Errors
-    /// The workload is Degraded with this message, and it is asked again at the next look. What
-    /// was written until then holds, so read all before you write.
+    /// The workload is Degraded with this message, and it is asked again at the next look. Nothing
+    /// that it has written is kept.
     fn migrate(_workload: u64, _from: u32, _turn: &mut Turn<'_>) -> Result<(), String> {
         Ok(())
     }

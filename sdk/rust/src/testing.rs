@@ -244,6 +244,8 @@ pub struct Stage {
     pub wall: u64,
     /// Bytes that one turn may say; the kernel's limit unless it is changed.
     pub turn_bytes: TurnBytes,
+    /// Bytes of the state that count as taken beside its pairs, so that a test can fill it.
+    pub ballast: u64,
     pairs: RefCell<BTreeMap<String, Vec<u8>>>,
     held: RefCell<BTreeMap<u64, Stated>>,
     /// The agents that the next rows of demand name, by their keys.
@@ -669,7 +671,8 @@ impl Treaty for Stage {
     fn state_left(&self) -> u64 {
         let size = |key: &String| key.len() + self.pair(key).map_or(0, |value| value.len());
         let held: usize = self.keys().iter().map(size).sum();
-        STATE.saturating_sub(u64::try_from(held).unwrap_or(u64::MAX))
+        let most = STATE.saturating_sub(self.ballast);
+        most.saturating_sub(u64::try_from(held).unwrap_or(u64::MAX))
     }
     fn list(&self, prefix: &str, after: &str) -> Vec<String> {
         let keys = self.keys().into_iter();

@@ -11,6 +11,7 @@ use crate::columns::{
     OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
     TaskColumns, VolumeColumns, WorkloadColumns,
 };
+use crate::draft::Draft;
 use crate::rows::Endpoint;
 use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 
@@ -301,7 +302,8 @@ impl Treaty for Imports {
 /// What can be read by call, beside the rows.
 #[derive(Clone, Copy)]
 pub struct Reads<'a> {
-    treaty: &'a dyn Treaty,
+    pub(crate) treaty: &'a dyn Treaty,
+    pub(crate) draft: Option<&'a Draft>,
 }
 
 impl std::fmt::Debug for Reads<'_> {
@@ -313,7 +315,10 @@ impl std::fmt::Debug for Reads<'_> {
 impl<'a> Reads<'a> {
     /// Reads through the given functions.
     pub fn new(treaty: &'a dyn Treaty) -> Self {
-        Self { treaty }
+        Self {
+            treaty,
+            draft: None,
+        }
     }
 
     /// The normalised specification of one of the last ten generations.
@@ -419,13 +424,17 @@ impl<'a> Reads<'a> {
 
     /// One of the seat's own pairs; writes of the same turn are seen.
     pub fn state(&self, key: &str) -> Option<Vec<u8>> {
-        self.treaty.get(key)
+        let held = self.draft.and_then(|draft| draft.get(key));
+        held.unwrap_or_else(|| self.treaty.get(key))
     }
 
     /// Keys of the seat's own pairs that begin with `prefix`, in order, after `after`; 1,024 at the
     /// most.
     pub fn keys(&self, prefix: &str, after: &str) -> Vec<String> {
-        self.treaty.list(prefix, after)
+        match self.draft {
+            Some(draft) => draft.list(self.treaty, prefix, after),
+            None => self.treaty.list(prefix, after),
+        }
     }
 
     /// How many bytes the seat's own pairs may still grow by; what goes beyond is refused.

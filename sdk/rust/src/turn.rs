@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::budget::{Budget, Row};
+use crate::draft::Draft;
 use crate::rows::{Message, Offer, Refusal};
 use crate::stated::Stated;
 use crate::treaty::{Reads, Treaty};
@@ -148,7 +149,10 @@ pub struct Turn<'a> {
     /// Reads by call: specifications, names, attributes, configuration, the seat's own pairs.
     pub read: Reads<'a>,
     treaty: &'a dyn Treaty,
-    offers: Vec<Offer>,
+    pub(crate) draft: &'a Draft,
+    /// Workloads for whose migration the state has had no room in this turn.
+    pub(crate) unmigrated: Vec<u64>,
+    pub(crate) offers: Vec<Offer>,
     refusals: Vec<Refusal>,
     pub(crate) messages: Vec<Message>,
     /// How many pairs were set.
@@ -187,6 +191,7 @@ impl std::fmt::Debug for Turn<'_> {
 impl<'a> Turn<'a> {
     pub(crate) fn new(
         treaty: &'a dyn Treaty,
+        draft: &'a Draft,
         now: u64,
         seed: u64,
         number: u64,
@@ -197,8 +202,13 @@ impl<'a> Turn<'a> {
             now,
             seed,
             number,
-            read: Reads::new(treaty),
+            read: Reads {
+                treaty,
+                draft: Some(draft),
+            },
             treaty,
+            draft,
+            unmigrated: Vec::new(),
             offers,
             refusals,
             messages: Vec::new(),
@@ -470,6 +480,9 @@ impl<'a> Turn<'a> {
 
     /// Writes one of the seat's own pairs; it takes effect when the turn counts.
     pub fn set_state(&mut self, key: &str, value: &[u8]) {
+        if self.draft.takes(key, Some(value)) {
+            return;
+        }
         let texts = key.len() + value.len();
         self.budget.row(Row::Write, texts);
         self.writes += 1;
@@ -478,6 +491,9 @@ impl<'a> Turn<'a> {
 
     /// Deletes one of the seat's own pairs.
     pub fn delete_state(&mut self, key: &str) {
+        if self.draft.takes(key, None) {
+            return;
+        }
         self.budget.row(Row::Write, key.len());
         self.treaty.delete(self.group, key);
     }
