@@ -203,30 +203,79 @@ pub trait Defined: 'static {
 
 /// The scheduler of a framework.
 pub struct Schedules<D> {
+    running: Running,
+    defined: PhantomData<D>,
+}
+
+/// What is the same for all frameworks, and so is compiled once.
+struct Running {
     framework: Framework,
     kinds: Rc<[String]>,
     tending: Tending<Option<Known>>,
     config: Option<Value>,
-    defined: PhantomData<D>,
 }
 
 impl<D: Defined> Default for Schedules<D> {
     fn default() -> Self {
-        let framework = D::framework();
-        let mut tending = Tending::default();
-        let kinds = framework.kinds.iter();
-        tending.kept_bytes = kinds.clone().map(|it| it.kept_bytes).max().unwrap_or(0);
         Self {
-            kinds: kinds.map(|kind| kind.name.clone()).collect(),
-            framework,
-            tending,
-            config: None,
+            running: Running::new(D::framework()),
             defined: PhantomData,
         }
     }
 }
 
-impl<D: Defined> Schedules<D> {
+impl Running {
+    fn new(framework: Framework) -> Self {
+        let mut tending = Tending::default();
+        let kinds = framework.kinds.iter();
+        tending.looks.kept_bytes = kinds.clone().map(|it| it.kept_bytes).max().unwrap_or(0);
+        Self {
+            kinds: kinds.map(|kind| kind.name.clone()).collect(),
+            framework,
+            tending,
+            config: None,
+        }
+    }
+
+    fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) {
+        self.hear(cluster, turn);
+        self.follow_config(cluster, turn);
+        self.tending.turn(cluster, turn, |known, work| {
+            work.kinds = Rc::clone(&self.kinds);
+            if let Err(message) = tend(&self.framework, known, work) {
+                work.give_up(message);
+            }
+        });
+    }
+
+    fn call(
+        &mut self,
+        cluster: &Cluster,
+        turn: &mut Turn<'_>,
+        call: &Call,
+    ) -> Option<Result<Value, String>> {
+        let mut verbs = self.framework.verbs.iter();
+        if let Some((_, answer)) = verbs.find(|(name, _)| *name == call.verb) {
+            return Some(answer(turn, call));
+        }
+        let answer = |row: &Workload, turn: &mut Turn<'_>| {
+            let known = self.framework.spec(row, turn.read)?;
+            known.spec.call(row, turn, call)
+        };
+        self.tending.call(&self.kinds, cluster, turn, call, answer)
+    }
+
+    fn query(
+        &self,
+        cluster: &Cluster,
+        read: Reads<'_>,
+        verb: &str,
+        arguments: &Value,
+    ) -> Result<Value, String> {
+        let row = named(&self.kinds, cluster, arguments)?;
+        self.framework.spec(row, read)?.spec.query(row, read, verb)
+    }
+
     fn hear(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) {
         let mut messages = std::mem::take(&mut turn.messages);
         messages.sort_by_key(|message| message.task);
@@ -243,7 +292,7 @@ impl<D: Defined> Schedules<D> {
                     // An order that is refused takes along what was kept, and so the answer.
                     groups.extend((turn.orders() == orders).then_some(turn.group));
                 });
-                self.tending.stir(row.id);
+                self.tending.looks.stir(row.id);
             }
         }
         // A task may end behind its last words, and these do not come again.
@@ -255,7 +304,9 @@ impl<D: Defined> Schedules<D> {
         let config = self.framework.config.map(|_| turn.read.config());
         if self.config != config {
             self.config = config;
-            cluster.workloads().for_each(|it| self.tending.stir(it.id));
+            cluster
+                .workloads()
+                .for_each(|it| self.tending.looks.stir(it.id));
         }
     }
 }
@@ -307,14 +358,7 @@ impl<D: Defined> Scheduler for Schedules<D> {
     }
 
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {
-        self.hear(cluster, turn);
-        self.follow_config(cluster, turn);
-        self.tending.turn(cluster, turn, |known, work| {
-            work.kinds = Rc::clone(&self.kinds);
-            if let Err(message) = tend(&self.framework, known, work) {
-                work.give_up(message);
-            }
-        });
+        self.running.turn(cluster, turn);
         Ok(())
     }
 
@@ -324,15 +368,7 @@ impl<D: Defined> Scheduler for Schedules<D> {
         turn: &mut Turn<'_>,
         call: &Call,
     ) -> Option<Result<Value, String>> {
-        let mut verbs = self.framework.verbs.iter();
-        if let Some((_, answer)) = verbs.find(|(name, _)| *name == call.verb) {
-            return Some(answer(turn, call));
-        }
-        let answer = |row: &Workload, turn: &mut Turn<'_>| {
-            let known = self.framework.spec(row, turn.read)?;
-            known.spec.call(row, turn, call)
-        };
-        self.tending.call(&self.kinds, cluster, turn, call, answer)
+        self.running.call(cluster, turn, call)
     }
 
     fn query(
@@ -342,8 +378,7 @@ impl<D: Defined> Scheduler for Schedules<D> {
         verb: &str,
         arguments: &Value,
     ) -> Result<Value, String> {
-        let row = named(&self.kinds, cluster, arguments)?;
-        self.framework.spec(row, read)?.spec.query(row, read, verb)
+        self.running.query(cluster, read, verb, arguments)
     }
 }
 

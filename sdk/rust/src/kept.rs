@@ -72,7 +72,10 @@ impl Turn<'_> {
 
     fn write_at(&mut self, key: &str, value: &impl Serialize) -> (usize, bool) {
         // What has no JSON is kept as nothing, which is told to whoever reads it.
-        let bytes = serde_json::to_vec(value).unwrap_or_default();
+        self.write_bytes(key, serde_json::to_vec(value).unwrap_or_default())
+    }
+
+    fn write_bytes(&mut self, key: &str, bytes: Vec<u8>) -> (usize, bool) {
         let is_new = self.read.state(key).as_ref() != Some(&bytes);
         if is_new {
             self.set_state(key, &bytes);

@@ -6,7 +6,10 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::columns;
+use crate::describe::Description;
 use crate::draft::Draft;
+use crate::problem::Problem;
+use crate::rows::Call;
 use crate::scheduler::Scheduler;
 use crate::stated::Stated;
 use crate::treaty::{Reads, Treaty};
@@ -20,8 +23,47 @@ use crate::turn::Turn;
 #[derive(Debug, Default)]
 pub struct Runner<S> {
     scheduler: S,
+    seat: Seat,
+}
+
+/// What is the same for all schedulers, and so is compiled once.
+#[derive(Debug, Default)]
+struct Seat {
     cluster: Cluster,
     stated: Stated,
+}
+
+/// A scheduler, without its type.
+trait AnyScheduler {
+    fn describe(&self) -> Description;
+    fn validate(&self, about: &AboutSpec) -> Vec<Problem>;
+    fn variables(&self, about: &AboutSpec, item: Option<(&str, usize)>) -> Option<Vec<String>>;
+    fn query(&self, cluster: &Cluster, read: Reads<'_>, about: &AboutVerb) -> Answer;
+    fn call(&mut self, cluster: &Cluster, turn: &mut Turn<'_>, call: &Call) -> Option<Answer>;
+    fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String>;
+}
+
+type Answer = Result<Value, String>;
+
+impl<S: Scheduler> AnyScheduler for S {
+    fn describe(&self) -> Description {
+        <S as Scheduler>::describe()
+    }
+    fn validate(&self, about: &AboutSpec) -> Vec<Problem> {
+        <S as Scheduler>::validate(&about.kind, &about.spec, about.before.as_ref())
+    }
+    fn variables(&self, about: &AboutSpec, item: Option<(&str, usize)>) -> Option<Vec<String>> {
+        <S as Scheduler>::variables(&about.kind, &about.spec, item)
+    }
+    fn query(&self, cluster: &Cluster, read: Reads<'_>, about: &AboutVerb) -> Answer {
+        Scheduler::query(self, cluster, read, &about.verb, &about.arguments)
+    }
+    fn call(&mut self, cluster: &Cluster, turn: &mut Turn<'_>, call: &Call) -> Option<Answer> {
+        Scheduler::call(self, cluster, turn, call)
+    }
+    fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {
+        Scheduler::turn(self, cluster, turn)
+    }
 }
 
 /// What is asked of `validate` and `variables`. Fields that came later are left alone.
@@ -53,32 +95,7 @@ impl<S: Scheduler> Runner<S> {
         question: &str,
         arguments: &str,
     ) -> Result<String, String> {
-        let unreadable = |error: serde_json::Error| {
-            format!("the arguments of {question} cannot be read: {error}")
-        };
-        let answer = match question {
-            "describe" => json!(S::describe()),
-            "validate" => {
-                let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
-                json!({"problems": S::validate(&about.kind, &about.spec, about.before.as_ref())})
-            }
-            "variables" => {
-                let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
-                let item = about.template.trim_start_matches('/').rsplit_once('/');
-                let item = item.and_then(|(list, place)| Some((list, place.parse().ok()?)));
-                let given = S::variables(&about.kind, &about.spec, item);
-                json!({"variables": given.ok_or("the specification cannot be read")?})
-            }
-            "query" => {
-                let about: AboutVerb = serde_json::from_str(arguments).map_err(unreadable)?;
-                let read = Reads::new(treaty);
-                self.scheduler
-                    .query(&self.cluster, read, &about.verb, &about.arguments)?
-            }
-            // The kernel goes by these words.
-            _ => return Err("unknown question".to_owned()),
-        };
-        Ok(answer.to_string())
+        self.seat.ask(&self.scheduler, treaty, question, arguments)
     }
 
     /// Reads all tables anew.
@@ -87,7 +104,7 @@ impl<S: Scheduler> Runner<S> {
     /// A page breaks the treaty.
     pub fn restore(&mut self, treaty: &dyn Treaty) -> Result<(), String> {
         *self = Self::default();
-        self.read_rows(treaty)
+        self.seat.read_rows(treaty)
     }
 
     /// Takes one turn.
@@ -96,6 +113,59 @@ impl<S: Scheduler> Runner<S> {
     /// A page breaks the treaty, or the scheduler says so.
     pub fn turn(
         &mut self,
+        treaty: &dyn Treaty,
+        now: u64,
+        seed: u64,
+        number: u64,
+    ) -> Result<(), String> {
+        self.seat
+            .turn(&mut self.scheduler, treaty, now, seed, number)
+    }
+
+    /// The rows as the last call left them.
+    pub fn cluster(&self) -> &Cluster {
+        &self.seat.cluster
+    }
+}
+
+impl Seat {
+    fn ask(
+        &self,
+        scheduler: &dyn AnyScheduler,
+        treaty: &dyn Treaty,
+        question: &str,
+        arguments: &str,
+    ) -> Result<String, String> {
+        let unreadable = |error: serde_json::Error| {
+            format!("the arguments of {question} cannot be read: {error}")
+        };
+        let answer = match question {
+            "describe" => json!(scheduler.describe()),
+            "validate" => {
+                let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
+                json!({"problems": scheduler.validate(&about)})
+            }
+            "variables" => {
+                let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
+                let item = about.template.trim_start_matches('/').rsplit_once('/');
+                let item = item.and_then(|(list, place)| Some((list, place.parse().ok()?)));
+                let given = scheduler.variables(&about, item);
+                json!({"variables": given.ok_or("the specification cannot be read")?})
+            }
+            "query" => {
+                let about: AboutVerb = serde_json::from_str(arguments).map_err(unreadable)?;
+                let read = Reads::new(treaty);
+                scheduler.query(&self.cluster, read, &about)?
+            }
+            // The kernel goes by these words.
+            _ => return Err("unknown question".to_owned()),
+        };
+        Ok(answer.to_string())
+    }
+
+    fn turn(
+        &mut self,
+        scheduler: &mut dyn AnyScheduler,
         treaty: &dyn Treaty,
         now: u64,
         seed: u64,
@@ -143,20 +213,15 @@ impl<S: Scheduler> Runner<S> {
         }
         for call in calls {
             turn.together(|turn| {
-                if let Some(answer) = self.scheduler.call(&self.cluster, turn, &call) {
+                if let Some(answer) = scheduler.call(&self.cluster, turn, &call) {
                     turn.reply(call.id, answer);
                 }
             });
         }
-        self.scheduler.turn(&self.cluster, &mut turn)?;
+        scheduler.turn(&self.cluster, &mut turn)?;
         turn.flush(&mut self.stated)?;
         self.cluster.settle();
         Ok(())
-    }
-
-    /// The rows as the last call left them.
-    pub fn cluster(&self) -> &Cluster {
-        &self.cluster
     }
 
     fn read_rows(&mut self, treaty: &dyn Treaty) -> Result<(), String> {

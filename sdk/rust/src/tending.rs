@@ -41,7 +41,17 @@ pub(crate) const STATE_FULL: &str =
 /// *Caveats*: a restored instance may say a status once more, and tries what was refused again.
 #[derive(Debug, Default)]
 pub struct Tending<M> {
-    memos: BTreeMap<u64, (M, Memo)>,
+    caches: BTreeMap<u64, M>,
+    pub(crate) looks: Looks,
+}
+
+/// Looks after the workload with an id; without a [`Work`], it was removed.
+type Tend<'t> = &'t mut dyn FnMut(u64, Option<&mut Work<'_, '_>>);
+
+/// What is the same for all schedulers, and so is compiled once.
+#[derive(Debug, Default)]
+pub(crate) struct Looks {
+    memos: BTreeMap<u64, Memo>,
     /// To be looked at in the next turn in any case.
     pending: BTreeSet<u64>,
     /// Asked for something in the last turn, which may have been refused; with its groups.
@@ -83,6 +93,40 @@ impl<M: Default> Tending<M> {
         turn: &mut Turn<'_>,
         mut tend: impl FnMut(&mut M, &mut Work<'_, '_>),
     ) {
+        self.looks.turn(cluster, turn, &mut |id, work| match work {
+            Some(work) => tend(self.caches.entry(id).or_default(), work),
+            None => drop(self.caches.remove(&id)),
+        });
+    }
+
+    /// Answers a verb about the workload that its argument `name` names, which is looked at
+    /// afterwards; `kinds`: those of the framework, in their order. Nothing: the turn has no room,
+    /// and the call comes again in the next.
+    pub fn call(
+        &mut self,
+        kinds: &[impl AsRef<str>],
+        cluster: &Cluster,
+        turn: &mut Turn<'_>,
+        call: &Call,
+        answer: impl FnOnce(&Workload, &mut Turn<'_>) -> Result<Value, String>,
+    ) -> Option<Result<Value, String>> {
+        if !self.looks.has_room(turn) {
+            turn.wake_at(turn.now);
+            return None;
+        }
+        Some(named(kinds, cluster, &call.arguments).and_then(|row| {
+            self.looks.stir(row.id);
+            // The answer may come with a status.
+            if let Some(memo) = self.looks.memos.get_mut(&row.id) {
+                memo.status = None;
+            }
+            answer(row, turn)
+        }))
+    }
+}
+
+impl Looks {
+    fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>, tend: Tend<'_>) {
         if !std::mem::replace(&mut self.is_begun, true) {
             let place = turn.read.state(PLACE).unwrap_or_default();
             self.last = String::from_utf8_lossy(&place).parse().ok();
@@ -112,7 +156,7 @@ impl<M: Default> Tending<M> {
                 continue;
             };
             last = if offers.is_empty() { Some(id) } else { last };
-            rows += ROWS_OF_A_WORKLOAD + self.look_at(id, tasks, offers, cluster, turn, &mut tend);
+            rows += ROWS_OF_A_WORKLOAD + self.look_at(id, tasks, offers, cluster, turn, tend);
         }
         self.keep_place(last.filter(|_| is_cut), turn);
         let has_room = !self.cramped.is_empty() && Some(state_left(turn)) > self.state_left;
@@ -133,31 +177,6 @@ impl<M: Default> Tending<M> {
         self.pending.insert(workload);
         self.asked.remove(&workload);
         self.cramped.remove(&workload);
-    }
-
-    /// Answers a verb about the workload that its argument `name` names, which is looked at
-    /// afterwards; `kinds`: those of the framework, in their order. Nothing: the turn has no room,
-    /// and the call comes again in the next.
-    pub fn call(
-        &mut self,
-        kinds: &[impl AsRef<str>],
-        cluster: &Cluster,
-        turn: &mut Turn<'_>,
-        call: &Call,
-        answer: impl FnOnce(&Workload, &mut Turn<'_>) -> Result<Value, String>,
-    ) -> Option<Result<Value, String>> {
-        if !self.has_room(turn) {
-            turn.wake_at(turn.now);
-            return None;
-        }
-        Some(named(kinds, cluster, &call.arguments).and_then(|row| {
-            self.stir(row.id);
-            // The answer may come with a status.
-            if let Some((_, memo)) = self.memos.get_mut(&row.id) {
-                memo.status = None;
-            }
-            answer(row, turn)
-        }))
     }
 
     /// Whether a turn has room for what is done about one more workload.
@@ -213,7 +232,7 @@ impl<M: Default> Tending<M> {
             return;
         }
         for (id, groups) in &self.asked {
-            let has_slots = self.memos.get(id).is_some_and(|(_, memo)| memo.has_slots);
+            let has_slots = self.memos.get(id).is_some_and(|memo| memo.has_slots);
             if !has_slots && refused.iter().any(|group| groups.contains(group)) {
                 self.cramped.insert(*id);
             }
@@ -236,9 +255,9 @@ impl<M: Default> Tending<M> {
         offers: Vec<Offer>,
         cluster: &Cluster,
         turn: &mut Turn<'_>,
-        tend: &mut impl FnMut(&mut M, &mut Work<'_, '_>),
+        tend: Tend<'_>,
     ) -> usize {
-        let (mut own, before) = self.memos.remove(&id).unwrap_or_default();
+        let before = std::mem::take(self.memos.entry(id).or_default());
         let words = WORDS.saturating_add(self.kept_bytes);
         let (bytes, first_group) = (turn.bytes_left(), turn.groups.saturating_add(1));
         // A workload without tasks may have left without a last row.
@@ -253,7 +272,7 @@ impl<M: Default> Tending<M> {
                 }
                 work.give_up(STATE_FULL.to_owned());
             }
-            Some(_) => tend(&mut own, &mut work),
+            Some(_) => tend(id, Some(&mut work)),
             None => work.clear_away(),
         }
         let (rows, is_cut, has_published) = (work.rows, work.is_cut, work.has_published);
@@ -269,7 +288,10 @@ impl<M: Default> Tending<M> {
         }
         self.follow(id, before, &mut after, turn);
         if row.is_some() {
-            self.memos.insert(id, (own, after));
+            self.memos.insert(id, after);
+        } else {
+            self.memos.remove(&id);
+            tend(id, None);
         }
         rows
     }
