@@ -13,7 +13,7 @@
 use kelson_sdk::{Check, KillReason, Task, TaskState};
 
 use crate::pace::{PATIENCE, Pace};
-use crate::slots::{Slot, has_proved, is_working, sort};
+use crate::slots::{Slot, has_proved, is_working, take};
 use crate::spec::OnFailure;
 use crate::status::{Said, say_missing_offers, status_of};
 use crate::view::{Seat, Start, View};
@@ -45,6 +45,7 @@ pub struct Plan {
 }
 
 impl Plan {
+    #[inline]
     fn wake(&mut self, at: u64) {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
@@ -61,37 +62,44 @@ impl Plan {
 }
 
 /// Plans one Service. Its tasks come by slot and then by age.
-pub fn plan_workload<'a>(view: &View<'_>, tasks: impl Iterator<Item = &'a Task>) -> Plan {
-    let tasks: Vec<&Task> = tasks.collect();
+pub fn plan_workload<'a>(view: &View<'_>, mut tasks: &'a [&'a Task]) -> Plan {
     let mut plan = Plan::default();
-    let mut slots = sort(view, &tasks).peekable();
     let mut seats = Vec::with_capacity(usize::try_from(view.spec.instances).unwrap_or(0));
+    let mut has_stale = false;
     for number in view.roster.slots() {
-        while let Some(surplus) = slots.next_if(|slot| slot.number < number) {
-            clear(surplus, &mut plan);
+        while let Some(surplus) = tasks.first().filter(|task| task.slot < number) {
+            clear(take(&mut tasks, surplus.slot), &mut plan);
         }
-        let slot = slots.next_if(|slot| slot.number == number);
-        seats.push(weed(view, slot.unwrap_or(Slot::empty(number)), &mut plan));
+        let own = take(&mut tasks, number);
+        if let Some(seat) = plain(view, number, own) {
+            seats.push(seat);
+        } else {
+            let seat = weed(view, Slot::of(view, number, own), &mut plan);
+            has_stale |= seat.stale.is_some();
+            seats.push(seat);
+        }
     }
-    for surplus in slots {
-        clear(surplus, &mut plan);
-    }
+    clear(tasks, &mut plan);
     let pace = Pace::of(view, &seats);
     if pace.is_overdue && may_roll_back(view) {
         plan.is_given_up = true;
     }
-    if !pace.is_paused {
+    let may_replace = has_stale && !pace.is_paused;
+    if may_replace {
         retire(view, &mut seats, &mut plan);
     }
     fill(view, &pace, &seats, &mut plan);
+    if may_replace {
+        surge(view, &pace, &seats, &mut plan);
+    }
     plan.counted_from = pace.counted_from_now(view);
     conclude(view, &pace, &seats, &mut plan);
     plan
 }
 
-/// Ends and forgets the tasks of a slot that is not wanted.
-fn clear(surplus: Slot<'_>, plan: &mut Plan) {
-    for task in surplus.tasks {
+/// Ends and forgets the tasks of slots that are not wanted.
+fn clear(surplus: &[&Task], plan: &mut Plan) {
+    for task in surplus {
         if task.state.is_terminal() {
             plan.forgets.push(task.id);
         } else if task.is_live() {
@@ -112,6 +120,34 @@ fn may_roll_back(view: &View<'_>) -> bool {
             .row
             .good_template_id
             .is_some_and(|good| good != view.row.template_id)
+}
+
+/// What [`weed`] would find in a slot with no task, or with one that is as it should be. Most are
+/// such, and this takes far less fuel.
+#[inline]
+fn plain<'a>(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Option<Seat<'a>> {
+    let fresh = match tasks {
+        [] => None,
+        [task] if task.is_live() && task.health != Check::Unhealthy && !view.is_stale(task) => {
+            Some(*task)
+        }
+        _ => return None,
+    };
+    let working = fresh.filter(|task| task.is_working() && (view.is_reachable)(task.agent));
+    let min_healthy = view.spec.update.min_healthy;
+    Some(Seat {
+        slot: Slot {
+            number,
+            tasks,
+            moved_at: fresh.map_or(0, |task| task.state_since),
+            ..Slot::default()
+        },
+        fresh,
+        stale: None,
+        is_fresh_working: working.is_some(),
+        is_fresh_proved: working.is_some_and(|task| has_proved(task, view.now, min_healthy)),
+        is_stale_working: false,
+    })
 }
 
 /// Ends what no slot may hold: unhealthy tasks, seconds of a sort, and old ones that do not work.
@@ -227,9 +263,10 @@ fn fill(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
     {
         start(view, pace, seat, plan);
     }
-    if pace.is_paused {
-        return;
-    }
+}
+
+/// Finds the slots that get a task beside the one that is to give way.
+fn surge(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
     // A slot that was tried before holds its place in the surge, also while it pauses.
     let mut room = view.update().max_surge;
     let held = |seat: &&Seat<'_>| !seat.is_open() || seat.slot.last_try.is_some();
@@ -248,6 +285,7 @@ fn fill(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
 }
 
 /// Starts an open slot, or looks again when its pause is over.
+#[inline]
 fn start(view: &View<'_>, pace: &Pace, seat: &Seat<'_>, plan: &mut Plan) {
     let retry_at = view.retry_at(seat).unwrap_or(0);
     if retry_at > view.now {

@@ -142,7 +142,7 @@ fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>
         is_homeless: &|_| false,
         end_of: &|_| Some("could not be started: another program listens at port 8080".to_owned()),
     };
-    plan_workload(&view, tasks.into_iter())
+    plan_workload(&view, &tasks)
 }
 
 fn plan(row: &Workload, spec: &Spec, tasks: &[Task]) -> Plan {

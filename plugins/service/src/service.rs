@@ -243,8 +243,10 @@ impl Memo {
             work.kill(*task, *reason);
         }
         let slots = plan.starts.iter().map(|start| start.slot);
-        let (new, others): (Vec<u32>, Vec<u32>) =
-            slots.partition(|slot| reach.is_none_or(|reach| reach.has(*slot)));
+        let (new, others): (Vec<u32>, Vec<u32>) = match reach {
+            Some(reach) => slots.partition(|slot| reach.has(*slot)),
+            None => (slots.collect(), Vec::new()),
+        };
         let before = std::mem::take(&mut look.extras.placing);
         let unmet = self.start(work, look.extras, &before, want.generation, &new)?;
         let mut had_offers = unmet.had_offers;
@@ -348,7 +350,7 @@ impl Memo {
             is_homeless: &|slot| homes.get(&slot) == Some(&None),
             end_of: &|task| turn.read.end_of(task),
         };
-        Ok(plan_workload(&view, tasks.iter().copied()))
+        Ok(plan_workload(&view, tasks))
     }
 
     fn spec(&mut self, work: &Work<'_, '_>, generation: u64) -> Result<Rc<Spec>, String> {
@@ -373,6 +375,9 @@ impl Memo {
         tasks: &[&Task],
         turn: &Turn<'_>,
     ) -> bool {
+        if wanted.fixed.is_empty() && self.ports.is_empty() {
+            return false;
+        }
         let others: BTreeSet<u64> = tasks
             .iter()
             .filter(|task| !task.state.is_terminal() && task.template_id != want.template_id)

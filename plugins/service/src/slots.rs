@@ -23,25 +23,22 @@ pub(crate) struct Slot<'a> {
     pub(crate) moved_at: u64,
 }
 
-/// Sorts tasks into slots; they come by slot and then by age.
-pub(crate) fn sort<'a>(view: &View<'_>, tasks: &'a [&'a Task]) -> impl Iterator<Item = Slot<'a>> {
-    tasks
-        .chunk_by(|left, right| left.slot == right.slot)
-        .map(move |tasks| Slot::of(view, tasks))
+/// Takes the tasks of a slot off the front of those that come by slot and then by age.
+#[inline]
+pub(crate) fn take<'a>(tasks: &mut &'a [&'a Task], number: u32) -> &'a [&'a Task] {
+    let mut count = 0;
+    while tasks.get(count).is_some_and(|task| task.slot == number) {
+        count += 1;
+    }
+    let own;
+    (own, *tasks) = tasks.split_at(count);
+    own
 }
 
 impl<'a> Slot<'a> {
-    /// A slot without tasks.
-    pub(crate) fn empty(number: u32) -> Self {
-        Self {
-            number,
-            ..Self::default()
-        }
-    }
-
-    fn of(view: &View<'_>, tasks: &'a [&'a Task]) -> Self {
+    pub(crate) fn of(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Self {
         let mut slot = Self {
-            number: tasks.first().map_or(0, |task| task.slot),
+            number,
             tasks,
             ..Self::default()
         };
@@ -81,11 +78,13 @@ impl<'a> Slot<'a> {
 }
 
 /// Whether a task runs, works and may take traffic, as far as anyone can tell now.
+#[inline]
 pub(crate) fn is_working(task: &Task, is_reachable: bool) -> bool {
     is_reachable && task.is_working()
 }
 
 /// Whether a working task has been healthy for long enough.
+#[inline]
 pub(crate) fn has_proved(task: &Task, now: u64, min_healthy: u64) -> bool {
     task.healthy_since
         .is_some_and(|since| now >= since.saturating_add(min_healthy))

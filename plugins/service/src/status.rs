@@ -259,8 +259,13 @@ pub(crate) fn status_of(
             let stale = seat.stale.map(|task| task.template_id);
             stale == Some(view.template_of(seat.slot.number))
         };
-        let moving = serving.clone().filter(is_moving).count();
-        let old = serving.count() - moving;
+        let (mut moving, mut old) = (0, 0);
+        for seat in serving {
+            match is_moving(&seat) {
+                true => moving += 1,
+                false => old += 1,
+            }
+        }
         let count = match old {
             0 if moving > 0 => format!(
                 "{} of {instances} healthy, {moving} of them to move",

@@ -82,6 +82,7 @@ pub struct View<'a> {
 
 impl View<'_> {
     /// Names the template that a slot wants.
+    #[inline]
     pub(crate) fn template_of(&self, slot: u32) -> u64 {
         let beyond = self.reach.filter(|reach| !reach.has(slot));
         beyond.map_or(self.want.template_id, |reach| reach.good_template_id)
@@ -95,6 +96,7 @@ impl View<'_> {
 
     /// Whether another task is to take the place of this one: it runs another version, or is where
     /// tasks may not stay. One with a volume stays, since that does.
+    #[inline]
     pub(crate) fn is_stale(&self, task: &Task) -> bool {
         task.template_id != self.template_of(task.slot)
             || self.has_to_go(task) && !self.spec.template.has_volumes
@@ -102,6 +104,7 @@ impl View<'_> {
 
     /// Whether a task may not stay where it is: its agent is drained, it gives way to others, or it
     /// would stand better elsewhere.
+    #[inline]
     fn has_to_go(&self, task: &Task) -> bool {
         (self.is_drained)(task.agent) || task.deadline.is_some()
     }
@@ -135,6 +138,7 @@ impl View<'_> {
     }
 
     /// When the slot of a seat that was tried may be tried again.
+    #[inline]
     pub(crate) fn retry_at(&self, seat: &Seat<'_>) -> Option<u64> {
         let ended = seat.slot.last_try?;
         let min_healthy = self.spec.update.min_healthy;
@@ -162,16 +166,19 @@ pub(crate) struct Seat<'a> {
 }
 
 impl Seat<'_> {
+    #[inline]
     pub(crate) fn is_served(&self) -> bool {
         self.is_fresh_proved || self.is_stale_working
     }
 
     /// Whether nothing is left to do here.
+    #[inline]
     pub(crate) fn is_done(&self, view: &View<'_>) -> bool {
         self.is_fresh_proved && self.stale.is_none_or(|task| view.is_kept(task))
     }
 
     /// Whether nothing of the wanted version is there, nor ends there.
+    #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.fresh.is_none() && !self.slot.is_fresh_ending
     }

@@ -42,6 +42,7 @@ impl<'a> Budget<'a> {
         }
     }
 
+    #[inline]
     fn limits(&self) -> &Limits {
         self.limits.get_or_init(|| Limits {
             bytes: self.treaty.bytes_left(),
@@ -52,6 +53,7 @@ impl<'a> Budget<'a> {
 
     /// What a row counts with texts of this many bytes; a kind that the kernel does not know counts
     /// as much as the dearest.
+    #[inline]
     pub(crate) fn price(&self, row: Row, texts: usize) -> u64 {
         let prices = &self.limits().prices;
         let known = prices.get(row as usize).or_else(|| prices.iter().max());
@@ -60,12 +62,14 @@ impl<'a> Budget<'a> {
     }
 
     /// Counts an operation.
+    #[inline]
     pub(crate) fn operation(&mut self, row: Row, texts: usize) {
         self.row(row, texts);
         self.operations = self.operations.saturating_add(1);
     }
 
     /// Counts a row that is no operation.
+    #[inline]
     pub(crate) fn row(&mut self, row: Row, texts: usize) {
         self.bytes = self.bytes.saturating_add(self.price(row, texts));
     }

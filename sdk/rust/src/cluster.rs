@@ -2,19 +2,21 @@
 //! the instance was dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use crate::rows::{Agent, AgentState, Task, Workload};
+use crate::table::{Keyed, Table};
 
 /// Everything that the seat may see of the cluster, as of this turn.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
     workloads: BTreeMap<u64, Workload>,
     /// By workload, slot and id, so that the tasks of a workload and of a slot are ranges.
-    tasks: BTreeMap<(u64, u32, u64), Task>,
+    tasks: Table<Task>,
     /// Where each task stands in `tasks`: the row of one that is gone may carry no more than its
     /// id.
-    places: BTreeMap<u64, (u64, u32)>,
-    agents: BTreeMap<u32, Agent>,
+    places: Table<Place>,
+    agents: Table<Agent>,
     /// Kind and name of each workload, and the other way round of those that were not removed.
     names: BTreeMap<u64, (u32, String)>,
     ids: BTreeMap<(u32, String), u64>,
@@ -30,8 +32,40 @@ pub struct Changes {
     pub workloads: BTreeSet<u64>,
     /// Kind and name of the workloads whose own row changed.
     pub(crate) names: Vec<(u32, String)>,
+    /// Workload and slot of the tasks that changed.
+    pub(crate) slots: Vec<(u64, u32)>,
     /// Agents that are in another state than before; one that was not seen before was ready.
     pub agents: BTreeSet<u32>,
+}
+
+/// Workload, slot and id of a task.
+type Place = (u64, u32, u64);
+
+impl Keyed for Task {
+    type Key = Place;
+
+    #[inline]
+    fn key(&self) -> Place {
+        (self.workload, self.slot, self.id)
+    }
+}
+
+impl Keyed for Place {
+    type Key = u64;
+
+    #[inline]
+    fn key(&self) -> u64 {
+        self.2
+    }
+}
+
+impl Keyed for Agent {
+    type Key = u32;
+
+    #[inline]
+    fn key(&self) -> u32 {
+        self.id
+    }
 }
 
 impl Cluster {
@@ -47,46 +81,57 @@ impl Cluster {
 
     /// The tasks of a workload, terminal ones included, by slot and then by age.
     pub fn tasks_of(&self, workload: u64) -> impl Iterator<Item = &Task> {
+        self.runs_of(workload).flatten()
+    }
+
+    fn runs_of(&self, workload: u64) -> impl Iterator<Item = &[Task]> + Clone {
         self.tasks
-            .range((workload, 0, 0)..=(workload, u32::MAX, u64::MAX))
-            .map(|(_, task)| task)
+            .between((workload, 0, 0), (workload, u32::MAX, u64::MAX))
+    }
+
+    /// The same as [`Self::tasks_of`], as a list.
+    pub(crate) fn list_of(&self, workload: u64) -> Rc<[&Task]> {
+        let runs = self.runs_of(workload);
+        let mut tasks = Vec::with_capacity(runs.clone().map(<[Task]>::len).sum());
+        runs.for_each(|run| tasks.extend(run));
+        tasks.into()
     }
 
     /// One task.
     pub fn task(&self, id: u64) -> Option<&Task> {
-        let (workload, slot) = self.places.get(&id)?;
-        self.tasks.get(&(*workload, *slot, id))
+        self.tasks.get(*self.places.get(id)?)
     }
 
     /// The tasks of one slot, terminal ones included, by age.
     pub fn tasks_in(&self, workload: u64, slot: u32) -> impl Iterator<Item = &Task> {
-        self.tasks
-            .range((workload, slot, 0)..=(workload, slot, u64::MAX))
-            .map(|(_, task)| task)
+        let (from, to) = ((workload, slot, 0), (workload, slot, u64::MAX));
+        self.tasks.between(from, to).flatten()
     }
 
     /// All tasks of the seat.
     pub fn tasks(&self) -> impl Iterator<Item = &Task> {
-        self.tasks.values()
+        self.tasks.iter()
     }
 
     /// Agents that were offered to the seat or run its tasks.
     pub fn agents(&self) -> impl Iterator<Item = &Agent> {
-        self.agents.values()
+        self.agents.iter()
     }
 
     /// One agent.
     pub fn agent(&self, id: u32) -> Option<&Agent> {
-        self.agents.get(&id)
+        self.agents.get(id)
     }
 
     /// Whether the agent can be reached; an agent that was never seen is taken to be.
+    #[inline]
     pub fn is_reachable(&self, agent: u32) -> bool {
         let state = self.unready.get(&agent);
         state.is_none_or(|state| state.is_reachable())
     }
 
     /// Whether the tasks of an agent are to move off.
+    #[inline]
     pub fn is_draining(&self, agent: u32) -> bool {
         self.unready.get(&agent) == Some(&AgentState::Draining)
     }
@@ -123,30 +168,35 @@ impl Cluster {
     }
 
     /// Takes a task's row as it is now, or drops it where the kernel has forgotten it.
+    #[inline]
     pub(crate) fn put_task(&mut self, row: Task, is_gone: bool) {
+        let mut place = row.key();
         if is_gone {
-            if let Some((workload, slot)) = self.places.remove(&row.id) {
-                self.changes.workloads.insert(workload);
-                self.tasks.remove(&(workload, slot, row.id));
-            }
-            return;
+            let Some(known) = self.places.remove(row.id) else {
+                return;
+            };
+            place = known;
+            self.tasks.remove(place);
+        } else if self.tasks.put(row) {
+            self.places.put(place);
         }
-        let (workload, slot, id) = (row.workload, row.slot, row.id);
-        self.changes.workloads.insert(workload);
-        if self.tasks.insert((workload, slot, id), row).is_none() {
-            self.places.insert(id, (workload, slot));
+        let (workload, slot, _) = place;
+        if self.changes.slots.last().is_none_or(|it| it.0 != workload) {
+            self.changes.workloads.insert(workload);
         }
+        self.changes.slots.push((workload, slot));
     }
 
     /// Takes an agent's row as it is now.
+    #[inline]
     pub(crate) fn put_agent(&mut self, row: Agent) {
         let (id, state) = (row.id, row.state);
-        let before = self.agents.insert(id, row);
-        match state {
+        self.agents.put(row);
+        let before = match state {
             AgentState::Ready => self.unready.remove(&id),
             _ => self.unready.insert(id, state),
         };
-        if before.map_or(AgentState::Ready, |before| before.state) != state {
+        if before.unwrap_or(AgentState::Ready) != state {
             self.changes.agents.insert(id);
         }
     }
@@ -161,7 +211,6 @@ impl Cluster {
                 self.names.remove(&id);
             }
         }
-        self.changes.agents.clear();
-        self.changes.names = Vec::new();
+        self.changes = Changes::default();
     }
 }

@@ -23,19 +23,27 @@ const PORT_TAKEN: u32 = 64;
 const MACHINE_UNFIT: u32 = 128;
 
 /// Reads one cell, or says which column is too short.
+#[inline]
 fn cell<T: Copy>(column: &[T], row: usize, name: &str) -> Result<T, String> {
-    column
-        .get(row)
-        .copied()
-        .ok_or_else(|| format!("column {name} has no row {row}"))
+    match column.get(row) {
+        Some(cell) => Ok(*cell),
+        None => Err(missing(name, row)),
+    }
+}
+
+#[cold]
+fn missing(name: &str, row: usize) -> String {
+    format!("column {name} has no row {row}")
 }
 
 /// Reads a number as a place in a list of meanings; absent: it came after this SDK.
+#[inline]
 fn meaning<T: Copy>(all: &[T], number: u32) -> Option<T> {
     let place = usize::try_from(number).ok()?;
     all.get(place).copied()
 }
 
+#[inline]
 fn some_unless_zero(number: u64) -> Option<u64> {
     (number != 0).then_some(number)
 }
@@ -60,6 +68,7 @@ pub(crate) fn workload(page: &WorkloadColumns, row: usize) -> Result<Workload, S
 }
 
 /// Reads a task, with when those of its page have to go, and whether the kernel has forgotten it.
+#[inline]
 pub(crate) fn task(
     page: &TaskColumns,
     deadlines: &[u64],
@@ -96,6 +105,7 @@ pub(crate) fn task(
 }
 
 /// Reads an agent, with what it has of each of these resources.
+#[inline]
 pub(crate) fn agent(
     page: &AgentColumns,
     others: &[(String, ResourceColumns)],
@@ -125,6 +135,7 @@ pub(crate) fn agent(
 }
 
 /// Reads an offer, with what those of its page are for.
+#[inline]
 pub(crate) fn offer(
     page: &OfferColumns,
     demands: &OfferDemandColumns,
@@ -169,7 +180,7 @@ pub(crate) fn refusal(
             .reason
             .get(row)
             .cloned()
-            .ok_or_else(|| format!("column reason has no row {row}"))?,
+            .ok_or_else(|| missing("reason", row))?,
         wish: meaning(&RefusedWish::ALL, wish).unwrap_or_default(),
         code: meaning(&RefusalCode::ALL, code).unwrap_or_default(),
         slot: cell(&details.slot, row, "slot")?,

@@ -38,6 +38,7 @@ mod slots;
 mod spec;
 mod starts;
 mod stated;
+mod table;
 pub mod template;
 mod tending;
 pub mod testing;

@@ -1,7 +1,8 @@
 //! Which offer each start takes: spread over the agents that have the fewest tasks of the workload,
 //! or packed on those that have the most. Which agents will do at all is settled by the offers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::rows::Offer;
 use crate::turn::Placement;
@@ -14,33 +15,48 @@ pub(crate) fn place(
     load: &BTreeMap<u32, u32>,
     placement: Placement,
 ) -> Vec<usize> {
-    let rank = |load: u32, left: u32| match placement {
-        Placement::Spread => (load, 0),
-        // Where most of it is already, and then where most of the rest has room.
-        Placement::Pack => (u32::MAX - load, u32::MAX - left),
-    };
-    // By rank and then by the order of the offers, so that the same rows give the same places.
-    let mut room: BTreeSet<((u32, u32), usize)> = BTreeSet::new();
-    // For each offer the tasks that its agent has, and how many more it has room for.
-    let mut agents: Vec<(u32, u32)> = Vec::with_capacity(offers.len());
+    // The tasks that its agent has, its place, and how many more it has room for. The place decides
+    // among equals, so that the same rows give the same places.
+    let mut room: Vec<(u32, usize, u32)> = Vec::with_capacity(offers.len());
     for (place, offer) in offers.iter().enumerate() {
-        let load = load.get(&offer.agent).copied().unwrap_or(0);
-        agents.push((load, offer.count));
         if offer.count > 0 {
-            room.insert((rank(load, offer.count), place));
+            let load = load.get(&offer.agent).copied().unwrap_or(0);
+            room.push((load, place, offer.count));
         }
     }
-    let best = || {
-        let (_, place) = room.pop_first()?;
-        let (load, left) = agents.get_mut(place)?;
-        *load = load.saturating_add(1);
-        *left -= 1;
-        if *left > 0 {
-            room.insert((rank(*load, *left), place));
+    match placement {
+        Placement::Spread => spread(starts, room),
+        Placement::Pack => pack(starts, room),
+    }
+}
+
+fn spread(starts: usize, mut room: Vec<(u32, usize, u32)>) -> Vec<usize> {
+    room.sort_unstable();
+    // Offers are taken in order, so those that come back with one task more are in order too.
+    let (mut unused, mut used) = (room.iter(), VecDeque::new());
+    let mut places = Vec::with_capacity(starts);
+    while places.len() < starts {
+        let is_next = |it| unused.as_slice().first().is_none_or(|other| it < other);
+        let best = match used.front().is_some_and(is_next) {
+            true => used.pop_front(),
+            false => unused.next().copied(),
+        };
+        let Some((load, place, left)) = best else {
+            break;
+        };
+        places.push(place);
+        if left > 1 {
+            used.push_back((load.saturating_add(1), place, left - 1));
         }
-        Some(place)
-    };
-    std::iter::from_fn(best).take(starts).collect()
+    }
+    places
+}
+
+/// Where most of it is already, and then where most of the rest has room.
+fn pack(starts: usize, mut room: Vec<(u32, usize, u32)>) -> Vec<usize> {
+    room.sort_unstable_by_key(|(load, place, left)| (Reverse((*load, *left)), *place));
+    let all = |(_, place, left)| (0..left).map(move |_| place);
+    room.into_iter().flat_map(all).take(starts).collect()
 }
 
 #[cfg(test)]

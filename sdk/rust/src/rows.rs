@@ -64,6 +64,7 @@ impl TaskState {
     ];
 
     /// Whether the task has ended for good.
+    #[inline]
     pub fn is_terminal(self) -> bool {
         match self {
             Self::Staging | Self::Starting | Self::Running | Self::Stopping | Self::Other(_) => {
@@ -146,11 +147,13 @@ pub struct Task {
 
 impl Task {
     /// Whether it is there and was not asked to end.
+    #[inline]
     pub fn is_live(&self) -> bool {
         !self.state.is_terminal() && self.state != TaskState::Stopping && !self.is_stop_asked
     }
 
     /// Whether it runs, works and may take traffic, as far as its agent has said.
+    #[inline]
     pub fn is_working(&self) -> bool {
         self.state == TaskState::Running
             && self.is_ready
@@ -159,6 +162,7 @@ impl Task {
     }
 
     /// Whether it never ran, and its program had no part in that.
+    #[inline]
     pub fn is_refused(&self) -> bool {
         self.is_port_taken || self.is_machine_unfit
     }
@@ -197,6 +201,7 @@ impl AgentState {
     pub const ALL: [AgentState; 4] = [Self::Ready, Self::Draining, Self::Unreachable, Self::Gone];
 
     /// Whether what is said of its tasks is how they are now.
+    #[inline]
     pub fn is_reachable(self) -> bool {
         match self {
             Self::Ready | Self::Draining | Self::Other(_) => true,

@@ -179,6 +179,7 @@ impl Seat {
                 break;
             }
             let demands = treaty.offer_demands(page);
+            offers.reserve(rows.offer.len());
             for row in 0..rows.offer.len() {
                 offers.push(columns::offer(&rows, &demands, row)?);
             }

@@ -48,6 +48,7 @@ pub struct Start {
 }
 
 impl From<u32> for Start {
+    #[inline]
     fn from(slot: u32) -> Self {
         Self { slot, agent: None }
     }
@@ -120,27 +121,35 @@ impl Work<'_, '_> {
     fn start_from(&mut self, source: Source, starts: &[Start], variables: Variables<'_>) -> Unmet {
         let (generation, template) = (source.generation, source.template);
         let mut unmet = Unmet::default();
-        let homes = match source.may_have_volumes && !starts.is_empty() {
+        if starts.is_empty() {
+            return unmet;
+        }
+        let homes = match source.may_have_volumes {
             true => self.turn.read.volumes(self.row.id, generation, template),
             false => BTreeMap::new(),
         };
         let mut by_agent: BTreeMap<Option<u32>, Vec<u32>> = BTreeMap::new();
-        for start in starts {
+        for run in starts.chunk_by(|one, other| homes.is_empty() && one.agent == other.agent) {
+            let Some(start) = run.first() else { continue };
             let slots = match (start.agent, homes.get(&start.slot)) {
                 (_, Some(None)) => &mut unmet.slots,
                 (Some(only), Some(Some(home))) if only != *home => &mut unmet.slots,
                 (None, Some(home)) => by_agent.entry(*home).or_default(),
                 (agent, _) => by_agent.entry(agent).or_default(),
             };
-            slots.push(start.slot);
+            slots.extend(run.iter().map(|start| start.slot));
         }
         // An offer is taken for what it is, whichever instance has asked for it.
         let mut offers: BTreeMap<Option<u32>, Vec<Offer>> = BTreeMap::new();
-        let is_meant =
-            |offer: &mut Offer| (offer.generation, offer.template) == (generation, template);
-        for offer in self.offers.extract_if(.., is_meant) {
-            let only = (offer.key & PINNED != 0).then_some(offer.agent);
-            offers.entry(only).or_default().push(offer);
+        let only = |offer: &Offer| (offer.key & PINNED != 0).then_some(offer.agent);
+        let sort = |offer: &Offer| (offer.generation, offer.template, only(offer));
+        for run in std::mem::take(&mut self.offers).chunk_by(|one, other| sort(one) == sort(other))
+        {
+            let is_meant = |it: &&Offer| (it.generation, it.template) == (generation, template);
+            match run.first().filter(is_meant) {
+                Some(first) => offers.entry(only(first)).or_default().extend(run),
+                None => self.offers.extend(run),
+            }
         }
         for (agent, mut slots) in by_agent {
             if let Some(offers) = offers.get_mut(&agent) {
@@ -154,7 +163,9 @@ impl Work<'_, '_> {
             }
             unmet.slots.extend(slots);
         }
-        self.offers.extend(offers.into_values().flatten());
+        for offers in offers.values() {
+            self.offers.extend(offers);
+        }
         unmet
     }
 
@@ -175,25 +186,25 @@ impl Work<'_, '_> {
             }
         }
         let places = place(slots.len(), offers, &load, source.placement);
-        let mut launched = 0;
+        // For how many launches without variables the turn is known to have room.
+        let (mut launched, mut left) = (0, 0);
         for (slot, place) in slots.iter().zip(places) {
             let variables = variables(*slot);
-            let beside = if variables.is_empty() { 0 } else { VARIABLES };
-            self.is_cut |= room(self.turn, self.words + beside) == 0;
+            if !variables.is_empty() {
+                left = room(self.turn, self.words + VARIABLES).min(1);
+            } else if left == 0 {
+                left = room(self.turn, self.words);
+            }
+            self.is_cut |= left == 0;
             let Some(offer) = offers.get_mut(place).filter(|_| !self.is_cut) else {
                 break;
             };
-            let variables = variables.iter().map(|(name, it)| (*name, it.as_str()));
-            let variables: Vec<(&str, &str)> = variables.collect();
-            let (workload, generation) = (self.row.id, offer.generation);
-            self.turn.launch_with(
-                workload,
-                generation,
-                source.template,
-                *slot,
-                offer,
-                &variables,
-            );
+            for (name, value) in &variables {
+                self.turn.give(name, value);
+            }
+            self.turn
+                .launch(self.row.id, offer.generation, source.template, *slot, offer);
+            left -= 1;
             offer.count -= 1;
             launched += 1;
         }

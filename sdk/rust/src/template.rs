@@ -87,16 +87,13 @@ fn content(mut spec: Value) -> u64 {
 
 /// Reads the template that a normalised specification is.
 pub fn read(spec: &Value) -> Template {
-    let list = |pointer: &str| {
-        let list = spec.pointer(pointer).and_then(Value::as_array);
-        list.map_or(&[][..], Vec::as_slice)
+    let (placement, resources) = (&spec["placement"], &spec["resources"]);
+    let part = |name: &str| match &resources[name] {
+        Value::String(text) => text.clone(),
+        Value::Null => "?".to_owned(),
+        other => other.to_string(),
     };
-    let part = |pointer: &str| match spec.pointer(pointer) {
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
-        None => "?".to_owned(),
-    };
-    let numbers = list("/ports").iter();
+    let numbers = list(&spec["ports"]).iter();
     let mut numbers: Vec<u64> = numbers.filter_map(|it| it.get("port")?.as_u64()).collect();
     numbers.sort_unstable();
     let numbers: Vec<String> = numbers.iter().map(u64::to_string).collect();
@@ -105,23 +102,22 @@ pub fn read(spec: &Value) -> Template {
         [one] => format!(" with port {one}"),
         _ => format!(" with ports {}", numbers.join(", ")),
     };
-    let limits = match list("/placement/constraints") {
+    let limits = match list(&placement["constraints"]) {
         [] => "",
         _ => " where its constraints hold",
     };
-    let has_volumes = !list("/volumes").is_empty();
+    let has_volumes = !list(&spec["volumes"]).is_empty();
     let volumes = if has_volumes { " with its volumes" } else { "" };
-    let resources = spec.get("resources").and_then(Value::as_object);
-    let others = resources.into_iter().flatten();
+    let others = resources.as_object().into_iter().flatten();
     let others = others.filter_map(|(name, amount)| {
         let is_common = matches!(name.as_str(), "cpus" | "memory" | "disk");
         let amount = amount.as_str().filter(|_| !is_common)?;
         Some(format!(", {amount} {name}"))
     });
     let others: String = others.collect();
-    let (cpus, memory) = (part("/resources/cpus"), part("/resources/memory"));
+    let (cpus, memory) = (part("cpus"), part("memory"));
     Template {
-        placement: match spec.pointer("/placement/strategy").and_then(Value::as_str) {
+        placement: match placement["strategy"].as_str() {
             Some("pack") => Placement::Pack,
             _ => Placement::Spread,
         },
@@ -129,6 +125,11 @@ pub fn read(spec: &Value) -> Template {
         has_fixed_port: !numbers.is_empty(),
         shape: format!("{cpus} cpus and {memory}{others}{ports}{limits}{volumes}"),
     }
+}
+
+/// The items of a list; none where it is absent.
+pub(crate) fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
 }
 
 #[cfg(test)]

@@ -135,8 +135,13 @@ impl Looks {
             self.pending.extend(kept::owners(turn.read));
         }
         let mut offers: BTreeMap<u64, Vec<Offer>> = BTreeMap::new();
-        for offer in turn.offers() {
-            offers.entry(offer.workload).or_default().push(offer);
+        for run in turn
+            .offers
+            .chunk_by(|one, other| one.workload == other.workload)
+        {
+            if let Some(first) = run.first() {
+                offers.entry(first.workload).or_default().extend(run);
+            }
         }
         let mut due = self.due(cluster, turn);
         due.retain(|id| !offers.contains_key(id));
@@ -147,7 +152,7 @@ impl Looks {
         let (mut rows, mut last, mut is_cut) = (0, self.last, false);
         for (id, offers) in offers.into_iter().chain(others) {
             is_cut = is_cut || rows >= ROWS || !self.has_room(turn);
-            let tasks = (!is_cut).then(|| cluster.tasks_of(id).collect::<Rc<[&Task]>>());
+            let tasks = (!is_cut).then(|| cluster.list_of(id));
             // A large one waits for a turn that has the fuel.
             let Some(tasks) = tasks.filter(|tasks| rows == 0 || rows + tasks.len() <= 2 * ROWS)
             else {

@@ -310,6 +310,7 @@ impl<'a> Turn<'a> {
 
     /// Starts a task in `slot` from an offer of this turn. It is refused where workload, generation
     /// and template are not the offer's, or where the offer is used up.
+    #[inline]
     pub fn launch(
         &mut self,
         workload: u64,
@@ -338,14 +339,19 @@ impl<'a> Turn<'a> {
         offer: &Offer,
         environment: &[(&str, &str)],
     ) {
-        let row = u32::try_from(self.launches.offer.len()).unwrap_or(u32::MAX);
         for (name, value) in environment {
-            self.budget.row(Row::Write, name.len() + value.len());
-            self.environments.row.push(row);
-            self.environments.name.push((*name).to_owned());
-            self.environments.value.push((*value).to_owned());
+            self.give(name, value);
         }
         self.launch(workload, generation, template, slot, offer);
+    }
+
+    /// Gives a variable to the task that is launched next.
+    pub(crate) fn give(&mut self, name: &str, value: &str) {
+        let row = u32::try_from(self.launches.offer.len()).unwrap_or(u32::MAX);
+        self.budget.row(Row::Write, name.len() + value.len());
+        self.environments.row.push(row);
+        self.environments.name.push(name.to_owned());
+        self.environments.value.push(value.to_owned());
     }
 
     /// Has the task that is launched next take less than its template asks for: of each resource by
