@@ -32,6 +32,8 @@ pub struct Changes {
     pub workloads: BTreeSet<u64>,
     /// Kind and name of the workloads whose own row changed.
     pub(crate) names: Vec<(u32, String)>,
+    /// Their ids.
+    pub(crate) rows: Vec<u64>,
     /// Workload and slot of the tasks that changed.
     pub(crate) slots: Vec<(u64, u32)>,
     /// Agents that are in another state than before; one that was not seen before was ready.
@@ -163,6 +165,7 @@ impl Cluster {
             self.ids.remove(name);
         }
         self.changes.names.push(name.clone());
+        self.changes.rows.push(row.id);
         self.changes.workloads.insert(row.id);
         self.workloads.insert(row.id, row);
     }

@@ -15,6 +15,7 @@ mod amount;
 mod backoff;
 mod bindings;
 mod budget;
+mod calm;
 mod cluster;
 mod columns;
 mod describe;

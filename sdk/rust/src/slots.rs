@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::amount::Amount;
 use crate::backoff::{Backoff, is_forgiven};
+use crate::calm::Calm;
 use crate::quantity::Span;
 use crate::rows::{Check, Task, TaskState};
 use crate::starts::Start;
@@ -48,8 +49,10 @@ impl Default for Rolling {
 #[derive(Debug, Clone)]
 pub struct Slots {
     /// In order, each with whether anything is done about it now.
-    wanted: Vec<(Start, bool)>,
+    wanted: Rc<[(Start, bool)]>,
     is_per_agent: bool,
+    /// Whether they follow from the agents alone.
+    is_lasting: bool,
     backoff: Backoff,
     rolling: Rolling,
 }
@@ -97,10 +100,18 @@ impl Slots {
     /// [`IS_PER_AGENT`](crate::Spec::IS_PER_AGENT). It has the agent's number, where that is a
     /// million at the most.
     pub fn per_agent(work: &Work<'_, '_>) -> Self {
+        if let Some(calm) = &work.calm {
+            return Self {
+                is_per_agent: true,
+                is_lasting: true,
+                ..Self::of(Rc::clone(&calm.wanted))
+            };
+        }
         let agents = work.turn.read.suitable(work.row.id, work.row.generation);
         let mut own = BTreeMap::new();
         let mut taken = BTreeSet::new();
-        if agents.last().is_some_and(|(agent, _)| *agent > LAST_SLOT) {
+        let is_lasting = agents.last().is_none_or(|(agent, _)| *agent <= LAST_SLOT);
+        if !is_lasting {
             let homes = work.turn.read.volumes(work.row.id, work.row.generation, 0);
             own.extend(
                 homes
@@ -125,14 +136,16 @@ impl Slots {
         wanted.sort_by_key(|(start, _)| start.slot);
         Self {
             is_per_agent: true,
-            ..Self::of(wanted)
+            is_lasting,
+            ..Self::of(wanted.into())
         }
     }
 
-    fn of(wanted: Vec<(Start, bool)>) -> Self {
+    fn of(wanted: Rc<[(Start, bool)]>) -> Self {
         Self {
             wanted,
             is_per_agent: false,
+            is_lasting: false,
             backoff: Backoff::default(),
             rolling: Rolling::default(),
         }
@@ -156,22 +169,86 @@ impl Slots {
     pub fn keep(&self, work: &mut Work<'_, '_>) {
         let group = work.turn.set_group(0);
         work.memo.has_slots = true;
-        let tasks = Rc::clone(&work.tasks);
-        work.spend(self.wanted.len().saturating_sub(tasks.len()));
+        work.spend(self.wanted.len().saturating_sub(work.tasks.len()));
+        let (mut calm, due) = self.calm(work);
+        let (mut wanted, mut tasks) = (Rc::clone(&self.wanted), Rc::clone(&work.tasks));
+        if let Some(due) = due {
+            let place = |slot| wanted.binary_search_by_key(slot, |(it, _)| it.slot).ok();
+            wanted = due
+                .iter()
+                .filter_map(|slot| wanted.get(place(slot)?).copied())
+                .collect();
+            tasks = due
+                .iter()
+                .flat_map(|slot| work.cluster.tasks_in(work.row.id, *slot))
+                .collect();
+        }
+        let (queued, busy) = self.look(&wanted, &tasks, &calm, work);
+        if self.is_lasting {
+            // A whole set is built faster than it is added to.
+            match calm.queued.is_empty() {
+                true => calm.queued = BTreeSet::from_iter(queued),
+                false => calm.queued.extend(queued),
+            }
+            calm.busy = BTreeSet::from_iter(busy);
+            work.calm = Some(calm);
+        }
+        work.turn.set_group(group);
+    }
+
+    /// What is known of slots that need no look, and those that need one, unless all do.
+    fn calm(&self, work: &mut Work<'_, '_>) -> (Calm, Option<BTreeSet<u32>>) {
+        let terms = (work.row.template_id, self.rolling);
+        let (away, surge) = self.pace(work);
+        let next = usize::try_from(away.saturating_add(surge)).unwrap_or(usize::MAX);
+        if let Some(mut calm) = work.calm.take()
+            && calm.terms == terms
+            && Rc::ptr_eq(&calm.wanted, &self.wanted)
+            && let Some(due) = calm.take_due(next)
+        {
+            return (calm, Some(due));
+        }
+        let calm = Calm {
+            wanted: Rc::clone(&self.wanted),
+            terms,
+            open: self.wanted.iter().filter(|(_, is_open)| *is_open).count(),
+            queued: BTreeSet::new(),
+            busy: BTreeSet::new(),
+        };
+        (calm, None)
+    }
+
+    /// Looks after these slots and tasks; all others are calm. Gives the slots among them that are
+    /// queued, and those that are busy.
+    fn look(
+        &self,
+        wanted: &[(Start, bool)],
+        tasks: &[&Task],
+        calm: &Calm,
+        work: &mut Work<'_, '_>,
+    ) -> (Vec<u32>, Vec<u32>) {
+        let (mut queued, mut busy) = (Vec::new(), Vec::new());
         let mut slots = tasks
             .chunk_by(|one, other| one.slot == other.slot)
             .peekable();
-        let mut open = Vec::with_capacity(self.wanted.len());
+        let mut open = Vec::with_capacity(wanted.len());
         // They count as away: it may be the new version that has cut their agents off.
         let mut silent = Vec::new();
         let slot_of = |tasks: &&[&Task]| tasks.first().map(|task| task.slot);
-        for (start, is_open) in &self.wanted {
+        for (start, is_open) in wanted {
             while let Some(others) = slots.next_if(|it| slot_of(it) < Some(start.slot)) {
+                busy.extend(slot_of(&others));
                 clear(others, work);
             }
             let own = slots.next_if(|it| slot_of(it) == Some(start.slot));
             if *is_open {
-                open.push((*start, self.weed(*start, own.unwrap_or_default(), work)));
+                let held = self.weed(*start, own.unwrap_or_default(), work);
+                match own {
+                    Some([_]) if held.is_proved => {}
+                    Some([_]) if held.is_stale_working => queued.push(start.slot),
+                    _ => busy.push(start.slot),
+                }
+                open.push((*start, held));
             } else {
                 let is_cut_off = |task: &&Task| {
                     task.state == TaskState::Lost
@@ -182,10 +259,16 @@ impl Slots {
                 silent.extend(new.filter(is_cut_off));
             }
         }
-        slots.for_each(|others| clear(others, work));
+        for others in slots {
+            busy.extend(slot_of(&others));
+            clear(others, work);
+        }
+        busy.extend(silent.iter().map(|task| task.slot));
         let starts = self.roll(&open, silent.len(), work);
         let mut tally = Tally {
-            open: open.len(),
+            open: calm.open,
+            proved: calm.open.saturating_sub(open.len() + calm.queued.len()),
+            stale: calm.queued.len(),
             away: silent.first().map(|task| task.slot),
             waiting: work.start(work.row.generation, &starts).slots.len(),
             ..Tally::default()
@@ -199,7 +282,7 @@ impl Slots {
             tally.failing = tally.failing.or(failed.filter(|_| !held.is_proved));
         }
         work.say(self.status(&tally, work));
-        work.turn.set_group(group);
+        (queued, busy)
     }
 
     /// Ends what no slot may hold, and forgets what nobody needs to see.
@@ -257,6 +340,19 @@ impl Slots {
         held
     }
 
+    /// How many tasks may be away, and how many may run beside others.
+    fn pace(&self, work: &Work<'_, '_>) -> (u32, u32) {
+        let all = u32::try_from(self.wanted.len()).unwrap_or(u32::MAX);
+        let is_alone = work.template.has_volumes || work.template.has_fixed_port;
+        let surge = if is_alone {
+            0
+        } else {
+            self.rolling.max_surge.ceil_of(all)
+        };
+        let away = self.rolling.max_unavailable.floor_of(all);
+        (away.max(u32::from(surge == 0)), surge)
+    }
+
     /// Ends the tasks that may be replaced now; gives the slots that are to start one.
     fn roll(
         &self,
@@ -264,15 +360,7 @@ impl Slots {
         silent: usize,
         work: &mut Work<'_, '_>,
     ) -> Vec<Start> {
-        let all = u32::try_from(self.wanted.len()).unwrap_or(u32::MAX);
-        let is_alone = work.template.has_volumes || work.template.has_fixed_port;
-        let mut surge = if is_alone {
-            0
-        } else {
-            self.rolling.max_surge.ceil_of(all)
-        };
-        let mut away = self.rolling.max_unavailable.floor_of(all);
-        away = away.max(u32::from(surge == 0));
+        let (mut away, mut surge) = self.pace(work);
         let silent = u32::try_from(silent).unwrap_or(u32::MAX);
         (away, surge) = (away.saturating_sub(silent), surge.saturating_sub(silent));
         for (_, held) in open {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
+use crate::calm::{self, Calm};
 use crate::cluster::Cluster;
 use crate::kept;
 use crate::rows::{Call, Offer, RefusedWish, Task, Workload};
@@ -52,6 +53,7 @@ type Tend<'t> = &'t mut dyn FnMut(u64, Option<&mut Work<'_, '_>>);
 #[derive(Debug, Default)]
 pub(crate) struct Looks {
     memos: BTreeMap<u64, Memo>,
+    calms: BTreeMap<u64, Calm>,
     /// To be looked at in the next turn in any case.
     pending: BTreeSet<u64>,
     /// Asked for something in the last turn, which may have been refused; with its groups.
@@ -143,6 +145,7 @@ impl Looks {
                 offers.entry(first.workload).or_default().extend(run);
             }
         }
+        calm::follow(&mut self.calms, cluster);
         let mut due = self.due(cluster, turn);
         due.retain(|id| !offers.contains_key(id));
         let begin = self.last.unwrap_or(0);
@@ -269,6 +272,7 @@ impl Looks {
         let row = cluster.workload(id);
         let row = row.filter(|row| !row.is_gone && turn.read.is_known(id));
         let mut work = Work::new(id, row, tasks, cluster, turn, offers, words);
+        work.calm = self.calms.remove(&id).filter(|_| row.is_some());
         match row {
             Some(_) if self.cramped.contains(&id) => {
                 work.memo.alarms = before.alarms;
@@ -281,6 +285,7 @@ impl Looks {
             None => work.clear_away(),
         }
         let (rows, is_cut, has_published) = (work.rows, work.is_cut, work.has_published);
+        self.calms.extend(work.calm.map(|calm| (id, calm)));
         let mut after = work.memo;
         if is_cut {
             self.pending.insert(id);

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::calm::Calm;
 use crate::cluster::Cluster;
 use crate::kept;
 use crate::quantity::Span;
@@ -40,6 +41,7 @@ pub struct Work<'a, 'b> {
     pub turn: &'a mut Turn<'b>,
     pub(crate) offers: Vec<Offer>,
     pub(crate) memo: Memo,
+    pub(crate) calm: Option<Calm>,
     pub(crate) rows: usize,
     pub(crate) is_cut: bool,
     pub(crate) has_published: bool,
@@ -82,6 +84,7 @@ impl<'a, 'b> Work<'a, 'b> {
             turn,
             offers,
             memo: Memo::default(),
+            calm: None,
             is_cut: false,
             has_published: false,
             words,
