@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
+use crate::calm::{self, Calm};
 use crate::cluster::Cluster;
 use crate::kept;
 use crate::rows::{Call, Offer, RefusedWish, Task, Workload};
@@ -45,7 +46,18 @@ pub(crate) type Removal = fn(&mut Work<'_, '_>);
 /// *Caveats*: a restored instance may say a status once more, and tries what was refused again.
 #[derive(Debug, Default)]
 pub struct Tending<M> {
-    memos: BTreeMap<u64, (M, Memo)>,
+    caches: BTreeMap<u64, M>,
+    pub(crate) looks: Looks,
+}
+
+/// Looks after the workload with an id; without a [`Work`], it was removed.
+type Tend<'t> = &'t mut dyn FnMut(u64, Option<&mut Work<'_, '_>>);
+
+/// What is the same for all schedulers, and so is compiled once.
+#[derive(Debug, Default)]
+pub(crate) struct Looks {
+    memos: BTreeMap<u64, Memo>,
+    calms: BTreeMap<u64, Calm>,
     /// To be looked at in the next turn in any case.
     pending: BTreeSet<u64>,
     /// Asked for something in the last turn, which may have been refused; with its groups.
@@ -89,6 +101,40 @@ impl<M: Default> Tending<M> {
         turn: &mut Turn<'_>,
         mut tend: impl FnMut(&mut M, &mut Work<'_, '_>),
     ) {
+        self.looks.turn(cluster, turn, &mut |id, work| match work {
+            Some(work) => tend(self.caches.entry(id).or_default(), work),
+            None => drop(self.caches.remove(&id)),
+        });
+    }
+
+    /// Answers a verb about the workload that its argument `name` names, which is looked at
+    /// afterwards; `kinds`: those of the framework, in their order. Nothing: the turn has no room,
+    /// and the call comes again in the next.
+    pub fn call(
+        &mut self,
+        kinds: &[impl AsRef<str>],
+        cluster: &Cluster,
+        turn: &mut Turn<'_>,
+        call: &Call,
+        answer: impl FnOnce(&Workload, &mut Turn<'_>) -> Result<Value, String>,
+    ) -> Option<Result<Value, String>> {
+        if !self.looks.has_room(turn) {
+            turn.wake_at(turn.now);
+            return None;
+        }
+        Some(named(kinds, cluster, &call.arguments).and_then(|row| {
+            self.looks.stir(row.id);
+            // The answer may come with a status.
+            if let Some(memo) = self.looks.memos.get_mut(&row.id) {
+                memo.status = None;
+            }
+            answer(row, turn)
+        }))
+    }
+}
+
+impl Looks {
+    fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>, tend: Tend<'_>) {
         if !std::mem::replace(&mut self.is_begun, true) {
             let place = turn.read.state(PLACE).unwrap_or_default();
             self.last = String::from_utf8_lossy(&place).parse().ok();
@@ -97,9 +143,15 @@ impl<M: Default> Tending<M> {
             self.pending.extend(kept::owners(turn.read));
         }
         let mut offers: BTreeMap<u64, Vec<Offer>> = BTreeMap::new();
-        for offer in turn.offers() {
-            offers.entry(offer.workload).or_default().push(offer);
+        for run in turn
+            .offers
+            .chunk_by(|one, other| one.workload == other.workload)
+        {
+            if let Some(first) = run.first() {
+                offers.entry(first.workload).or_default().extend(run);
+            }
         }
+        calm::follow(&mut self.calms, cluster);
         let mut due = self.due(cluster, turn);
         due.retain(|id| !offers.contains_key(id));
         let begin = self.last.unwrap_or(0);
@@ -109,7 +161,7 @@ impl<M: Default> Tending<M> {
         let (mut rows, mut last, mut is_cut) = (0, self.last, false);
         for (id, offers) in offers.into_iter().chain(others) {
             is_cut = is_cut || rows >= ROWS || !self.has_room(turn);
-            let tasks = (!is_cut).then(|| cluster.tasks_of(id).collect::<Rc<[&Task]>>());
+            let tasks = (!is_cut).then(|| cluster.list_of(id));
             // A large one waits for a turn that has the fuel.
             let Some(tasks) = tasks.filter(|tasks| rows == 0 || rows + tasks.len() <= 2 * ROWS)
             else {
@@ -118,7 +170,7 @@ impl<M: Default> Tending<M> {
                 continue;
             };
             last = if offers.is_empty() { Some(id) } else { last };
-            rows += ROWS_OF_A_WORKLOAD + self.look_at(id, tasks, offers, cluster, turn, &mut tend);
+            rows += ROWS_OF_A_WORKLOAD + self.look_at(id, tasks, offers, cluster, turn, tend);
         }
         self.keep_place(last.filter(|_| is_cut), turn);
         let has_room = !self.cramped.is_empty() && Some(state_left(turn)) > self.state_left;
@@ -139,31 +191,6 @@ impl<M: Default> Tending<M> {
         self.pending.insert(workload);
         self.asked.remove(&workload);
         self.cramped.remove(&workload);
-    }
-
-    /// Answers a verb about the workload that its argument `name` names, which is looked at
-    /// afterwards; `kinds`: those of the framework, in their order. Nothing: the turn has no room,
-    /// and the call comes again in the next.
-    pub fn call(
-        &mut self,
-        kinds: &[impl AsRef<str>],
-        cluster: &Cluster,
-        turn: &mut Turn<'_>,
-        call: &Call,
-        answer: impl FnOnce(&Workload, &mut Turn<'_>) -> Result<Value, String>,
-    ) -> Option<Result<Value, String>> {
-        if !self.has_room(turn) {
-            turn.wake_at(turn.now);
-            return None;
-        }
-        Some(named(kinds, cluster, &call.arguments).and_then(|row| {
-            self.stir(row.id);
-            // The answer may come with a status.
-            if let Some((_, memo)) = self.memos.get_mut(&row.id) {
-                memo.status = None;
-            }
-            answer(row, turn)
-        }))
     }
 
     /// Whether a turn has room for what is done about one more workload.
@@ -219,7 +246,7 @@ impl<M: Default> Tending<M> {
             return;
         }
         for (id, groups) in &self.asked {
-            let has_slots = self.memos.get(id).is_some_and(|(_, memo)| memo.has_slots);
+            let has_slots = self.memos.get(id).is_some_and(|memo| memo.has_slots);
             if !has_slots && refused.iter().any(|group| groups.contains(group)) {
                 self.cramped.insert(*id);
             }
@@ -242,9 +269,9 @@ impl<M: Default> Tending<M> {
         offers: Vec<Offer>,
         cluster: &Cluster,
         turn: &mut Turn<'_>,
-        tend: &mut impl FnMut(&mut M, &mut Work<'_, '_>),
+        tend: Tend<'_>,
     ) -> usize {
-        let (mut own, before) = self.memos.remove(&id).unwrap_or_default();
+        let before = std::mem::take(self.memos.entry(id).or_default());
         let words = WORDS.saturating_add(self.kept_bytes);
         let (bytes, first_group) = (turn.bytes_left(), turn.groups.saturating_add(1));
         // A workload without tasks may have left without a last row.
@@ -252,6 +279,7 @@ impl<M: Default> Tending<M> {
         let removal = row.and_then(|row| *self.removals.get(usize::try_from(row.kind).ok()?)?);
         let row = row.filter(|row| !row.is_gone);
         let mut work = Work::new(id, row, tasks, cluster, turn, offers, words);
+        work.calm = self.calms.remove(&id).filter(|_| row.is_some());
         match row {
             Some(_) if self.cramped.contains(&id) => {
                 work.memo.alarms = before.alarms;
@@ -260,13 +288,14 @@ impl<M: Default> Tending<M> {
                 }
                 work.give_up(STATE_FULL.to_owned());
             }
-            Some(_) => tend(&mut own, &mut work),
+            Some(_) => tend(id, Some(&mut work)),
             None => match removal {
                 Some(remove) => remove(&mut work),
                 None => work.clear_away(),
             },
         }
         let (rows, is_cut, has_published) = (work.rows, work.is_cut, work.has_published);
+        self.calms.extend(work.calm.map(|calm| (id, calm)));
         let mut after = work.memo;
         if is_cut {
             self.pending.insert(id);
@@ -279,7 +308,10 @@ impl<M: Default> Tending<M> {
         }
         self.follow(id, before, &mut after, turn);
         if row.is_some() {
-            self.memos.insert(id, (own, after));
+            self.memos.insert(id, after);
+        } else {
+            self.memos.remove(&id);
+            tend(id, None);
         }
         rows
     }

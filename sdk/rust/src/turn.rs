@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::budget::{Budget, Row};
+use crate::draft::Draft;
 use crate::rows::{Message, Offer, Refusal};
 use crate::stated::Stated;
 use crate::treaty::{Reads, Treaty};
@@ -148,7 +149,10 @@ pub struct Turn<'a> {
     /// Reads by call: specifications, names, attributes, configuration, the seat's own pairs.
     pub read: Reads<'a>,
     treaty: &'a dyn Treaty,
-    offers: Vec<Offer>,
+    pub(crate) draft: &'a Draft,
+    /// Workloads for whose migration the state has had no room in this turn.
+    pub(crate) unmigrated: Vec<u64>,
+    pub(crate) offers: Vec<Offer>,
     refusals: Vec<Refusal>,
     pub(crate) messages: Vec<Message>,
     /// How many pairs were set.
@@ -187,6 +191,7 @@ impl std::fmt::Debug for Turn<'_> {
 impl<'a> Turn<'a> {
     pub(crate) fn new(
         treaty: &'a dyn Treaty,
+        draft: &'a Draft,
         now: u64,
         seed: u64,
         number: u64,
@@ -197,8 +202,13 @@ impl<'a> Turn<'a> {
             now,
             seed,
             number,
-            read: Reads::new(treaty),
+            read: Reads {
+                treaty,
+                draft: Some(draft),
+            },
             treaty,
+            draft,
+            unmigrated: Vec::new(),
             offers,
             refusals,
             messages: Vec::new(),
@@ -300,6 +310,7 @@ impl<'a> Turn<'a> {
 
     /// Starts a task in `slot` from an offer of this turn. It is refused where workload, generation
     /// and template are not the offer's, or where the offer is used up.
+    #[inline]
     pub fn launch(
         &mut self,
         workload: u64,
@@ -328,14 +339,19 @@ impl<'a> Turn<'a> {
         offer: &Offer,
         environment: &[(&str, &str)],
     ) {
-        let row = u32::try_from(self.launches.offer.len()).unwrap_or(u32::MAX);
         for (name, value) in environment {
-            self.budget.row(Row::Write, name.len() + value.len());
-            self.environments.row.push(row);
-            self.environments.name.push((*name).to_owned());
-            self.environments.value.push((*value).to_owned());
+            self.give(name, value);
         }
         self.launch(workload, generation, template, slot, offer);
+    }
+
+    /// Gives a variable to the task that is launched next.
+    pub(crate) fn give(&mut self, name: &str, value: &str) {
+        let row = u32::try_from(self.launches.offer.len()).unwrap_or(u32::MAX);
+        self.budget.row(Row::Write, name.len() + value.len());
+        self.environments.row.push(row);
+        self.environments.name.push(name.to_owned());
+        self.environments.value.push(value.to_owned());
     }
 
     /// Has the task that is launched next take less than its template asks for: of each resource by
@@ -470,6 +486,9 @@ impl<'a> Turn<'a> {
 
     /// Writes one of the seat's own pairs; it takes effect when the turn counts.
     pub fn set_state(&mut self, key: &str, value: &[u8]) {
+        if self.draft.takes(key, Some(value)) {
+            return;
+        }
         let texts = key.len() + value.len();
         self.budget.row(Row::Write, texts);
         self.writes += 1;
@@ -478,6 +497,9 @@ impl<'a> Turn<'a> {
 
     /// Deletes one of the seat's own pairs.
     pub fn delete_state(&mut self, key: &str) {
+        if self.draft.takes(key, None) {
+            return;
+        }
         self.budget.row(Row::Write, key.len());
         self.treaty.delete(self.group, key);
     }
