@@ -1,5 +1,7 @@
 //! Statefuls, under what no scenario can say.
 
+#![expect(clippy::unwrap_used, reason = "tests")]
+
 use kelson_kernel_core::command::{Command, RecordVolumes};
 use kelson_model::agent::{AgentDescription, AgentState};
 use kelson_model::request::{DrainAgent, Request};
