@@ -3,7 +3,7 @@
 //! *Flow*: the first task binds the member to a machine for good, and demand for one agent is not
 //! held to `unique` and its like. So room is asked for the keeper of its volumes, or the first task
 //! where it has none, and nothing is launched from that. The first task is started where it was
-//! offered, once `room.rs` has found that the rest fits. *Caveats*: that room is not held meanwhile.
+//! offered, once `room.rs` finds that the rest fits. *Caveats*: that room is not held meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
