@@ -1,7 +1,10 @@
 //! What a framework says about itself.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+
+use crate::schema;
 
 /// What [`crate::Scheduler::describe`] returns.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -35,4 +38,41 @@ pub struct Kind {
     /// A JSON pointer to the wished number of tasks; absent: unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<String>,
+}
+
+impl Kind {
+    /// The kind that has the name of a type, and its fields beside those of a task template.
+    /// [`read_spec`](crate::read_spec) reads them.
+    pub fn of<T: JsonSchema>() -> Self {
+        Self {
+            kind: T::schema_name().into_owned(),
+            schema: schema::of_kind::<T>(),
+            templates: vec![String::new()],
+            count: None,
+        }
+    }
+
+    /// The same for one that is no template itself.
+    pub(crate) fn without_template<T: JsonSchema>() -> Self {
+        Self {
+            kind: T::schema_name().into_owned(),
+            schema: schema::of::<T>(),
+            ..Self::default()
+        }
+    }
+
+    /// The same, where the items of this field are further templates.
+    #[must_use]
+    pub fn listing(mut self, field: &str) -> Self {
+        schema::list_templates(&mut self.schema, field);
+        self.templates.push(format!("/{field}/*"));
+        self
+    }
+
+    /// The same, where this field says how many tasks are to run.
+    #[must_use]
+    pub fn counted_by(mut self, field: &str) -> Self {
+        self.count = Some(format!("/{field}"));
+        self
+    }
 }

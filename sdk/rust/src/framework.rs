@@ -5,16 +5,15 @@ use std::rc::Rc;
 
 use schemars::JsonSchema;
 use serde_json::Value;
-use serde_path_to_error::Segment;
 
 use crate::cluster::Cluster;
 use crate::describe::{Description, Kind};
 use crate::migration::{check_form, migrate};
-use crate::problem::{Field, Problem};
+use crate::problem::Problem;
 use crate::rows::{Call, Message, Workload};
 use crate::scheduler::Scheduler;
 use crate::schema;
-use crate::spec::Spec;
+use crate::spec::{Spec, read_spec};
 use crate::template::{self, Template};
 use crate::tending::{STATE_FULL, Tending, named};
 use crate::treaty::Reads;
@@ -67,7 +66,7 @@ impl<S: Spec> AnySpec for S {
         let problems = Spec::problems(self, whole);
         let before = before.filter(|_| problems.is_empty());
         // Against a specification that this version cannot read, nothing is said.
-        let before = before.and_then(|it| serde_path_to_error::deserialize(it).ok());
+        let before = before.and_then(|it| read_spec(it).ok());
         before.map_or(problems, |before| self.problems_of_change(&before))
     }
 
@@ -89,34 +88,21 @@ impl<S: Spec> AnySpec for S {
 }
 
 fn describe<S: Spec>() -> Kind {
-    let (mut schema, templates) = match S::TEMPLATES {
-        None => (schema::of_kind::<S>(), String::new()),
-        Some(field) => (schema::of_listing::<S>(field), format!("/{field}/*")),
+    let mut kind = match S::TEMPLATES {
+        None => Kind::of::<S>(),
+        Some(field) => Kind::without_template::<S>().listing(field),
     };
-    if let Some(schema) = schema.as_object_mut().filter(|_| S::IS_PER_AGENT) {
+    if let Some(schema) = kind.schema.as_object_mut().filter(|_| S::IS_PER_AGENT) {
         schema.insert("x-kelson-per-agent".to_owned(), true.into());
     }
-    Kind {
-        kind: S::schema_name().into_owned(),
-        schema,
-        templates: vec![templates],
-        count: S::COUNT.map(|field| format!("/{field}")),
+    match S::COUNT {
+        Some(field) => kind.counted_by(field),
+        None => kind,
     }
 }
 
 fn read<S: Spec>(whole: &Value) -> Result<Box<dyn AnySpec>, Problem> {
-    let step = |field: Field, segment: &Segment| match segment {
-        Segment::Seq { index } => field.then(index),
-        Segment::Map { key } => field.then(key),
-        Segment::Enum { .. } | Segment::Unknown => field,
-    };
-    match serde_path_to_error::deserialize::<_, S>(whole) {
-        Ok(spec) => Ok(Box::new(spec)),
-        Err(error) => {
-            let field = error.path().iter().fold(Field::default(), step);
-            Err(Problem::new(field, error.inner().to_string()))
-        }
-    }
+    Ok(Box::new(read_spec::<S>(whole)?))
 }
 
 impl Framework {

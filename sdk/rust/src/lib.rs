@@ -3,7 +3,7 @@
 //!
 //! This crate decides how rows cross the boundary, and does the bookkeeping: which workloads are
 //! looked at ([`Tending`]), how slots that want a task become demand and launches ([`Work`]), how
-//! tasks are kept running ([`Slots`]), what is wrong with a task template ([`checks`]). Whoever
+//! tasks are kept running ([`Slots`]), what a task template says ([`template`]). Whoever
 //! wants whole turns implements [`Scheduler`], which all that is made of. It has no clock,
 //! randomness or I/O: a scheduler is a function of what it is shown. All of it but the exported
 //! functions compiles natively as well, so that a scheduler's logic is tested with `cargo test` in
@@ -19,12 +19,14 @@ mod calm;
 mod cluster;
 mod columns;
 mod describe;
+mod details;
 mod draft;
 mod export;
 mod framework;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod harness;
 mod kept;
+mod lane;
 mod last_words;
 mod migration;
 mod offers;
@@ -59,6 +61,7 @@ pub use columns::{
 };
 pub use describe::{Description, Kind};
 pub use framework::{Defined, Framework, Schedules};
+pub use lane::Lane;
 #[doc(hidden)]
 pub use last_words::report_panics as __report_panics;
 pub use problem::{Field, Problem};
@@ -71,7 +74,7 @@ pub use runner::Runner;
 pub use scheduler::Scheduler;
 pub use serde_json;
 pub use slots::{Rolling, Slots};
-pub use spec::Spec;
+pub use spec::{Spec, read_spec};
 pub use starts::{Start, Unmet};
 pub use tending::Tending;
 pub use treaty::{Imports, Reads, Treaty};

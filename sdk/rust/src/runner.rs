@@ -35,7 +35,7 @@ struct Seat {
 
 /// A scheduler, without its type.
 trait AnyScheduler {
-    fn describe(&self) -> Description;
+    fn description(&self) -> Description;
     fn validate(&self, about: &AboutSpec) -> Vec<Problem>;
     fn variables(&self, about: &AboutSpec, item: Option<(&str, usize)>) -> Option<Vec<String>>;
     fn query(&self, cluster: &Cluster, read: Reads<'_>, about: &AboutVerb) -> Answer;
@@ -46,7 +46,7 @@ trait AnyScheduler {
 type Answer = Result<Value, String>;
 
 impl<S: Scheduler> AnyScheduler for S {
-    fn describe(&self) -> Description {
+    fn description(&self) -> Description {
         <S as Scheduler>::describe()
     }
     fn validate(&self, about: &AboutSpec) -> Vec<Problem> {
@@ -140,7 +140,7 @@ impl Seat {
             format!("the arguments of {question} cannot be read: {error}")
         };
         let answer = match question {
-            "describe" => json!(scheduler.describe()),
+            "describe" => json!(scheduler.description()),
             "validate" => {
                 let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
                 json!({"problems": scheduler.validate(&about)})

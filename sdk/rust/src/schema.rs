@@ -30,24 +30,26 @@ pub(crate) fn of<T: JsonSchema>() -> Value {
 
 /// The schema of a kind whose specification is a task template and a `T`.
 pub(crate) fn of_kind<T: JsonSchema>() -> Value {
+    beside_template(of::<T>())
+}
+
+fn beside_template(own: Value) -> Value {
     let mut schema = template(json!({}));
-    if let (Some(schema), Value::Object(mut own)) = (schema.as_object_mut(), of::<T>()) {
+    if let (Some(schema), Value::Object(mut own)) = (schema.as_object_mut(), own) {
         own.remove("additionalProperties");
         schema.extend(own);
     }
     schema
 }
 
-/// The schema of a kind whose specification is a `T`, with task templates as the items of a field.
-pub(crate) fn of_listing<T: JsonSchema>(field: &str) -> Value {
-    let mut schema = of::<T>();
+/// Makes task templates of the items of a field.
+pub(crate) fn list_templates(schema: &mut Value, field: &str) {
     let item = schema.pointer_mut(&format!("/properties/{field}/items"));
     if let Some(item) = item.and_then(Value::as_object_mut) {
         item.remove("additionalProperties");
         item.insert("$ref".to_owned(), TEMPLATE.into());
         item.insert("unevaluatedProperties".to_owned(), false.into());
     }
-    schema
 }
 
 /// Says what serde would take as people write it: nothing is null, names are a list, and a mapping

@@ -110,8 +110,8 @@ impl Slots {
         let agents = work.turn.read.suitable(work.row.id, work.row.generation);
         let mut own = BTreeMap::new();
         let mut taken = BTreeSet::new();
-        let is_lasting = agents.last().is_none_or(|(agent, _)| *agent <= LAST_SLOT);
-        if !is_lasting {
+        let are_slots = agents.last().is_none_or(|(agent, _)| *agent <= LAST_SLOT);
+        if !are_slots {
             let homes = work.turn.read.volumes(work.row.id, work.row.generation, 0);
             own.extend(
                 homes
@@ -136,7 +136,7 @@ impl Slots {
         wanted.sort_by_key(|(start, _)| start.slot);
         Self {
             is_per_agent: true,
-            is_lasting,
+            is_lasting: are_slots && !work.template.follows_others,
             ..Self::of(wanted.into())
         }
     }
@@ -162,6 +162,13 @@ impl Slots {
     #[must_use]
     pub fn rolling(self, rolling: Rolling) -> Self {
         Self { rolling, ..self }
+    }
+
+    /// With tasks that count once they have been healthy for so long.
+    #[must_use]
+    pub fn healthy_after(mut self, span: Span) -> Self {
+        self.rolling.min_healthy_time = span;
+        self
     }
 
     /// Does what is to be done now, ends the tasks of all other slots, and says the status. Each

@@ -3,8 +3,9 @@
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use serde_path_to_error::{Error, Segment};
 
-use crate::problem::Problem;
+use crate::problem::{Field, Problem};
 use crate::rows::{Call, Message, Workload};
 use crate::treaty::Reads;
 use crate::turn::Turn;
@@ -89,4 +90,22 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     fn query(&self, _row: &Workload, _read: Reads<'_>, verb: &str) -> Result<Value, String> {
         Err(format!("there is no verb '{verb}'"))
     }
+}
+
+/// Reads a specification into its type, for whoever takes [whole turns](crate::Scheduler).
+///
+/// # Errors
+/// Says which field cannot be read.
+pub fn read_spec<T: DeserializeOwned>(whole: &Value) -> Result<T, Problem> {
+    serde_path_to_error::deserialize(whole).map_err(problem)
+}
+
+fn problem(error: Error<serde_json::Error>) -> Problem {
+    let step = |field: Field, segment: &Segment| match segment {
+        Segment::Seq { index } => field.then(index),
+        Segment::Map { key } => field.then(key),
+        Segment::Enum { .. } | Segment::Unknown => field,
+    };
+    let field = error.path().iter().fold(Field::default(), step);
+    Problem::new(field, error.inner().to_string())
 }

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
+pub use crate::details::{Constraint, Details, Port};
 use crate::quantity::{Span, duration_ms};
 use crate::turn::Placement;
 
@@ -20,6 +21,8 @@ pub struct Template {
     pub has_volumes: bool,
     /// Whether it asks for a port by its number: an agent has one such task at a time.
     pub has_fixed_port: bool,
+    /// Whether the tasks of other workloads decide which agents suit it.
+    pub follows_others: bool,
     /// What one task asks for, in messages: `0.5 cpus and 256Mi`.
     pub shape: String,
 }
@@ -102,7 +105,9 @@ pub fn read(spec: &Value) -> Template {
         [one] => format!(" with port {one}"),
         _ => format!(" with ports {}", numbers.join(", ")),
     };
-    let limits = match list(&placement["constraints"]) {
+    let constraints = list(&placement["constraints"]);
+    let is_about_others = |it: &Value| it.get("with").or(it.get("without")).is_some();
+    let limits = match constraints {
         [] => "",
         _ => " where its constraints hold",
     };
@@ -122,6 +127,7 @@ pub fn read(spec: &Value) -> Template {
             _ => Placement::Spread,
         },
         has_volumes,
+        follows_others: constraints.iter().any(is_about_others),
         has_fixed_port: !numbers.is_empty(),
         shape: format!("{cpus} cpus and {memory}{others}{ports}{limits}{volumes}"),
     }
