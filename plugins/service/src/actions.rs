@@ -1,11 +1,9 @@
 //! The actions of a Service: tasks that end, which are run as gates or by hand, and are told where
 //! its instances are.
 
-use kelson_sdk::quantity::duration_ms;
-use kelson_sdk::serde_json::Value;
-use kelson_sdk::{KillReason, Span, Task, TaskState, Work, field};
+use kelson_sdk::{KillReason, Span, Task, TaskState, Work};
 
-use crate::spec::list;
+use crate::manifest::{self, Manifest};
 
 /// Of how many ports of the Service an action is told.
 const PORTS: usize = 8;
@@ -30,21 +28,17 @@ pub struct Action {
 }
 
 impl Action {
-    /// Reads the actions of a specification with so many sidecars.
-    pub(crate) fn all(spec: &Value, sidecars: u32) -> Result<Vec<Self>, String> {
-        let read = |(action, place): (&Value, u32)| {
-            let env = field!(run.env).of(action).as_object();
-            Some(Self {
-                name: action.get("name")?.as_str()?.to_owned(),
-                place,
-                template: 1 + sidecars + place,
-                timeout: Span(duration_ms(action.get("timeout")?.as_str()?)?),
-                parameters: env.into_iter().flat_map(|it| it.keys()).cloned().collect(),
-                ports: ports(spec).map(str::to_owned).collect(),
-            })
+    /// The actions of a manifest.
+    pub(crate) fn all(manifest: &Manifest) -> Vec<Self> {
+        let read = |(action, place): (&manifest::Action, u32)| Self {
+            name: action.name.clone(),
+            place,
+            template: 1 + manifest.lineup.count + place,
+            timeout: action.timeout,
+            parameters: action.task.variables.clone(),
+            ports: ports(manifest).map(str::to_owned).collect(),
         };
-        let all: Option<Vec<Self>> = list(spec, "actions").iter().zip(0..).map(read).collect();
-        all.ok_or_else(|| "/actions are no actions".to_owned())
+        manifest.actions.iter().zip(0..).map(read).collect()
     }
 
     /// Has it started in a slot, or asks for room. `targets`: the instances that it is about.
@@ -101,9 +95,8 @@ impl Action {
     }
 }
 
-fn ports(spec: &Value) -> impl Iterator<Item = &str> {
-    let ports = list(spec, "ports").iter().take(PORTS);
-    ports.filter_map(|port| port.get("name")?.as_str())
+fn ports(manifest: &Manifest) -> impl Iterator<Item = &str> {
+    manifest.task.ports.iter().take(PORTS).map(|it| &*it.name)
 }
 
 fn names_of(port: &str) -> [String; 2] {
@@ -112,8 +105,8 @@ fn names_of(port: &str) -> [String; 2] {
 }
 
 /// The variables that the actions of a specification are given.
-pub(crate) fn given(spec: &Value) -> Vec<String> {
-    ports(spec).flat_map(names_of).collect()
+pub(crate) fn given(manifest: &Manifest) -> Vec<String> {
+    ports(manifest).flat_map(names_of).collect()
 }
 
 /// Ends the task of an action that has taken too long to start, or to run.

@@ -7,7 +7,7 @@
 use kelson_sdk::{Check, KillReason, Span, Task, TaskState, Work};
 
 use crate::actions::{self, Action};
-use crate::lanes::{GATES, in_slot};
+use crate::lanes::GATES;
 use crate::pace::PATIENCE;
 use crate::spec::Spec;
 
@@ -77,7 +77,7 @@ impl<'a> Gates<'a> {
             .iter()
             .filter(|it| trial.names.contains(&it.name))
         {
-            let last = in_slot(tasks, GATES + gate.place).last().copied();
+            let last = GATES.tasks_at(gate.place, tasks).last().copied();
             let judge = last.filter(|it| it.id > trial.after);
             let judge = judge.filter(|it| it.generation == work.row.generation);
             let has_spoken = |it: &Task| {
@@ -148,7 +148,12 @@ impl<'a> Gates<'a> {
                 work.has_passed(Span(span), *since);
             }
             let new = instances.iter().filter(|it| it.template_id == version);
-            gate.start(work, (generation, GATES + gate.place), new.copied(), &[]);
+            gate.start(
+                work,
+                (generation, GATES.slot(gate.place)),
+                new.copied(),
+                &[],
+            );
         }
     }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kelson_sdk::serde_json::{Map, Value, json};
 use kelson_sdk::{Check, Cluster, KillReason, Task, TaskState, Turn};
 
-use crate::lanes::{self, Lanes, in_slot};
+use crate::lanes::{self, INSTANCES, Lanes};
 use crate::sidecars::Lineups;
 
 /// The most ports of a group: so many fit a message.
@@ -37,7 +37,7 @@ impl<'a> Groups<'a> {
             let sidecars = lineups.of(main.generation);
             members.clear();
             members.extend((1..=sidecars.count).filter_map(|member| {
-                let tasks = in_slot(lanes.sidecars, lanes::of_member(main.slot, member));
+                let tasks = INSTANCES.nth(member).tasks_at(main.slot, lanes.sidecars);
                 tasks.iter().copied().find(is_its)
             }));
             claimed.extend(members.iter().map(|task| task.id));
@@ -136,10 +136,10 @@ pub(crate) fn tell_ports(cluster: &Cluster, turn: &mut Turn<'_>) {
         if turn.bytes_left() <= bytes || turn.operations_left() <= operations {
             return;
         }
-        let Some(instance) = lanes::instance_of(task.slot) else {
+        let Some(instance) = lanes::members().find_map(|lane| lane.index_of(task.slot)) else {
             continue;
         };
-        let slots = (0..=lanes::SIDECARS).map(|member| lanes::of_member(instance, member));
+        let slots = lanes::members().map(|lane| lane.slot(instance));
         let near = slots.flat_map(|slot| cluster.tasks_in(task.workload, slot));
         let is_member = |it: &&Task| (it.generation, it.agent) == (task.generation, task.agent);
         let members: Vec<u64> = near.filter(is_member).map(|it| it.id).collect();

@@ -8,13 +8,14 @@
 //! restored instance answers as a warm one.
 //!
 //! Read next: [`plan_workload`] (the whole decision, pure), `status.rs` (its words), `service.rs`
-//! (from turns to plans and back), `groups.rs` (sidecars), `gates.rs`, `schema.rs` (the manifest).
+//! (from turns to plans and back), `groups.rs` (sidecars), `gates.rs`, `manifest.rs`.
 
 mod actions;
 mod extras;
 mod gates;
 mod groups;
 mod lanes;
+mod manifest;
 mod pace;
 mod placing;
 mod plan;

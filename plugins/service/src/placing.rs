@@ -7,13 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use kelson_sdk::serde_json::Value;
-use kelson_sdk::{Agent, Field, Offer, Span, Unmet, Work, field};
+use kelson_sdk::{Agent, Offer, Span, Unmet, Work};
 use serde::{Deserialize, Serialize};
 
 use crate::lanes;
+use crate::manifest::Manifest;
 use crate::pace::PATIENCE;
-use crate::spec::{Spec, list};
+use crate::spec::Spec;
 
 /// The variable in which the members of a group find the slot of their instance.
 pub(crate) const SLOT: &str = "SERVICE_SLOT";
@@ -33,16 +33,11 @@ pub struct Needs {
 
 impl Needs {
     /// Reads them off a specification. What else a group takes is found out by trying.
-    pub(crate) fn read(spec: &Value) -> Self {
-        let sum = |at: &Field, read: fn(&str) -> Option<u64>| {
-            let members = list(spec, "sidecars").iter().chain([spec]);
-            let amounts = members.filter_map(|it| read(at.of(it).as_str()?));
-            amounts.fold(0, u64::saturating_add)
-        };
-        Self {
-            cpus: sum(&field!(resources.cpus), thousandths),
-            memory: sum(&field!(resources.memory), bytes),
-        }
+    pub(crate) fn of(manifest: &Manifest) -> Self {
+        manifest.members().fold(Self::default(), |sum, task| Self {
+            cpus: sum.cpus.saturating_add(task.cpus),
+            memory: sum.memory.saturating_add(task.memory),
+        })
     }
 
     /// For how many groups an agent has that free.
@@ -50,18 +45,6 @@ impl Needs {
         let times = |free: u64, needed| free.checked_div(needed).unwrap_or(u64::MAX);
         times(agent.free_cpus, self.cpus).min(times(agent.free_memory, self.memory))
     }
-}
-
-fn thousandths(text: &str) -> Option<u64> {
-    let (whole, part) = text.split_once('.').unwrap_or((text, ""));
-    format!("{whole}{part:0<3}").parse().ok()
-}
-
-fn bytes(text: &str) -> Option<u64> {
-    let mut units = ["Ki", "Mi", "Gi", "Ti"].iter().zip([10, 20, 30, 40]);
-    let found = units.find_map(|(unit, bits)| Some((text.strip_suffix(unit)?, bits)));
-    let (number, bits) = found.unwrap_or((text, 0));
-    number.parse::<u64>().ok()?.checked_mul(1 << bits)
 }
 
 /// How far the search for agents is, for the groups of one generation.
@@ -198,7 +181,7 @@ impl Group {
     fn launch(self, work: &mut Work<'_, '_>, slot: u32, agent: u32) -> Answer {
         let offer_for = |member| {
             let offer = work.offers_for(self.generation, member, Some(agent)).next();
-            Some((lanes::of_member(slot, member), offer?))
+            Some((lanes::INSTANCES.nth(member).slot(slot), offer?))
         };
         let offers: Vec<(u32, Offer)> = (0..=self.sidecars).filter_map(offer_for).collect();
         match u32::try_from(offers.len()) {
@@ -227,10 +210,14 @@ mod tests {
 
     #[test]
     fn a_group_needs_what_its_members_need_together() {
-        let with = |cpus, memory| json!({"resources": {"cpus": cpus, "memory": memory}});
+        let with =
+            |cpus, memory| json!({"name": "a", "resources": {"cpus": cpus, "memory": memory}});
         let sidecars = [with("0.05", "64Ki"), with("2", "1Gi")];
         let spec = json!({"resources": {"cpus": "0.5", "memory": "3"}, "sidecars": sidecars});
         let (cpus, memory) = (2550, (1 << 30) + (64 << 10) + 3);
-        assert_eq!(Needs::read(&spec), Needs { cpus, memory });
+        assert_eq!(
+            Manifest::read(&spec).map(|it| Needs::of(&it)),
+            Ok(Needs { cpus, memory })
+        );
     }
 }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use kelson_sdk::{Cluster, Task, Work};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::spec::Spec;
 
@@ -11,10 +13,12 @@ use crate::spec::Spec;
 const EVENED: usize = 4000;
 
 /// Which instances go first when fewer are wanted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub enum Selection {
     /// Those with the highest slots.
     #[default]
+    #[serde(skip)]
     Highest,
     /// Those that were started last.
     Youngest,

@@ -8,7 +8,7 @@ use kelson_sdk::{Call, Span, Task, Work};
 use serde::{Deserialize, Serialize};
 
 use crate::actions;
-use crate::lanes::{RUNS, in_slot};
+use crate::lanes::{RUN_SLOTS, RUNS};
 use crate::spec::Spec;
 
 /// The most runs of a Service at a time.
@@ -16,8 +16,6 @@ const AT_ONCE: usize = 4;
 /// The most parameters of a run, and their bytes as JSON.
 const PARAMETERS: usize = 16;
 const PARAMETER_BYTES: usize = 512;
-/// After how many runs a slot is used again.
-const SLOTS: u32 = 1000;
 
 /// The runs of a Service that have not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -53,11 +51,12 @@ impl Runs {
             });
         };
         let parameters = parameters(call, &action.parameters)?;
-        let slots = (0..SLOTS).map(|step| RUNS + (self.next + step) % SLOTS);
-        let mut free = slots.filter(|slot| self.open.iter().all(|run| run.slot != *slot));
-        let slot = free.next().filter(|_| self.open.len() < AT_ONCE);
-        let slot = slot.ok_or(format!("{AT_ONCE} of its actions have not ended yet"))?;
-        self.next = slot - RUNS + 1;
+        let all = (0..RUN_SLOTS).map(|step| (self.next + step) % RUN_SLOTS);
+        let mut free = all.filter(|it| self.open.iter().all(|run| run.slot != RUNS.slot(*it)));
+        let index = free.next().filter(|_| self.open.len() < AT_ONCE);
+        let index = index.ok_or(format!("{AT_ONCE} of its actions have not ended yet"))?;
+        let slot = RUNS.slot(index);
+        self.next = index + 1;
         self.open.push(Run {
             slot,
             action: action.name.clone(),
@@ -90,7 +89,8 @@ impl Runs {
             }
         }
         self.open.retain(|run| {
-            let end = match (in_slot(tasks, run.slot).last(), spec.action(&run.action)) {
+            let last = tasks.iter().rfind(|task| task.slot == run.slot);
+            let end = match (last, spec.action(&run.action)) {
                 (Some(task), _) if task.state.is_terminal() => {
                     // For the look that forgets it.
                     work.wake_at(work.turn.now);

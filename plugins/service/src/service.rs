@@ -394,10 +394,10 @@ impl Memo {
     }
 
     fn ports_of(&mut self, workload: u64, generation: u64, turn: &Turn<'_>) -> Option<&Ports> {
-        let ports = self.ports.entry(generation).or_insert_with(|| {
-            let spec = turn.read.spec(workload, generation)?;
-            Some(Ports::read(&spec))
-        });
+        let ports = self
+            .ports
+            .entry(generation)
+            .or_insert_with(|| Some(read_spec(workload, generation, turn).ok()?.ports));
         ports.as_ref()
     }
 

@@ -8,8 +8,6 @@ use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Task, Workload};
 use serde::{Deserialize, Serialize};
 
-use crate::spec::list;
-
 /// Which sidecars the instances of a generation have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sidecars {
@@ -20,21 +18,17 @@ pub struct Sidecars {
 }
 
 impl Sidecars {
-    /// Reads them off a specification.
-    pub(crate) fn read(spec: &Value) -> Self {
-        let mut read = Self::default();
-        for mut sidecar in list(spec, "sidecars").iter().cloned() {
-            // These change without a new task, as those of the main one do.
-            if let Some(Value::Object(unreachable)) = sidecar.get_mut("unreachable") {
-                unreachable.remove("replaceAfter");
-            }
-            if let Some(fields) = sidecar.as_object_mut() {
-                fields.retain(|name, _| name != "priority" && name != "placement");
-            }
-            read.count += 1;
-            read.hash = sidecar.to_string().bytes().fold(read.hash, fnv);
+    /// Takes a further one as it is written: fields that came later count too.
+    pub(crate) fn add(&mut self, mut sidecar: Value) {
+        // These change without a new task, as those of the main one do.
+        if let Some(Value::Object(unreachable)) = sidecar.get_mut("unreachable") {
+            unreachable.remove("replaceAfter");
         }
-        read
+        if let Some(fields) = sidecar.as_object_mut() {
+            fields.retain(|name, _| name != "priority" && name != "placement");
+        }
+        self.count += 1;
+        self.hash = sidecar.to_string().bytes().fold(self.hash, fnv);
     }
 }
 

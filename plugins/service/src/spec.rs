@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use kelson_sdk::quantity::duration_ms;
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::template::{self, Template};
-use kelson_sdk::{Amount, Backoff, Field, Span, field};
+use kelson_sdk::template::{Constraint, Template};
+use kelson_sdk::{Backoff, Problem};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::actions::Action;
+use crate::manifest::{self, Manifest};
 use crate::placing::Needs;
 use crate::roster::Selection;
 use crate::sidecars::Sidecars;
@@ -68,7 +70,8 @@ pub struct Update {
 }
 
 /// What happens when a rollout has not come on within its deadline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub enum OnFailure {
     /// The generation is quarantined and the good one runs again.
     Rollback,
@@ -76,30 +79,12 @@ pub enum OnFailure {
     Pause,
 }
 
-/// The items of a list among the fields of a value; none where it is absent.
-pub(crate) fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
-    let items = value.get(field).and_then(Value::as_array);
-    items.map_or(&[], Vec::as_slice)
-}
-
-fn duration(spec: &Value, at: &Field) -> Result<u64, String> {
-    at.of(spec)
-        .as_str()
-        .and_then(duration_ms)
-        .ok_or_else(|| format!("{at} is no duration"))
-}
-
-fn amount(spec: &Value, at: &Field) -> Result<Amount, String> {
-    Amount::read(at.of(spec)).ok_or_else(|| format!("{at} is neither a number nor a percentage"))
-}
-
 impl Ports {
     /// Reads them off a specification.
-    pub(crate) fn read(spec: &Value) -> Self {
+    pub(crate) fn of(manifest: &Manifest) -> Self {
         let mut ports = Self::default();
-        let members = list(spec, "sidecars").iter().chain([spec]);
-        for port in members.flat_map(|member| list(member, "ports")) {
-            match port.get("port").and_then(Value::as_u64) {
+        for port in manifest.members().flat_map(|member| &member.ports) {
+            match port.number {
                 Some(number) => drop(ports.fixed.insert(number)),
                 None => ports.is_any_picked = true,
             }
@@ -125,24 +110,18 @@ impl Update {
         }
     }
 
-    fn read(spec: &Value, instances: u32) -> Result<Self, String> {
-        let mut max_unavailable = amount(spec, &field!(update.maxUnavailable))?.floor_of(instances);
-        let max_surge = amount(spec, &field!(update.maxSurge))?.ceil_of(instances);
-        if max_surge == 0 && max_unavailable == 0 {
-            max_unavailable = 1;
+    fn of(written: &manifest::Update, instances: u32) -> Self {
+        let update = Self {
+            max_unavailable: written.max_unavailable.floor_of(instances),
+            max_surge: written.max_surge.ceil_of(instances),
+            min_healthy: written.min_healthy_time.0,
+            deadline: written.progress_deadline.0,
+            on_failure: written.on_failure,
+        };
+        match update.max_surge {
+            0 => update.without_surge(),
+            _ => update,
         }
-        let on_failure = field!(update.onFailure).of(spec).as_str();
-        Ok(Self {
-            max_unavailable,
-            max_surge,
-            min_healthy: duration(spec, &field!(update.minHealthyTime))?,
-            deadline: duration(spec, &field!(update.progressDeadline))?,
-            on_failure: match on_failure {
-                Some("rollback") => OnFailure::Rollback,
-                Some("pause") => OnFailure::Pause,
-                _ => return Err("/update/onFailure is neither rollback nor pause".into()),
-            },
-        })
     }
 }
 
@@ -152,54 +131,35 @@ impl Spec {
     /// # Errors
     /// Says which field is not what the schema promises.
     pub fn read(spec: &Value) -> Result<Self, String> {
-        let instances = spec
-            .get("instances")
-            .and_then(Value::as_u64)
-            .and_then(|count| u32::try_from(count).ok())
-            .ok_or("/instances is no number of tasks")?;
-        let factor = field!(restart.backoff.factor)
-            .of(spec)
-            .as_f64()
-            .ok_or("/restart/backoff/factor is no number")?;
-        let sidecars = Sidecars::read(spec);
-        let (mut template, mut needs) = (template::read(spec), Needs::default());
-        if sidecars.count > 0 {
-            let sizes = list(spec, "sidecars").iter().map(|sidecar| {
-                let name = sidecar.get("name").and_then(Value::as_str).unwrap_or("?");
-                format!("{name}: {}", template::read(sidecar).shape)
-            });
+        let mut manifest = Manifest::read(spec).map_err(|Problem { pointer, message }| {
+            format!("cannot be read at '{pointer}': {message}")
+        })?;
+        let mut needs = Needs::default();
+        if !manifest.sidecars.is_empty() {
+            let sizes = manifest.sidecars.iter();
+            let sizes = sizes.map(|it| format!("{}: {}", it.name, it.template.shape));
             let sizes = sizes.collect::<Vec<_>>().join(", ");
-            template.shape = format!("{} with its sidecars ({sizes})", template.shape);
-            needs = Needs::read(spec);
+            manifest.template.shape += &format!(" with its sidecars ({sizes})");
+            needs = Needs::of(&manifest);
         }
-        let constraints = spec.get("placement").map(|it| list(it, "constraints"));
-        let constraints = constraints.unwrap_or_default();
-        let grouped = constraints.iter().find(|it| it.get("groupBy").is_some());
-        let is_apart = |constraint: &Value| {
-            let mut limits = ["unique", "maxPer", "groupBy"].iter();
-            limits.any(|limit| constraint.get(limit).is_some())
-        };
+        let constraints = &manifest.task.constraints;
+        let group_by = constraints.iter().find_map(|it| match it {
+            Constraint::GroupBy(attribute) => Some(attribute.clone()),
+            Constraint::Agent | Constraint::Limit | Constraint::Other => None,
+        });
         Ok(Self {
-            instances,
-            backoff: Backoff {
-                initial: Span(duration(spec, &field!(restart.backoff.initial))?),
-                factor,
-                max: Span(duration(spec, &field!(restart.backoff.max))?),
-            },
-            update: Update::read(spec, instances)?,
-            steps: Step::all(spec)?,
-            ports: Ports::read(spec),
-            template: Rc::new(template),
-            sidecars,
+            instances: manifest.instances,
+            backoff: manifest.restart.backoff,
+            update: Update::of(&manifest.update, manifest.instances),
+            ports: Ports::of(&manifest),
+            sidecars: manifest.lineup,
             needs,
-            is_apart: constraints.iter().any(is_apart),
-            group_by: grouped.and_then(|it| Some(it.get("attribute")?.as_str()?.to_owned())),
-            actions: Action::all(spec, sidecars.count)?,
-            selection: match spec.get("killSelection").and_then(Value::as_str) {
-                Some("youngest") => Selection::Youngest,
-                Some("oldest") => Selection::Oldest,
-                _ => Selection::Highest,
-            },
+            is_apart: group_by.is_some() || constraints.contains(&Constraint::Limit),
+            group_by,
+            actions: Action::all(&manifest),
+            selection: manifest.kill_selection.unwrap_or_default(),
+            steps: manifest.update.steps,
+            template: Rc::new(manifest.template),
         })
     }
 
@@ -280,9 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_default_is_an_error_that_names_its_field() {
+    fn a_wrong_value_is_an_error_that_names_its_field() {
         let mut spec = whole();
-        spec["update"] = json!({});
+        spec["update"] = json!({"maxUnavailable": "few"});
         assert!(Spec::read(&spec).unwrap_err().contains("maxUnavailable"));
     }
 }

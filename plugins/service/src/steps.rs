@@ -3,8 +3,9 @@
 //! Slots within reach want the new version and all others the good one, in one plan and so with
 //! one budget. What has been passed is kept, for the template that it was passed with.
 
-use kelson_sdk::serde_json::{Value, from_value, json};
-use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload, field};
+use kelson_sdk::serde_json::{Value, json};
+use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::gates::{Gates, Trial, Verdict};
@@ -15,31 +16,23 @@ use crate::spec::Spec;
 const PROGRESS: &str = "steps";
 
 /// A share of the instances, and when the rollout goes beyond it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(description = "")]
 pub struct Step {
-    /// How many slots get the new version.
+    /// How many instances get it: a number, or a percentage such as "25%".
     pub share: Amount,
-    /// For how long they must then be healthy. With neither this nor gates, a person promotes it.
+    /// For how long they must then be healthy before it goes on. With neither this nor gates, it
+    /// waits for `kelson rollout promote`.
     pub soak: Option<Span>,
-    /// Whether their old tasks run on until then.
+    /// Whether the tasks that it replaces run on beside it until then.
     #[serde(default)]
     pub keep_old: bool,
-    /// The actions that must succeed once they are healthy, by name.
+    /// Names of actions that are run once they are healthy. It goes on when all have succeeded;
+    /// where one fails, onFailure says what happens.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 4), extend("items" = {"type": "string", "format": "name"}))]
     pub gates: Vec<String>,
-}
-
-impl Step {
-    /// Reads the steps of a specification.
-    pub(crate) fn all(spec: &Value) -> Result<Vec<Self>, String> {
-        let steps = Some(field!(update.steps).of(spec)).filter(|it| !it.is_null());
-        let steps = steps.cloned().map(from_value);
-        let steps = steps
-            .transpose()
-            .map_err(|_| "/update/steps are no steps")?;
-        Ok(steps.unwrap_or_default())
-    }
 }
 
 /// How far a rollout is.

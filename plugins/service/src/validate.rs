@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use kelson_sdk::quantity::duration_ms;
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::{Amount, Field, Problem, field, template};
+use kelson_sdk::template::{Port, Template};
+use kelson_sdk::{Amount, Field, Problem, Span, field};
 
-use crate::spec::{Ports, list};
-use crate::steps::Step;
+use crate::manifest::Manifest;
+use crate::spec::Ports;
 use crate::{actions, groups, placing};
 
 /// The most tasks of a Service with sidecars: a look at it is to fit the fuel of a turn.
@@ -15,14 +15,20 @@ const TASKS_OF_GROUPS: u64 = 10_000;
 
 /// Everything that is wrong with a normalised specification.
 pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
+    let spec = &match Manifest::read(spec) {
+        Ok(manifest) => manifest,
+        Err(problem) => return vec![problem],
+    };
     let mut problems = Vec::new();
     check_update(spec, &mut problems);
     check_times(spec, &mut problems);
-    check_named(spec, "sidecars", &mut problems);
+    let sidecars = spec.sidecars.iter().map(|it| (&it.name, &it.template));
+    check_named(sidecars.collect(), "sidecars", &mut problems);
     check_group(spec, &mut problems);
-    check_named(spec, "actions", &mut problems);
+    let actions = spec.actions.iter().map(|it| (&it.name, &it.template));
+    check_named(actions.collect(), "actions", &mut problems);
     check_gates(spec, &mut problems);
-    if spec.get("killSelection").is_some() && !list(spec, "volumes").is_empty() {
+    if spec.kill_selection.is_some() && spec.template.has_volumes {
         problems.push(Problem::new(
             field!(killSelection),
             "with volumes the highest slots go first, so that it is known whose data are left: drop killSelection",
@@ -35,20 +41,20 @@ pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
 pub(crate) fn variables(spec: &Value, list: &str) -> Vec<String> {
     match list {
         "sidecars" => vec![placing::SLOT.to_owned()],
-        _ => actions::given(spec),
+        _ => Manifest::read(spec).map_or(Vec::new(), |it| actions::given(&it)),
     }
 }
 
 /// Checks a list of templates that have names.
-fn check_named(spec: &Value, field: &str, problems: &mut Vec<Problem>) {
+fn check_named(items: Vec<(&String, &Template)>, field: &str, problems: &mut Vec<Problem>) {
     let mut names = BTreeSet::new();
-    for (place, item) in list(spec, field).iter().enumerate() {
+    for (place, (name, template)) in items.into_iter().enumerate() {
         let mut own = Vec::new();
-        if let Some(name) = name_of(item).filter(|name| !names.insert(*name)) {
+        if !names.insert(name) {
             let message = format!("two {field} are named '{name}': give each a name of its own");
             own.push(Problem::new(field!(name), message));
         }
-        if !list(item, "volumes").is_empty() {
+        if template.has_volumes {
             let message = format!("{field} have no volumes: only the Service's own task has");
             own.push(Problem::new(field!(volumes), message));
         }
@@ -57,58 +63,49 @@ fn check_named(spec: &Value, field: &str, problems: &mut Vec<Problem>) {
     }
 }
 
-fn name_of(item: &Value) -> Option<&str> {
-    item.get("name")?.as_str()
-}
-
 /// Checks that the sidecars can be with the main task, wherever and whenever that is.
-fn check_group(spec: &Value, problems: &mut Vec<Problem>) {
-    let priority = |it: &Value| it.get("priority").and_then(Value::as_i64).unwrap_or(0);
-    let mut ports: Vec<&Value> = list(spec, "ports").iter().collect();
-    let sidecars = list(spec, "sidecars");
-    for (place, sidecar) in sidecars.iter().enumerate() {
+fn check_group(spec: &Manifest, problems: &mut Vec<Problem>) {
+    let mut ports: Vec<&Port> = spec.task.ports.iter().collect();
+    let sidecars = &spec.sidecars;
+    for (place, sidecar) in sidecars.iter().map(|it| &it.task).enumerate() {
         let mut wrong = |at: Field, message: String| {
             problems.push(Problem::new(at, message).within(&field!(sidecars[place])));
         };
-        let placement = sidecar.get("placement").unwrap_or(&Value::Null);
-        if !list(placement, "constraints").is_empty() || !list(placement, "preferences").is_empty()
-        {
+        if !sidecar.constraints.is_empty() || sidecar.has_preferences {
             let message = "a sidecar goes where its instance goes: say it in spec.placement";
             wrong(field!(placement), message.to_owned());
         }
-        if priority(sidecar) != priority(spec) {
-            let own = priority(spec);
+        if sidecar.priority != spec.task.priority {
+            let own = spec.task.priority;
             let message = format!("a group gives way as one: write `priority: {own}` here too");
             wrong(field!(), message);
         }
-        for (number, port) in list(sidecar, "ports").iter().enumerate() {
-            let is_taken = |field: &&str| {
-                let own = port.get(field);
-                own.is_some() && ports.iter().any(|other| other.get(field) == own)
-            };
-            if let Some(field) = ["name", "port"].into_iter().find(is_taken) {
-                let message = "another task of the group has that: take one of its own";
-                wrong(field!(ports[number][field]), message.to_owned());
+        for (number, port) in sidecar.ports.iter().enumerate() {
+            let message = "another task of the group has that: take one of its own";
+            if ports.iter().any(|other| other.name == port.name) {
+                wrong(field!(ports[number].name), message.to_owned());
+            } else if port.number.is_some() && ports.iter().any(|other| other.number == port.number)
+            {
+                wrong(field!(ports[number].port), message.to_owned());
             }
         }
-        ports.extend(list(sidecar, "ports"));
+        ports.extend(&sidecar.ports);
     }
     if ports.len() > groups::PORTS {
         let message = format!("a group has {} ports at the most", groups::PORTS);
         problems.push(Problem::new(field!(sidecars), message));
     }
     let most = TASKS_OF_GROUPS / u64::try_from(sidecars.len() + 1).unwrap_or(1);
-    let instances = spec.get("instances").and_then(Value::as_u64);
-    if !sidecars.is_empty() && instances.is_some_and(|instances| instances > most) {
+    if !sidecars.is_empty() && u64::from(spec.instances) > most {
         let message = format!("with these sidecars it may be {most} at the most");
         problems.push(Problem::new(field!(instances), message));
     }
 }
 
-fn check_gates(spec: &Value, problems: &mut Vec<Problem>) {
-    let actions = list(spec, "actions");
-    let names: Vec<&str> = actions.iter().filter_map(name_of).collect();
-    for (place, step) in Step::all(spec).unwrap_or_default().iter().enumerate() {
+fn check_gates(spec: &Manifest, problems: &mut Vec<Problem>) {
+    let actions = &spec.actions;
+    let names: Vec<&str> = actions.iter().map(|it| &*it.name).collect();
+    for (place, step) in spec.update.steps.iter().enumerate() {
         let gates = step.gates.iter().enumerate();
         for (number, gate) in gates.filter(|(_, gate)| !names.contains(&gate.as_str())) {
             let known = match names.is_empty() {
@@ -122,22 +119,20 @@ fn check_gates(spec: &Value, problems: &mut Vec<Problem>) {
         }
     }
     for (place, action) in actions.iter().enumerate() {
-        let timeout = action.get("timeout").and_then(Value::as_str);
-        if timeout.and_then(duration_ms) == Some(0) {
+        if action.timeout == Span(0) {
             let at = field!(actions[place].timeout);
             problems.push(Problem::new(at, "must be longer than nothing: 10m"));
         }
     }
 }
 
-fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
-    let part = |name: &str| Amount::read(field!(update[name]).of(spec));
-    let is_none =
-        |amount: Option<Amount>| matches!(amount, Some(Amount::Count(0) | Amount::Percent(0)));
-    let (surge, unavailable) = (part("maxSurge"), part("maxUnavailable"));
-    let template = template::read(spec);
-    let steps = Step::all(spec).unwrap_or_default();
-    let has_fixed_port = !Ports::read(spec).fixed.is_empty();
+fn check_update(spec: &Manifest, problems: &mut Vec<Problem>) {
+    let is_none = |amount| matches!(amount, Amount::Count(0) | Amount::Percent(0));
+    let (surge, unavailable) = (spec.update.max_surge, spec.update.max_unavailable);
+    // 1 is what the default writes; it cannot be told from a wish.
+    let is_wish = surge != Amount::Count(1) && !is_none(surge);
+    let (template, steps) = (&spec.template, &spec.update.steps);
+    let has_fixed_port = !Ports::of(spec).fixed.is_empty();
     let is_alone = template.has_volumes || has_fixed_port;
     if let Some(place) = steps.iter().position(|step| step.keep_old && is_alone) {
         problems.push(Problem::new(
@@ -146,8 +141,6 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
         ));
     }
     if template.has_volumes {
-        // As below.
-        let is_wish = surge.is_some_and(|surge| surge != Amount::Count(1)) && !is_none(surge);
         if is_wish {
             problems.push(Problem::new(
                 field!(update.maxSurge),
@@ -155,8 +148,6 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
             ));
         }
     } else if has_fixed_port {
-        // 1 is what the default writes; it cannot be told from a wish.
-        let is_wish = surge.is_some_and(|surge| surge != Amount::Count(1)) && !is_none(surge);
         if is_wish {
             problems.push(Problem::new(
                 field!(update.maxSurge),
@@ -171,28 +162,14 @@ fn check_update(spec: &Value, problems: &mut Vec<Problem>) {
     }
 }
 
-fn check_times(spec: &Value, problems: &mut Vec<Problem>) {
-    let time = |at: &Field| duration_ms(at.of(spec).as_str()?);
-    if let (Some(healthy), Some(deadline)) = (
-        time(&field!(update.minHealthyTime)),
-        time(&field!(update.progressDeadline)),
-    ) && deadline <= healthy
-    {
+fn check_times(spec: &Manifest, problems: &mut Vec<Problem>) {
+    if spec.update.progress_deadline <= spec.update.min_healthy_time {
         problems.push(Problem::new(
             field!(update.progressDeadline),
             "must be longer than minHealthyTime, or every version would be given up",
         ));
     }
-    if let (Some(initial), Some(max)) = (
-        time(&field!(restart.backoff.initial)),
-        time(&field!(restart.backoff.max)),
-    ) && max < initial
-    {
-        problems.push(Problem::new(
-            field!(restart.backoff.max),
-            "must not be shorter than initial",
-        ));
-    }
+    problems.extend(spec.restart.backoff.problem(&field!(restart.backoff)));
 }
 
 #[cfg(test)]
@@ -241,14 +218,19 @@ mod tests {
 
     #[test]
     fn sidecars_must_be_able_to_go_with_their_instance() {
-        let with =
-            |sidecar: Value| json!({"ports": [{"name": "a", "port": 80}], "sidecars": [sidecar]});
+        let with = |mut sidecar: Value| {
+            sidecar
+                .as_object_mut()
+                .unwrap()
+                .insert("name".into(), "log".into());
+            json!({"ports": [{"name": "a", "port": 80}], "sidecars": [sidecar]})
+        };
         let placed = json!({"placement": {"constraints": [{"attribute": "a", "is": "b"}]}});
         only(with(placed), "/sidecars/0/placement", "spec.placement");
         only(with(json!({"priority": 5})), "/sidecars/0", "priority: 0");
         let same = json!({"ports": [{"name": "b", "port": 80}]});
         only(with(same), "/sidecars/0/ports/0/port", "another task");
-        let many = json!({"instances": 5001, "sidecars": [{}]});
+        let many = json!({"instances": 5001, "sidecars": [{"name": "log"}]});
         only(many, "/instances", "5000");
     }
 
