@@ -1,6 +1,7 @@
 //! The manifest of a Daemon, and what follows from it.
 
 use kelson_sdk::serde_json::Value;
+use kelson_sdk::template::{Constraint, Details};
 use kelson_sdk::{Backoff, Problem, Rolling, Slots, Spec, Work, field};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -51,15 +52,8 @@ impl Spec for Daemon {
     }
 
     fn problems(&self, whole: &Value) -> Vec<Problem> {
-        let constraints = field!(placement.constraints).of(whole);
-        let constraints = constraints.as_array().into_iter().flatten();
-        let is_of_one_agent = |rule: &Value| {
-            let mut words = ["is", "like", "unlike"].into_iter();
-            words.any(|word| rule.get(word).is_some())
-        };
-        let others = constraints
-            .enumerate()
-            .filter(|(_, it)| !is_of_one_agent(it));
+        let constraints = Details::read(whole).constraints.into_iter().enumerate();
+        let others = constraints.filter(|(_, it)| *it != Constraint::Agent);
         let others = others.map(|(place, _)| {
             Problem::new(
                 field!(placement.constraints[place]),

@@ -93,9 +93,10 @@ impl Pack {
 
     /// Launches what has offers, each where it costs least; says which workloads.
     fn place(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> BTreeSet<u64> {
-        let mut choices: BTreeMap<u64, Vec<Offer>> = BTreeMap::new();
+        let mut choices: BTreeMap<(u64, u64), Vec<Offer>> = BTreeMap::new();
         for offer in turn.offers() {
-            choices.entry(offer.key).or_default().push(offer);
+            let wanted = (offer.workload, offer.generation);
+            choices.entry(wanted).or_default().push(offer);
         }
         let mut placed = BTreeSet::new();
         if choices.is_empty() {
@@ -103,9 +104,11 @@ impl Pack {
         }
         self.prices.follow(&self.bill);
         let mut rooms = rooms_of(cluster, turn);
-        for (key, mut offers) in choices {
-            let id = key >> GENERATION_BITS;
-            let wanted = self.waiting.get(&id).filter(|demand| demand.key == key);
+        for ((id, generation), mut offers) in choices {
+            let wanted = self
+                .waiting
+                .get(&id)
+                .filter(|it| it.generation == generation);
             let (Some(demand), Some(shape)) = (wanted, self.shapes.get(&id)) else {
                 continue;
             };
@@ -141,14 +144,9 @@ fn rooms_of(cluster: &Cluster, turn: &Turn<'_>) -> BTreeMap<u32, Room> {
     rooms.collect()
 }
 
-/// How much of a generation stands in the key of a demand, so that an offer for an older one is
-/// recognised.
-const GENERATION_BITS: u32 = 10;
-
 fn demand_of(row: &Workload) -> Demand {
-    let generation = row.generation & ((1 << GENERATION_BITS) - 1);
     Demand {
-        key: (row.id << GENERATION_BITS) | generation,
+        key: row.id,
         workload: row.id,
         generation: row.generation,
         template: 0,

@@ -90,6 +90,8 @@ fn a_share_goes_where_it_leaves_least_that_others_could_use() {
     let offer = |(id, agent)| Offer {
         id,
         key: small.key,
+        workload: small.workload,
+        generation: small.generation,
         agent,
         count: 1,
         ..Offer::default()

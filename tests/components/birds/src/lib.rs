@@ -1,10 +1,8 @@
-//! `kind: Flock`: keeps `spec.birds` tasks running for ever.
-//!
-//! It exists to compete with `service` for too little capacity, and as a small framework to read
-//! that has a configuration, a check and a verb of its own.
+//! `kind: Flock`: a small framework with a configuration, a check and a verb of its own. In tests
+//! it competes with `service` for too little capacity.
 
 use kelson_sdk::serde_json::{Value, from_value, json};
-use kelson_sdk::{Call, Framework, Problem, Rolling, Slots, Span, Spec, Turn, Work, field};
+use kelson_sdk::{Call, Framework, Problem, Slots, Span, Spec, Turn, Work, field};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -38,11 +36,7 @@ impl Spec for Flock {
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let config: Config = from_value(work.turn.read.config()).unwrap_or_default();
         let birds = self.birds.min(config.max_birds.unwrap_or(u32::MAX));
-        let at_once = Rolling {
-            min_healthy_time: Span(0),
-            ..Rolling::default()
-        };
-        Slots::count(birds).rolling(at_once).keep(work);
+        Slots::count(birds).healthy_after(Span(0)).keep(work);
         Ok(())
     }
 
