@@ -242,12 +242,28 @@ mod tests {
         for _ in 0..MOST_HISTORY {
             history.add_run(&run, run.verdict.as_ref().unwrap(), 0, large);
         }
-        let all = (
-            vec![&run; MOST_RUNS],
-            &run.reason,
-            [&run.outputs; 2],
-            history,
-        );
+        let last = Last {
+            count: large,
+            run: large,
+            template_id: u64::MAX,
+            verdict: run.verdict.clone().unwrap(),
+            outputs: run.outputs.clone(),
+        };
+        let id = u64::MAX;
+        let written = json!({"generation": large, "templateId": id, "hash": id, "id": id});
+        // Each field is named, so that a new one is not left out.
+        let ledger = Ledger {
+            begun: large,
+            runs: serde_json::from_value(json!(vec![&run; MOST_RUNS])).unwrap(),
+            last: Some(last.clone()),
+            asked: Some(run.reason),
+            suspended_by: Some(sentence),
+            call: large,
+            written: serde_json::from_value(written).unwrap(),
+            shown: Some(large),
+        };
+        // The last run is published as well.
+        let all = (ledger, last, history);
         let bytes = serde_json::to_vec(&all).unwrap().len();
         assert!(u64::try_from(bytes).unwrap() < KEPT_BYTES, "{bytes}");
     }

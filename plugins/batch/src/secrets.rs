@@ -82,3 +82,24 @@ fn unpin(value: &mut Value) -> bool {
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use kelson_sdk::Scheduler;
+
+    use super::*;
+
+    #[test]
+    fn how_names_just_the_fields_that_the_kinds_have_beside_their_task() {
+        let kinds = crate::Batch::describe().kinds;
+        let fields = kinds
+            .iter()
+            .filter_map(|it| it.schema.get("properties")?.as_object());
+        let mut fields: BTreeSet<&str> = fields.flatten().map(|(name, _)| &**name).collect();
+        // It is a part of the task, which the kinds only give a default.
+        fields.remove("unreachable");
+        assert_eq!(fields, BTreeSet::from(HOW));
+    }
+}
