@@ -317,3 +317,19 @@ fn the_reference_of_functions_is_what_the_treaty_says() {
     }
     is_made_of_its_source("docs/reference/functions.md", &page);
 }
+
+/// Projects in Rust are built on a copy of the SDK's folder; this holds its crate to that folder.
+#[test]
+fn the_crate_of_the_sdk_has_the_treaty_its_guide_and_its_licence() {
+    let listed = std::process::Command::new(env!("CARGO"))
+        .args(["package", "--package", "kelson-sdk", "--list"])
+        .args(["--allow-dirty", "--frozen"])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .unwrap();
+    assert!(listed.status.success(), "{listed:?}");
+    let files = String::from_utf8_lossy(&listed.stdout);
+    for file in ["src/lib.rs", "wit/world.wit", "guide.md", "LICENSE"] {
+        assert!(files.lines().any(|it| it == file), "{file}: {files}");
+    }
+}
