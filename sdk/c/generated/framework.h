@@ -525,6 +525,7 @@ extern uint64_t kelson_scheduler_clock_turn_no(void);
 // - `calls`, `call-bytes`: rows of `tables.calls`; their arguments, and an answer.
 // - `messages`, `message-bytes`, `waiting-bytes`: messages that may wait for a task, or from
 //   it; the length of one; and all that wait for tasks of the seat, or from them.
+//   There each message counts 256 bytes more than its length.
 // - `slot`: the highest slot.
 // - `variables`, `variable-bytes`: what a launch may give to its task.
 // - `demand-rows`, `demand-choices`, `demand-together`: rows of demand; agents to choose among
