@@ -2,6 +2,9 @@ package kelson
 
 import (
 	"fmt"
+	"iter"
+	"slices"
+	"strings"
 
 	"github.com/kelson/kelson/sdk/go/internal/generated/state"
 )
@@ -15,8 +18,8 @@ type Migrator interface {
 	// other method sees it. Its writes always have room and become true together, so they must be
 	// no more than one turn holds.
 	//
-	// With an error the workload is Degraded, and it is asked again at the next look. What was
-	// written until then holds, so read all before you write.
+	// With an error the workload is Degraded, and it is asked again at the next look. Nothing
+	// holds of what it has written or asked for.
 	Migrate(work *Work, from uint32) error
 }
 
@@ -48,10 +51,8 @@ func (s *Seat) migrate(r *record) (hasWritten bool, _ error) {
 	work := t.newWork(r, Seat{turn: t, group: s.group, mayOverdraw: true})
 	s.group = t.out.newGroup()
 	if migrator, ok := r.spec.(Migrator); ok && hasValues {
-		// It may fill the turn. What came before is to count then, so that the next has more room.
-		t.out.send()
-		if err := migrator.Migrate(work, found); err != nil {
-			return true, err
+		if err := work.wholly(func() error { return migrator.Migrate(work, found) }); err != nil {
+			return false, err
 		}
 	}
 	if keptForm.Set(work, own); state.BytesLeft() == 0 {
@@ -60,4 +61,57 @@ func (s *Seat) migrate(r *record) (hasWritten bool, _ error) {
 	// A call or a message has no second look to make up for the room that is gone.
 	s.mayOverdraw = !s.isTending && !t.canLook(s.reserve)
 	return true, nil
+}
+
+// draft holds writes back, since the kernel takes none back.
+type draft struct {
+	// keys are in the order of their first writes.
+	keys []string
+	// values has nil for what is deleted.
+	values map[string][]byte
+}
+
+func (d *draft) put(key string, value []byte) {
+	if _, ok := d.values[key]; !ok {
+		d.keys = append(d.keys, key)
+	}
+	d.values[key] = value
+}
+
+// keysBehind is [keysBehind] as it is after these writes.
+func (d *draft) keysBehind(prefix string) iter.Seq[string] {
+	if len(d.keys) == 0 {
+		return keysBehind(prefix)
+	}
+	keys := slices.DeleteFunc(slices.Collect(keysBehind(prefix)), func(key string) bool {
+		_, ok := d.values[prefix+key]
+		return ok
+	})
+	for _, key := range d.keys {
+		if rest, ok := strings.CutPrefix(key, prefix); ok && d.values[key] != nil {
+			keys = append(keys, rest)
+		}
+	}
+	slices.Sort(keys)
+	return slices.Values(keys)
+}
+
+// wholly takes a step of which nothing is left where it fails.
+func (s *Seat) wholly(step func() error) error {
+	out := s.turn.out
+	// It may fill the turn. What came before is to count then, so that the next has more room.
+	out.send()
+	before := *out
+	s.draft.values = map[string][]byte{}
+	err := step()
+	written := s.draft
+	s.draft = draft{}
+	if err != nil {
+		*out = before
+		return err
+	}
+	for _, key := range written.keys {
+		s.put(key, written.values[key])
+	}
+	return nil
 }

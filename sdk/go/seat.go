@@ -31,6 +31,8 @@ type Seat struct {
 	// mayOverdraw has nothing left out. Where the turn is full then, none of the group counts, and
 	// all is done again in the next.
 	mayOverdraw bool
+	// draft has values while a migration goes on.
+	draft draft
 }
 
 // Now returns the cluster time, which stands still during a turn.

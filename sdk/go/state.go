@@ -97,7 +97,7 @@ func (m Map[T]) Keys(in Scope) iter.Seq[string] { return in.seat().keys(m.key(""
 // keys counts the fuel, too.
 func (s *Seat) keys(prefix string) iter.Seq[string] {
 	return func(yield func(string) bool) {
-		for key := range keysBehind(prefix) {
+		for key := range s.draft.keysBehind(prefix) {
 			if s.Spend(1); !yield(key) {
 				return
 			}
@@ -139,6 +139,9 @@ func (s *Seat) get(key string) ([]byte, bool) {
 		panic(fmt.Sprintf("the key %q is no UTF-8 of %d bytes at the most", key, keyBytes))
 	}
 	s.Spend(2)
+	if value, ok := s.draft.values[key]; ok {
+		return value, value != nil
+	}
 	return state.Get(key).Get()
 }
 
@@ -177,11 +180,18 @@ func (s *Seat) write(key string, value []byte) bool {
 		return false
 	}
 	out.countWrite(size)
-	if value == nil {
+	s.put(key, value)
+	return true
+}
+
+func (s *Seat) put(key string, value []byte) {
+	switch {
+	case s.draft.values != nil:
+		s.draft.put(key, value)
+	case value == nil:
 		state.Delete(s.group, key)
-	} else {
+	default:
 		s.hasWritten = true
 		state.Set(s.group, key, value)
 	}
-	return true
 }

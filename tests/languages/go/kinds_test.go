@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -65,7 +64,10 @@ const seeds = kelson.KeptMap[int]("seeds")
 
 func (Feeder) Migrate(work *kelson.Work, from uint32) error {
 	if from == 0 {
-		return errors.New("too old")
+		seeds.At("new").Set(work, 7)
+		seeds.At(slices.Collect(seeds.Keys(work))[0]).Delete(work)
+		n, _ := seeds.At("new").Get(work)
+		return fmt.Errorf("too old, with %d in %d heaps", n, len(slices.Collect(seeds.Keys(work))))
 	}
 	for key := range seeds.Keys(work) {
 		n, _ := seeds.At(key).Get(work)
@@ -118,8 +120,10 @@ func TestValuesAreMigratedOnceAndWholeAndNeverBackwards(t *testing.T) {
 		  - expect: {workload: a, health: Degraded, says: has form 3}
 		  - call: {verb: leave, arguments: {name: a}, error: has form 3}
 		  - apply: {kind: Feeder, name: b, spec: {}}
-		  - call: {verb: leave, arguments: {name: b, form: 0}}
-		  - expect: {workload: b, health: Degraded, says: too old}
+		  - call: {verb: leave, arguments: {name: b, form: 0, seeds: 3}}
+		  - expect: {workload: b, health: Degraded, says: "too old, with 7 in 3 heaps"}
+		  # It sees its own writes, and none of a try that has failed.
+		  - call: {verb: leave, arguments: {name: b}, error: with 7 in 3 heaps}
 		  - query: {verb: count, arguments: {name: b}, error: has form 0}
 	`)
 }
