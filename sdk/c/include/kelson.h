@@ -503,7 +503,7 @@ typedef struct kelson_kind {
     /// Brings what is kept of a workload from an earlier form to `kept_form`: once, before another
     /// function is called for it, but not for `kelson_view`. Its writes always have room and become
     /// true together, so they must be no more than one turn holds. After `kelson_fail` the workload
-    /// is Degraded and it is asked again; what was written holds, so read all before you write.
+    /// is Degraded and it is asked again; nothing holds of what it has written or asked for.
     void (*migrate)(const kelson_work *work, uint32_t from);
     /// Takes what one task has said, in its order; `tend` follows. Keep what matters: it is gone
     /// afterwards. Where very many tasks speak at once, the same may come again.

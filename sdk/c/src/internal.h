@@ -110,12 +110,20 @@ const char *kl_describe(void);
 
 // ---- tables.c -----------------------------------------------------------------------------------
 
+// The tasks of one workload. Authors are shown these very rows.
+typedef struct {
+    kelson_task *rows;
+    size_t count;         // Without those that are gone, whose `workload` is 0.
+    size_t ordered, used; // Rows that are by slot and id; with those that have come since.
+    size_t capacity;
+} kl_rows;
+
 // A workload as it is cached. There may be one without a row: for its tasks, or what was kept.
 typedef struct {
     kelson_work row;  // Without its tasks.
     bool is_there;    // It has a row, and was not removed.
     bool has_no_form; // No version that counts forms has kept something of it.
-    kl_tree tasks;    // By slot and id.
+    kl_rows tasks;
     uint64_t read_generation;
     kl_arena of_spec; // Holds `row.spec` and `row.shape`, which are of that generation.
     // What it asked for when it was last tended.
@@ -133,7 +141,7 @@ typedef struct {
     size_t order;
 } kl_offer;
 
-extern kl_tree kl_workloads, kl_tasks;
+extern kl_tree kl_workloads;
 // Workloads that are to be tended.
 extern kl_tree kl_pending;
 
@@ -145,12 +153,22 @@ kl_offer *kl_read_offers(size_t *count);
 kl_workload *kl_workload_of(uint64_t id);
 // Drops one that is not there, where it has no tasks.
 void kl_drop_if_over(kl_workload *workload);
-// The workload with its tasks, in scratch memory.
-kelson_work *kl_with_tasks(const kl_workload *workload);
+// The workload, in scratch memory, with a view of its tasks.
+kelson_work *kl_with_tasks(kl_workload *workload);
 // Reads its newest specification where that is not done yet. Returns why it cannot be, or NULL.
 const char *kl_read_spec(kl_workload *workload);
 // Compares things that begin with a `kelson_slot`.
 int kl_by_slot(const void *one, const void *other);
+
+// ---- tasks.c ------------------------------------------------------------------------------------
+
+// The row that the cells of a task go into, which may be new.
+kelson_task *kl_task_row(uint64_t id, uint64_t workload, uint32_t slot);
+void kl_drop_task(uint64_t id);
+// Puts the rows in order. They then stay where they are until the next turn.
+kelson_task *kl_in_order(kl_rows *tasks);
+// One of those rows; NULL where there is no such task.
+const kelson_task *kl_task_of(uint64_t id);
 
 // ---- outcome.c ----------------------------------------------------------------------------------
 
@@ -205,6 +223,8 @@ bool kl_has_room_to_write(size_t bytes);
 void kl_wish_for(kl_wish wish);
 // Sets a pair of the seat; NULL deletes it.
 void kl_write(const char *key, const char *value);
+// Hands over a write that is counted already.
+void kl_send_write(const char *key, const char *value);
 // Replaces the row with this key; one for no task ends it.
 void kl_change_demand(kl_demand row);
 // Hands over the wishes so far; `kl_flush` does so with demand too.
@@ -269,6 +289,17 @@ void kl_stir_owners(void);
 // Has what is kept of `kl_this.work` brought to the form of this version, which a query cannot.
 // Returns whether the function of the author may be called now.
 bool kl_migrate(void);
+
+// What the migration that goes on has written; a value of NULL: deleted.
+typedef struct {
+    const char *key, *value;
+} kl_draft;
+
+// Takes a write where a migration goes on, and returns whether one does.
+bool kl_hold_back(const char *key, const char *value);
+const kl_draft *kl_draft_of(const char *key);
+// Sorts in the keys with a prefix that it has set, without their first bytes.
+void kl_add_drafted(kl_list *names, const char *prefix, size_t skipped);
 
 // ---- verbs.c, tending.c -------------------------------------------------------------------------
 

@@ -106,6 +106,10 @@ void kl_write(const char *key, const char *value) {
     kl_turn.bytes_left = KL_LESS(kl_turn.bytes_left, prices[PRICE_WRITE] + bytes);
     kl_turn.writes_left = KL_LESS(kl_turn.writes_left, 1);
     kl_turn.written_bytes += bytes;
+    if (!kl_hold_back(key, value)) kl_send_write(key, value);
+}
+
+void kl_send_write(const char *key, const char *value) {
     framework_list_u8_t content = {(uint8_t *)value, size_of(value)};
     if (value) kelson_scheduler_state_set(kl_group, KL_STRING(key), &content);
     else kelson_scheduler_state_delete(kl_group, KL_STRING(key));

@@ -8,7 +8,7 @@ typedef struct {
     kl_arena of_supplies;
 } cached_agent;
 
-kl_tree kl_workloads, kl_tasks, kl_pending;
+kl_tree kl_workloads, kl_pending;
 static kl_tree agents;
 // The few agents that are not ready, which are asked for at each task.
 static kl_tree unready;
@@ -65,11 +65,14 @@ static bool read_agents(uint32_t page, kl_tree *moved) {
 // Has the workloads tended that have tasks on these agents, and drops those that are gone.
 static void follow_agents(kl_tree *moved) {
     if (!moved->count) return;
-    for (kl_node **node = kl_nodes(&kl_tasks); *node; node++) {
-        kelson_task *task = (*node)->value;
-        kl_node *agent = kl_find(moved, task->agent, 0);
-        if (agent) kl_put(&kl_pending, task->workload, 0);
-        if (agent && !kelson_has_ended(task)) agent->value = task;
+    for (kl_node **node = kl_nodes(&kl_workloads); *node; node++) {
+        const kl_rows *tasks = &((kl_workload *)(*node)->value)->tasks;
+        for (size_t row = 0; row < tasks->used; row++) {
+            kelson_task *task = &tasks->rows[row];
+            kl_node *agent = task->workload ? kl_find(moved, task->agent, 0) : NULL;
+            if (agent) kl_put(&kl_pending, task->workload, 0);
+            if (agent && !kelson_has_ended(task)) agent->value = task;
+        }
     }
     for (kl_node **node = kl_nodes(moved); *node; node++) {
         cached_agent *agent = kl_get(&agents, (*node)->key, 0);
@@ -149,6 +152,7 @@ void kl_drop_if_over(kl_workload *workload) {
     kl_empty(&workload->of_spec);
     kl_empty(&workload->of_status);
     free((char *)workload->row.name);
+    free(workload->tasks.rows);
     free(workload);
 }
 
@@ -253,13 +257,11 @@ const char *kl_read_spec(kl_workload *workload) {
     return NULL;
 }
 
-kelson_work *kl_with_tasks(const kl_workload *workload) {
+kelson_work *kl_with_tasks(kl_workload *workload) {
     kelson_work *work = kl_take(&kl_scratch, sizeof *work);
-    kelson_task *tasks = kl_take(&kl_scratch, workload->tasks.count * sizeof *tasks);
     *work = workload->row;
-    work->tasks = tasks;
-    for (kl_node **node = kl_nodes(&workload->tasks); *node; node++)
-        tasks[work->task_count++] = *(kelson_task *)(*node)->value;
+    work->tasks = kl_in_order(&workload->tasks);
+    work->task_count = workload->tasks.count;
     kelson_spend(work->task_count);
     return work;
 }
@@ -311,15 +313,6 @@ const kelson_suitable *kelson_suitable_agents(const kelson_work *work, size_t *c
 
 // ---- Tasks --------------------------------------------------------------------------------------
 
-// The row of a task that is gone may carry no more than its id.
-static void drop_task(uint64_t id) {
-    kelson_task *task = kl_remove(&kl_tasks, id, 0);
-    if (!task) return;
-    kl_remove(&kl_workload_of(task->workload)->tasks, task->slot, id);
-    kl_put(&kl_pending, task->workload, 0);
-    free(task);
-}
-
 static bool read_tasks(uint32_t page) {
     kelson_scheduler_tables_task_columns_t rows;
     kelson_scheduler_tables_tasks(page, &rows);
@@ -329,7 +322,7 @@ static bool read_tasks(uint32_t page) {
     for (size_t row = 0; row < rows.id.len; row++) {
         uint32_t flags = rows.task_flags.ptr[row], health = rows.health.ptr[row];
         if (flags & 16) {
-            drop_task(rows.id.ptr[row]);
+            kl_drop_task(rows.id.ptr[row]);
             continue;
         }
         kelson_task task = {
@@ -354,12 +347,7 @@ static bool read_tasks(uint32_t page) {
             .is_port_taken = flags & 64,
             .is_machine_unfit = flags & 128,
         };
-        kl_node *node = kl_put(&kl_tasks, task.id, 0);
-        if (!node->value) {
-            node->value = kl_new(sizeof task);
-            kl_put(&kl_workload_of(task.workload)->tasks, task.slot, task.id)->value = node->value;
-        }
-        *(kelson_task *)node->value = task;
+        *kl_task_row(task.id, task.workload, task.slot) = task;
         kl_put(&kl_pending, task.workload, 0);
     }
     return true;

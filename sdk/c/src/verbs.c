@@ -138,7 +138,7 @@ typedef struct {
 static bool may_have_unheard = true;
 
 static void add_message(kl_list *all, uint64_t id, uint64_t number, kelson_json body) {
-    const kelson_task *task = kl_get(&kl_tasks, id, 0);
+    const kelson_task *task = kl_task_of(id);
     const kl_workload *workload = task ? kl_get(&kl_workloads, task->workload, 0) : NULL;
     if (workload && workload->is_there && workload->row.kind && workload->row.kind->hear)
         *KL_PUSH(all, heard) = (heard){task, {number, body}};

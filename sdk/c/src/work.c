@@ -177,6 +177,8 @@ static const char *key_of(const kelson_work *work, const char *name) {
 }
 
 const char *kl_state(const char *key) {
+    const kl_draft *draft = kl_draft_of(key);
+    if (draft) return draft->value;
     framework_list_u8_t value;
     bool is_there = kelson_scheduler_state_get(KL_STRING(key), &value);
     kelson_spend(1 + (is_there ? value.len / BYTES_OF_A_ROW : 0));
@@ -215,10 +217,11 @@ static const char *const *names(const char *owner, const char *prefix, bool is_k
         if (!keys.len) break;
         for (size_t row = 0; row < keys.len; row++) {
             after = KL_TEXT(keys.ptr[row]);
-            if (is_kept && strcmp(after + skipped, KL_FORM) == 0) continue;
+            if (kl_draft_of(after) || (is_kept && strcmp(after + skipped, KL_FORM) == 0)) continue;
             *KL_PUSH(&found, const char *) = after + skipped;
         }
     }
+    kl_add_drafted(&found, prefix, skipped);
     kelson_spend(found.count / 10);
     *count = found.count;
     return found.items;

@@ -20,8 +20,11 @@ static int multiply(const kelson_work *work, int factor) {
 }
 
 static void migrate(const kelson_work *work, uint32_t from) {
-    if (from == 0) kelson_fail("too old");
-    else multiply(work, 10);
+    multiply(work, 10);
+    if (from > 0) return;
+    kelson_map_set(&seeds, work, "0.0", NULL);
+    kelson_map_set(&seeds, work, "new", &(heap){7});
+    kelson_fail("too old, with %d seeds", multiply(work, 1));
 }
 
 static void tend(const kelson_work *work) {

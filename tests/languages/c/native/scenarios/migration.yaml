@@ -12,6 +12,8 @@ steps:
   - expect: {workload: a, health: Degraded, says: has form 3}
   - call: {verb: leave, arguments: {name: a}, error: has form 3}
   - apply: {kind: Feeder, name: b, spec: {}}
-  - call: {verb: leave, arguments: {name: b, form: 0}}
-  - expect: {workload: b, health: Degraded, says: too old}
+  - call: {verb: leave, arguments: {name: b, form: 0, seeds: 3}}
+  - expect: {workload: b, health: Degraded, says: "too old, with 27 seeds"}
+  # It sees its own writes, and none of a try that has failed.
+  - call: {verb: leave, arguments: {name: b}, error: with 27 seeds}
   - query: {verb: count, arguments: {name: b}, error: has form 0}
