@@ -8,6 +8,7 @@ import {
 } from "node:fs";
 import { posix } from "node:path";
 import { locate } from "./src/origins.js";
+import { copyWithTexts, importBytes } from "./state-as-text.js";
 
 /** @import { Origins } from "./src/origins.js" */
 
@@ -119,7 +120,10 @@ const hash = createHash("sha256");
 for (const file of inputs.filter(isFile)) hash.update(readFileSync(file));
 const stamp = hash.digest("hex");
 if (!isFile(COMPONENT) || !isFile(STAMP) || readFileSync(STAMP, "utf8") !== stamp) {
-  const words = [`--wit=${WIT}`, "--world=framework", `--js=${BUNDLE}`, `--output=${COMPONENT}`];
+  const wit = `${FOLDER}/wit`;
+  copyWithTexts(WIT, wit);
+  const words = [`--wit=${wit}`, "--world=framework", `--js=${BUNDLE}`, `--output=${COMPONENT}`];
   run("componentize-qjs", [...words, "--sync", "--stub-wasi"], (text) => locate(text, origins));
+  if (!importBytes(COMPONENT)) fail("build this with componentize-qjs 0.4.5");
   writeFileSync(STAMP, stamp);
 }

@@ -16,13 +16,6 @@ import { schedulerOf } from "./scheduler.js";
 /** How many places of a stack are told: the kernel keeps 1,000 bytes of an error. */
 const PLACES = 6;
 
-// QuickJS has no TextEncoder, and a loop over bytes costs ten times the fuel of these detours.
-/** @type {(text: string) => Uint8Array} */
-const encode = (text) =>
-  /** @type {any} */ (Uint8Array).fromBase64(btoa(unescape(encodeURIComponent(text))));
-/** @type {(bytes: { toBase64(): string }) => string} */
-const decode = (bytes) => decodeURIComponent(escape(atob(bytes.toBase64())));
-
 // componentize-qjs takes a u32 as a signed number, and the numbers of agents may have all 32 bits.
 /** @type {Treaty} */
 const treaty = {
@@ -39,11 +32,9 @@ const treaty = {
   },
   state: {
     ...state,
-    get(key) {
-      const bytes = state.get(key);
-      return bytes === null ? null : decode(bytes);
-    },
-    set: (group, key, text) => state.set(group, key, encode(text)),
+    // A value crosses as a tuple of one text: see ../state-as-text.js.
+    get: (key) => state.get(key)?.[0] ?? null,
+    set: (group, key, text) => state.set(group, key, [text]),
   },
   clock,
   limits,

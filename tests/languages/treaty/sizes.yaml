@@ -10,6 +10,10 @@ steps:
         - state.set: [1, b, text: [limit: [turn-bytes, -34], x]]
         - state.list: ["", ""]
       answer: [a]
+  - call: {verb: do, arguments: [size: [state.get: [a]]], answer: 258013}
+  - call:
+      verb: do
+      arguments: [state.set: [1, a, text: [64000, 🌍]], state.set: [1, b, state.get: [a]]]
   - call:
       verb: do
       arguments:
