@@ -22,7 +22,13 @@ fn certified(fails: &str, level: Level) -> Certificate {
     // An empty section of its own makes another version of it.
     let before = [component.as_slice(), &[0, 2, 1, b'x']].concat();
     let file = tempfile::NamedTempFile::new().unwrap();
-    let steps = "[{agents: {count: 2}}, {apply: {kind: Careless, name: a}}]";
+    // It leaks nothing, and is not to hide that the other does.
+    let beside = match fails {
+        "no-leaks/tasks" => "{apply: {kind: Careless, name: large}}, ",
+        _ => "",
+    };
+    let own = "{apply: {kind: Careless, name: a}}";
+    let steps = format!("[{{agents: {{count: 2}}}}, {beside}{own}]");
     std::fs::write(&file, format!("config: {{fails: {fails}}}\nsteps: {steps}")).unwrap();
     let terms = Terms {
         scenarios: &[Scenario::read(file.path()).unwrap()],
@@ -74,7 +80,7 @@ fn alpha_and_beta_are_refused_for_each_of_their_faults() {
             ("refusals", "17 tasks run, not 20"),
             ("backs-off", "all tasks of a fail"),
             ("no-leaks", "the key 'a-again'"),
-            ("no-leaks/tasks", "12 ended tasks are not forgotten"),
+            ("no-leaks/tasks", "12 ended tasks of a are not forgotten"),
         ],
     );
 }

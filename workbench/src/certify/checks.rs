@@ -218,12 +218,18 @@ impl<'a> Trial<'a> {
         }
         let request = plan_query(&play.cluster.state, &play.seat, play.cluster.now);
         let rows = request.into_iter().flat_map(|it| it.view.all_rows().tasks);
-        let ended = rows
-            .filter(|it| it.state.is_terminal() && !it.is_gone)
-            .count();
-        let peak: usize = play.transcript.peaks.values().sum();
-        ensure(ended <= ENDED_ROWS * peak, || {
-            format!("{ended} ended tasks are not forgotten, where {peak} run at a time")
+        let rows = rows.filter(|it| it.state.is_terminal() && !it.is_gone);
+        // By workload: a large one would hide the leak of a small one.
+        let mut left = BTreeMap::<ObjectKey, usize>::new();
+        for task in rows.filter_map(|it| play.cluster.state.tasks.get(it.id)) {
+            *left.entry(task.object().clone()).or_default() += 1;
+        }
+        left.into_iter().try_for_each(|(key, ended)| {
+            let peak = play.transcript.peaks.get(&key).copied().unwrap_or(0).max(1);
+            ensure(ended <= ENDED_ROWS * peak, || {
+                let name = &key.name;
+                format!("{ended} ended tasks of {name} are not forgotten; it runs {peak} at a time")
+            })
         })
     }
 

@@ -60,7 +60,7 @@ impl Spec for Careless {
                 });
             }
             "no-leaks" if tasks.is_empty() => work.turn.set_state(work.name(), b"seen"),
-            "no-leaks/tasks" => {
+            "no-leaks/tasks" if work.name() != "large" => {
                 if !tasks.iter().any(|task| task.is_live()) {
                     let next = tasks.iter().map(|task| task.slot + 1).max().unwrap_or(0);
                     let last = tasks.iter().map(|task| task.state_since).max();
