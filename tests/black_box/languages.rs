@@ -370,12 +370,8 @@ fn the_probe_in_go_calls_all_of_the_treaty() {
 
 #[test]
 fn the_probe_in_c_calls_all_of_the_treaty() {
-    let sources = "*.c .kelson/sdk/{src,libc}/*.c .kelson/sdk/generated/framework.c";
-    let strict = "python-zig cc @compile_flags.txt -Werror -nostdlib -s -Wl,--no-entry";
-    probe(
-        "c",
-        &format!("{strict} -o strict.wasm {sources} && sh native/test.sh"),
-    );
+    // Its build has `-Werror`, for the SDK too.
+    probe("c", "sh native/test.sh");
 }
 
 #[test]
