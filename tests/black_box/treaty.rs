@@ -2,14 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-/// Limits that no scenario can meet.
-const OUT_OF_REACH: [&str; 2] = [
-    // `describe` is told nothing, so a probe that went beyond could never be loaded.
-    "description-bytes",
-    // The agents of scenarios have gpus, and nothing else that would be named.
-    "resources",
-];
-
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
@@ -66,12 +58,12 @@ fn the_suite_calls_every_function() {
 }
 
 #[test]
-fn the_suite_meets_every_limit_within_reach() {
+fn the_suite_meets_every_limit() {
     let (suite, limits) = (suite(), wit("limits"));
     let met = between(&suite, "limit: [", ",");
     for names in between(&limits, "/// - `", "`:") {
         for name in names.split("`, `") {
-            assert_ne!(met.contains(&name), OUT_OF_REACH.contains(&name), "{name}");
+            assert!(met.contains(&name), "{name} is not met");
         }
     }
 }

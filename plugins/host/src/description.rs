@@ -199,5 +199,9 @@ mod tests {
         assert!(!described(1, 1, POINTER_BYTES + 1, 1));
         assert!(!described(1, 1, 1, VERSION_BYTES + 1));
         assert!(!described(1, 1, 1, 0));
+        let least = r#"{"name":"birds","version":"1","kinds":[]}"#;
+        let filled = |bytes: usize| parse(&(" ".repeat(bytes - least.len()) + least));
+        assert!(filled(limits::DESCRIPTION_BYTES).is_ok());
+        assert!(filled(limits::DESCRIPTION_BYTES + 1).is_err());
     }
 }

@@ -81,8 +81,13 @@ static const char *query(kelson_json about) {
     return kl_answer_query(&request);
 }
 
+// Weak, so that the tests of the SDK can make it as long as it may be.
+__attribute__((weak)) const char *kl_on_describe(void) {
+    return kl_describe();
+}
+
 const char *kl_ask(const char *question, kelson_json about) {
-    if (strcmp(question, "describe") == 0) return kl_describe();
+    if (strcmp(question, "describe") == 0) return kl_on_describe();
     if (strcmp(question, "validate") == 0) return validate(about);
     if (strcmp(question, "variables") == 0) return variables(about);
     if (strcmp(question, "query") == 0) return query(about);

@@ -252,6 +252,7 @@ static value helps(const char *name, value *a) {
         for (value *step = a + 1; *step; step++) a[0] = at(a[0], *step);
         return a[0];
     }
+    if (IS("described")) return number(strlen(kl_ask("describe", kelson_json_of("{}"))));
     if (IS("burn"))
         for (volatile uint64_t left = N(0);; left--)
             if (!left) return "null";
@@ -299,7 +300,13 @@ static void go_on(uint64_t call, kelson_json scripts) {
     else CALL(outcome_wake_at, 0);
 }
 
-// Goes over the weak one of the SDK.
+// This and the next go over the weak ones of the SDK.
+const char *kl_on_describe(void) {
+    const char *text = kl_describe();
+    size_t most = kelson_limit("description-bytes");
+    return memcpy(memset(kelson_alloc(most + 1, 1), ' ', most), text, strlen(text));
+}
+
 void kl_on_turn(void) {
     framework_string_t text;
     CALL(tables_config, &text);

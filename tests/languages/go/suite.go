@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	kelson "github.com/kelson/kelson/sdk/go"
+	"github.com/kelson/kelson/sdk/go/internal/exported"
 	"github.com/kelson/kelson/sdk/go/internal/generated/clock"
 	"github.com/kelson/kelson/sdk/go/internal/generated/limits"
 	"github.com/kelson/kelson/sdk/go/internal/generated/log"
@@ -22,7 +23,10 @@ import (
 	"github.com/kelson/kelson/sdk/go/internal/wit"
 )
 
-const ownGroup = 9999
+const (
+	ownGroup         = 9999
+	descriptionBytes = 128 << 10
+)
 
 var functions = map[string]any{
 	"tables.workloads":            tables.Workloads,
@@ -229,6 +233,9 @@ func call(name string, a []any) any {
 			a[0] = partOf(a[0], step)
 		}
 		return a[0]
+	case "described":
+		text, _ := exported.Scheduler.Ask("describe", "{}")
+		return float64(len(text))
 	case "burn":
 		for i := range whole(a[0]) {
 			burnt += i
@@ -283,8 +290,16 @@ func goOn(id uint64, scripts []any) {
 	outcome.Reply(ownGroup+1, id, wit.ResultOf(string(answer), err))
 }
 
-// withSuite is the SDK's scheduler, but for the turns of the suite.
+// withSuite is the SDK's scheduler, but for its description and the turns of the suite.
 type withSuite struct{ wit.Scheduler }
+
+func (s withSuite) Ask(question, arguments string) (string, error) {
+	answer, err := s.Scheduler.Ask(question, arguments)
+	if question == "describe" {
+		answer += strings.Repeat(" ", descriptionBytes-len(answer))
+	}
+	return answer, err
+}
 
 func (s withSuite) Turn(now, seed, number uint64) error {
 	if tables.Config() != `{"greeting":"suite"}` {

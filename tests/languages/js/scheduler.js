@@ -1,7 +1,7 @@
 // Drives every import of the treaty through the SDK, and says what it sees. It is of no other use.
 
 import { Slots, UserError, framework, log, s } from "#kelson";
-import { evaluate } from "./suite.js";
+import { evaluate, fillDescription } from "./suite.js";
 
 /** @import { Work } from "#kelson" */
 
@@ -19,7 +19,7 @@ function tell(work, name, value) {
   if (work.kept(name, s.string()).set(text)) work.note(`${name}: ${text}`);
 }
 
-export default framework({
+const probe = framework({
   name: "probe",
   version: "0.1.0",
   config: { greeting: s.string({ default: "grüß 🌍" }) },
@@ -109,3 +109,6 @@ export default framework({
     isOneClock: Date.now() === seat.wall && performance.now() === seat.now,
     isChance: Math.random() !== Math.random(),
   }));
+
+fillDescription(probe);
+export default probe;

@@ -1,9 +1,12 @@
 // Does what the suite says, with the SDK's bindings: ../treaty/README.md.
 
 import { presentTreaty } from "./.kelson/sdk/src/ambient.js";
+import { declaredOf, describe } from "./.kelson/sdk/src/framework.js";
 import { Instance } from "./.kelson/sdk/src/instance.js";
+import { byteLength } from "./.kelson/sdk/src/quantity.js";
 
 const OWN_GROUP = 9999;
+const DESCRIPTION_BYTES = 128 << 10;
 
 /** @type {() => any} */
 const treaty = presentTreaty;
@@ -30,6 +33,19 @@ const helpers = {
   },
   "outcome.reply": (group, id, tag, val) => treaty().outcome.reply(group, id, { tag, val }),
 };
+
+/**
+ * Makes the description of a framework as long as it may be.
+ * @param {unknown} framework
+ */
+export function fillDescription(framework) {
+  const declared = declaredOf(framework);
+  const described = () => byteLength(JSON.stringify(describe(declared)));
+  const [{ schema }] = declared.kinds.values();
+  Object.assign(schema.json, { $comment: "" });
+  Object.assign(schema.json, { $comment: " ".repeat(DESCRIPTION_BYTES - described()) });
+  helpers.described = described;
+}
 
 /** @type {(name: string, a: unknown[]) => unknown} */
 function call(name, a) {

@@ -1,6 +1,7 @@
 """Does what the suite says, with the SDK's bindings: ../treaty/README.md."""
 
 import json
+import sys
 from collections.abc import Callable
 from functools import reduce
 from operator import add, getitem, mod, mul
@@ -10,6 +11,7 @@ from kelson._host import Host
 from kelson._runner import Runner
 
 OWN_GROUP = 9999
+DESCRIPTION_BYTES = 128 << 10
 
 
 def burn(count: int) -> None:
@@ -37,6 +39,8 @@ def call(host: Host, name: str, a: list[Json]) -> Json:
         return HELPERS[name](*a)
     if name == "limit":
         return dict(host.limits.all())[a[0]] + a[1]
+    if name == "described":
+        return len(ask(Runner(sys.modules["scheduler"].framework, host), "describe", "{}").encode())
     if name == "state.set":
         a[2] = a[2].encode()
     if name == "outcome.reply":
@@ -85,5 +89,13 @@ def turn(runner: Runner, now: int, seed: int, turn_no: int) -> None:
             evaluate(host, json.loads(host.tables.call_arguments(call)))
 
 
-turn_of_the_sdk = Runner.turn
+def ask(runner: Runner, question: str, arguments: str) -> str:
+    answer = ask_of_the_sdk(runner, question, arguments)
+    if question != "describe":
+        return answer
+    return answer.encode().ljust(DESCRIPTION_BYTES).decode()
+
+
+ask_of_the_sdk, turn_of_the_sdk = Runner.ask, Runner.turn
+setattr(Runner, "ask", ask)
 setattr(Runner, "turn", turn)

@@ -9,3 +9,8 @@ steps:
   # Each language has its own words for it, with a capital or without.
   - query: {verb: read, arguments: {text: [limit: [memory, 1], x]}, error: emory}
   - query: {verb: read, arguments: {at: [limits.all: [], 2]}, answer: [operations, 10000]}
+  # `describe` is told nothing, and a probe that said a byte more could not be loaded.
+  - query:
+      verb: read
+      arguments: [described: [], limit: [description-bytes, 0]]
+      answer: [131072, 131072]

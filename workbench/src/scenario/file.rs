@@ -115,6 +115,8 @@ pub(crate) struct Agents {
     pub(crate) cpus: u32,
     pub(crate) memory: Bytes,
     pub(crate) gpus: u8,
+    /// What else each has one of.
+    pub(crate) resources: Vec<String>,
     pub(crate) attributes: BTreeMap<String, String>,
 }
 
@@ -125,6 +127,7 @@ impl Default for Agents {
             cpus: 4,
             memory: Bytes(8 << 30),
             gpus: 0,
+            resources: Vec::new(),
             attributes: BTreeMap::new(),
         }
     }

@@ -1,6 +1,7 @@
 //! What each step of a scenario does to a play.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use kelson_kernel_core::TaskRef;
 use kelson_kernel_core::command::{Command, SetAgentState};
@@ -12,7 +13,7 @@ use kelson_model::id::{AgentId, TaskId};
 use kelson_model::object::{ObjectKey, is_valid_name};
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::request::{CallFramework, DrainAgent, Request, ResumeAgent};
-use kelson_model::resources::Resources;
+use kelson_model::resources::{Amount, Resources, check_resource_name};
 use kelson_model::volume::KEEPS_VOLUMES;
 use kelson_sim::object;
 use serde_json::{Value, json};
@@ -130,11 +131,15 @@ impl Play<'_> {
         let gpus = (0..agents.gpus).map(|number| number.to_string());
         let devices = (agents.gpus > 0).then(|| ("gpus".to_owned(), gpus.collect()));
         let devices: Devices = devices.into_iter().collect();
-        let resources = Resources::new(
+        let mut resources = Resources::new(
             MilliCpus(u64::from(agents.cpus) * 1000 * times),
             Bytes(agents.memory.0.saturating_mul(times)),
             Bytes(times << 37),
         );
+        let one = Amount(Amount::ONE.0 * times);
+        let others = agents.resources.iter().map(String::as_str);
+        others.clone().try_for_each(check_resource_name)?;
+        resources.others = others.map(|name| (Arc::<str>::from(name), one)).collect();
         let mut attributes = agents.attributes.clone();
         attributes
             .entry(KEEPS_VOLUMES.to_owned())

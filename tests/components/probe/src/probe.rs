@@ -27,10 +27,15 @@ struct Seen {
     workloads: BTreeMap<u64, u64>,
 }
 
+/// As long as it may be.
+pub(crate) fn description() -> String {
+    DESCRIPTION.to_owned() + &" ".repeat((128 << 10) - DESCRIPTION.len())
+}
+
 impl Guest for Probe {
     fn ask(question: String, arguments: String) -> Result<String, String> {
         match question.as_str() {
-            "describe" => Ok(DESCRIPTION.to_owned()),
+            "describe" => Ok(description()),
             "validate" => suite::validate(&arguments).map_or_else(|| validate(&arguments), Ok),
             "query" if suite::is_on() => suite::query(&arguments),
             "query" => query(&arguments),

@@ -272,6 +272,7 @@ fn helps(name: &str, a: &Arguments<'_>) -> Option<Value> {
         "join" => Value::String(a.0.iter().map(in_words).collect()),
         "pick" => steps.map(|step| part(a.at(0), step).clone()).collect(),
         "at" => steps.fold(a.at(0), part).clone(),
+        "described" => crate::probe::description().len().into(),
         "burn" => {
             for round in 0..count {
                 std::hint::black_box(round);
