@@ -5,11 +5,10 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
 
-/// Variables that begin with `CARGO` and are about the machine or about guests, not about the
-/// package that is being built.
-const KEPT: [&str; 7] = [
+/// Variables that begin with `CARGO` and are about the machine, not about the package that is being
+/// built.
+const KEPT: [&str; 6] = [
     "CARGO_HOME",
-    "CARGO_PROFILE_GUEST_",
     "CARGO_MAKEFLAGS",
     "CARGO_NET_",
     "CARGO_HTTP_",
