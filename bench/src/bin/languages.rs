@@ -3,16 +3,18 @@
 //!
 //! In this process, without a kernel's shell. The reference, in the same run: Rust.
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use kelson_bench::{Crowd, Keeper, LANGUAGES, Measure, Options, Report, Series, timed};
-use kelson_kernel_core::port::{Op, SchedulerHost, TurnRequest};
-use kelson_kernel_core::round::{RoundMemory, plan_round};
-use kelson_model::id::Digest;
+use kelson_kernel_core::port::{Offer, Op, SchedulerHost, TurnRequest};
+use kelson_kernel_core::round::{RoundMemory, plan_query, plan_round};
+use kelson_model::id::{AgentId, Digest};
 use kelson_model::object::Namespace;
 use kelson_plugin_host::{HostConfig, WasmHost};
 
 /// Workloads, and tasks of each: there are as many agents, and so offers, as tasks.
 const SIZES: [(u64, u64); 4] = [(1, 1), (1, 100), (1, 1_000), (5, 1_000)];
+/// Offers of one turn.
+const SHOWN: [u64; 5] = [0, 1, 100, 1_000, 5_000];
 /// Rounds after which all tasks must be launched.
 const ROUNDS: usize = 100;
 
@@ -53,10 +55,18 @@ fn measure(options: Options, keeper: &Keeper, samples: usize) -> Result<Vec<(Str
         let home = Namespace::default_namespace;
         let objects = (0..workloads).map(|it| keeper.workload(home(), &format!("w{it}"), tasks));
         let (objects, offers): (Vec<_>, _) = (objects.collect(), workloads * tasks);
-        let [mut first, mut taking] = <[Series; 2]>::default();
-        for _ in 0..samples {
+        let [mut first, mut taking, mut restored] = <[Series; 3]>::default();
+        for sample in 0..samples {
             let crowd = Crowd::of(offers, &objects, digest.clone(), load()?)?;
-            let turns = launch(&host, crowd, offers)?;
+            let (turns, after, offer) = launch(&host, crowd, offers)?;
+            host.drop_instance(&after.seat);
+            let (outcome, took, _) = timed(|| host.turn(&after));
+            outcome?;
+            restored.push(took);
+            if (offers, sample) == (1, 0) {
+                all.extend(show(&host, after.clone(), &offer, 5 * samples)?);
+            }
+            host.drop_instance(&after.seat);
             let mut turns = turns.values().iter().copied();
             first.push_value(turns.next().unwrap_or_default());
             taking.push_value(turns.sum());
@@ -65,12 +75,37 @@ fn measure(options: Options, keeper: &Keeper, samples: usize) -> Result<Vec<(Str
             all.push(("a new instance and its first turn".to_owned(), first));
         }
         all.push((format!("offers are taken, {offers}"), taking));
+        all.push((format!("a restore and its turn, {offers} tasks"), restored));
     }
     Ok(all)
 }
 
-/// The time of each turn, from that of a new instance until so many tasks are launched.
-fn launch(host: &WasmHost, mut crowd: Crowd, tasks: u64) -> Result<Series> {
+/// Turns of the warm instance that has just taken `turn`, which reads offers and needs none.
+fn show(
+    host: &WasmHost,
+    mut turn: TurnRequest,
+    offer: &Offer,
+    samples: usize,
+) -> Result<Vec<(String, Series)>> {
+    let mut all = Vec::new();
+    for offers in SHOWN {
+        let agents = (1..=offers).map(AgentId);
+        turn.offers = agents.map(|agent| Offer { agent, ..*offer }).collect();
+        let mut times = Series::default();
+        for _ in 0..samples {
+            turn.turn_no += 1;
+            let (outcome, took, _) = timed(|| host.turn(&turn));
+            outcome?;
+            times.push(took);
+        }
+        all.push((format!("a turn is shown {offers} offers"), times));
+    }
+    Ok(all)
+}
+
+/// The time of each turn, from that of a new instance until so many tasks are launched; a turn
+/// that could follow, and one of the offers.
+fn launch(host: &WasmHost, mut crowd: Crowd, tasks: u64) -> Result<(Series, TurnRequest, Offer)> {
     let (mut memory, mut times) = (RoundMemory::unpaced(), Series::default());
     let mut launched = 0;
     for _ in 0..ROUNDS {
@@ -81,13 +116,15 @@ fn launch(host: &WasmHost, mut crowd: Crowd, tasks: u64) -> Result<Series> {
             times.push(took);
             let all = outcome.operations.iter();
             launched += all.filter(|it| matches!(it.op, Op::Launch { .. })).count() as u64;
-            if launched >= tasks {
-                host.drop_instance(&request.seat);
-                return Ok(times);
-            }
             memory.turn_wishes(&turn, &outcome);
             crowd.put(turn.commit(outcome, &memory))?;
             memory.turn_counted(&turn, &crowd.state);
+            if let Some(offer) = request.offers.first().filter(|_| launched >= tasks) {
+                let mut after = plan_query(&crowd.state, &request.seat, crowd.state.time)
+                    .context("the seat is gone")?;
+                after.is_throw_away = false;
+                return Ok((times, after, *offer));
+            }
         }
     }
     bail!("only {launched} of {tasks} tasks are launched")
