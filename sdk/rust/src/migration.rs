@@ -31,7 +31,8 @@ fn bring_to(
     if found < own {
         if !kept::keys(turn.read, workload).is_empty() {
             turn.draft.open();
-            let (outcome, writes) = (migrate(workload, found, turn), turn.draft.close());
+            let outcome = turn.sparing_tasks(|turn| migrate(workload, found, turn));
+            let writes = turn.draft.close();
             outcome?;
             // First what makes room.
             for (key, _) in writes.iter().filter(|(_, value)| value.is_none()) {
@@ -136,6 +137,21 @@ mod tests {
         assert_eq!(migrate::<Feeder<1>>(1, &mut turn).unwrap_err(), "unlucky");
         assert_eq!(turn.read.kept(1, "seeds"), Ok(Some(13)));
         assert_eq!((kept::keys(turn.read, 1), turn.bytes_left()), before);
+    }
+
+    #[test]
+    fn a_migration_that_fails_has_ended_and_forgotten_no_task() {
+        let (stage, draft) = (Stage::default(), Draft::default());
+        let mut turn = Turn::new(&stage, &draft, 0, 0, 1, Vec::new(), Vec::new());
+        turn.keep(1, "seeds", &3);
+        turn.forget(7);
+        let failing = |_, _, turn: &mut Turn<'_>| {
+            turn.forget(8);
+            turn.kill(9, crate::KillReason::Replaced);
+            Err("unlucky".to_owned())
+        };
+        assert!(bring_to(1, failing, 1, &mut turn).is_err());
+        assert_eq!(turn.operations(), 1);
     }
 
     #[test]

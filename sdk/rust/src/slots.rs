@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::amount::Amount;
 use crate::backoff::{Backoff, is_forgiven};
 use crate::calm::Calm;
+use crate::lane::Lane;
 use crate::quantity::Span;
 use crate::rows::{Check, Task, TaskState};
 use crate::starts::Start;
@@ -187,7 +188,8 @@ impl Slots {
                 .collect();
             tasks = due
                 .iter()
-                .flat_map(|slot| work.cluster.tasks_in(work.row.id, *slot))
+                .flat_map(|slot| Lane::first(u32::MAX).tasks_at(*slot, &work.tasks))
+                .copied()
                 .collect();
         }
         let (queued, busy) = self.look(&wanted, &tasks, &calm, work);

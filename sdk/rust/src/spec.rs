@@ -79,11 +79,12 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     }
 
     /// Brings what is kept of a workload from an earlier form to [`Self::KEPT_FORM`]: once, before
-    /// anything else in a turn sees it. What it writes counts among [`Self::KEPT_BYTES`].
+    /// anything else in a turn sees it. What it writes counts among [`Self::KEPT_BYTES`], and is
+    /// taken from [`Turn::bytes_left`] when it has ended.
     ///
     /// # Errors
     /// The workload is Degraded with this message, and it is asked again at the next look. Nothing
-    /// that it has written is kept.
+    /// that it has written is kept, and no task is ended, forgotten or told anything.
     fn migrate(_workload: u64, _from: u32, _turn: &mut Turn<'_>) -> Result<(), String> {
         Ok(())
     }

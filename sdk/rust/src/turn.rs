@@ -484,6 +484,23 @@ impl<'a> Turn<'a> {
         }
     }
 
+    /// Where `body` fails, it has ended and forgotten no task, and told none anything.
+    pub(crate) fn sparing_tasks(
+        &mut self,
+        body: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let (kills, forgets) = (self.kills.task.len(), self.forgets.task.len());
+        let sent = self.sent.len();
+        body(self).inspect_err(|_| {
+            self.kills.group.truncate(kills);
+            self.kills.task.truncate(kills);
+            self.kills.reason.truncate(kills);
+            self.forgets.group.truncate(forgets);
+            self.forgets.task.truncate(forgets);
+            self.sent.truncate(sent);
+        })
+    }
+
     /// Writes one of the seat's own pairs; it takes effect when the turn counts.
     pub fn set_state(&mut self, key: &str, value: &[u8]) {
         if self.draft.takes(key, Some(value)) {
