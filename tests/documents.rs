@@ -333,3 +333,25 @@ fn the_crate_of_the_sdk_has_the_treaty_its_guide_and_its_licence() {
         assert!(files.lines().any(|it| it == file), "{file}: {files}");
     }
 }
+
+#[test]
+fn the_example_of_each_language_has_300_lines_at_the_most_and_the_page_says_how_many() {
+    let read = |file: &str| {
+        std::fs::read_to_string(format!("{}/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+    };
+    let examples = [
+        "farm/src/lib.rs",
+        "sentinel/sentinel.c",
+        "gang/scheduler.go",
+        "night-shift/scheduler.ts night-shift/shift.ts",
+        "cron/scheduler.py cron/schedule.py",
+    ];
+    let mut row = "| lines of its example |".to_owned();
+    for files in examples {
+        let count = |file| read(&format!("examples/schedulers/{file}")).lines().count();
+        let lines: usize = files.split(' ').map(count).sum();
+        assert!(lines <= 300, "{files}: {lines}");
+        row += &format!(" {lines} |");
+    }
+    assert!(read("docs/schedulers/README.md").contains(&row), "{row}");
+}

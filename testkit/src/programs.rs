@@ -53,8 +53,8 @@ pub fn build_faulty_kelson() -> Result<()> {
     // other features of some libraries, and these would be built once more.
     let built = build(&[
         "--workspace",
-        "--bin",
-        "kelson",
+        "--bin=kelson",
+        "--bin=example-http",
         "--features",
         "kelson/faults",
         // It is built anew for the feature, and optimising it takes minutes that no test wins back.

@@ -123,7 +123,7 @@ fn launch(host: &WasmHost, mut crowd: Crowd, tasks: u64) -> Result<(Series, Turn
                 let mut after = plan_query(&crowd.state, &request.seat, crowd.state.time)
                     .context("the seat is gone")?;
                 after.is_throw_away = false;
-                return Ok((times, after, *offer));
+                return Ok((times, after, offer.clone()));
             }
         }
     }

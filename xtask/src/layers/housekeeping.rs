@@ -41,6 +41,16 @@ pub(crate) fn of_source(source: &Source) -> Vec<Violation> {
             problem: format!("the name {empty} does not say what is in it"),
         });
     }
+    let idle = ["debug_assert!", "debug_assert_eq!", "debug_assert_ne!"];
+    for line in idle
+        .iter()
+        .flat_map(|it| code::lines_with(&source.code, it))
+    {
+        found.push(Violation {
+            place: format!("{}:{line}", source.name),
+            problem: "no profile checks this: write `assert!`".to_owned(),
+        });
+    }
     let is_index = matches!(file, "lib.rs" | "mod.rs")
         && !ONE_FILE_PROGRAMS
             .iter()
@@ -159,6 +169,14 @@ mod tests {
                 "//! struct\nmod x;\npub use x::Y;\n#[cfg(test)]\nmod t { fn f() {} }\n"
             ),
             Vec::<String>::new()
+        );
+    }
+
+    #[test]
+    fn an_assertion_that_no_profile_checks_is_a_violation() {
+        assert_eq!(
+            problems("a/src/x.rs", "it.debug_assert();\ndebug_assert!(it);"),
+            ["a/src/x.rs:2: no profile checks this: write `assert!`"]
         );
     }
 

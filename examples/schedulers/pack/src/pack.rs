@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_sdk::schema::template;
-use kelson_sdk::serde_json::{Value, json};
+use kelson_sdk::serde_json::Value;
 use kelson_sdk::{
     Cluster, Demand, Description, Health, KillReason, Kind, Offer, Placement, Rollout, Scheduler,
     Status, Task, TaskState, Turn, Workload,
 };
+use schemars::JsonSchema;
 
 use crate::prices::{Bill, Prices, Room, Shape};
 
@@ -26,17 +26,16 @@ pub struct Pack {
     waiting: BTreeMap<u64, Demand>,
 }
 
+/// One task, which may share gpus with others.
+#[derive(JsonSchema)]
+struct Training {}
+
 impl Scheduler for Pack {
     fn describe() -> Description {
         Description {
             name: "pack".into(),
             version: env!("CARGO_PKG_VERSION").into(),
-            kinds: vec![Kind {
-                kind: "Training".into(),
-                schema: template(json!({})),
-                templates: vec![String::new()],
-                count: None,
-            }],
+            kinds: vec![Kind::of::<Training>()],
             config_schema: None,
         }
     }
