@@ -23,6 +23,7 @@ use kelson_model::time::WallTime;
 use crate::command::place_objection;
 use crate::explain::{Explanation, explain_limits, explain_promotion, explain_reservations};
 use crate::leaving::why_it_stays;
+use crate::lifecycle::holding_up;
 use crate::object::Object;
 use crate::state::{Losses, State};
 use crate::tasks::TaskRef;
@@ -168,12 +169,18 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
     } else if is_for_reconciler(&object.key.kind) {
         declared_health(state, object)
     } else if object.is_removed {
-        (
-            Health::Progressing,
-            Some("Removed".to_owned()),
-            Some("its tasks are ending".to_owned()),
-            None,
-        )
+        let (health, message) = match holding_up(state, &object.key) {
+            Some(task) => (
+                Health::Degraded,
+                format!(
+                    "its other tasks wait for the end of {}, whose agent {} cannot be reached",
+                    task.name(),
+                    task.agent()
+                ),
+            ),
+            None => (Health::Progressing, "its tasks are ending".to_owned()),
+        };
+        (health, Some("Removed".to_owned()), Some(message), None)
     } else if is_unhandled(state, object) {
         let message = format!("no framework handles kind {}", object.key.kind);
         (

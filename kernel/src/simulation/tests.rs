@@ -190,7 +190,7 @@ bugs! {
     answer_before_sync: 1,
     vote_not_saved: 4,
     read_without_barrier: 1,
-    unfenced_turn: 3,
+    unfenced_turn: 11,
     lease_without_majority: 5,
     renewed_while_cut_off: 89,
     retry_without_number: 1,

@@ -18,6 +18,7 @@ use super::commit_turn::pair_size;
 use crate::context::Context;
 use crate::form::waits_for_lists;
 use crate::leaving::{is_leaving, objects_of};
+use crate::lifecycle::end_unordered;
 use crate::object::Object;
 use crate::record::Framework;
 use crate::reply::{Reply, refusal};
@@ -304,10 +305,11 @@ pub(super) fn put_in_force(state: &mut State, context: &Context, command: &Insta
     take_over(state, &command.key, &brought);
     kinds.extend(brought);
     bind_objects(state, &kinds);
+    end_unordered(state, context, &kinds);
 }
 
 /// The kinds that a framework handles.
-fn kinds_of(state: &State, framework: &ObjectKey) -> BTreeSet<String> {
+pub(crate) fn kinds_of(state: &State, framework: &ObjectKey) -> BTreeSet<String> {
     let description = state
         .frameworks
         .get(framework)

@@ -76,7 +76,7 @@ pub use forget_blobs::ForgetBlobs;
 pub use found_cluster::FoundCluster;
 pub use grant_role::GrantRole;
 pub use install_framework::{FailFramework, InstallFramework, framework_objection, has_gone_back};
-pub(crate) use install_framework::{drop_framework, place_objection};
+pub(crate) use install_framework::{drop_framework, kinds_of, place_objection};
 pub use let_in::LetIn;
 pub use lock_out::LockOut;
 #[cfg(feature = "next")]

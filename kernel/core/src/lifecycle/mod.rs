@@ -19,7 +19,7 @@ pub(crate) use end::{end_task, forget};
 pub(crate) use launch::{Launch, launch, next_try};
 pub(crate) use lose::{live_on, lose};
 pub(crate) use objects::{check_source_count, hand_over, remove_object, set_object};
-pub(crate) use removal::goes_in_order;
+pub(crate) use removal::{end_unordered, goes_in_order, holding_up};
 pub(crate) use rename::rename;
 pub(crate) use reservations::{fill_reservations, move_reservations, settle_reservations};
 pub(crate) use stop::order_stop;

@@ -14,9 +14,10 @@ use kelson_model::request::Refusal;
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 
-use super::removal::{end_at_once, free_name, goes_in_order};
+use super::removal::{end_at_once, end_unordered, free_name, goes_in_order};
 use super::volumes::own_volumes_again;
 use super::{grow_volumes, orphan_volumes, settle_reservations};
+use crate::command::kinds_of;
 use crate::context::Context;
 use crate::leaving;
 use crate::object::{Object, Status};
@@ -33,9 +34,12 @@ pub(crate) fn set_object(
     let pointers = state.template_pointers(&desired.key);
     let seat = state.seat_of(&desired.key);
     let before = state.objects.get(&desired.key);
-    // A framework that was leaving stays after all, and so does a workload that was going in order.
-    let is_back = before.is_some()
-        && (leaving::is_leaving(state, &desired.key) || goes_in_order(state, &desired.key));
+    // A framework that was leaving stays after all, and so does a workload that was going in order;
+    // not for another source, which may have no right to what runs.
+    let is_back = before.is_some_and(|object| {
+        leaving::is_leaving(state, &desired.key)
+            || (goes_in_order(state, &desired.key) && object.source.as_deref() == Some(source))
+    });
     let is_new = !is_back && before.is_none_or(|object| object.is_removed);
     if is_new && state.objects.contains_key(&desired.key) {
         // It was removed, its last tasks are still ending, and git wants it again: those tasks
@@ -188,7 +192,9 @@ pub(crate) fn remove_object(
     object.is_removed = true;
     object.desired = None;
     state.put_object(object);
-    if !goes_in_order(state, key) {
+    if is_framework {
+        end_unordered(state, context, &kinds_of(state, key));
+    } else if !goes_in_order(state, key) {
         end_at_once(state, context, key);
     }
     Some((policy, change))

@@ -5,6 +5,9 @@
 //! scheduler knows of all that may still run. *Guarantees:* it launches nothing meanwhile, and no
 //! task loses its object without being asked to end.
 
+use std::collections::BTreeSet;
+
+use kelson_model::agent::AgentState;
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_model::task::StopReason;
@@ -29,6 +32,8 @@ pub(crate) fn goes_in_order(state: &State, key: &ObjectKey) -> bool {
         return false;
     }
     let framework = state.framework_for(&key.kind, &key.namespace);
+    // So git can take its tasks from one that does not end them.
+    let framework = framework.filter(|framework| !state.is_leaving(&framework.key));
     let kind = framework.and_then(|framework| framework.kind(&key.kind));
     // No scheduler can end what another framework has launched.
     let seat = state.seat_of(key);
@@ -43,6 +48,27 @@ pub(super) fn end_at_once(state: &mut State, context: &Context, key: &ObjectKey)
     for task in tasks {
         order_stop(state, context, task, StopReason::Removed);
     }
+}
+
+/// Ends what was going in order under a framework that has changed, and sees to that no more.
+pub(crate) fn end_unordered(state: &mut State, context: &Context, kinds: &BTreeSet<String>) {
+    let all = kinds.iter().flat_map(|kind| state.objects_of_kind(kind));
+    let left = all.filter(|(key, object)| object.is_removed && !goes_in_order(state, key));
+    let left: Vec<ObjectKey> = left.map(|(key, _)| key.clone()).collect();
+    for key in left {
+        end_at_once(state, context, &key);
+    }
+}
+
+/// A task that is asked to end and cannot be reached, where others wait behind it.
+pub(crate) fn holding_up<'a>(state: &'a State, key: &ObjectKey) -> Option<TaskRef<'a>> {
+    let tasks = live_tasks(state, key);
+    let is_waited_for = tasks.iter().any(|task| task.stop().is_none());
+    let is_away = |task: &TaskRef<'_>| {
+        let agent = state.agents.get(&task.agent());
+        agent.is_some_and(|agent| agent.state == AgentState::Unreachable)
+    };
+    (tasks.into_iter()).find(|task| is_waited_for && task.stop().is_some() && is_away(task))
 }
 
 /// Takes the name from a removed object, where there is one. Its last tasks end under their old

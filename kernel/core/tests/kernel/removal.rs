@@ -2,12 +2,17 @@
 
 use kelson_kernel_core::assignment::{Order, assignment};
 use kelson_kernel_core::command::{Command, SetClusterVersion};
-use kelson_model::id::{TaskId, WorkloadId};
+use kelson_kernel_core::report::object_status;
+use kelson_model::agent::AgentState;
+use kelson_model::code::Code;
+use kelson_model::id::{TaskId, VolumeId, WorkloadId};
+use kelson_model::object::Health;
+use kelson_model::request::DeleteVolume;
 use kelson_model::task::{StopReason, TaskState};
 use serde_json::{Value, json};
 
 use crate::renames::moved;
-use crate::world::{World, install, service, spec, through_snapshot, with_volume};
+use crate::world::{World, desired, install, service, spec, through_snapshot, with_volume};
 
 /// A cluster of this version in which `db` was just removed, with its two tasks.
 fn removed(version: u32, spec: Value) -> (World, WorkloadId, [TaskId; 2]) {
@@ -70,4 +75,40 @@ fn beside_members_that_do_not_know_of_an_order_it_goes_as_any_other() {
     let (mut world, workload, tasks) = removed(1, spec("a", 2));
     assert_eq!(tasks.map(|task| runs(&world, task)), [false, false]);
     assert_ne!(world.serve(&service("db"), spec("a", 2)), workload);
+}
+
+#[test]
+fn its_volumes_are_not_given_up_as_orphans_are() {
+    let (mut world, ..) = removed(2, with_volume(spec("a", 2), 8));
+    let (volume, owned) = (VolumeId(1), false);
+    let refusal = world.refused(Command::DeleteVolume(DeleteVolume { volume, owned }));
+    assert_eq!(refusal.code, Code::VolumeOwned);
+}
+
+#[test]
+fn another_source_does_not_bring_it_back() {
+    let (mut world, workload, tasks) = removed(2, spec("a", 2));
+    let theirs = desired(&service("db"), spec("b", 1));
+    let accept = world.stage("other", vec![theirs], Vec::new());
+    world.done(accept);
+    assert_ne!(world.workload(&service("db")), workload);
+    assert!(tasks.iter().all(|it| world.seen(*it).stop().is_some()));
+}
+
+#[test]
+fn its_tasks_are_asked_to_end_when_its_scheduler_sees_to_that_no_more() {
+    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    world.done(Command::InstallFramework(Box::new(install("3"))));
+    assert_eq!(tasks.map(|task| runs(&world, task)), [false, false]);
+}
+
+#[test]
+fn a_task_that_holds_the_others_up_is_named() {
+    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    world.kill(tasks[1], StopReason::Removed);
+    let status = |world: &World| object_status(&world.state, &world.object(&service("db")));
+    assert_eq!(status(&world).health, Health::Progressing);
+    world.set_agent(world.seen(tasks[1]).agent(), AgentState::Unreachable);
+    assert_eq!(status(&world).health, Health::Degraded);
+    assert!(status(&world).message.is_some_and(|it| it.contains("db.1")));
 }

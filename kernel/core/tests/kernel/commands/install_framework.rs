@@ -502,3 +502,20 @@ fn an_object_whose_framework_is_not_there_says_so_whatever_it_said_before() {
     assert_eq!(status.reason.as_deref(), Some("NoFramework"));
     assert_eq!(status.standing, Some(Standing::Unhandled));
 }
+
+#[test]
+fn a_framework_that_leaves_git_keeps_no_task_of_a_removed_object_running() {
+    let mut birds = from_git("birds", "Flock");
+    birds.description.kinds[0].schema = json!({"x-kelson-ordered-removal": true});
+    let mut world = world_with(&[&birds]);
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+    put_in_force(&mut world, &birds);
+    let agent = world.agent(8, 1024);
+    let workload = world.serve(&flock(), spec("a", 1));
+    let seat = world.state.seat_of(&flock()).unwrap();
+    let task = launched(&mut world, &seat, workload, agent);
+    world.commit(Vec::new(), vec![flock()]);
+    assert!(world.seen(task).stop().is_none());
+    world.commit(Vec::new(), vec![birds.key.clone()]);
+    assert!(world.seen(task).stop().is_some());
+}
