@@ -12,7 +12,10 @@ use crate::programs;
 
 /// Has the kernel of a data directory find what others have compiled, and keep there what it
 /// compiles itself. One that has compiled something already goes on with that.
-pub(crate) fn share(data_dir: &Path) -> Result<()> {
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn share(data_dir: &Path) -> Result<()> {
     let programs = programs::folder()?;
     let target = programs.parent().context("no target directory")?;
     // The tests of the sandbox keep theirs there too.

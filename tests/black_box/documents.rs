@@ -235,6 +235,7 @@ impl Reader {
         let mut shell = Cli::new("bash", self.address.clone(), &self.folder)
             .command(&["-o", "pipefail", "-c", &both]);
         identify(&mut shell);
+        kelson_testkit::compiled::share_as_cache(&self.home.path().join(".cache")).unwrap();
         let output = shell
             .env("PATH", std::env::join_paths(path).unwrap())
             .env("HOME", self.home.path())

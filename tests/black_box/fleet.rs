@@ -47,6 +47,7 @@ impl Machines {
         programs::example_http().unwrap();
         let here = Cli::new(PROGRAM, None, repo.path());
         let data = folder.path().join("kernel");
+        kelson_testkit::compiled::share(&data).unwrap();
         let path = repo.path().to_str().unwrap();
         let words = ["kernel", "--listen", "127.0.0.1:0", "--repo", path];
         let more = ["--branch", "main", "--data-dir", data.to_str().unwrap()];

@@ -36,6 +36,7 @@ impl Member {
 
     /// The same, with more flags.
     pub(crate) fn run_with(cli: &Cli, data_dir: &Path, flags: &[&str]) -> Member {
+        kelson_testkit::compiled::share(data_dir).unwrap();
         let data_dir = data_dir.to_str().unwrap();
         let arguments = ["kernel", "--data-dir", data_dir, "--listen", "127.0.0.1:0"];
         let mut command: Command = cli.command(&[&arguments[..], flags].concat());

@@ -147,6 +147,10 @@ impl Operator {
     pub(crate) fn follow(&mut self, line: &str) {
         let (typed, remark) = line.split_once('#').unwrap_or((line, ""));
         let command = self.here(typed.trim());
+        if command.starts_with("kelson kernel") && remark.trim() == "goes on" {
+            let mut words = command.split(' ').skip_while(|word| *word != "--data-dir");
+            kelson_testkit::compiled::share(Path::new(words.nth(1).unwrap())).unwrap();
+        }
         if remark.trim() == "its machine is dead" {
             let mut newest = self.running.pop().unwrap();
             newest.kill().unwrap();
