@@ -319,7 +319,10 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
             let _is_read = emit(&line(check, palette));
         }
     });
-    print(format, &certificate, |_| award(&certificate))?;
+    print(format, &certificate, |_| match terms.only {
+        Some(_) => String::new(),
+        None => award(&certificate),
+    })?;
     if terms.only.is_some() {
         let holds = certificate.checks.iter().all(|it| it.holds == Some(true));
         return Ok(if holds { Exit::Done } else { Exit::No });

@@ -135,7 +135,11 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
     let (address, agent) = tokio::select! {
         up = timeout(RAISE, raised.raise()) => match up {
             Ok(up) => up?,
-            Err(_) => return Err(raised.give_up("not ready in time").await),
+            Err(_) => {
+                let why = "not ready in time; a first start compiles the schedulers, which takes \
+                           long on a busy machine: start it again";
+                return Err(raised.give_up(why).await);
+            }
         },
         _ = endings.next() => {
             voice.tell(Tint::Warn, "Ending", "ending before it was ready", Value::Null);
