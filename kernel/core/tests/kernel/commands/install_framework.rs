@@ -508,8 +508,8 @@ fn a_framework_that_leaves_git_keeps_no_task_of_a_removed_object_running() {
     let mut birds = from_git("birds", "Flock");
     birds.description.kinds[0].schema = json!({"x-kelson-ordered-removal": true});
     let mut world = world_with(&[&birds]);
-    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     put_in_force(&mut world, &birds);
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
     let agent = world.agent(8, 1024);
     let workload = world.serve(&flock(), spec("a", 1));
     let seat = world.state.seat_of(&flock()).unwrap();
