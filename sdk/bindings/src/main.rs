@@ -1,4 +1,5 @@
-//! Generates from `wit/` what the SDKs for C and Go stand on: `cargo run -p kelson-sdk-bindings`.
+//! Generates from `wit/` what the SDKs for Rust, C and Go stand on:
+//! `cargo run -p kelson-sdk-bindings`.
 //!
 //! What it writes is checked in, so that an author needs no generator; its test says when that is
 //! not what the treaty gives any more.
@@ -33,15 +34,35 @@ fn generated() -> Result<BTreeMap<PathBuf, Vec<u8>>> {
         pkg_name: Some("github.com/kelson/kelson/sdk/go/internal/generated".to_owned()),
         ..Default::default()
     };
-    let generators: [(&str, Box<dyn WorldGenerator>); 2] = [
-        ("c/generated", c.build()),
-        ("go/internal/generated", go.build()),
+    let rust = wit_bindgen_rust::Opts {
+        format: true,
+        additional_derive_attributes: vec!["serde::Deserialize".to_owned()],
+        pub_export_macro: true,
+        default_bindings_module: Some("kelson_sdk::__generated".to_owned()),
+        export_macro_name: Some("export_generated".to_owned()),
+        ..Default::default()
+    };
+    let cheat = wit_bindgen_rust::Opts {
+        format: true,
+        generate_all: true,
+        ..Default::default()
+    };
+    let generators: [(&str, &str, Box<dyn WorldGenerator>); 4] = [
+        ("../wit", "rust/generated", Box::new(rust.build())),
+        ("../wit", "c/generated", c.build()),
+        ("../wit", "go/internal/generated", go.build()),
+        // A component of the tests, which imports what the treaty does not give.
+        (
+            "../tests/components/cheat/wit",
+            "../tests/components/cheat/generated",
+            Box::new(cheat.build()),
+        ),
     ];
     let mut all = BTreeMap::new();
-    for (folder, mut generator) in generators {
+    for (wit, folder, mut generator) in generators {
         let mut resolve = Resolve::default();
-        let (package, _) = resolve.push_path(sdk.join("../wit"))?;
-        let world = resolve.select_world(&[package], Some("framework"))?;
+        let (package, _) = resolve.push_path(sdk.join(wit))?;
+        let world = resolve.select_world(&[package], None)?;
         let mut files = Files::default();
         generator.generate(&mut resolve, world, &mut files)?;
         for (name, content) in files.iter() {

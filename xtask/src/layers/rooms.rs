@@ -285,14 +285,8 @@ pub(crate) const KEPT: &[Kept] = &[
     Kept {
         dependency: "wit-bindgen",
         path: "wit_bindgen",
-        // The probe and the cheat break the treaty on purpose, which the SDK would not let them.
-        // The crew shows that the treaty alone is enough.
-        packages: &[
-            "kelson-sdk",
-            "kelson-component-probe",
-            "kelson-test-cheat",
-            "kelson-test-crew",
-        ],
+        // The cheat imports what the treaty does not give.
+        packages: &["kelson-sdk", "kelson-test-cheat"],
         folders: &["sdk/rust/", "tests/components/"],
     },
 ];

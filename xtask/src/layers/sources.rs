@@ -110,7 +110,7 @@ fn collect(folder: &Path, into: &mut Vec<PathBuf>) -> Result<()> {
             .and_then(|n| n.to_str())
             .unwrap_or_default();
         if path.is_dir() {
-            if name != "tests" && name != "target" {
+            if !["tests", "target", "generated"].contains(&name) {
                 collect(&path, into)?;
             }
         } else if name.ends_with(".rs") && name != "tests.rs" {

@@ -117,7 +117,9 @@ fn every(folder: &Path, into: &mut Vec<PathBuf>) -> Result<()> {
             continue;
         }
         if path.is_dir() {
-            if name.is_some_and(|name| name != "target" && !name.starts_with('.')) {
+            if name.is_some_and(|name| {
+                !["target", "generated"].contains(&name) && !name.starts_with('.')
+            }) {
                 every(&path, into)?;
             }
         } else if ending.is_some_and(|ending| READ.contains(&ending)) {

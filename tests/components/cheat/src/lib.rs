@@ -3,7 +3,8 @@
 //! It imports both beside the treaty, as a foreign toolchain would.
 
 mod stolen {
-    wit_bindgen::generate!({path: "wit", world: "cheat", generate_all});
+    #![allow(warnings, unsafe_code, clippy::restriction, reason = "generated")]
+    include!("../generated/cheat.rs");
 }
 
 use kelson_sdk::serde_json::json;

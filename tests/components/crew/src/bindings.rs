@@ -1,21 +1,9 @@
-//! The generated side of the treaty.
+//! The generated side of the treaty: all that is used of the SDK.
 
-#![expect(clippy::crate_in_macro_def, reason = "generated")]
-// Natively nothing of it is exported.
-#![cfg_attr(
-    target_arch = "wasm32",
-    expect(unsafe_code, unreachable_pub, reason = "generated")
-)]
-
-wit_bindgen::generate!({
-    path: "../../../wit",
-    world: "framework",
-    pub_export_macro: true,
-    default_bindings_module: "crate::bindings",
-});
+pub(crate) use kelson_sdk::__generated::{exports, kelson};
 
 // The export names hold `:` and `#`, which native linkers do not take.
 #[cfg(target_arch = "wasm32")]
 use crate::crew::Scheduler;
 #[cfg(target_arch = "wasm32")]
-export!(Scheduler with_types_in crate::bindings);
+kelson_sdk::__generated::export_generated!(Scheduler);
