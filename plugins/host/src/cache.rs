@@ -127,7 +127,7 @@ impl CompileCache {
     fn get(&self, engine: &Engine, digest: &Digest) -> Option<Component> {
         let sum = read(&self.path(digest, "sum"), 64)?;
         let code = read(&self.path(digest, "cwasm"), limits::COMPILED_BYTES)?;
-        if Digest::of(&code).hex().as_bytes() != sum {
+        if checksum(&code).as_bytes() != sum {
             tracing::warn!(component = %digest, "a compiled component is damaged; compiling again");
             return None;
         }
@@ -142,10 +142,10 @@ impl CompileCache {
 
     /// Keeps the compiled form of a component.
     pub(crate) fn put(&self, digest: &Digest, code: &[u8]) {
-        let sum = Digest::of(code);
+        let sum = checksum(code);
         let kept = self
             .write(&self.path(digest, "cwasm"), code)
-            .and_then(|()| self.write(&self.path(digest, "sum"), sum.hex().as_bytes()))
+            .and_then(|()| self.write(&self.path(digest, "sum"), sum.as_bytes()))
             .and_then(|()| self.forget_oldest());
         if let Err(error) = kept {
             tracing::warn!(component = %digest, %error, "a compiled component could not be kept; it will be compiled again");
@@ -184,6 +184,12 @@ impl CompileCache {
         }
         Ok(())
     }
+}
+
+/// Finds damage, and no intent: who can write the code can write its sum. Each start of a kernel
+/// takes it of tens of megabytes.
+fn checksum(code: &[u8]) -> String {
+    format!("{} {:08x}", code.len(), crc32c::crc32c(code))
 }
 
 /// The files beyond the number that is kept.
