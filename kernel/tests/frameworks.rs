@@ -216,3 +216,33 @@ async fn a_component_on_probation_is_degraded_for_as_long_as_later_turns_are_voi
     host.is_broken.store(false, Ordering::Relaxed);
     until("a turn counts again", async || is(Health::Healthy)).await;
 }
+
+#[tokio::test]
+async fn an_upgrade_is_held_where_its_dry_run_has_more_to_say_than_is_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    let host = Arc::<Talker>::default();
+    let kernel = start(folder.path(), Arc::clone(&host)).await;
+    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    host.is_broken.store(true, Ordering::Relaxed);
+    let birds = async |component| {
+        let mut birds = framework(&kernel, "birds", component, json!({})).await;
+        birds.key.namespace = "default".parse().unwrap();
+        birds
+    };
+    let tit = |number| ObjectKey::new("Bird", format!("n{number}").parse().unwrap(), "tit");
+    let mut objects = Vec::from_iter((0..400).map(tit).map(workload));
+    objects.push(birds("describe Bird 10").await);
+    accept(&kernel, objects).await;
+    until("all seats", async || {
+        let state = kernel.state();
+        state.cluster_version >= 2 && state.seats.len() >= 400
+    })
+    .await;
+    let next = birds("describe Bird 11").await;
+    let key = next.key.clone();
+    accept(&kernel, vec![next]).await;
+    let fault = || kernel.state().frameworks[&key].fault.clone();
+    until("a hold", async || fault().is_some()).await;
+    let (_, why) = fault().unwrap();
+    assert!(why.contains("in 400 namespaces, and only 200"), "{why}");
+}

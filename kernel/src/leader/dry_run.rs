@@ -154,7 +154,13 @@ pub(super) fn dry_run(
             });
         }
     }
-    seats.truncate(DryRun::MOST_SEATS);
+    let (concerned, most) = (seats.len(), DryRun::MOST_SEATS);
+    if concerned > most {
+        seats.truncate(most);
+        held.get_or_insert(format!(
+            "a dry run ends tasks or fails in {concerned} namespaces, and only {most} first turns can be held to it"
+        ));
+    }
     let cure = |why| {
         let component = &install.component;
         format!(
