@@ -357,7 +357,8 @@ fn award(certificate: &Certificate) -> String {
         let (rows, fuel, memory) = (cost.rows, cost.fuel_per_task, cost.memory.for_people());
         let _ = writeln!(
             text,
-            "{rows} rows: {fuel} fuel for each task, {memory} of memory"
+            "{rows} rows: {fuel} fuel for each task (class {} a turn), {memory} of memory",
+            cost.throughput
         );
     }
     let level = certificate.level.map(|level| level.to_string());
@@ -383,6 +384,12 @@ fn page(found: &Inspection, is_wide: bool) -> String {
         found.digest,
         size(found.bytes),
         memory.as_deref().unwrap_or("too much"),
+    );
+    let limits = &found.limits;
+    let _ = writeln!(
+        text,
+        "limits     memory {}, operations {}, stateWrites {}, state {}, unless its manifest says others",
+        limits.memory, limits.operations, limits.state_writes, limits.state
     );
     let fields = |schema: &Value| {
         let fields = schema.get("properties").and_then(Value::as_object);

@@ -73,6 +73,12 @@ impl Desk {
             self.run(&format!(
                 "cp $ROOT/Cargo.lock . && mkdir -p .kelson && ln -s '{guests}' .kelson/build"
             ));
+            // Its SDK is as old as the program that carries it, and so is built once for all.
+            self.run(
+                "(cd .. && kelson framework new --lang rust other)
+                 cp -r ../other/.kelson/sdk .kelson
+                 find .kelson/sdk -exec touch -r $(command -v kelson) {} +",
+            );
         }
     }
 
@@ -196,7 +202,8 @@ fn from_an_empty_folder(language: &str) -> Option<Desk> {
         (&seat["seat"], &seat["void"]),
         (&json!("my-kind@default"), &json!(0))
     );
-    for figure in ["turns", "fuel", "memory", "restores"] {
+    assert_eq!(seat["refusals"], 0, "{top}");
+    for figure in ["turns", "fuel", "micros", "memory", "restores"] {
         assert!(seat[figure].as_u64() > Some(0), "{top}");
     }
     Some(desk)
@@ -230,10 +237,15 @@ fn rust_goes_from_an_empty_folder_to_a_cluster_and_its_example_is_certified() {
     let _lock = lock_builds_in_rust();
     let desk = from_an_empty_folder("rust").unwrap();
     let inspected = desk.run("kelson framework inspect frameworks/my-kind.wasm");
-    assert!(
-        inspected.contains("kind       MyKind: count"),
-        "{inspected}"
-    );
+    let digest = desk.run("sha256sum frameworks/my-kind.wasm | cut -c-64");
+    for line in [
+        "kind       MyKind: count",
+        &format!("digest     sha256:{digest}size  "),
+        "limits     memory 64Mi, operations 10000",
+        "imports    kelson:scheduler/outcome@0.1.0",
+    ] {
+        assert!(inspected.contains(line), "{line}: {inspected}");
+    }
     let (code, said) = desk.attempt(
         "sed -i s/m2/m1/ scenarios/restart.out
          kelson framework test --component frameworks/my-kind.wasm",
@@ -415,8 +427,12 @@ fn what_is_saved_stands_in_for_the_commit_and_a_manifest_may_want_a_signed_certi
     signers: [\"$(kelson framework signer ../key)\"]
     path: frameworks/my-kind.certificate.json
 END
-         kelson framework certify --level alpha --sign ../key",
+         kelson framework certify --level alpha --sign ../key
+         git show HEAD:frameworks/my-kind.wasm > ../before.wasm",
     );
+    let upgrade = "kelson framework certify --component frameworks/my-kind.wasm --only upgrade";
+    desk.run(&format!("{upgrade} --previous ../before.wasm"));
+    assert_eq!(desk.attempt(upgrade).0, Some(1), "it is not checked");
     let (code, said) = desk.attempt("kelson validate");
     assert!(
         code == Some(1) && said.contains("awards alpha, and beta is wanted"),

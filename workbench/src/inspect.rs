@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kelson_model::framework::Description;
+use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::quantity::Bytes;
 use serde::Serialize;
@@ -25,6 +25,8 @@ pub struct Inspection {
     pub imports: BTreeMap<String, Vec<String>>,
     /// The least of the classes of memory in which an instance begins; absent: none is enough.
     pub memory: Option<Bytes>,
+    /// What it may use where its manifest says nothing.
+    pub limits: Limits,
     /// What it says of itself, schemas included.
     pub description: Description,
 }
@@ -52,6 +54,7 @@ pub fn inspect(subject: &Subject, component: &[u8]) -> Result<Inspection, String
         bytes: component.len(),
         imports,
         memory: least_memory(&Play::new(subject, &empty, Way::Warm)),
+        limits: Limits::default(),
         description: subject.description.clone(),
     })
 }

@@ -22,8 +22,12 @@ fn certified(fails: &str, level: Level, only: Option<&str>) -> Certificate {
     // An empty section of its own makes another version of it.
     let before = [component.as_slice(), &[0, 2, 1, b'x']].concat();
     let file = tempfile::NamedTempFile::new().unwrap();
-    // It leaks nothing, and is not to hide that the other does.
     let beside = match fails {
+        "deterministic" => {
+            "{invalid: {kind: Careless, spec: {run: {command: deterministic}}, says: mistake}}, "
+        }
+        "refusals/kills" => "{apply: {kind: Careless, name: a}}, {sick: a.3}, ",
+        // It leaks nothing, and is not to hide that the other does.
         "no-leaks/tasks" => "{apply: {kind: Careless, name: large}}, ",
         _ => "",
     };
@@ -63,7 +67,9 @@ fn without_a_fault_all_holds_and_the_same_is_said_again() {
         assert_eq!(check.holds, Some(true), "{check:?}");
     }
     assert_eq!(certificate.level, Some(Level::Production));
-    assert!(certificate.cost.unwrap().rows >= 5000);
+    let cost = certificate.cost.unwrap();
+    assert!(cost.rows >= 5000 && cost.memory.0 <= 16 << 20, "{cost:?}");
+    assert!([1000, 10_000].contains(&cost.throughput), "{cost:?}");
     assert_eq!(certificate, certified("nothing", Level::Production, None));
 }
 
@@ -75,12 +81,21 @@ fn a_check_that_is_made_alone_awards_nothing() {
     assert_eq!(certificate.level, None);
 }
 
-/// No component can fail `deterministic`: that one tries the sandbox.
+#[test]
+fn many_rows_are_as_many_where_copies_have_fewer_tasks_than_one_alone() {
+    let certificate = certified("capped", Level::Production, Some("many-rows"));
+    assert!(certificate.cost.unwrap().rows >= 5000);
+}
+
 #[test]
 fn alpha_and_beta_are_refused_for_each_of_their_faults() {
     fail(
         Level::Alpha,
-        &[("scenarios", "in no scenario"), ("rests", "left alone")],
+        &[
+            ("scenarios", "in no scenario"),
+            ("deterministic", "asked again about a manifest"),
+            ("rests", "left alone"),
+        ],
     );
     fail(
         Level::Beta,
@@ -89,6 +104,7 @@ fn alpha_and_beta_are_refused_for_each_of_their_faults() {
             ("unknown-numbers", "it is gone"),
             ("no-launch-too-many", "tasks at a time, not 20"),
             ("refusals", "17 tasks run, not 20"),
+            ("refusals/kills", "a.3 still runs"),
             ("backs-off", "all tasks of a fail"),
             ("no-leaks", "the key 'a-again'"),
             ("no-leaks/tasks", "12 ended tasks of a are not forgotten"),

@@ -53,4 +53,5 @@ mod usage;
 
 pub use compiler::{ChildCompiler, CompileError, CompileLimits, Compiler, compile_file};
 pub use host::{HostConfig, HostError, WasmHost};
+pub use limits::TURN_FUEL;
 pub use native::{Imports, Native};

@@ -15,7 +15,7 @@ use crate::sandbox::Sandbox;
 /// A unit is about one instruction. A core of today gets through two thousand million of them a
 /// second where memory is the limit, and seven in the tightest loop (`cargo xtask bench boundary`
 /// measures it).
-pub(crate) const TURN_FUEL: u64 = 150_000_000;
+pub const TURN_FUEL: u64 = 150_000_000;
 /// Fuel of a call that begins the life of an instance: `restore`, `describe`, and what runs before
 /// either.
 pub(crate) const RESTORE_FUEL: u64 = 2_000_000_000;

@@ -56,6 +56,9 @@ pub struct Cost {
     pub rows: usize,
     /// Fuel of all turns until they ran, for each task.
     pub fuel_per_task: u64,
+    /// Its class: for how many such tasks the fuel of one turn is enough, rounded down to a power
+    /// of ten.
+    pub throughput: u64,
     /// The least of the classes of memory in which they were restored.
     pub memory: Bytes,
 }

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_kernel_core::TaskRef;
-use kelson_kernel_core::port::SchedulerHost as _;
+use kelson_kernel_core::port::{Problem, SchedulerHost as _};
 use kelson_kernel_core::round::plan_query;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::quantity::{Bytes, Millis};
+use kelson_plugin_host::TURN_FUEL;
 
 use super::certificate::{Cost, Terms};
 use super::sample::{Sample, follow};
@@ -104,11 +105,21 @@ impl<'a> Trial<'a> {
         }
     }
 
+    /// Turns begin with a new instance in each play; the one that validates is kept, as in a
+    /// kernel, and may remember.
     pub(super) fn deterministic(&self) -> Finding {
         self.terms.scenarios.iter().try_for_each(|scenario| {
-            let end = || self.performed(scenario).map(|play| play.cluster.hash());
+            let (first, second) = (self.performed(scenario)?, self.performed(scenario)?);
             let place = scenario.place("");
-            ensure(end()? == end()?, || {
+            let (before, after) = (first.witness.seen(), second.witness.seen());
+            let mut answers = before.problems.iter().zip(&after.problems);
+            if let Some((before, after)) = answers.find(|(before, after)| before != after) {
+                let (before, after) = (in_words(before), in_words(after));
+                return Err(format!(
+                    "{place}: asked again about a manifest, it finds [{after}], not [{before}]"
+                ));
+            }
+            ensure(first.cluster.hash() == second.cluster.hash(), || {
                 format!("{place}: two plays end otherwise")
             })
         })
@@ -163,6 +174,37 @@ impl<'a> Trial<'a> {
     }
 
     pub(super) fn refusals(&self) -> Finding {
+        self.refused_launches()?;
+        self.terms.scenarios.iter().try_for_each(|scenario| {
+            let place = scenario.place("");
+            self.refused_others(scenario)
+                .map_err(|why| format!("{place}: {why}"))
+        })
+    }
+
+    /// No step follows a refused kill: it might give a reason to let the task live.
+    fn refused_others(&self, scenario: &Scenario) -> Finding {
+        let mut play = Play::new(self.subject, scenario, Way::Warm);
+        play.witness.seen().other_refusals = [3; 3];
+        for step in &scenario.steps {
+            follow(&mut play, [step.clone()].into_iter())?;
+            let spared = play.witness.seen().spared.clone();
+            if !spared.is_empty() {
+                play.pass(minutes(5))?;
+                let mut running = play.running();
+                let left = running.find(|it| spared.contains(&it.id()) && it.stop().is_none());
+                return left.map_or(Ok(()), |task| {
+                    let (name, slot) = (&task.object().name, task.slot());
+                    Err(format!(
+                        "{name}.{slot} still runs, five minutes after its kill was refused"
+                    ))
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn refused_launches(&self) -> Finding {
         self.of_each_sample(|sample| {
             let tasks = |refusals| -> Result<(usize, usize), String> {
                 let mut play =
@@ -350,9 +392,25 @@ impl<'a> Trial<'a> {
         tried.clone()
     }
 
+    /// Plays a sample with as many copies as make [`ROWS`].
+    fn crowded<'s>(&'s self, sample: &'s Sample) -> Result<Play<'s>, String> {
+        let mut copies = ROWS.div_ceil(sample.rows);
+        loop {
+            let times = u32::try_from(copies).unwrap_or(1);
+            let play = sample.play(self.subject, |play| play.copies = times)?;
+            let rows = play.running().count() + play.workloads().len();
+            if rows >= ROWS || copies >= ROWS {
+                return Ok(play);
+            }
+            // Where copies share something, such as a cap, each has fewer tasks than one alone.
+            copies = (copies * (ROWS + ROWS / 20))
+                .div_ceil(rows.max(1))
+                .min(ROWS);
+        }
+    }
+
     fn crowd_of(&self, sample: &Sample) -> Result<(Cost, u64), String> {
-        let copies = u32::try_from(ROWS.div_ceil(sample.rows)).unwrap_or(1);
-        let mut play = sample.play(self.subject, |play| play.copies = copies)?;
+        let mut play = self.crowded(sample)?;
         let seen = play.witness.seen().clone();
         let (tasks, workloads) = (play.running().count(), play.workloads());
         // A new leader, to whose instance all of it is news once a task has failed.
@@ -370,9 +428,11 @@ impl<'a> Trial<'a> {
         }
         let memory = least_memory(&play).ok_or("no instance can be restored from them")?;
         let started = play.transcript.started.values().sum::<usize>().max(1);
+        let fuel_per_task = seen.fuel / u64::try_from(started).unwrap_or(1);
         let cost = Cost {
             rows: tasks + workloads.len(),
-            fuel_per_task: seen.fuel / u64::try_from(started).unwrap_or(1),
+            fuel_per_task,
+            throughput: 10_u64.pow((TURN_FUEL / fuel_per_task.max(1)).max(1).ilog10()),
             memory,
         };
         let full = play.witness.seen().full;
@@ -477,6 +537,11 @@ fn running(play: &Play<'_>) -> BTreeMap<ObjectKey, usize> {
         *counts.entry(task.object().clone()).or_default() += 1;
     }
     counts
+}
+
+fn in_words(problems: &[Problem]) -> String {
+    let words = |it: &Problem| format!("{}: {}", it.pointer, it.message);
+    Vec::from_iter(problems.iter().map(words)).join("; ")
 }
 
 fn minutes(count: u64) -> Millis {

@@ -213,7 +213,9 @@ impl Play<'_> {
         })?;
         let (new, old) = (spec.to_string(), before.map(|it| it.to_string()));
         let problems = (subject.host).validate_change(&subject.digest, kind, &new, old.as_deref());
-        match problems.map_err(|fault| fault.to_string())?.first() {
+        let problems = problems.map_err(|fault| fault.to_string())?;
+        self.witness.seen().problems.push(problems.clone());
+        match problems.first() {
             Some(problem) => Err(format!("{}: {}", problem.pointer, problem.message)),
             None => Ok(spec),
         }

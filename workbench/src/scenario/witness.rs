@@ -1,4 +1,4 @@
-//! Stands between a simulated cluster and the sandbox: notes what turns come to, has launches
+//! Stands between a simulated cluster and the sandbox: notes what turns come to, has operations
 //! refused, and takes the turns of the intruder.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,13 +8,15 @@ use kelson_kernel_core::port::{
     TurnOutcome, TurnRequest,
 };
 use kelson_model::framework::{Description, Limits};
-use kelson_model::id::{AgentId, Digest};
+use kelson_model::id::{AgentId, Digest, TaskId};
 use kelson_plugin_host::WasmHost;
 
 use super::intruder;
 
 /// Where a launch goes that is to be refused, as one is whose agent has just gone.
 const NOWHERE: AgentId = AgentId(u32::MAX as u64);
+/// Whom any other operation is about that is to be refused.
+const NOBODY: TaskId = TaskId(u64::MAX);
 
 /// What was seen of the turns of one play.
 #[derive(Debug, Clone, Default)]
@@ -31,8 +33,34 @@ pub(crate) struct Seen {
     pub(crate) together: u32,
     /// How many launches are still to be refused.
     pub(crate) refusals: u32,
+    /// The same of kills, of forgets and of messages to tasks.
+    pub(crate) other_refusals: [u32; 3],
+    /// The tasks whose kill was refused.
+    pub(crate) spared: Vec<TaskId>,
+    /// What it has found wrong with each specification that it was asked about.
+    pub(crate) problems: Vec<Vec<Problem>>,
     /// What is to be told of the turns since somebody took it.
     pub(crate) told: Vec<String>,
+}
+
+impl Seen {
+    /// Has an operation on a task refused, and its group with it, if that is due.
+    fn spoil(&mut self, op: &mut Op) {
+        let [kills, forgets, sends] = &mut self.other_refusals;
+        let (due, task) = if let Op::Kill { task, .. } = op {
+            self.spared.extend((*kills > 0).then_some(*task));
+            (kills, task)
+        } else if let Op::Forget { task } = op {
+            (forgets, task)
+        } else if let Op::Send { task, .. } = op {
+            (sends, task)
+        } else {
+            return;
+        };
+        if let Some(left) = due.checked_sub(1) {
+            (*due, *task) = (left, NOBODY);
+        }
+    }
 }
 
 /// The sandbox, watched.
@@ -73,6 +101,7 @@ impl SchedulerHost for Witness {
         let refused = refused.map(|row| format!("refused: {}", row.reason));
         seen.told.extend(refused);
         for operation in &mut outcome.operations {
+            seen.spoil(&mut operation.op);
             if let Op::Launch { agent, .. } = &mut operation.op {
                 seen.unoffered += u64::from(*agent == NOT_OFFERED);
                 if let Some(left) = seen.refusals.checked_sub(1) {

@@ -1,15 +1,19 @@
 //! Keeps twenty tasks running, and fails the check of certification that its configuration names.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use kelson_sdk::serde_json::Value;
 use kelson_sdk::{
-    Backoff, Framework, Imports, KillReason, Slots, Span, Spec, Task, TaskState, Treaty, Work,
+    Backoff, Field, Framework, Imports, KillReason, Problem, RefusedWish, Slots, Span, Spec, Task,
+    TaskState, Treaty, Work,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// Whether this instance has looked at a workload.
 static HAS_LOOKED: AtomicBool = AtomicBool::new(false);
+/// How many manifests it has refused.
+static REFUSED: AtomicU32 = AtomicU32::new(0);
 
 #[derive(Deserialize, JsonSchema)]
 struct Careless {}
@@ -22,6 +26,16 @@ struct Config {
 }
 
 impl Spec for Careless {
+    /// No configuration is known here: the switch is the manifest's command.
+    fn problems(&self, whole: &Value) -> Vec<Problem> {
+        let refuse = |_| {
+            let number = REFUSED.fetch_add(1, Ordering::Relaxed);
+            Problem::new(Field::default(), format!("mistake {number}"))
+        };
+        let command = whole.pointer("/run/command");
+        Vec::from_iter(command.filter(|it| *it == "deterministic").map(refuse))
+    }
+
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let is_first = !HAS_LOOKED.swap(true, Ordering::Relaxed);
         let (id, tasks, cluster) = (work.row.id, work.tasks.clone(), work.cluster);
@@ -45,8 +59,9 @@ impl Spec for Careless {
                     return Ok(());
                 }
             }
-            "refusals" => {
-                if !work.turn.refusals().is_empty() {
+            switch @ ("refusals" | "refusals/kills") => {
+                let mut refused = work.turn.refusals().iter();
+                if refused.any(|it| switch == "refusals" || it.wish == RefusedWish::Kill) {
                     work.keep("sulks", &true);
                 }
                 if work.kept::<bool>("sulks")?.is_some() {
@@ -72,6 +87,7 @@ impl Spec for Careless {
             }
             "drain" | "preemption" if tasks.iter().any(has_to_go) => return Ok(()),
             "low-limits" if work.turn.read.limit("operations") < Some(100) => return Ok(()),
+            "capped" if id > 10 => slots = Slots::count(10),
             "many-rows" if is_crowded => std::process::abort(),
             "entry-sizes"
                 if is_crowded && id == 1 && tasks.is_empty() && work.turn.offers().count() > 0 =>
