@@ -5,12 +5,12 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from . import _ambient
-from ._cluster import pages, rows
+from ._cluster import pages
 from ._codec import Json, Refused, dumps
 from ._framework import Framework, Kind
 from ._host import Host
 from ._migration import check_form, migrate
-from ._rows import Call, Message, Refusal, Workload
+from ._rows import Call, Message, Workload
 from ._seat import Seat
 from ._tending import FUEL_OF_A_LOOK, Known, Tending
 from ._turn import REPLY, TooMuch, Turn, size
@@ -112,9 +112,7 @@ class Runner:
         turn = seat._turn = Turn(self._host, self._state_writes)
         turn.fuel = _FUEL_OF_A_ROW * seat._cluster.read(tables)
         for number, page in pages(tables.refusals, "subject"):
-            about = tables.refusal_details(number)
-            columns = page.subject, page.reason, about.slot, about.operation, about.code
-            seat.refusals += rows(Refusal, *columns)
+            seat._refused.append((page, tables.refusal_details(number)))
         if self._framework._config and seat._follow_config():
             self._tending.pending.update(seat._cluster.workloads)
         # Calls wait in the kernel, and messages do not: so these come first.

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from datetime import UTC, datetime
 from types import MappingProxyType
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from ._cluster import Cluster, rows
 from ._codec import MS, Refused, Unreadable, dumps, parse
@@ -33,8 +33,6 @@ class Seat:
     """The only randomness there is, other in each turn; `random` is seeded with it."""
     turn_no: int
     """The number of this turn."""
-    refusals: list[Refusal]
-    """What was refused of the last turn."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -42,6 +40,18 @@ class Seat:
         self._turn: Turn | None = None
         self._config: str | None = None
         self._configs: dict[type, object] = {}
+        # The pages of refusals with their details, and their rows once somebody has asked.
+        self._refused: list[tuple[Any, Any]] = []
+        self._refusals: list[Refusal] = []
+
+    @property
+    def refusals(self) -> list[Refusal]:
+        """What was refused of the last turn."""
+        if not self._refusals:
+            for page, about in self._refused:
+                columns = page.subject, page.reason, about.slot, about.operation, about.code
+                self._refusals += rows(Refusal, *columns)
+        return self._refusals
 
     @property
     def workloads(self) -> list[Workload]:
@@ -131,7 +141,7 @@ class Seat:
     def _begin(self, now: int, seed: int, turn_no: int) -> None:
         self.now, self.seed, self.turn_no = now, seed, turn_no
         self.wall = EPOCH + MS * self._host.clock.wall()
-        self.refusals = []
+        self._refused, self._refusals = [], []
 
     def _follow_config(self) -> bool:
         """Reads the configuration. Returns whether it is another than before."""

@@ -51,11 +51,6 @@ class Offer:
     left: int
 
 
-# The offers for one workload, by generation and the only agent that will do, or 0. They are plain
-# tuples until tasks are to start from them.
-Offers = dict[tuple[int, int], list[tuple[int, int, int]]]
-
-
 def place(offers: list[Offer], load: Mapping[int, int], is_packed: bool) -> Iterator[Offer]:
     """The offer that each next task takes; `load`: how many of the workload an agent has.
 

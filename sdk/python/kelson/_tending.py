@@ -3,17 +3,18 @@
 import json
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from operator import itemgetter
 from typing import NamedTuple
 
 from ._codec import MS, Refused, Unreadable
 from ._framework import Kind, Spec
 from ._migration import migrate
-from ._rows import Health, KillReason, Operation, Refusal, Rollout, Workload
+from ._offers import Offered
+from ._rows import Health, KillReason, Operation, Rollout, Workload
 from ._seat import EPOCH, PAGE_ROWS, Seat
 from ._slots import clear
-from ._starts import Offers
-from ._stated import PINNED, Stated
+from ._stated import Stated
 from ._template import Template, read_template
 from ._turn import FUEL, STATE_FULL, STATUS, StateFull, Turn, size
 from ._work import KEPT, Wishes, Work
@@ -120,7 +121,9 @@ class Tending:
         seat, pending, outcome = self._seat, self.pending, turn.host.outcome
         # A large workload waits for a turn in which little else has taken fuel.
         is_fresh = turn.fuel < FUEL // 4
-        (offers, has_more), refusals = self._offers(turn), self._refusals()
+        offered, refusals = Offered(turn.host.tables), self._refusals()
+        offers, has_more = offered.workloads, offered.count >= PAGE_ROWS
+        turn.fuel += _FUEL_OF_AN_OFFER * offered.count
         self._gather(offers, refusals)
         others = sorted(pending.difference(offers))
         behind = bisect_right(others, self._last)
@@ -130,8 +133,7 @@ class Tending:
             is_cut = not turn.has_room() or not (is_fresh or turn.fuel + fuel <= FUEL)
             if not is_cut:
                 turn.fuel += fuel
-                own = offers.get(workload, {}), refusals.get(workload, [])
-                is_cut = not self._look_at(workload, turn, *own)
+                is_cut = not self._look_at(workload, turn, offered, refusals.get(workload, []))
             if is_cut:
                 break
             last, is_fresh = last if workload in offers else workload, False
@@ -147,54 +149,36 @@ class Tending:
 
     def _gather(self, *shown: Iterable[int]) -> None:
         seat, pending = self._seat, self.pending
-        pending.update(*shown, seat._cluster.changed, self._asked if seat.refusals else ())
+        pending.update(*shown, seat._cluster.changed, self._asked if seat._refused else ())
         pending.update(self._alarms.due(seat.now))
         pending.update(self._wall_alarms.due((seat.wall - EPOCH) // MS))
         seat._cluster.changed.clear()
         self._asked.clear()
 
-    def _offers(self, turn: Turn) -> tuple[dict[int, Offers], bool]:
-        """The first page of offers by workload, and whether there may be more.
-
-        No turn has the fuel to take more than these, and the others come again with a wake-up.
-        """
-        page = turn.host.tables.offers(0)
-        if not page.offer:
-            return {}, False
-        meant = turn.host.tables.offer_demands(0)
-        turn.fuel += _FUEL_OF_AN_OFFER * len(page.offer)
-        offers: dict[int, Offers] = {}
-        for workload, generation, key, offer in zip(
-            meant.workload, meant.generation, page.key, zip(page.offer, page.agent, page.count)
-        ):
-            # An offer is taken for what it is, whichever instance has asked for it.
-            where = generation, offer[1] if key >= PINNED else 0
-            offers.setdefault(workload, {}).setdefault(where, []).append(offer)
-        return offers, len(page.offer) >= PAGE_ROWS
-
-    def _refusals(self) -> dict[int, list[Refusal]]:
+    def _refusals(self) -> dict[int, list[int]]:
+        """The places among the seat's refusals of those of each workload."""
         # By what they name, and not by their groups, of which a restored instance knows nothing.
         cluster = self._seat._cluster
-        refusals: dict[int, list[Refusal]] = {}
-        for refusal in self._seat.refusals:
-            workload = refusal.subject
-            if refusal.raw_operation in _OF_TASKS:
+        named = [zip(page.subject, about.operation) for page, about in self._seat._refused]
+        refusals: dict[int, list[int]] = {}
+        for place, (workload, operation) in enumerate(chain(*named)):
+            if operation in _OF_TASKS:
                 workload = cluster.tasks[workload].workload if workload in cluster.tasks else 0
-            if workload in cluster.workloads and refusal.raw_operation != Operation.REPLY:
-                refusals.setdefault(workload, []).append(refusal)
+            if workload in cluster.workloads and operation != Operation.REPLY:
+                refusals.setdefault(workload, []).append(place)
         return refusals
 
-    def _look_at(self, workload: int, turn: Turn, offers: Offers, refusals: list[Refusal]) -> bool:
+    def _look_at(self, workload: int, turn: Turn, offered: Offered, refused: list[int]) -> bool:
         """Looks at one workload. Returns whether the turn had room for what it says at once."""
         seat, bytes_before = self._seat, turn.bytes_left
         row = seat._cluster.workloads.get(workload)
         self._cramped.pop(workload, None)
         # A workload without tasks may have left without a last row.
         if not row or row.is_gone or seat._host.tables.workload_name(workload) is None:
-            work = Work(seat, _GONE._replace(id=workload), _NO_TEMPLATE, turn, {}, [])
+            work = Work(seat, _GONE._replace(id=workload), _NO_TEMPLATE, turn, offered, [])
             self._clear_away(work)
         else:
-            work = Work(seat, row, _NO_TEMPLATE, turn, offers, refusals)
+            work = Work(seat, row, _NO_TEMPLATE, turn, offered, refused)
             if not self._tend(work):
                 return False
         self._follow(work)

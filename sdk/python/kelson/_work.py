@@ -12,9 +12,10 @@ from typing import TypeVar, Unpack
 from ._cluster import pages
 from ._codec import MS, Json, dumps
 from ._demand import Demand, Options
+from ._offers import Offered, Offers
 from ._rows import NOT_LIVE, STOP_ASKED, Health, KillReason, Refusal, Rollout, Task, Workload
 from ._seat import EPOCH, Seat, natural, read_kept
-from ._starts import Choices, Offer, Offers, Started, Together, Variables, choose, place
+from ._starts import Choices, Offer, Started, Together, Variables, choose, place
 from ._stated import Terms, Wanted
 from ._template import Template
 from ._turn import FORGET, GOOD, KILL, LAUNCH, NOTE, QUARANTINE, SEND, WRITE, Turn, size
@@ -183,16 +184,19 @@ class Work(Change):
         row: Workload,
         template: Template,
         turn: Turn,
-        offers: Offers,
-        refusals: list[Refusal],
+        offered: Offered,
+        refused: list[int],
     ) -> None:
         super().__init__(seat, row, template, turn)
-        self.refusals = refusals
-        """What was refused of it in the last turn. For messages: rows and kept values tell all."""
-        self._offers = offers
+        self._offered, self._refused = offered, refused
         self._wishes = Wishes({})
         self._is_cut = False
         self._is_per_agent = False
+
+    @cached_property
+    def refusals(self) -> list[Refusal]:
+        """What was refused of it in the last turn. For messages: rows and kept values tell all."""
+        return list(map(self.seat.refusals.__getitem__, self._refused)) if self._refused else []
 
     def start(
         self, slots: Iterable[int], demand: Demand = Demand(), **options: Unpack[Options]
@@ -344,6 +348,10 @@ class Work(Change):
             launched += 1
         self._offers[where] = [(it.id, it.agent, it.left) for it in offers if it.left]
         return launched
+
+    @cached_property
+    def _offers(self) -> Offers:
+        return self._offered.of(self.row.id)
 
     @cached_property
     def _load(self) -> Counter[int]:

@@ -126,3 +126,25 @@ def test_what_a_look_has_asked_for_before_it_refuses_holds() -> None:
     one = {"kind": "Grumpy", "name": "one", "spec": {}}
     steps = [{"agents": {}}, {"apply": one}, {"expect": expect}]
     testing.play(Framework("grumpy", "1", kinds=[Grumpy]), {"steps": steps})
+
+
+@dataclass(frozen=True)
+class Fickle(Spec):
+    def tend(self, work: Work) -> None:
+        if work.keep("asked", True):
+            work.start([0])
+
+
+def test_offers_that_nobody_takes_are_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    exchange, shown = testing._Session._exchange, set[str]()
+
+    def listen(session: testing._Session, line: Json) -> Json:
+        answer = exchange(session, line)
+        if line.get("import", "").startswith("tables.offer") and any(answer["result"].values()):
+            shown.add(line["import"])
+        return answer
+
+    monkeypatch.setattr(testing._Session, "_exchange", listen)
+    steps = [{"agents": {}}, {"apply": {"kind": "Fickle", "name": "one", "spec": {}}}]
+    testing.play(Framework("fickle", "1", kinds=[Fickle]), {"steps": steps})
+    assert shown == {"tables.offer-demands"}
