@@ -15,10 +15,10 @@ export class Context {
   #limits;
   /** The fuel that was used, as far as can be guessed. */
   spent = 0;
-  /** @type {Refusal[]} */
-  refusals = [];
-  /** The same by workload. @type {ById<Refusal[]>} */
-  refusalsOf = {};
+  /** The pages of refusals. @type {ReturnType<Treaty["tables"]["refusals"]>[]} */
+  refused = [];
+  /** Made by `refusalsOf`. @type {{ all: Refusal[], byWorkload: ById<Refusal[]> } | undefined} */
+  refusals;
   /** What the look that goes on has read, and what was written since this was last emptied. */
   topics = { read: /** @type {string[]} */ ([]), written: /** @type {string[]} */ ([]) };
 

@@ -1,15 +1,10 @@
-// What a turn is shown beside the rows: offers, refusals, calls and messages.
+// What a turn is shown beside rows and offers: refusals, calls and messages.
 
 import { FUEL } from "./fuel.js";
 
 /** @import { Context } from "./context.js" */
 /** @import { ById, Ids } from "./ids.js" */
 /** @import { Call, Message, Refusal } from "./types.js" */
-
-/**
- * Room for `count` tasks of a row of demand on one agent.
- * @typedef {{ id: number, key: number, generation: number, agent: number, count: number }} Offer
- */
 
 /** @type {Refusal["operation"][]} */
 const OPERATIONS = [
@@ -22,54 +17,40 @@ const CODES = [
 ];
 
 /**
- * Reads the offers by workload, and which workloads have some.
+ * Fetches the pages of what was refused of the last turn into the context.
  * @param {Context} context
  */
-export function readOffers(context) {
-  const { tables } = context.treaty;
-  /** @type {ById<Offer[]>} */
-  const offers = {};
-  /** @type {Ids} */
-  const offered = {};
+export function fetchRefusals(context) {
   for (let number = 0; ; number++) {
-    const { offer, key, agent, count } = tables.offers(number);
-    if (offer.length === 0) return { offers, offered };
-    const { workload, generation } = tables.offerDemands(number);
-    workload.forEach((id, row) => {
-      offered[id] = id;
-      (offers[id] ??= []).push({
-        id: offer[row],
-        key: key[row],
-        generation: generation[row],
-        agent: agent[row],
-        count: count[row],
-      });
-    });
-    context.spent += offer.length * FUEL.knownRow;
+    const page = context.treaty.tables.refusals(number);
+    if (page.subject.length === 0) return;
+    context.refused.push(page);
+    // Set aside now, since the last look of the turn may be the one that asks.
+    context.spent += page.subject.length * FUEL.newRow;
   }
 }
 
 /**
- * Reads what was refused of the last turn into the context.
+ * The rows of those pages, which are made when they are first asked for.
  * @param {Context} context
  */
-export function readRefusals(context) {
-  const { tables } = context.treaty;
-  for (let number = 0; ; number++) {
-    const page = tables.refusals(number);
-    if (page.subject.length === 0) return;
-    const details = tables.refusalDetails(number);
+export function refusalsOf(context) {
+  if (context.refusals) return context.refusals;
+  /** @type {NonNullable<Context["refusals"]>} */
+  const refusals = { all: [], byWorkload: {} };
+  context.refused.forEach((page, number) => {
+    const details = context.treaty.tables.refusalDetails(number);
     page.subject.forEach((subject, row) => {
       const operation = OPERATIONS[details.operation[row]] ?? "other";
       const code = CODES[details.code[row]] ?? "other";
       const slot = details.slot[row];
       const refusal = { operation, code, reason: page.reason[row], subject, slot };
-      context.refusals.push(refusal);
+      refusals.all.push(refusal);
       const owner = ownerOf(refusal, context);
-      if (owner) (context.refusalsOf[owner] ??= []).push(refusal);
+      if (owner) (refusals.byWorkload[owner] ??= []).push(refusal);
     });
-    context.spent += page.subject.length * FUEL.newRow;
-  }
+  });
+  return (context.refusals = refusals);
 }
 
 /**
@@ -99,11 +80,11 @@ export function* readCalls(context) {
 }
 
 /**
- * Reads what tasks have said by workload, and of which workloads they are.
+ * Reads what tasks have said by workload, and of which workloads they are. Bodies are still texts.
  * @param {Context} context
  */
 export function readMessages(context) {
-  /** @type {ById<Message[]>} */
+  /** @type {ById<{ task: Message["task"], number: number, body: any }[]>} */
   const messages = {};
   /** @type {Ids} */
   const senders = {};
@@ -116,7 +97,7 @@ export function readMessages(context) {
       const task = context.cluster.tasks[id];
       if (!task) return;
       senders[task.workload] = task.workload;
-      const body = context.parse(page.body[row]);
+      const body = page.body[row];
       (messages[task.workload] ??= []).push({ task, number: page.message[row], body });
     });
     context.spent += page.task.length * FUEL.knownRow;

@@ -6,7 +6,7 @@ import { Context } from "./context.js";
 import { StateFull, UserError, settled } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
-import { readCalls, readMessages, readRefusals } from "./inbox.js";
+import { fetchRefusals, readCalls, readMessages } from "./inbox.js";
 import { ownersOf, prefixOf } from "./kept.js";
 import { checkForm, migrate } from "./migration.js";
 import { byteLength, sentence } from "./quantity.js";
@@ -18,7 +18,7 @@ import { PRICE, Turn } from "./turn.js";
 import { KILL_REASONS, Work } from "./work.js";
 
 /** @import { Declared } from "./framework.js" */
-/** @import { Offer } from "./inbox.js" */
+/** @import { Run } from "./offers.js" */
 /** @import { Known, Look, Memo } from "./look.js" */
 /** @import { Workload } from "./rows.js" */
 /** @import { Tender } from "./tending.js" */
@@ -70,7 +70,7 @@ export class Instance {
     this.#cluster.fetch(this.#treaty.tables);
     context.spent += this.#cluster.catchUp(FUEL.turn);
     const heard = readMessages(context);
-    readRefusals(context);
+    fetchRefusals(context);
     this.#followConfig(context);
     this.#tending.begin(context);
     // Messages come once and calls again, so messages have the first claim to the turn's room.
@@ -106,7 +106,7 @@ export class Instance {
    * @param {Seat} seat
    * @param {Workload} workload
    * @param {Known | undefined} known
-   * @param {Offer[] | undefined} offers
+   * @param {Run[] | undefined} offers
    * @returns {Memo}
    */
   #tend(context, seat, workload, known, offers) {
@@ -175,11 +175,13 @@ export class Instance {
       this.#tending.stir(id);
       const { kind } = this.#kindOf(workload);
       if (!kind.hear) continue;
+      const own = messages[id] ?? [];
+      for (const message of own) message.body = context.parse(message.body);
       context.turn.begin();
       try {
         // Messages cannot wait for room: they come again only where the turn gets full.
         if (!this.#migrate(context, seat, kind, workload)) context.turn.next();
-        settled("hear", kind.hear(this.#handle(context, seat, workload), messages[id] ?? []));
+        settled("hear", kind.hear(this.#handle(context, seat, workload), own));
       } catch (error) {
         // A task that talks nonsense is not to void the turns of all others.
         if (!(error instanceof UserError)) throw error;

@@ -1,7 +1,7 @@
 // One look at one workload: what it is given, and what it leaves behind.
 
 import type { Row } from "./stated.js";
-import type { Offer } from "./inbox.js";
+import type { Offer, Run } from "./offers.js";
 import type { Workload } from "./rows.js";
 import type { Status, Template } from "./types.js";
 
@@ -30,6 +30,6 @@ export interface Look extends Memo {
   known: Known;
   /** Whether it is `tend` that looks, and not a verb or `hear`. */
   isTending: boolean;
-  offers?: Offer[];
+  offers?: Run[];
   offersByName?: Map<string, Offer[]>;
 }

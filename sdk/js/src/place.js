@@ -1,7 +1,7 @@
 // Which offer each start takes. Which agents will do at all is settled by the offers.
 
 /** @import { ById } from "./ids.js" */
-/** @import { Offer } from "./inbox.js" */
+/** @import { Offer } from "./offers.js" */
 /** @import { Template } from "./types.js" */
 
 /**

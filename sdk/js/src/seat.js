@@ -3,6 +3,7 @@
 import { whole } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
+import { refusalsOf } from "./inbox.js";
 import { Kept, StateMap, prefixOf } from "./kept.js";
 import { TOPIC } from "./watchers.js";
 
@@ -65,7 +66,7 @@ export class Seat {
    * @returns {readonly Refusal[]}
    */
   get refusals() {
-    return this.#context.refusals;
+    return refusalsOf(this.#context).all;
   }
 
   /** All workloads that were not removed, the oldest first. */

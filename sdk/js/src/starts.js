@@ -1,9 +1,10 @@
 // From slots that want a task to launches and demand.
 
-import { MANNER, nameOf, nameOfOffer } from "./stated.js";
+import { MANNER, nameOf } from "./stated.js";
 import { UserError, whole } from "./errors.js";
 import { FUEL } from "./fuel.js";
 import { ascending } from "./ids.js";
+import { offersOf } from "./offers.js";
 import { place } from "./place.js";
 import { byteLength, sentence } from "./quantity.js";
 import { PRICE } from "./turn.js";
@@ -11,7 +12,7 @@ import { PRICE } from "./turn.js";
 /** @import { Context } from "./context.js" */
 /** @import { Terms } from "./stated.js" */
 /** @import { ById, Ids } from "./ids.js" */
-/** @import { Offer } from "./inbox.js" */
+/** @import { Offer } from "./offers.js" */
 /** @import { Look } from "./look.js" */
 /** @import { Extras } from "./turn.js" */
 /** @import { Start, Started, StartOptions } from "./types.js" */
@@ -71,7 +72,7 @@ export function start(context, look, starts, options) {
   for (const agent of ascending(agents)) {
     const slots = /** @type {number[]} */ (slotsOn[agent]);
     const name = nameOf(generation, terms.manner, whole("an agent", agent, LAST_AGENT));
-    const offers = offersFor(look, name);
+    const offers = look.offers && (look.offersByName ??= offersOf(look.offers)).get(name);
     const launched = offers ? launch(context, look, slots, agent, offers, terms, options) : 0;
     slots.forEach((slot, at) => (at < launched ? result.started : result.waiting).push(slot));
     context.spent += FUEL.demand;
@@ -129,24 +130,6 @@ function termsOf({ workload, known }, count, options) {
 /** @param {number} count */
 function tooMany(count) {
   return new UserError(`${count} tasks cannot start together: one turn does not hold so many`);
-}
-
-/**
- * @param {Look} look
- * @param {string} name
- */
-function offersFor(look, name) {
-  if (!look.offers) return undefined;
-  if (!look.offersByName) {
-    look.offersByName = new Map();
-    for (const offer of look.offers) {
-      const own = nameOfOffer(offer);
-      const others = look.offersByName.get(own);
-      if (others) others.push(offer);
-      else look.offersByName.set(own, [offer]);
-    }
-  }
-  return look.offersByName.get(name);
 }
 
 /**

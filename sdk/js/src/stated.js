@@ -5,7 +5,6 @@ import { ascending } from "./ids.js";
 import { PRICE } from "./turn.js";
 
 /** @import { ById, Ids } from "./ids.js" */
-/** @import { Offer } from "./inbox.js" */
 /** @import { DemandColumns, Outcome } from "./treaty.js" */
 /** @import { Turn } from "./turn.js" */
 
@@ -50,9 +49,11 @@ export function nameOf(generation, manner, agent) {
 
 /**
  * Names the row that an offer answers. The key tells, whichever instance has asked for it.
- * @param {Offer} offer
+ * @param {number} generation
+ * @param {number} key
+ * @param {number} agent
  */
-export function nameOfOffer({ generation, key, agent }) {
+export function nameOfOffer(generation, key, agent) {
   return nameOf(generation, key % MANNERS, key >= PINNED ? agent : 0);
 }
 

@@ -6,7 +6,7 @@ import { STATE_FULL } from "./errors.js";
 import { Stated } from "./stated.js";
 import { FUEL } from "./fuel.js";
 import { ascending, partitionPoint } from "./ids.js";
-import { readOffers } from "./inbox.js";
+import { findOffers, roomOf } from "./offers.js";
 import { byteLength, sentence } from "./quantity.js";
 import { PRICE } from "./turn.js";
 import { TOPIC, Watchers } from "./watchers.js";
@@ -14,7 +14,7 @@ import { HEALTHS, ROLLOUTS } from "./work.js";
 
 /** @import { Context } from "./context.js" */
 /** @import { ById, Ids } from "./ids.js" */
-/** @import { Offer } from "./inbox.js" */
+/** @import { Run } from "./offers.js" */
 /** @import { Known, Memo } from "./look.js" */
 /** @import { Workload } from "./rows.js" */
 /** @import { Treaty } from "./treaty.js" */
@@ -22,7 +22,7 @@ import { HEALTHS, ROLLOUTS } from "./work.js";
 /**
  * What is done about one workload.
  * @typedef {object} Tender
- * @property {(workload: Workload, known: Known | undefined, offers?: Offer[]) => Memo} tend
+ * @property {(workload: Workload, known: Known | undefined, offers?: Run[]) => Memo} tend
  * @property {(id: number) => void} clearAway
  */
 
@@ -106,7 +106,7 @@ export class Tending {
     const pending = this.#pending;
     const changed = Object.values(cluster.changed);
     let due = changed.concat(this.#byCluster.take(context.now), this.#byWall.take(context.wall));
-    if (context.refusals.length > 0) {
+    if (context.refused.length > 0) {
       due = due.concat(this.#asked);
       for (const topic of this.#written) this.#tell(topic);
     }
@@ -177,7 +177,7 @@ export class Tending {
    */
   #lookAtAll(context, tender) {
     this.#isLookOwed ||= context.spent <= FUEL.turn / 8;
-    const { offers, offered } = readOffers(context);
+    const { offers, offered } = findOffers(context);
     const first = ascending(offered);
     for (const id of first) this.stir(id);
     for (const id of first) {
@@ -212,15 +212,16 @@ export class Tending {
    * @param {Context} context
    * @param {Tender} tender
    * @param {number} id
-   * @param {Offer[]} [offers]
+   * @param {Run[]} [offers]
    */
   #lookAt(context, tender, id, offers) {
     const { cluster, turn, topics } = context;
     const size = cluster.sizeOf(id);
-    const launches = offers?.reduce((sum, offer) => sum + offer.count, 0) ?? 0;
     // A large one waits for a turn in which it is the first.
-    const hasFuel = context.spent + (size + 2 * launches) * FUEL.wish <= FUEL.turn;
-    if (!(hasFuel || this.#isLookOwed) || !turn.hasRoom()) return undefined;
+    const hasFuel =
+      this.#isLookOwed ||
+      context.spent + (size + (offers ? 2 * roomOf(offers) : 0)) * FUEL.wish <= FUEL.turn;
+    if (!hasFuel || !turn.hasRoom()) return undefined;
     this.#isLookOwed = false;
     this.#hasLooked = true;
     context.spent += FUEL.look + size * FUEL.task;

@@ -3,6 +3,7 @@
 import { Demand } from "./demand.js";
 import { numberOf, whole } from "./errors.js";
 import { FUEL } from "./fuel.js";
+import { refusalsOf } from "./inbox.js";
 import { byteLength, sentence } from "./quantity.js";
 import { start, volumesOf } from "./starts.js";
 import { PRICE } from "./turn.js";
@@ -84,7 +85,7 @@ export class Work {
    * @returns {readonly types.Refusal[]}
    */
   get refusals() {
-    return this.#context.refusalsOf[this.workload.id] ?? [];
+    return refusalsOf(this.#context).byWorkload[this.workload.id] ?? [];
   }
 
   /**

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { MessagePort } from "node:worker_threads";
 import { Backoff, Slots, UserError, demand, framework, ms, s } from "#kelson";
 import { play } from "#kelson/testing";
 import { Alarms } from "./.kelson/sdk/src/alarms.js";
@@ -382,4 +383,22 @@ test("a schema fills in defaults, reads quantities, and says where a value is wr
   assert.throws(() => schema.parse({}), { message: "/sizes: is missing" });
   assert.throws(() => schema.parse({ sizes: { "a/b": ["2"] } }), /\/sizes\/a~1b\/0: write a size/);
   assert.throws(() => schema.parse({ sizes: {}, backoff: { max: "5ms" } }), /\/backoff\/max: must/);
+});
+
+test("offers that nobody takes are not read, nor refusals that nobody asks for", (t) => {
+  const fickle = lamps({
+    tend(work) {
+      if (work.workload.name === "hall") Slots.count(1).keep(work);
+      else if (work.kept("asked", s.boolean()).set(true)) work.start([0]);
+    },
+  });
+  // All that is said to Kelson goes through a port.
+  const { mock } = t.mock.method(MessagePort.prototype, "postMessage");
+  /** @type {(table: string, page: number) => boolean} */
+  const isRead = (table, page) =>
+    mock.calls.some((it) => `${it.arguments[0]}`.includes(`.${table}","arguments":[${page}]`));
+  play(fickle, { steps: [agents, apply("attic")] });
+  assert.deepEqual([isRead("offers", 0), isRead("offer-demands", 1)], [false, true]);
+  play(fickle, { steps: [agents, { refuse: 1 }, apply("hall")] });
+  assert.deepEqual([isRead("refusal-details", 0), isRead("refusals", 1)], [false, true]);
 });
