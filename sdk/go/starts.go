@@ -60,7 +60,9 @@ type Offer struct {
 	Count int
 }
 
+// offerPage has no OfferColumns until tasks are to start from one of its rows.
 type offerPage struct {
+	number uint32
 	tables.OfferColumns
 	tables.OfferDemandColumns
 }
@@ -98,24 +100,45 @@ func (o offer) compare(other purpose) int {
 	return cmp.Compare(own.only, other.only)
 }
 
-// readOffers returns those of each workload, with those for one row of demand side by side. An
-// offer is taken for what it is, whichever instance has asked for it.
-func readOffers() map[WorkloadID][]offer {
-	all := map[WorkloadID][]offer{}
+// offerRun is rows of a page that lie side by side and are for one workload.
+type offerRun struct {
+	page     *offerPage
+	from, to int
+}
+
+// findOffers returns where those of each workload are.
+func findOffers() map[WorkloadID][]offerRun {
+	all := map[WorkloadID][]offerRun{}
 	for number := uint32(0); ; number++ {
-		rows := tables.Offers(number)
-		if len(rows.Offer) == 0 {
-			break
+		meant := tables.OfferDemands(number)
+		if len(meant.Workload) == 0 {
+			return all
 		}
-		page := &offerPage{rows, tables.OfferDemands(number)}
-		for row, id := range page.Workload {
-			all[WorkloadID(id)] = append(all[WorkloadID(id)], offer{page, row})
+		page, ids := &offerPage{number: number, OfferDemandColumns: meant}, meant.Workload
+		for from, to := 0, 0; from < len(ids); from = to {
+			id := WorkloadID(ids[from])
+			for to < len(ids) && WorkloadID(ids[to]) == id {
+				to++
+			}
+			all[id] = append(all[id], offerRun{page, from, to})
 		}
 	}
-	for _, offers := range all {
-		slices.SortStableFunc(offers, func(a, b offer) int { return a.compare(b.purpose()) })
+}
+
+// offersOf returns views, with those for one row of demand side by side. An offer is taken for what
+// it is, whichever instance has asked for it.
+func offersOf(runs []offerRun) (offers []offer) {
+	for _, run := range runs {
+		if run.page.Offer == nil {
+			run.page.OfferColumns = tables.Offers(run.page.number)
+		}
+		offers = slices.Grow(offers, run.to-run.from)
+		for row := run.from; row < run.to; row++ {
+			offers = append(offers, offer{run.page, row})
+		}
 	}
-	return all
+	slices.SortStableFunc(offers, func(a, b offer) int { return a.compare(b.purpose()) })
+	return offers
 }
 
 // start is a slot that wants a task now, and the only agent that will do.
@@ -214,6 +237,9 @@ func (w *Work) startOn(agent AgentID, slots []int, options *StartOptions) (waiti
 
 // placerFor returns nil where nothing is offered.
 func (w *Work) placerFor(generation uint64, agent AgentID) *placer {
+	if w.offered != nil {
+		w.offers, w.offered = offersOf(w.offered), nil
+	}
 	meant := purpose{generation, agent}
 	i, ok := slices.BinarySearchFunc(w.offers, meant, offer.compare)
 	if !ok {

@@ -112,7 +112,7 @@ func (t *turn) canLook(reserve int) bool {
 
 // tend looks at the workloads that are due, as far as the turn has room.
 func (t *turn) tend() {
-	offers := readOffers()
+	offers := findOffers()
 	due := slices.DeleteFunc(t.due(), func(id WorkloadID) bool { return offers[id] != nil })
 	behind, _ := slices.BinarySearch(due, t.tending.last+1)
 	queue := slices.Concat(slices.Sorted(maps.Keys(offers)), due[behind:], due[:behind])
@@ -158,7 +158,7 @@ func (t *turn) keepPlace(last WorkloadID) {
 	}
 }
 
-func (t *turn) lookAt(r *record, offers []offer) {
+func (t *turn) lookAt(r *record, offered []offerRun) {
 	t.rows += rowsOfAWorkload + len(r.tasks)
 	// A workload without tasks may have left without a last row.
 	if !r.readName() {
@@ -166,7 +166,7 @@ func (t *turn) lookAt(r *record, offers []offer) {
 	}
 	bytes := t.out.left.bytes
 	work := t.newWork(r, Seat{turn: t, isTending: true})
-	work.offers = offers
+	work.offered = offered
 	if r.isGone() {
 		work.clearAway()
 	} else if err := work.tend(); err != nil {

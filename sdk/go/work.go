@@ -22,9 +22,11 @@ type Work struct {
 	Template Template
 
 	record *record
-	offers []offer
-	memo   memo
-	random *rand.Rand
+	// offered becomes offers when tasks are to start.
+	offered []offerRun
+	offers  []offer
+	memo    memo
+	random  *rand.Rand
 	// hasNoted tells that it has had the one note for which there are spare bytes.
 	hasNoted bool
 	// fault is why the look fails, whatever Tend returns.

@@ -285,3 +285,27 @@ func f() { rand.IntN(3); time.Sleep(1); time.Now() }`
 	}
 	mustHave(t, string(talk), "a.go:4:12: rand.IntN does not go by", "time.Sleep would wait")
 }
+
+// Fickle asks for room, and wants none when it is offered.
+type Fickle struct{}
+
+func (Fickle) Tend(work *kelson.Work) error {
+	if asked := kelson.Kept[bool]("asked"); !asked.Has(work) {
+		asked.Set(work, true)
+		work.Start([]int{0}, nil)
+	}
+	return nil
+}
+
+func TestOffersThatNobodyTakesAreNotRead(t *testing.T) {
+	lines := filepath.Join(t.TempDir(), "lines")
+	pipe(t, "%s | tee '"+lines+"'")
+	steps := "steps: [agents: {}, apply: {kind: Fickle, name: a, spec: {}}]"
+	kelsontest.Play(t, only(t, Fickle{}), steps)
+	shown := read(t, lines)
+	// There is no task, so this is what an offer is for.
+	mustHave(t, shown, `"template":[0]`)
+	if strings.Contains(shown, `"offer":[`) {
+		t.Error("a page of offers was fetched")
+	}
+}
