@@ -134,8 +134,15 @@ typedef struct {
     uint64_t alarms[2]; // By cluster time and by wall time; 0: none.
 } kl_workload;
 
+// Rows of a page of offers that lie side by side and are for one workload.
 typedef struct {
-    uint64_t workload, generation;
+    uint64_t workload;
+    struct kl_offer_page *page;
+    size_t from, to, order;
+} kl_run;
+
+typedef struct {
+    uint64_t generation;
     uint32_t only; // Its agent, where it answers demand for that one alone.
     uint32_t id, agent, count;
     size_t order;
@@ -147,9 +154,11 @@ extern kl_tree kl_pending;
 
 // Takes in the rows that are shown, and has the workloads tended that they concern.
 void kl_read_rows(void);
-void kl_read_refusals(void);
-// This turn's offers: by workload, generation and `only`, and then as they came.
-kl_offer *kl_read_offers(size_t *count);
+bool kl_has_refusals(void);
+// Where this turn's offers are: by workload, and then as they came.
+kl_run *kl_find_offers(size_t *count);
+// Makes the offers of some runs: by generation and `only`, and then as they came.
+kl_offer *kl_offers_of(const kl_run *runs, size_t run_count, size_t *count);
 kl_workload *kl_workload_of(uint64_t id);
 // Drops one that is not there, where it has no tasks.
 void kl_drop_if_over(kl_workload *workload);
@@ -250,8 +259,9 @@ typedef struct {
     bool may_overdraw; // It is refused nothing, though the turn may be full then.
     uint64_t subject;  // The task that is heard, or the call that is answered.
     uint64_t draws;    // Of kelson_random.
-    kl_offer *offers;
-    size_t offer_count;
+    const kl_run *runs;
+    kl_offer *offers; // Made of the runs when tasks are to start.
+    size_t run_count, offer_count;
     kelson_status status; // Said where its reason is not NULL.
     kl_tree demand;
     uint64_t alarms[2];
@@ -266,6 +276,7 @@ typedef struct {
     uint64_t now, wall, seed;
     const void *config;
     kl_list refusals;
+    bool has_read_refusals;
 } kl_export;
 
 extern kl_export kl_call;

@@ -185,6 +185,8 @@ kelson_unmet kelson_start(const kelson_work *work, const kelson_slot *slots, siz
         else queue[ready++] = (waiting){home ? *home : start, place};
     }
     qsort(queue, ready, sizeof *queue, by_agent);
+    if (ready && kl_this.run_count && !kl_this.offers)
+        kl_this.offers = kl_offers_of(kl_this.runs, kl_this.run_count, &kl_this.offer_count);
 
     for (size_t next = 0, end = 0, offer = 0; next < ready;) {
         uint32_t agent = queue[next].start.agent;

@@ -405,39 +405,83 @@ void kl_read_rows(void) {
 
 static int by_purpose(const void *one, const void *other) {
     const kl_offer *a = one, *b = other;
-    if (a->workload != b->workload) return KL_ORDER(a->workload, b->workload);
     if (a->generation != b->generation) return KL_ORDER(a->generation, b->generation);
     return a->only != b->only ? KL_ORDER(a->only, b->only) : KL_ORDER(a->order, b->order);
 }
 
-kl_offer *kl_read_offers(size_t *count) {
-    kl_list offers = {0};
-    for (uint32_t page = 0;; page++) {
-        kelson_scheduler_tables_offer_columns_t rows;
-        kelson_scheduler_tables_offers(page, &rows);
-        if (!rows.offer.len) break;
-        kelson_scheduler_tables_offer_demand_columns_t demands;
-        kelson_scheduler_tables_offer_demands(page, &demands);
-        for (size_t row = 0; row < rows.offer.len; row++) {
-            kl_offer offer = {
-                .workload = demands.workload.ptr[row],
-                .generation = demands.generation.ptr[row],
-                // An offer is taken for what it is, whichever instance has asked for it.
-                .only = rows.key.ptr[row] & KL_PINNED ? rows.agent.ptr[row] : 0,
-                .id = rows.offer.ptr[row],
-                .agent = rows.agent.ptr[row],
-                .count = rows.count.ptr[row],
-                .order = offers.count,
-            };
-            *KL_PUSH(&offers, kl_offer) = offer;
-        }
-    }
-    qsort(offers.items, offers.count, sizeof(kl_offer), by_purpose);
-    *count = offers.count;
-    return offers.items;
+static int by_workload(const void *one, const void *other) {
+    const kl_run *a = one, *b = other;
+    if (a->workload != b->workload) return KL_ORDER(a->workload, b->workload);
+    return KL_ORDER(a->order, b->order);
 }
 
-void kl_read_refusals(void) {
+struct kl_offer_page {
+    kelson_scheduler_tables_offer_demand_columns_t demands;
+    kelson_scheduler_tables_offer_columns_t rows; // Empty until one of them is needed.
+    uint32_t number;
+};
+
+kl_run *kl_find_offers(size_t *count) {
+    kl_list runs = {0};
+    for (uint32_t number = 0;; number++) {
+        struct kl_offer_page *page = kelson_alloc(1, sizeof *page);
+        page->number = number;
+        kelson_scheduler_tables_offer_demands(number, &page->demands);
+        framework_list_u64_t ids = page->demands.workload;
+        if (!ids.len) break;
+        for (size_t from = 0, to = 0; from < ids.len; from = to) {
+            while (to < ids.len && ids.ptr[to] == ids.ptr[from]) to++;
+            kl_run run = {ids.ptr[from], page, from, to, runs.count};
+            *KL_PUSH(&runs, kl_run) = run;
+        }
+    }
+    qsort(runs.items, runs.count, sizeof(kl_run), by_workload);
+    *count = runs.count;
+    return runs.items;
+}
+
+// The host writes to scratch memory, which ends with a look. Between two calls of this, what it
+// hands in lasts for the turn instead.
+static void swap_arenas(void) {
+    kl_arena scratch = kl_scratch;
+    kl_scratch = kl_lasting;
+    kl_lasting = scratch;
+}
+
+kl_offer *kl_offers_of(const kl_run *runs, size_t run_count, size_t *count) {
+    *count = 0;
+    for (size_t at = 0; at < run_count; at++) *count += runs[at].to - runs[at].from;
+    kl_offer *offers = kelson_alloc(*count, sizeof *offers);
+    for (size_t at = 0, order = 0; at < run_count; at++) {
+        struct kl_offer_page *page = runs[at].page;
+        if (!page->rows.offer.len) {
+            swap_arenas();
+            kelson_scheduler_tables_offers(page->number, &page->rows);
+            swap_arenas();
+        }
+        for (size_t row = runs[at].from; row < runs[at].to; row++, order++)
+            offers[order] = (kl_offer){
+                .generation = page->demands.generation.ptr[row],
+                // An offer is taken for what it is, whichever instance has asked for it.
+                .only = page->rows.key.ptr[row] & KL_PINNED ? page->rows.agent.ptr[row] : 0,
+                .id = page->rows.offer.ptr[row],
+                .agent = page->rows.agent.ptr[row],
+                .count = page->rows.count.ptr[row],
+                .order = order,
+            };
+    }
+    qsort(offers, *count, sizeof *offers, by_purpose);
+    return offers;
+}
+
+bool kl_has_refusals(void) {
+    // These have no texts.
+    kelson_scheduler_tables_refusal_detail_columns_t details;
+    kelson_scheduler_tables_refusal_details(0, &details);
+    return details.code.len > 0;
+}
+
+static void read_refusals(void) {
     for (uint32_t page = 0;; page++) {
         kelson_scheduler_tables_refusal_columns_t rows;
         kelson_scheduler_tables_refusals(page, &rows);
@@ -458,6 +502,12 @@ void kl_read_refusals(void) {
 }
 
 const kelson_refusal *kelson_refusals(size_t *count) {
+    if (!kl_call.has_read_refusals) {
+        kl_call.has_read_refusals = true;
+        swap_arenas();
+        read_refusals();
+        swap_arenas();
+    }
     *count = kl_call.refusals.count;
     return kl_call.refusals.items;
 }

@@ -95,15 +95,15 @@ static void tend(kl_workload *workload) {
 }
 
 // Returns how many rows it was worth.
-static size_t visit(kl_workload *workload, kl_offer *offers, size_t offer_count) {
+static size_t visit(kl_workload *workload, const kl_run *runs, size_t run_count) {
     kl_arena mark = kl_scratch;
     uint64_t id = workload->row.id, bytes = kl_turn.bytes_left;
     kl_remove(&kl_pending, id, 0);
     kl_this = (kl_visit){
         .role = KL_TENDS,
         .is_first = !kl_turn.operations && !kl_turn.written_bytes,
-        .offers = offers,
-        .offer_count = offer_count,
+        .runs = runs,
+        .run_count = run_count,
     };
     // A workload without tasks may have left without a last row.
     if (!kelson_scheduler_tables_workload_name(id, &(framework_string_t){0}))
@@ -132,13 +132,13 @@ typedef struct {
 } progress;
 
 // Returns whether there was room.
-static bool try_visit(progress *turn, uint64_t id, kl_offer *offers, size_t offer_count) {
+static bool try_visit(progress *turn, uint64_t id, const kl_run *runs, size_t run_count) {
     const kl_workload *known = kl_get(&kl_workloads, id, 0);
     // A large one waits for a turn that has the fuel.
     bool is_large = known && turn->rows && turn->rows + known->tasks.count > 2 * KL_ROWS;
     turn->is_cut = turn->is_cut || turn->rows >= KL_ROWS || is_large || !kl_has_room_for_work(0);
     if (turn->is_cut) kl_put(&kl_pending, id, 0);
-    else turn->rows += visit(kl_workload_of(id), offers, offer_count);
+    else turn->rows += visit(kl_workload_of(id), runs, run_count);
     return !turn->is_cut;
 }
 
@@ -166,7 +166,7 @@ static void follow_config(void) {
 }
 
 static void find_due(void) {
-    if (kl_call.refusals.count)
+    if (asked.count && kl_has_refusals())
         for (kl_node **node = kl_nodes(&asked); *node; node++) kl_put(&kl_pending, (*node)->key, 0);
     kl_clear(&asked);
     uint64_t now[2] = {kl_call.now, kl_call.wall};
@@ -185,17 +185,17 @@ static void keep_place(uint64_t last) {
 }
 
 static void visit_all(progress *turn) {
-    size_t offer_count, count = 0, behind = 0;
-    kl_offer *offers = kl_read_offers(&offer_count);
-    for (size_t at = 0; at < offer_count; at++) kl_remove(&kl_pending, offers[at].workload, 0);
+    size_t run_count, count = 0, behind = 0;
+    const kl_run *runs = kl_find_offers(&run_count);
+    for (size_t at = 0; at < run_count; at++) kl_remove(&kl_pending, runs[at].workload, 0);
     uint64_t *others = kelson_alloc(kl_pending.count, sizeof *others), last = place;
     for (kl_node **node = kl_nodes(&kl_pending); *node; node++) {
         others[count++] = (*node)->key;
         behind += (*node)->key <= place;
     }
-    for (size_t first = 0, end = 0; first < offer_count; first = end) {
-        while (end < offer_count && offers[end].workload == offers[first].workload) end++;
-        try_visit(turn, offers[first].workload, offers + first, end - first);
+    for (size_t first = 0, end = 0; first < run_count; first = end) {
+        while (end < run_count && runs[end].workload == runs[first].workload) end++;
+        try_visit(turn, runs[first].workload, runs + first, end - first);
     }
     for (size_t done = 0; done < count; done++) {
         uint64_t id = others[(behind + done) % count];
@@ -208,7 +208,6 @@ static void visit_all(progress *turn) {
 void kl_take_turn(void) {
     kl_begin_turn();
     kl_read_rows();
-    kl_read_refusals();
     begin_instance();
     kl_answer_calls();
     // Nobody is tended before all is heard: a task could be forgotten whose last words still wait.

@@ -31,6 +31,12 @@ static void tend(const kelson_work *work) {
     kelson_say(work, (kelson_status){.message = kelson_format("has %d seeds", multiply(work, 1))});
 }
 
+// Asks for room, and wants none when it is offered.
+static void waver(const kelson_work *work) {
+    kelson_start(work, &(kelson_slot){0}, !kelson_kept(work, "asked").text, NULL);
+    kelson_keep(work, "asked", "true");
+}
+
 static void validate_change(const void *spec, const void *before) {
     const heap *now = spec, *old = before;
     if (now->size < old->size) kelson_problem(KELSON_PATH("size"), "was %d", old->size);
@@ -81,6 +87,7 @@ const kelson_framework kelson_this_framework = {
          .validate_change = validate_change, .variables = variables,
          .calls = (const kelson_verb[]){{"leave", leave}, {0}},
          .queries = (const kelson_verb[]){{"count", count_kept}, {0}}},
+        {.name = "Fickle", .fields = fields, .tend = waver},
         {0},
     },
     .calls = (const kelson_verb[]){{"misbehave", misbehave}, {0}},

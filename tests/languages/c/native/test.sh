@@ -17,3 +17,14 @@ finds() {
 finds panic 'feeder.c:[0-9]*: on purpose'
 finds overflow 'heap-buffer-overflow.*feeder.c'
 finds static 'the first of a new instance'
+
+# Offers that nobody takes are not read, nor refusals that nobody asks for.
+printf '#!/bin/sh\nkelson "$@" | tee .kelson/shown\n' > .kelson/tap
+chmod +x .kelson/tap
+echo 'steps: [agents: {}, apply: {kind: Fickle, name: a, spec: {}}]' > .kelson/fickle.yaml
+KELSON_BIN=.kelson/tap .kelson/native/test .kelson/fickle.yaml
+# There is no task, so a template is what an offer is for.
+if ! grep -q '"template":\[0]' .kelson/shown || grep -E '"(offer|reason)":\[' .kelson/shown; then
+    echo "nothing is offered, or more is read than is needed"
+    exit 1
+fi
