@@ -68,6 +68,7 @@ pub(crate) enum Step {
     Lose(String),
     Preempt(String),
     Refuse(u32),
+    Leave(Leave),
     Failover,
     Call(Verb),
     Query(Verb),
@@ -106,6 +107,16 @@ pub(crate) struct Exit {
 pub(crate) struct Say {
     pub(crate) task: String,
     pub(crate) body: Value,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "something like {key: place, bytes: [49]}"
+)]
+pub(crate) struct Leave {
+    pub(crate) key: String,
+    pub(crate) bytes: Vec<u8>,
 }
 
 #[derive(Debug, Clone, Deserialize)]

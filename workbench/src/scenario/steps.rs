@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kelson_kernel_core::TaskRef;
 use kelson_kernel_core::command::{Command, SetAgentState};
-use kelson_kernel_core::port::SchedulerHost as _;
+use kelson_kernel_core::port::{SchedulerHost as _, StateWrite};
 use kelson_kernel_core::report::object_status;
 use kelson_kernel_core::round::plan_query;
 use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
@@ -18,7 +18,7 @@ use kelson_model::volume::KEEPS_VOLUMES;
 use kelson_sim::object;
 use serde_json::{Value, json};
 
-use super::file::{Agents, Exit, Expected, Invalid, Manifest, Say, Step, Verb};
+use super::file::{Agents, Exit, Expected, Invalid, Leave, Manifest, Say, Step, Verb};
 use super::intruder;
 use super::play::Play;
 
@@ -96,6 +96,11 @@ impl Play<'_> {
                 intruder::want(&mut self.cluster, agent, cpus).map_err(|it| it.to_string())?;
             }
             Step::Refuse(count) => self.witness.seen().refusals = *count,
+            Step::Leave(Leave { key, bytes }) => self.witness.seen().writes.push(StateWrite {
+                group: 0,
+                key: key.clone(),
+                value: Some(bytes.clone()),
+            }),
             Step::Failover => self.cluster.restart(),
             Step::Call(verb) => return self.call(verb).map(|()| None),
             Step::Query(verb) => return self.query(verb).map(|()| None),

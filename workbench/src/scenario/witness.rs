@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_kernel_core::port::{
-    Demand, ForkTurns, LoadFault, NOT_OFFERED, Op, Problem, SchedulerHost, SeatId, TurnFault,
-    TurnOutcome, TurnRequest,
+    Demand, ForkTurns, LoadFault, NOT_OFFERED, Op, Problem, SchedulerHost, SeatId, StateWrite,
+    TurnFault, TurnOutcome, TurnRequest,
 };
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest};
@@ -31,6 +31,8 @@ pub(crate) struct Seen {
     pub(crate) together: u32,
     /// How many launches are still to be refused.
     pub(crate) refusals: u32,
+    /// What the next turn is to write beside its own.
+    pub(crate) writes: Vec<StateWrite>,
     /// What is to be told of the turns since somebody took it.
     pub(crate) told: Vec<String>,
 }
@@ -60,6 +62,7 @@ impl SchedulerHost for Witness {
         let (outcome, mut seen) = (self.host.turn(request), self.seen());
         seen.is_out_of_fuel = matches!(outcome, Err(TurnFault::OutOfFuel { .. }));
         let mut outcome = outcome?;
+        outcome.writes.append(&mut seen.writes);
         seen.turns += 1;
         seen.fuel = seen.fuel.saturating_add(outcome.fuel);
         seen.full += u64::from(outcome.is_full);
