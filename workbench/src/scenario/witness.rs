@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_kernel_core::port::{
-    Demand, ForkTurns, LoadFault, NOT_OFFERED, Op, Problem, SchedulerHost, SeatId, TurnFault,
-    TurnOutcome, TurnRequest,
+    Demand, ForkTurns, LoadFault, NOT_OFFERED, Op, Problem, SchedulerHost, SeatId, StateWrite,
+    TurnFault, TurnOutcome, TurnRequest,
 };
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, TaskId};
@@ -39,6 +39,8 @@ pub(crate) struct Seen {
     pub(crate) spared: Vec<TaskId>,
     /// What it has found wrong with each specification that it was asked about.
     pub(crate) problems: Vec<Vec<Problem>>,
+    /// What the next turn is to write beside its own.
+    pub(crate) writes: Vec<StateWrite>,
     /// What is to be told of the turns since somebody took it.
     pub(crate) told: Vec<String>,
 }
@@ -88,6 +90,7 @@ impl SchedulerHost for Witness {
         let (outcome, mut seen) = (self.host.turn(request), self.seen());
         seen.is_out_of_fuel = matches!(outcome, Err(TurnFault::OutOfFuel { .. }));
         let mut outcome = outcome?;
+        outcome.writes.append(&mut seen.writes);
         seen.turns += 1;
         seen.fuel = seen.fuel.saturating_add(outcome.fuel);
         seen.full += u64::from(outcome.is_full);
