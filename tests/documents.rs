@@ -318,9 +318,25 @@ fn the_reference_of_functions_is_what_the_treaty_says() {
     is_made_of_its_source("docs/reference/functions.md", &page);
 }
 
+#[test]
+fn the_sdk_has_true_copies_of_treaty_and_licence_and_no_link() {
+    let sdk = root().join("sdk/rust");
+    let treaty = files(&root().join("wit"), "");
+    for source in treaty.iter().chain([&root().join("LICENSE")]) {
+        let name = source.strip_prefix(root()).unwrap().display();
+        is_made_of_its_source(&format!("sdk/rust/{name}"), &read(source));
+    }
+    let copies = files(&sdk.join("wit"), "");
+    assert_eq!(copies.len(), treaty.len(), "too many: {copies:?}");
+    for file in files(&sdk, "") {
+        let real = file.canonicalize().unwrap();
+        assert!(real.starts_with(sdk.canonicalize().unwrap()), "{file:?}");
+    }
+}
+
 /// Projects in Rust are built on a copy of the SDK's folder; this holds its crate to that folder.
 #[test]
-fn the_crate_of_the_sdk_has_the_treaty_its_guide_and_its_licence() {
+fn the_crate_of_the_sdk_has_the_treaty_its_readme_and_its_licence() {
     let listed = std::process::Command::new(env!("CARGO"))
         .args(["package", "--package", "kelson-sdk", "--list"])
         .args(["--allow-dirty", "--frozen"])
@@ -329,7 +345,7 @@ fn the_crate_of_the_sdk_has_the_treaty_its_guide_and_its_licence() {
         .unwrap();
     assert!(listed.status.success(), "{listed:?}");
     let files = String::from_utf8_lossy(&listed.stdout);
-    for file in ["src/lib.rs", "wit/world.wit", "guide.md", "LICENSE"] {
+    for file in ["src/lib.rs", "wit/world.wit", "README.md", "LICENSE"] {
         assert!(files.lines().any(|it| it == file), "{file}: {files}");
     }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 fn main() -> Result<(), Box<dyn Error>> {
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("..");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    for source in ["sdk", "wit", "Cargo.toml"] {
+    for source in ["sdk", "Cargo.toml"] {
         println!("cargo::rerun-if-changed={}", root.join(source).display());
     }
     let read = |file: &str| std::fs::read_to_string(root.join(file));

@@ -16,7 +16,7 @@ const SCHEDULERS: [(&str, &str); 4] = [
 ];
 /// What the schedulers are made from.
 const SOURCES: [&str; 13] = [
-    "wit",
+    "sdk/rust/wit",
     "sdk/rust/src",
     "sdk/rust/Cargo.toml",
     "plugins/service/src",

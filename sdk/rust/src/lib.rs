@@ -9,7 +9,7 @@
 //! functions compiles natively as well, so that a scheduler's logic is tested with `cargo test` in
 //! a simulated cluster ([`harness`]), or turn by turn on a [`testing::Stage`].
 //!
-//! Read next: `guide.md`, [`Spec`], `wit/` (the treaty).
+//! Read next: `README.md`, [`Spec`], `wit/` (the treaty).
 
 mod amount;
 mod backoff;
@@ -82,7 +82,7 @@ pub use turn::{Demand, Health, KillReason, Level, Placement, Rollout, Status, To
 pub use wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 pub use work::{OPERATIONS, Work};
 
-/// The guide's examples, compiled and run.
+/// The example of the README, compiled and run.
 #[cfg(doctest)]
-#[doc = include_str!("../guide.md")]
-mod guide {}
+#[doc = include_str!("../README.md")]
+mod readme {}

@@ -13,3 +13,8 @@ mod prices;
 pub use pack::Pack;
 
 kelson_sdk::export_scheduler!(Pack);
+
+/// The examples of the guide, compiled and run. A copy of this crate does without.
+#[cfg(doctest)]
+#[doc = include_str!("../../../../docs/guides/write-a-framework.md")]
+mod guide {}
