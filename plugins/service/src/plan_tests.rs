@@ -1,5 +1,6 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+use kelson_sdk::testing::working_task;
 use kelson_sdk::{Backoff, Health, Rollout, Span, Workload};
 
 use super::*;
@@ -74,27 +75,13 @@ fn settled() -> Workload {
 
 fn task(id: u64, slot: u32, template_id: u64) -> Task {
     Task {
-        id,
         workload: 7,
         generation: if template_id == NEW { 2 } else { 1 },
-        template: 0,
         template_id,
         slot,
-        agent: 1,
-        state: TaskState::Running,
-        health: Check::Healthy,
-        is_ready: true,
-        is_stop_asked: false,
-        is_ended_by_hand: false,
-        is_out_of_memory: false,
-        is_agent_lost: false,
-        is_port_taken: false,
-        is_machine_unfit: false,
         state_since: NOW - 9000,
         healthy_since: Some(NOW - 8000),
-        deadline: None,
-        exit_code: None,
-        attempts: 1,
+        ..working_task(id)
     }
 }
 

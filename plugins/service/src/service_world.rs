@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::serde_json::{Value, from_str, json};
-use kelson_sdk::testing::{Asked, Launched, Said, Stage, Stated};
+use kelson_sdk::testing::{Asked, Launched, Said, Stage, Stated, working_task};
 use kelson_sdk::{Call, Check, OPERATIONS, Offer, Refusal, Runner, Task, TaskState, Workload};
 
 use super::super::Service;
@@ -325,7 +325,6 @@ impl World {
             self.tasks.insert(
                 id,
                 Task {
-                    id,
                     workload: launch.workload,
                     generation: launch.generation,
                     template: launch.template,
@@ -335,17 +334,10 @@ impl World {
                     state: TaskState::Staging,
                     health: Check::Unknown,
                     is_ready: false,
-                    is_stop_asked: false,
-                    is_ended_by_hand: false,
-                    is_out_of_memory: false,
-                    is_agent_lost: false,
-                    is_port_taken: false,
-                    is_machine_unfit: false,
                     state_since: self.now,
                     healthy_since: None,
-                    deadline: None,
-                    exit_code: None,
                     attempts,
+                    ..working_task(id)
                 },
             );
             self.changed.insert(id);

@@ -3,10 +3,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::{Asked, Stage};
-use crate::{
-    Check, Defined, Framework, Runner, Schedules, Slots, Spec, Task, TaskState, Work, Workload,
-};
+use crate::testing::{Asked, Stage, working_task};
+use crate::{Defined, Framework, Runner, Schedules, Slots, Spec, Task, TaskState, Work, Workload};
 
 const AGENTS: u32 = 60;
 
@@ -32,27 +30,13 @@ impl Defined for Guard {
 
 fn task(id: u64, agent: u32, version: u64, now: u64) -> Task {
     Task {
-        id,
-        workload: 1,
         generation: version,
-        template: 0,
         template_id: version,
         slot: agent,
         agent,
-        state: TaskState::Running,
-        health: Check::Healthy,
-        is_ready: true,
-        is_stop_asked: false,
-        is_ended_by_hand: false,
-        is_out_of_memory: false,
-        is_agent_lost: false,
-        is_port_taken: false,
-        is_machine_unfit: false,
         state_since: now,
         healthy_since: Some(now),
-        deadline: None,
-        exit_code: None,
-        attempts: 1,
+        ..working_task(id)
     }
 }
 

@@ -1,6 +1,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
+use crate::testing::pages::{of_offer_demands, of_offers, of_refusal_details, of_refusals};
 
 #[test]
 fn a_short_column_is_named() {

@@ -4,11 +4,11 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::*;
-use crate::rows::{Check, Refusal, RefusedWish, Task, TaskState};
+use crate::rows::{Refusal, RefusedWish};
 use crate::runner::Runner;
 use crate::slots::Slots;
 use crate::starts::Start;
-use crate::testing::{Asked, Stage};
+use crate::testing::{Asked, Stage, working_task};
 use crate::treaty::Treaty;
 
 /// Wants a task, keeps something and notes each look; keeps what it hears, and answers.
@@ -140,30 +140,7 @@ fn the_end_of_a_round_through_many_workloads_makes_no_room() {
 /// What is kept of this message of a task that cannot be answered.
 fn kept_unanswered(body: Value) -> Option<Value> {
     let (mut runner, mut stage) = begin();
-    let task = Task {
-        id: 7,
-        workload: 1,
-        generation: 1,
-        template: 0,
-        template_id: 0,
-        slot: 0,
-        agent: 1,
-        state: TaskState::Running,
-        health: Check::Healthy,
-        is_ready: true,
-        is_stop_asked: false,
-        is_ended_by_hand: false,
-        is_out_of_memory: false,
-        is_agent_lost: false,
-        is_port_taken: false,
-        is_machine_unfit: false,
-        state_since: 0,
-        healthy_since: None,
-        deadline: None,
-        exit_code: None,
-        attempts: 1,
-    };
-    stage.tasks.push((task, false));
+    stage.tasks.push((working_task(7), false));
     stage.deaf.insert(7);
     stage.messages.push(Message {
         task: 7,

@@ -44,6 +44,7 @@ mod stated;
 mod table;
 pub mod template;
 mod tending;
+#[cfg(not(target_arch = "wasm32"))]
 pub mod testing;
 mod treaty;
 mod turn;

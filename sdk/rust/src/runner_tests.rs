@@ -176,7 +176,7 @@ fn a_health_and_flags_that_came_after_a_scheduler_say_nothing() {
         health: Check::Unknown,
         ..task(4, 1, 0)
     };
-    let mut page = columns::of_tasks(&[(known.clone(), false)]);
+    let mut page = crate::testing::pages::of_tasks(&[(known.clone(), false)]);
     page.health = vec![9];
     page.task_flags
         .iter_mut()

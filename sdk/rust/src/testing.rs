@@ -2,6 +2,8 @@
 //! is carried out or looked at.
 
 mod limits;
+pub(crate) mod pages;
+mod rows;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,9 +12,7 @@ use crate::budget::Row;
 use crate::columns::{
     AgentColumns, CallColumns, DeviceColumns, EndpointColumns, MessageColumns, OfferColumns,
     OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
-    TaskColumns, VolumeColumns, WorkloadColumns, of_agents, of_calls, of_endpoints, of_messages,
-    of_offer_demands, of_offers, of_refusal_details, of_refusals, of_resource, of_tasks,
-    of_workloads,
+    TaskColumns, VolumeColumns, WorkloadColumns,
 };
 use crate::rows::{Agent, Call, Endpoint, Message, Offer, Refusal, Task, Workload};
 use crate::treaty::Treaty;
@@ -21,6 +21,11 @@ use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumn
 
 pub use self::limits::TurnBytes;
 use self::limits::{OPERATIONS, PRICES, STATE};
+use self::pages::{
+    of_agents, of_calls, of_endpoints, of_messages, of_offer_demands, of_offers,
+    of_refusal_details, of_refusals, of_resource, of_tasks, of_workloads,
+};
+pub use self::rows::working_task;
 
 /// One launch that was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]

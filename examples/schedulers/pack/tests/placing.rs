@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use kelson_example_scheduler_pack::Pack;
-use kelson_sdk::testing::{Asked, Stage};
-use kelson_sdk::{Agent, AgentState, Check, Offer, Runner, Task, TaskState, Workload};
+use kelson_sdk::testing::{Asked, Stage, working_task};
+use kelson_sdk::{Agent, AgentState, Check, Runner, Task, TaskState, Workload};
 
 fn training(id: u64) -> Workload {
     Workload {
@@ -27,27 +27,13 @@ fn training(id: u64) -> Workload {
 
 fn task(id: u64, state: TaskState) -> Task {
     Task {
-        id,
-        workload: 1,
-        generation: 1,
-        template: 0,
         template_id: 5,
-        slot: 0,
-        agent: 1,
         state,
         health: Check::Unknown,
         is_ready: false,
-        is_stop_asked: false,
-        is_ended_by_hand: false,
-        is_out_of_memory: false,
-        is_agent_lost: false,
-        is_port_taken: false,
-        is_machine_unfit: false,
         state_since: 5000,
         healthy_since: None,
-        deadline: None,
-        exit_code: None,
-        attempts: 1,
+        ..working_task(id)
     }
 }
 
@@ -87,15 +73,7 @@ fn a_share_goes_where_it_leaves_least_that_others_could_use() {
     let demand = turn(&mut runner, &mut stage, 1).demand.unwrap();
     assert!(demand.iter().all(|row| row.choices > 1));
     let small = demand.iter().find(|row| row.workload == 5).unwrap();
-    let offer = |(id, agent)| Offer {
-        id,
-        key: small.key,
-        workload: small.workload,
-        generation: small.generation,
-        agent,
-        count: 1,
-        ..Offer::default()
-    };
+    let offer = |(id, agent)| small.offer(id, agent);
     stage.offers = (0..).zip([1, 2, 3]).map(offer).collect();
     stage.agents = [1, 2, 3].map(agent).into();
     stage.gpus = BTreeMap::from([(1, vec![1000]), (2, vec![500]), (3, vec![1000, 200])]);

@@ -6,8 +6,8 @@
     reason = "tests"
 )]
 
-use kelson_sdk::testing::Stage;
-use kelson_sdk::{Call, Check, Offer, Runner, Scheduler, Task, TaskState, Workload};
+use kelson_sdk::testing::{Stage, working_task};
+use kelson_sdk::{Call, Offer, Runner, Scheduler, Task, TaskState, Workload};
 use kelson_test_birds::Birds;
 
 fn flock(is_gone: bool) -> Workload {
@@ -26,27 +26,13 @@ fn flock(is_gone: bool) -> Workload {
 
 fn bird(id: u64, slot: u32, state: TaskState) -> Task {
     Task {
-        id,
-        workload: 1,
-        generation: 1,
-        template: 0,
         template_id: 5,
         slot,
         agent: 0,
         state,
-        health: Check::Healthy,
-        is_ready: true,
-        is_stop_asked: false,
-        is_ended_by_hand: false,
-        is_out_of_memory: false,
-        is_agent_lost: false,
-        is_port_taken: false,
-        is_machine_unfit: false,
         state_since: 5000,
         healthy_since: Some(5000),
-        deadline: None,
-        exit_code: None,
-        attempts: 1,
+        ..working_task(id)
     }
 }
 
@@ -97,12 +83,9 @@ fn a_flock_takes_what_it_is_offered_for_its_generation_and_asks_for_the_rest() {
     let demand = stage.take().demand.unwrap();
     assert_eq!(demand[0].count, 5);
     let offer = |id, generation| Offer {
-        id,
-        key: demand[0].key,
-        workload: 1,
         generation,
         count: 3,
-        ..Offer::default()
+        ..demand[0].offer(id, 0)
     };
     stage.offers = vec![offer(0, 0), offer(1, 1)];
     runner.turn(&stage, 1000, 0, 2).unwrap();
