@@ -145,7 +145,8 @@ pub(crate) fn tell_ports(cluster: &Cluster, turn: &mut Turn<'_>) {
         let members: Vec<u64> = near.filter(is_member).map(|it| it.id).collect();
         let ports = turn.read.endpoints(&members).into_iter();
         let ports = ports.filter(|it| !it.name.is_empty()).take(PORTS);
-        let ports: Map<String, Value> = ports.map(|it| (it.name, it.port.into())).collect();
-        turn.send(task.id, &json!({"ports": ports}));
+        let mut named = Map::new();
+        named.extend(ports.map(|it| (it.name, it.port.into())));
+        turn.send(task.id, &json!({"ports": named}));
     }
 }

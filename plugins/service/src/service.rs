@@ -41,7 +41,7 @@ struct Memo {
     version: Option<(u64, bool)>,
     /// Ports of generations beside the wanted one, while tasks of them are there or the newest was
     /// given up. Absent: not kept any more.
-    ports: BTreeMap<u64, Option<Ports>>,
+    ports: Vec<(u64, Option<Ports>)>,
     /// A generation, and from when its deadline counts, where it has waited for room: as the seat's
     /// state has it.
     waited: Option<Option<(u64, u64)>>,
@@ -383,7 +383,7 @@ impl Memo {
             .filter(|task| !task.state.is_terminal() && task.template_id != want.template_id)
             .map(|task| task.generation)
             .collect();
-        self.ports.retain(|generation, _| {
+        self.ports.retain(|(generation, _)| {
             others.contains(generation) || want.is_rollback && *generation == row.generation
         });
         !wanted.fixed.is_empty()
@@ -394,10 +394,11 @@ impl Memo {
     }
 
     fn ports_of(&mut self, workload: u64, generation: u64, turn: &Turn<'_>) -> Option<&Ports> {
-        let ports = self
-            .ports
-            .entry(generation)
-            .or_insert_with(|| Some(read_spec(workload, generation, turn).ok()?.ports));
+        if self.ports.iter().all(|(known, _)| *known != generation) {
+            let spec = read_spec(workload, generation, turn).ok();
+            self.ports.push((generation, spec.map(|it| it.ports)));
+        }
+        let (_, ports) = self.ports.iter().find(|(known, _)| *known == generation)?;
         ports.as_ref()
     }
 

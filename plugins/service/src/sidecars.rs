@@ -25,7 +25,8 @@ impl Sidecars {
             unreachable.remove("replaceAfter");
         }
         if let Some(fields) = sidecar.as_object_mut() {
-            fields.retain(|name, _| name != "priority" && name != "placement");
+            fields.remove("priority");
+            fields.remove("placement");
         }
         self.count += 1;
         self.hash = sidecar.to_string().bytes().fold(self.hash, fnv);

@@ -4,10 +4,11 @@
 //! *Guarantees*: it is a cache, and a look at all slots asks for the same. *Assumes*: the row of
 //! the workload comes again when other agents suit it, as the treaty says.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::cluster::Cluster;
+use crate::map::Map;
 use crate::slots::Rolling;
 use crate::starts::Start;
 
@@ -43,16 +44,17 @@ impl Calm {
 }
 
 /// Tells those of all workloads what has changed in a turn.
-pub(crate) fn follow(calms: &mut BTreeMap<u64, Calm>, cluster: &Cluster) {
+pub(crate) fn follow(calms: &mut Map<u64, Calm>, cluster: &Cluster) {
     let changes = cluster.changes();
     if calms.is_empty() || !changes.agents.is_empty() {
-        return calms.clear();
+        *calms = Map::default();
+        return;
     }
     for id in &changes.rows {
-        calms.remove(id);
+        calms.remove(*id);
     }
     for (id, slot) in &changes.slots {
-        if let Some(calm) = calms.get_mut(id) {
+        if let Some(calm) = calms.get_mut(*id) {
             calm.busy.insert(*slot);
         }
     }

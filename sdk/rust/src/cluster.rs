@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use crate::map::Map;
 use crate::rows::{Agent, AgentState, Task, Workload};
 use crate::table::{Keyed, Table};
 
 /// Everything that the seat may see of the cluster, as of this turn.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
-    workloads: BTreeMap<u64, Workload>,
+    workloads: Map<u64, Workload>,
     /// By workload, slot and id, so that the tasks of a workload and of a slot are ranges.
     tasks: Table<Task>,
     /// Where each task stands in `tasks`: the row of one that is gone may carry no more than its
@@ -18,7 +19,7 @@ pub struct Cluster {
     places: Table<Place>,
     agents: Table<Agent>,
     /// Kind and name of each workload, and the other way round of those that were not removed.
-    names: BTreeMap<u64, (u32, String)>,
+    names: Map<u64, (u32, String)>,
     ids: BTreeMap<(u32, String), u64>,
     /// The few agents that are not ready, which are asked for at each task.
     unready: BTreeMap<u32, AgentState>,
@@ -73,12 +74,12 @@ impl Keyed for Agent {
 impl Cluster {
     /// All workloads by id, removed ones included while they have tasks.
     pub fn workloads(&self) -> impl Iterator<Item = &Workload> {
-        self.workloads.values()
+        self.workloads.iter().map(|(_, row)| row)
     }
 
     /// One workload.
     pub fn workload(&self, id: u64) -> Option<&Workload> {
-        self.workloads.get(&id)
+        self.workloads.get(id)
     }
 
     /// The tasks of a workload, terminal ones included, by slot and then by age.
@@ -140,7 +141,7 @@ impl Cluster {
 
     /// The name of a workload; empty where it is not known.
     pub fn name(&self, workload: u64) -> &str {
-        self.names.get(&workload).map_or("", |(_, name)| name)
+        self.names.get(workload).map_or("", |(_, name)| name)
     }
 
     /// The workload of a kind that has this name, unless it was removed.
@@ -155,16 +156,17 @@ impl Cluster {
 
     /// Takes a workload's row as it is now.
     pub(crate) fn put_workload(&mut self, row: Workload, name: impl FnOnce() -> String) {
-        let name = self
-            .names
-            .entry(row.id)
-            .or_insert_with(|| (row.kind, name()));
+        let name = self.names.get(row.id).cloned().unwrap_or_else(|| {
+            let name = (row.kind, name());
+            self.names.insert(row.id, name.clone());
+            name
+        });
         if !row.is_gone {
             self.ids.insert(name.clone(), row.id);
-        } else if self.ids.get(name) == Some(&row.id) {
-            self.ids.remove(name);
+        } else if self.ids.get(&name) == Some(&row.id) {
+            self.ids.remove(&name);
         }
-        self.changes.names.push(name.clone());
+        self.changes.names.push(name);
         self.changes.rows.push(row.id);
         self.changes.workloads.insert(row.id);
         self.workloads.insert(row.id, row);
@@ -207,11 +209,11 @@ impl Cluster {
     /// Ends a turn: removed workloads without tasks leave, and nothing has changed any more.
     pub(crate) fn settle(&mut self) {
         for id in std::mem::take(&mut self.changes.workloads) {
-            let is_over = self.workloads.get(&id).is_some_and(|row| row.is_gone)
+            let is_over = self.workloads.get(id).is_some_and(|row| row.is_gone)
                 && self.tasks_of(id).next().is_none();
             if is_over {
-                self.workloads.remove(&id);
-                self.names.remove(&id);
+                self.workloads.remove(id);
+                self.names.remove(id);
             }
         }
         self.changes = Changes::default();

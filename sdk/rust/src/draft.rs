@@ -1,7 +1,7 @@
 //! Writes that are held back until it is known that they count: the treaty takes none back.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::treaty::Treaty;
 
@@ -44,7 +44,7 @@ impl Draft {
         let Some(writes) = &*self.0.borrow() else {
             return page;
         };
-        let mut keys = BTreeSet::new();
+        let mut keys = Vec::new();
         while let Some(last) = page.last().filter(|_| keys.len() < LISTED) {
             let next = treaty.list(prefix, last);
             keys.extend(page.into_iter().filter(|key| !writes.contains_key(key)));
@@ -53,10 +53,10 @@ impl Draft {
         let own = writes
             .iter()
             .filter_map(|(key, it)| it.as_ref().and(Some(key)));
-        keys.extend(
-            own.filter(|key| key.starts_with(prefix) && key.as_str() > after)
-                .cloned(),
-        );
-        keys.into_iter().take(LISTED).collect()
+        for key in own.filter(|key| key.starts_with(prefix) && key.as_str() > after) {
+            keys.insert(keys.partition_point(|other| other < key), key.clone());
+        }
+        keys.truncate(LISTED);
+        keys
     }
 }

@@ -28,6 +28,7 @@ pub mod harness;
 mod kept;
 mod lane;
 mod last_words;
+mod map;
 mod migration;
 mod offers;
 mod place;

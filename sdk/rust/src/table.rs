@@ -44,6 +44,13 @@ impl<T: Keyed> Table<T> {
         self.runs.get(run)?.get(at).filter(|row| row.key() == key)
     }
 
+    /// The same, to change anything but its key.
+    pub(crate) fn get_mut(&mut self, key: T::Key) -> Option<&mut T> {
+        let (run, at) = self.find(key);
+        let row = self.runs.get_mut(run)?.get_mut(at);
+        row.filter(|row| row.key() == key)
+    }
+
     /// The rows from one key on and before another, in parts.
     pub(crate) fn between(&self, from: T::Key, to: T::Key) -> impl Iterator<Item = &[T]> + Clone {
         let ((first, start), (last, end)) = (self.find(from), self.find(to));
@@ -141,19 +148,11 @@ mod tests {
 
     use super::*;
 
-    impl Keyed for (u32, u32) {
-        type Key = u32;
-
-        fn key(&self) -> u32 {
-            self.0
-        }
-    }
-
     #[test]
     fn it_holds_what_a_map_holds_in_whichever_order_rows_come_and_go() {
         for stride in [1, 2, 37, 150, 306] {
             let (mut table, mut map) = (Table::default(), BTreeMap::new());
-            for step in 0..2000 {
+            for step in 0..2000_u32 {
                 let key = step * stride % 307;
                 if step % 11 == 0 || (700..1100).contains(&step) {
                     assert_eq!(table.remove(key), map.remove(&key));

@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::calm::{self, Calm};
 use crate::cluster::Cluster;
 use crate::kept;
+use crate::map::Map;
 use crate::rows::{Call, Offer, RefusedWish, Task, Workload};
 use crate::starts::{Keys, Wanted};
 use crate::turn::{Demand, Status, Turn};
@@ -46,7 +47,7 @@ pub(crate) type Removal = fn(&mut Work<'_, '_>);
 /// *Caveats*: a restored instance may say a status once more, and tries what was refused again.
 #[derive(Debug, Default)]
 pub struct Tending<M> {
-    caches: BTreeMap<u64, M>,
+    caches: Map<u64, M>,
     pub(crate) looks: Looks,
 }
 
@@ -56,12 +57,12 @@ type Tend<'t> = &'t mut dyn FnMut(u64, Option<&mut Work<'_, '_>>);
 /// What is the same for all schedulers, and so is compiled once.
 #[derive(Debug, Default)]
 pub(crate) struct Looks {
-    memos: BTreeMap<u64, Memo>,
-    calms: BTreeMap<u64, Calm>,
+    memos: Map<u64, Memo>,
+    calms: Map<u64, Calm>,
     /// To be looked at in the next turn in any case.
     pending: BTreeSet<u64>,
     /// Asked for something in the last turn, which may have been refused; with its groups.
-    asked: BTreeMap<u64, RangeInclusive<u32>>,
+    asked: Map<u64, RangeInclusive<u32>>,
     /// Those that rest, since the state has no room for what they write.
     cramped: BTreeSet<u64>,
     /// What was left of the state when the last turn began, where room was lacking then.
@@ -102,8 +103,15 @@ impl<M: Default> Tending<M> {
         mut tend: impl FnMut(&mut M, &mut Work<'_, '_>),
     ) {
         self.looks.turn(cluster, turn, &mut |id, work| match work {
-            Some(work) => tend(self.caches.entry(id).or_default(), work),
-            None => drop(self.caches.remove(&id)),
+            Some(work) => match self.caches.get_mut(id) {
+                Some(cache) => tend(cache, work),
+                None => {
+                    let mut cache = M::default();
+                    tend(&mut cache, work);
+                    self.caches.insert(id, cache);
+                }
+            },
+            None => drop(self.caches.remove(id)),
         });
     }
 
@@ -125,7 +133,7 @@ impl<M: Default> Tending<M> {
         Some(named(kinds, cluster, &call.arguments).and_then(|row| {
             self.looks.stir(row.id);
             // The answer may come with a status.
-            if let Some(memo) = self.looks.memos.get_mut(&row.id) {
+            if let Some(memo) = self.looks.memos.get_mut(row.id) {
                 memo.status = None;
             }
             answer(row, turn)
@@ -189,7 +197,7 @@ impl Looks {
     /// Has a workload looked at in the next call of [`Self::turn`].
     pub(crate) fn stir(&mut self, workload: u64) {
         self.pending.insert(workload);
-        self.asked.remove(&workload);
+        self.asked.remove(workload);
         self.cramped.remove(&workload);
     }
 
@@ -215,7 +223,7 @@ impl Looks {
         due.append(&mut self.pending);
         let asked = std::mem::take(&mut self.asked);
         if !turn.refusals().is_empty() {
-            due.extend(asked.into_keys());
+            due.extend(asked.iter().map(|(id, _)| *id));
         }
         let before = std::mem::replace(&mut self.times, [turn.now, turn.wall()]);
         for ((alarms, now), before) in self.alarms.iter().zip(self.times).zip(before) {
@@ -245,8 +253,8 @@ impl Looks {
             self.pending.append(&mut self.cramped);
             return;
         }
-        for (id, groups) in &self.asked {
-            let has_slots = self.memos.get(id).is_some_and(|memo| memo.has_slots);
+        for (id, groups) in self.asked.iter() {
+            let has_slots = self.memos.get(*id).is_some_and(|memo| memo.has_slots);
             if !has_slots && refused.iter().any(|group| groups.contains(group)) {
                 self.cramped.insert(*id);
             }
@@ -271,7 +279,8 @@ impl Looks {
         turn: &mut Turn<'_>,
         tend: Tend<'_>,
     ) -> usize {
-        let before = std::mem::take(self.memos.entry(id).or_default());
+        let before = self.memos.get_mut(id).map(std::mem::take);
+        let before = before.unwrap_or_default();
         let words = WORDS.saturating_add(self.kept_bytes);
         let (bytes, first_group) = (turn.bytes_left(), turn.groups.saturating_add(1));
         // A workload without tasks may have left without a last row.
@@ -279,7 +288,7 @@ impl Looks {
         let removal = row.and_then(|row| *self.removals.get(usize::try_from(row.kind).ok()?)?);
         let row = row.filter(|row| !row.is_gone);
         let mut work = Work::new(id, row, tasks, cluster, turn, offers, words);
-        work.calm = self.calms.remove(&id).filter(|_| row.is_some());
+        work.calm = self.calms.remove(id).filter(|_| row.is_some());
         match row {
             Some(_) if self.cramped.contains(&id) => {
                 work.memo.alarms = before.alarms;
@@ -295,7 +304,9 @@ impl Looks {
             },
         }
         let (rows, is_cut, has_published) = (work.rows, work.is_cut, work.has_published);
-        self.calms.extend(work.calm.map(|calm| (id, calm)));
+        if let Some(calm) = work.calm {
+            self.calms.insert(id, calm);
+        }
         let mut after = work.memo;
         if is_cut {
             self.pending.insert(id);
@@ -310,7 +321,7 @@ impl Looks {
         if row.is_some() {
             self.memos.insert(id, after);
         } else {
-            self.memos.remove(&id);
+            self.memos.remove(id);
             tend(id, None);
         }
         rows
