@@ -26,6 +26,7 @@ mod framework;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod harness;
 mod kept;
+mod keys;
 mod lane;
 mod last_words;
 mod map;

@@ -2,7 +2,7 @@
 //! [`Work::start`] does: that tasks of several templates go to one agent, for instance.
 
 use crate::rows::Offer;
-use crate::starts::{PINNED, VARIABLES};
+use crate::starts::VARIABLES;
 use crate::turn::Demand;
 use crate::work::{Work, room};
 
@@ -18,17 +18,11 @@ impl Work<'_, '_> {
     ) -> &mut Demand {
         let row = self.memo.demand.entry((generation, template, agent));
         let row = row.or_insert(Demand {
-            key: 0,
-            workload: self.row.id,
             generation,
             template,
-            count: 0,
             placement: self.template.placement,
-            priority: 0,
             agent,
-            choices: 0,
-            together: None,
-            spares_others: false,
+            ..Demand::of(&self.row, 0)
         });
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         row.count = row.count.saturating_add(count);
@@ -43,7 +37,7 @@ impl Work<'_, '_> {
         agent: Option<u32>,
     ) -> impl Iterator<Item = Offer> {
         self.offers.iter().copied().filter(move |offer| {
-            let only = (offer.key & PINNED != 0).then_some(offer.agent);
+            let only = offer.demanded_agent();
             offer.count > 0
                 && (offer.generation, offer.template, only) == (generation, template, agent)
         })

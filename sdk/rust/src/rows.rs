@@ -253,7 +253,8 @@ impl Agent {
 pub struct Offer {
     /// Names it within the turn.
     pub id: u32,
-    /// The demand that it answers.
+    /// How the treaty names the demand that it answers: for whoever plays the kernel.
+    #[doc(hidden)]
     pub key: u64,
     /// The workload that it is for.
     pub workload: u64,

@@ -28,13 +28,7 @@ impl Scheduler for Simple {
             turn.kill(task.id, KillReason::Removed);
         }
         let demand = cluster.workloads().map(|row| Demand {
-            key: row.id,
-            workload: row.id,
-            generation: row.generation,
-            template: 0,
-            count: 1,
             placement: Placement::Pack,
-            priority: 0,
             agent: (row.id == 77).then_some(2),
             choices: if row.id == 77 { 0 } else { 8 },
             together: (row.id == 77).then_some(Together {
@@ -42,10 +36,11 @@ impl Scheduler for Simple {
                 until: 9000,
             }),
             spares_others: row.id == 77,
+            ..Demand::of(row, 1)
         });
         turn.set_demand(demand.collect());
         for offer in turn.offers() {
-            turn.launch(offer.key, 1, 0, 0, &offer);
+            turn.launch(offer.workload, 1, 0, 0, &offer);
         }
         for message in turn.messages().to_vec() {
             turn.send(message.task, &message.body);
@@ -250,10 +245,16 @@ fn demand_says_what_else_is_asked_of_agents_and_tasks_however_it_is_stated() {
     let mut runner = Runner::<Simple>::default();
     let said = |asked: Asked| {
         let rows = asked.demand.unwrap().into_iter();
-        let of_two = rows.filter(|row| row.key < 100);
+        let of_two = rows.filter(|row| row.workload < 100);
         let told = of_two.map(|row| {
             let least = row.together.map(|together| together.min);
-            (row.key, row.agent, row.choices, least, row.spares_others)
+            (
+                row.workload,
+                row.agent,
+                row.choices,
+                least,
+                row.spares_others,
+            )
         });
         told.collect::<Vec<_>>()
     };
@@ -452,8 +453,7 @@ fn a_demand_larger_than_a_turn_is_stated_in_parts() {
             break;
         }
     }
-    // Rows cost less in a part in which none starts together.
-    assert_eq!(sizes, [Some(150), Some(342), Some(400)]);
+    assert_eq!(sizes, [Some(150), Some(300), Some(400)]);
     // What changes later is all that is sent.
     stage.workloads = vec![Workload {
         is_gone: true,
@@ -462,6 +462,10 @@ fn a_demand_larger_than_a_turn_is_stated_in_parts() {
     turn(&mut runner, &mut stage);
     let asked = turn(&mut runner, &mut stage);
     assert_eq!(asked.demand.map(|rows| rows.len()), Some(399));
+    // Rows cost less where none of those that are left starts together.
+    stage.workloads = (1001..=1400).map(workload).collect();
+    let asked = turn(&mut runner, &mut stage);
+    assert_eq!(asked.demand.map(|rows| rows.len()), Some(399 + 192));
 }
 
 /// Writes as many notes as it has room for.
@@ -535,4 +539,23 @@ fn who_looks_at_the_room_of_a_turn_says_no_more_than_fits() {
     stage.turn_bytes = TurnBytes(2000);
     runner.turn(&stage, 100, 0, 1).unwrap();
     assert_eq!(stage.take().notes.len(), 22);
+}
+
+#[test]
+fn a_row_of_demand_has_a_key_of_its_own_for_as_long_as_it_is_wanted() {
+    let (mut stage, mut stated) = (Stage::default(), Stated::default());
+    let mut keys = |agents: &[Option<u32>]| {
+        let row = |agent: &Option<u32>| Demand {
+            agent: *agent,
+            ..Demand::of(&workload(1), 1)
+        };
+        stated.want(agents.iter().map(row).collect()).ok()?;
+        stated.send(&stage, &crate::budget::Budget::new(&stage));
+        let rows = stage.take().demand.unwrap();
+        Some(Vec::from_iter(rows.iter().map(|row| row.key)))
+    };
+    let all = keys(&[None, Some(1), Some(2)]).unwrap();
+    assert_eq!(keys(&[Some(2)]).as_deref(), all.get(2..));
+    assert!(!all.contains(keys(&[Some(1)]).unwrap().first().unwrap()));
+    assert_eq!(keys(&[Some(1), Some(1)]), None);
 }

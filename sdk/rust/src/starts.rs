@@ -1,4 +1,4 @@
-//! From slots that want a task to launches and demand. Keys of demand are made and read here alone.
+//! From slots that want a task to launches and demand.
 
 use std::collections::BTreeMap;
 
@@ -10,33 +10,9 @@ use crate::work::{Work, room};
 
 /// Bytes that the variables of one launch may count in a turn.
 pub(crate) const VARIABLES: u64 = 6 << 10;
-const GENERATION_BITS: u32 = 10;
-/// Where the place of a template stands in a key: above workload and generation.
-const TEMPLATE_SHIFT: u32 = 46;
-/// From here on keys are of demand that one agent alone will do for.
-pub(crate) const PINNED: u64 = 1 << 52;
 
 /// The demand of one workload, by generation, template and the only agent that will do.
 pub(crate) type Wanted = BTreeMap<(u64, u32, Option<u32>), Demand>;
-
-/// Gives keys to rows of demand.
-#[derive(Debug, Default)]
-pub(crate) struct Keys {
-    pinned: u64,
-}
-
-impl Keys {
-    /// The key of a row that is new.
-    pub(crate) fn of(&mut self, row: &Demand) -> u64 {
-        if row.agent.is_none() {
-            let generation = row.generation & ((1 << GENERATION_BITS) - 1);
-            let template = u64::from(row.template) << TEMPLATE_SHIFT;
-            return template | row.workload << GENERATION_BITS | generation;
-        }
-        self.pinned += 1;
-        PINNED | self.pinned
-    }
-}
 
 /// A slot that wants a task now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,7 +117,7 @@ impl Work<'_, '_> {
         }
         // An offer is taken for what it is, whichever instance has asked for it.
         let mut offers: BTreeMap<Option<u32>, Vec<Offer>> = BTreeMap::new();
-        let only = |offer: &Offer| (offer.key & PINNED != 0).then_some(offer.agent);
+        let only = Offer::demanded_agent;
         let sort = |offer: &Offer| (offer.generation, offer.template, only(offer));
         for run in std::mem::take(&mut self.offers).chunk_by(|one, other| sort(one) == sort(other))
         {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::budget::{Budget, Row};
+use crate::keys::Keys;
 use crate::treaty::Treaty;
 use crate::turn::{Demand, Placement, Together};
 use crate::wishes::DemandColumns;
@@ -20,18 +21,26 @@ pub(crate) struct Stated {
     held: Option<BTreeMap<u64, Demand>>,
     /// The keys of the rows that may differ between the two.
     touched: BTreeSet<u64>,
+    keys: Keys,
 }
 
 impl Stated {
     /// Takes all that the scheduler wants.
     ///
     /// # Errors
-    /// Two rows have one key.
+    /// Two rows are for the same tasks.
     pub(crate) fn want(&mut self, demand: Vec<Demand>) -> Result<(), String> {
-        let count = demand.len();
-        let rows: BTreeMap<u64, Demand> = demand.into_iter().map(|row| (row.key, row)).collect();
+        let rows = demand.into_iter().filter(|row| row.count > 0);
+        let rows: Vec<_> = rows.map(|row| (self.keys.of(&row), row)).collect();
+        let count = rows.len();
+        let rows: BTreeMap<u64, Demand> = rows.into_iter().collect();
         if rows.len() != count {
-            return Err("two rows of the demand have one key".to_owned());
+            return Err("two rows of the demand are for the same tasks: add them up".to_owned());
+        }
+        for (key, row) in self.wanted.iter().flatten() {
+            if row.agent.is_some() && !rows.contains_key(key) {
+                self.keys.of(&Demand { count: 0, ..*row });
+            }
         }
         let held = self.held.iter().flat_map(BTreeMap::keys);
         self.touched = rows.keys().chain(held).copied().collect();
@@ -39,13 +48,14 @@ impl Stated {
         Ok(())
     }
 
-    /// Takes one row in place of that with its key; one for no task ends it.
+    /// Takes one row in place of that for the same tasks; one for no task ends it.
     pub(crate) fn change(&mut self, row: Demand) {
         let wanted = self.wanted.get_or_insert_default();
-        self.touched.insert(row.key);
+        let key = self.keys.of(&row);
+        self.touched.insert(key);
         match row.count {
-            0 => wanted.remove(&row.key),
-            _ => wanted.insert(row.key, row),
+            0 => wanted.remove(&key),
+            _ => wanted.insert(key, row),
         };
     }
 
@@ -61,37 +71,41 @@ impl Stated {
                 return false;
             }
         }
-        let room_for = |rows: &[Demand]| {
+        let room_for = |rows: &[(u64, Demand)]| {
             let mut price = budget.price(Row::Demand, 0).max(1);
-            if rows.iter().any(|row| row.together.is_some()) {
+            if rows.iter().any(|(_, row)| row.together.is_some()) {
                 price = price.saturating_add(budget.price(Row::Write, 0));
             }
             usize::try_from(budget.bytes_left() / price).unwrap_or(usize::MAX)
         };
         let is_whole = self.held.is_none() || wanted.len() <= SMALL;
-        let whole = is_whole.then(|| wanted.values().cloned().collect::<Vec<Demand>>());
+        let copy = |(key, row): (&u64, &Demand)| (*key, row.clone());
+        let whole = is_whole.then(|| Vec::from_iter(wanted.iter().map(copy)));
         let whole = whole.filter(|rows| self.held.is_none() || rows.len() <= room_for(rows));
         let held = self.held.get_or_insert_default();
         if let Some(mut rows) = whole {
             let later = rows.split_off(room_for(&rows).min(rows.len()));
             say_beforehand(treaty, &rows);
             treaty.demand(&columns(&rows));
-            *held = rows.into_iter().map(|row| (row.key, row)).collect();
-            self.touched = later.iter().map(|row| row.key).collect();
+            *held = rows.into_iter().collect();
+            self.touched = later.iter().map(|(key, _)| *key).collect();
             return !self.touched.is_empty();
         }
         // Those that end come first.
         let ended = self.touched.iter().filter(|key| !wanted.contains_key(key));
-        let ended = ended.filter_map(|key| held.get(key).cloned());
-        let ended = ended.map(|row| Demand { count: 0, ..row });
-        let changed = self.touched.iter().filter_map(|key| wanted.get(key));
-        let mut rows: Vec<Demand> = ended.chain(changed.cloned()).collect();
+        let ended = ended.filter_map(|key| held.get_key_value(key));
+        let ended = ended.map(|(key, row)| (*key, Demand { count: 0, ..*row }));
+        let changed = self
+            .touched
+            .iter()
+            .filter_map(|key| wanted.get_key_value(key));
+        let mut rows: Vec<_> = ended.chain(changed.map(copy)).collect();
         rows.truncate(room_for(&rows));
-        for row in &rows {
-            self.touched.remove(&row.key);
-            match wanted.contains_key(&row.key) {
-                true => held.insert(row.key, row.clone()),
-                false => held.remove(&row.key),
+        for (key, row) in &rows {
+            self.touched.remove(key);
+            match wanted.contains_key(key) {
+                true => held.insert(*key, row.clone()),
+                false => held.remove(key),
             };
         }
         if !rows.is_empty() {
@@ -104,43 +118,47 @@ impl Stated {
 
 /// Says of rows that are stated next which agents alone will do for them, among how many to choose,
 /// which tasks start together, and to which nobody is to give way.
-fn say_beforehand(treaty: &dyn Treaty, rows: &[Demand]) {
-    let named = rows.iter().filter_map(|row| Some((row.key, row.agent?)));
+fn say_beforehand(treaty: &dyn Treaty, rows: &[(u64, Demand)]) {
+    let named = rows
+        .iter()
+        .filter_map(|(key, row)| Some((*key, row.agent?)));
     let (keys, agents): (Vec<u64>, Vec<u32>) = named.unzip();
     if !keys.is_empty() {
         treaty.demand_agent(&keys, &agents);
     }
-    let choosing = rows.iter().filter(|row| row.choices > 0);
-    let (keys, most): (Vec<u64>, Vec<u32>) = choosing.map(|row| (row.key, row.choices)).unzip();
+    let choosing = rows.iter().filter(|(_, row)| row.choices > 0);
+    let (keys, most): (Vec<u64>, Vec<u32>) = choosing.map(|(key, row)| (*key, row.choices)).unzip();
     if !keys.is_empty() {
         treaty.demand_choices(&keys, &most);
     }
-    let together = rows.iter().filter_map(|row| Some((row.key, row.together?)));
+    let together = rows
+        .iter()
+        .filter_map(|(key, row)| Some((*key, row.together?)));
     let (keys, together): (Vec<u64>, Vec<Together>) = together.unzip();
     if !keys.is_empty() {
         let min: Vec<u32> = together.iter().map(|gang| gang.min).collect();
         let until: Vec<u64> = together.iter().map(|gang| gang.until).collect();
         treaty.demand_together(&keys, &min, &until);
     }
-    let sparing = rows.iter().filter(|row| row.spares_others);
-    let keys: Vec<u64> = sparing.map(|row| row.key).collect();
+    let sparing = rows.iter().filter(|(_, row)| row.spares_others);
+    let keys: Vec<u64> = sparing.map(|(key, _)| *key).collect();
     if !keys.is_empty() {
         treaty.demand_sparing(&keys);
     }
 }
 
-fn columns(rows: &[Demand]) -> DemandColumns {
-    let placement = |row: &Demand| match row.placement {
+fn columns(rows: &[(u64, Demand)]) -> DemandColumns {
+    let placement = |(_, row): &(u64, Demand)| match row.placement {
         Placement::Spread => 0,
         Placement::Pack => 1,
     };
     DemandColumns {
-        key: rows.iter().map(|row| row.key).collect(),
-        workload: rows.iter().map(|row| row.workload).collect(),
-        generation: rows.iter().map(|row| row.generation).collect(),
-        template: rows.iter().map(|row| row.template).collect(),
-        count: rows.iter().map(|row| row.count).collect(),
+        key: rows.iter().map(|(key, _)| *key).collect(),
+        workload: rows.iter().map(|(_, row)| row.workload).collect(),
+        generation: rows.iter().map(|(_, row)| row.generation).collect(),
+        template: rows.iter().map(|(_, row)| row.template).collect(),
+        count: rows.iter().map(|(_, row)| row.count).collect(),
         placement: rows.iter().map(placement).collect(),
-        priority: rows.iter().map(|row| row.priority).collect(),
+        priority: rows.iter().map(|(_, row)| row.priority).collect(),
     }
 }

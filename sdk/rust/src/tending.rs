@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::kept;
 use crate::map::Map;
 use crate::rows::{Call, Offer, RefusedWish, Task, Workload};
-use crate::starts::{Keys, Wanted};
+use crate::starts::Wanted;
 use crate::turn::{Demand, Status, Turn};
 use crate::work::{Work, room};
 
@@ -72,7 +72,6 @@ pub(crate) struct Looks {
     /// The workload that was looked at last when there was no room for all.
     last: Option<u64>,
     is_begun: bool,
-    keys: Keys,
     /// When time alone changes something of a workload: cluster time, and wall time.
     alarms: [BTreeSet<(u64, u64)>; 2],
     /// Kind and name of a workload, and one that has read what it publishes.
@@ -334,16 +333,15 @@ impl Looks {
             Some(_) => {}
             None => after.status = before.status,
         }
-        let mut demand = before.demand;
-        for (place, row) in &mut after.demand {
-            let known = demand.remove(place);
-            row.key = (known.as_ref()).map_or_else(|| self.keys.of(row), |known| known.key);
-            if known.as_ref() != Some(row) {
+        for (place, row) in &after.demand {
+            if before.demand.get(place) != Some(row) {
                 turn.change_demand(row.clone());
             }
         }
-        for row in demand.into_values() {
-            turn.change_demand(Demand { count: 0, ..row });
+        for (place, row) in &before.demand {
+            if !after.demand.contains_key(place) {
+                turn.change_demand(Demand { count: 0, ..*row });
+            }
         }
         let times = before.alarms.into_iter().zip(after.alarms);
         for (alarms, (before, after)) in self.alarms.iter_mut().zip(times) {

@@ -51,7 +51,7 @@ pub struct Launched {
 /// One row of the stated demand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stated {
-    /// The scheduler's name for it.
+    /// How the treaty names it.
     pub key: u64,
     /// For which workload.
     pub workload: u64,

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::budget::{Budget, Row};
 use crate::draft::Draft;
-use crate::rows::{Message, Offer, Refusal};
+use crate::rows::{Message, Offer, Refusal, Workload};
 use crate::stated::Stated;
 use crate::treaty::{Reads, Treaty};
 use crate::wishes::{EnvironmentColumns, LaunchColumns, SizeColumns};
@@ -73,11 +73,10 @@ pub enum Placement {
     Pack,
 }
 
-/// Offers are wanted for `count` tasks of a workload's template.
+/// Offers are wanted for `count` tasks of a workload's template. A seat has one such row for each
+/// workload, generation, template and `agent`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Demand {
-    /// The scheduler's own name for it, below 2^53; offers that answer it carry it.
-    pub key: u64,
     /// For which workload.
     pub workload: u64,
     /// Of which generation; a launch from its offers must name the same.
@@ -99,6 +98,24 @@ pub struct Demand {
     pub together: Option<Together>,
     /// Whether nobody is to give way to its tasks, though their priority is higher.
     pub spares_others: bool,
+}
+
+impl Demand {
+    /// For so many tasks of the first template of a workload's newest generation, anywhere.
+    pub fn of(workload: &Workload, count: u32) -> Self {
+        Self {
+            workload: workload.id,
+            generation: workload.generation,
+            template: 0,
+            count,
+            placement: Placement::Spread,
+            priority: 0,
+            agent: None,
+            choices: 0,
+            together: None,
+            spares_others: false,
+        }
+    }
 }
 
 /// Tasks that start together or not at all: offers for them come in one turn, for as many as must,
@@ -415,9 +432,9 @@ impl<'a> Turn<'a> {
         self.demand_changes.clear();
     }
 
-    /// Replaces the row of the demand that has this key, or adds it; one for no task ends it. It
-    /// costs the same however many others there are. After a restore the others are those that this
-    /// instance has stated.
+    /// Replaces the row of the demand that is for the same tasks, or adds it; one for no task ends
+    /// it. It costs the same however many others there are. After a restore the others are those
+    /// that this instance has stated.
     pub fn change_demand(&mut self, row: Demand) {
         self.demand_changes.push(row);
     }
@@ -538,7 +555,7 @@ impl<'a> Turn<'a> {
     /// it counts attempts.
     ///
     /// # Errors
-    /// Two rows of the demand have one key; nothing was handed over.
+    /// Two rows of the demand are for the same tasks; nothing was handed over.
     pub(crate) fn flush(mut self, stated: &mut Stated) -> Result<(), String> {
         if let Some(demand) = self.demand.take() {
             stated.want(demand)?;

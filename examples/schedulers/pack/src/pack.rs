@@ -145,17 +145,9 @@ fn rooms_of(cluster: &Cluster, turn: &Turn<'_>) -> BTreeMap<u32, Room> {
 
 fn demand_of(row: &Workload) -> Demand {
     Demand {
-        key: row.id,
-        workload: row.id,
-        generation: row.generation,
-        template: 0,
-        count: 1,
         placement: Placement::Pack,
-        priority: 0,
-        agent: None,
         choices: CHOICES,
-        together: None,
-        spares_others: false,
+        ..Demand::of(row, 1)
     }
 }
 

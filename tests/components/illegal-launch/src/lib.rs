@@ -3,7 +3,7 @@
 //! It behaves until the seat has a workload, so that it loads and describes itself.
 
 use kelson_sdk::serde_json::json;
-use kelson_sdk::{Cluster, Demand, Description, Kind, Offer, Placement, Scheduler, Turn};
+use kelson_sdk::{Cluster, Demand, Description, Kind, Offer, Scheduler, Turn};
 
 /// A scheduler that misbehaves on purpose.
 #[derive(Debug, Default)]
@@ -31,20 +31,7 @@ impl Scheduler for IllegalLaunch {
         let Some(workload) = cluster.workloads().next() else {
             return Ok(());
         };
-        let demand = Demand {
-            key: workload.id,
-            workload: workload.id,
-            generation: workload.generation,
-            template: 0,
-            count: 1,
-            placement: Placement::Spread,
-            priority: 0,
-            agent: None,
-            choices: 0,
-            together: None,
-            spares_others: false,
-        };
-        turn.set_demand(vec![demand]);
+        turn.set_demand(vec![Demand::of(workload, 1)]);
         for offer in turn.offers() {
             turn.launch(workload.id, workload.generation, 0, 0, &offer);
             let id = offer.id.saturating_add(1000);
