@@ -67,8 +67,7 @@ impl Action {
         work: &Work<'_, '_>,
         targets: impl Iterator<Item = &'t Task>,
     ) -> Vec<(String, String)> {
-        let works = |it: &&Task| it.is_live() && it.is_working();
-        let targets = targets.filter(|it| works(it) && work.cluster.is_reachable(it.agent));
+        let targets = targets.filter(|it| it.is_live() && work.cluster.is_working(it));
         let targets: Vec<u64> = targets.map(|task| task.id).take(TARGETS).collect();
         let endpoints = work.turn.read.endpoints(&targets);
         let mut variables = Vec::new();

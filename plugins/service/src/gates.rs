@@ -4,7 +4,7 @@
 //! The verdict is the row of the youngest task in the gate's slot. A task that is ended from
 //! outside has said nothing, and is run again. A gate that finds no room has the progress deadline.
 
-use kelson_sdk::{Check, KillReason, Span, Task, TaskState, Work};
+use kelson_sdk::{BySlot, Check, KillReason, Span, Task, TaskState, Work};
 
 use crate::actions::{self, Action};
 use crate::lanes::GATES;
@@ -64,8 +64,7 @@ impl<'a> Gates<'a> {
             .iter()
             .filter(|it| it.template_id == version && it.attempts == 1);
         let moved = moved.map(|it| it.id).max().unwrap_or(0);
-        let slots = instances.chunk_by(|one, other| one.slot == other.slot);
-        let mut youngest = slots.filter_map(|tasks| tasks.last());
+        let mut youngest = BySlot(instances).filter_map(|tasks| tasks.last());
         let has_fallen = youngest.any(|it| it.template_id == version && is_down_by_itself(it));
         let begun = trial.since.unwrap_or(now).max(work.row.generation_since);
         let mut gates = Self {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::serde_json::{Map, Value, json};
-use kelson_sdk::{Check, Cluster, KillReason, Task, TaskState, Turn};
+use kelson_sdk::{Check, Clearing, Cluster, KillReason, Task, TaskState, Turn};
 
 use crate::lanes::{self, INSTANCES, Lanes};
 use crate::sidecars::Lineups;
@@ -55,10 +55,10 @@ impl<'a> Groups<'a> {
         claimed.sort_unstable();
         let is_left = |task: &&&Task| claimed.binary_search(&task.id).is_err();
         for task in lanes.sidecars.iter().filter(is_left) {
-            if task.state.is_terminal() {
-                groups.forgets.push(task.id);
-            } else if task.is_live() {
-                groups.kills.push((task.id, KillReason::Replaced));
+            match task.clearing() {
+                Clearing::Kill => groups.kills.push((task.id, KillReason::Replaced)),
+                Clearing::Wait => {}
+                Clearing::Forget => groups.forgets.push(task.id),
             }
         }
         groups

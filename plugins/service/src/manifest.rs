@@ -2,7 +2,7 @@
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::{self, Details, Template};
-use kelson_sdk::{Amount, Backoff, Problem, Span, field, read_spec};
+use kelson_sdk::{Amount, Backoff, Problem, Rolling, Span, field, read_spec};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -89,7 +89,7 @@ impl Default for Update {
         Self {
             max_unavailable: Amount::Count(0),
             max_surge: Amount::Count(1),
-            min_healthy_time: Span(5000),
+            min_healthy_time: Rolling::default().min_healthy_time,
             progress_deadline: ten_minutes(),
             steps: Vec::new(),
             on_failure: OnFailure::Rollback,

@@ -10,10 +10,10 @@
 //! allows and in no more. *Assumes*: what was refused of a plan is seen as rows that did not
 //! change, and so planned again.
 
-use kelson_sdk::{Check, KillReason, Task, TaskState};
+use kelson_sdk::{BySlot, Check, Clearing, KillReason, Task, TaskState};
 
 use crate::pace::{PATIENCE, Pace};
-use crate::slots::{Slot, has_proved, is_working, take};
+use crate::slots::Slot;
 use crate::spec::OnFailure;
 use crate::status::{Said, say_missing_offers, status_of};
 use crate::view::{Seat, Start, View};
@@ -62,15 +62,16 @@ impl Plan {
 }
 
 /// Plans one Service. Its tasks come by slot and then by age.
-pub fn plan_workload<'a>(view: &View<'_>, mut tasks: &'a [&'a Task]) -> Plan {
+pub fn plan_workload<'a>(view: &View<'_>, tasks: &'a [&'a Task]) -> Plan {
     let mut plan = Plan::default();
     let mut seats = Vec::with_capacity(usize::try_from(view.spec.instances).unwrap_or(0));
+    let mut tasks = BySlot(tasks);
     let mut has_stale = false;
     for number in view.roster.slots() {
-        while let Some(surplus) = tasks.first().filter(|task| task.slot < number) {
-            clear(take(&mut tasks, surplus.slot), &mut plan);
+        while let Some(surplus) = tasks.next_below(number) {
+            clear(surplus, &mut plan);
         }
-        let own = take(&mut tasks, number);
+        let own = tasks.next_at(number);
         if let Some(seat) = plain(view, number, own) {
             seats.push(seat);
         } else {
@@ -79,7 +80,7 @@ pub fn plan_workload<'a>(view: &View<'_>, mut tasks: &'a [&'a Task]) -> Plan {
             seats.push(seat);
         }
     }
-    clear(tasks, &mut plan);
+    clear(tasks.0, &mut plan);
     let pace = Pace::of(view, &seats);
     if pace.is_overdue && may_roll_back(view) {
         plan.is_given_up = true;
@@ -100,10 +101,10 @@ pub fn plan_workload<'a>(view: &View<'_>, mut tasks: &'a [&'a Task]) -> Plan {
 /// Ends and forgets the tasks of slots that are not wanted.
 fn clear(surplus: &[&Task], plan: &mut Plan) {
     for task in surplus {
-        if task.state.is_terminal() {
-            plan.forgets.push(task.id);
-        } else if task.is_live() {
-            plan.kills.push((task.id, KillReason::ScaledDown));
+        match task.clearing() {
+            Clearing::Kill => plan.kills.push((task.id, KillReason::ScaledDown)),
+            Clearing::Wait => {}
+            Clearing::Forget => plan.forgets.push(task.id),
         }
     }
 }
@@ -133,7 +134,7 @@ fn plain<'a>(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Option<Seat
         }
         _ => return None,
     };
-    let working = fresh.filter(|task| task.is_working() && (view.is_reachable)(task.agent));
+    let working = fresh.filter(|task| view.cluster.is_working(task));
     let min_healthy = view.spec.update.min_healthy;
     Some(Seat {
         slot: Slot {
@@ -145,7 +146,7 @@ fn plain<'a>(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Option<Seat
         fresh,
         stale: None,
         is_fresh_working: working.is_some(),
-        is_fresh_proved: working.is_some_and(|task| has_proved(task, view.now, min_healthy)),
+        is_fresh_proved: working.is_some_and(|task| task.has_proved(min_healthy, view.now)),
         is_stale_working: false,
     })
 }
@@ -154,11 +155,10 @@ fn plain<'a>(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Option<Seat
 /// Forgets what need not be seen.
 fn weed<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> Seat<'a> {
     plan.forgets.extend(slot.forgettable().map(|task| task.id));
-    let works = |task: &Task| is_working(task, (view.is_reachable)(task.agent));
+    let works = |task: &Task| view.cluster.is_working(task);
     let mut keep = |is_stale: bool| -> Option<&'a Task> {
         let is_kept = |task: &&'a Task| {
-            !(view.is_reachable)(task.agent)
-                || task.health != Check::Unhealthy && (!is_stale || is_worth_keeping(view, task))
+            !view.cluster.is_unhealthy(task) && (!is_stale || is_worth_keeping(view, task))
         };
         let live = || slot.live().filter(|task| view.is_stale(task) == is_stale);
         // The oldest of those that work, else the oldest.
@@ -180,7 +180,7 @@ fn weed<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> Seat<'a> {
     let (fresh, stale) = (keep(false), keep(true));
     // What was tried before the task that is to give way was there says nothing of its successor.
     // Nor does a try beside it hold a place in a surge that is not allowed any more.
-    let may_surge = view.update().max_surge > 0;
+    let may_surge = view.leeway().surge > 0;
     let is_beside = |tried: &&Task| stale.is_none_or(|stale| may_surge && tried.id > stale.id);
     slot.last_try = slot.last_try.filter(is_beside);
     let is_fresh_working = fresh.is_some_and(works);
@@ -190,16 +190,17 @@ fn weed<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> Seat<'a> {
         stale,
         is_fresh_working,
         is_fresh_proved: is_fresh_working
-            && fresh.is_some_and(|task| has_proved(task, view.now, view.spec.update.min_healthy)),
+            && fresh.is_some_and(|task| task.has_proved(view.spec.update.min_healthy, view.now)),
         is_stale_working: stale.is_some_and(works),
     }
 }
 
 /// Whether a slot loses something with a task that is to give way: one of an older version has
-/// become healthy, and one of the wanted version may.
+/// become healthy, one of the wanted version may, and of one that is cut off nobody can tell.
 fn is_worth_keeping(view: &View<'_>, task: &Task) -> bool {
     task.template_id == view.template_of(task.slot)
         || task.state == TaskState::Running && task.health == Check::Healthy
+        || !view.cluster.is_reachable(task.agent)
 }
 
 /// Ends tasks that are to give way: those with a proved successor, and as many of the others as may
@@ -220,7 +221,7 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
         .filter(|seat| !seat.is_fresh_proved && seat.stale.is_none())
         .count();
     let unserved = seats.iter().filter(|seat| !seat.is_served()).count();
-    let most = usize::try_from(view.update().max_unavailable).unwrap_or(usize::MAX);
+    let most = usize::try_from(view.leeway().away).unwrap_or(usize::MAX);
     // A working task may go while enough others serve; one that does not serve, while few enough
     // are on their way.
     let mut working_may_go = most.saturating_sub(unserved);
@@ -238,7 +239,7 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
                 idle_may_go -= 1;
                 end(seat, plan);
             }
-        } else if idle_may_go > 0 && (view.is_reachable)(stale.agent) {
+        } else if idle_may_go > 0 && view.cluster.is_reachable(stale.agent) {
             idle_may_go -= 1;
             end(seat, plan);
         }
@@ -255,7 +256,7 @@ fn fill(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
     // Without a surge nothing begins beside a task that still ends, or is ended by this plan.
     let is_clear = |seat: &Seat<'_>| {
         let mut tasks = seat.slot.tasks.iter();
-        view.spec.update.max_surge > 0 || tasks.all(|task| task.state.is_terminal())
+        view.spec.update.leeway.surge > 0 || tasks.all(|task| task.state.is_terminal())
     };
     for seat in seats
         .iter()
@@ -268,7 +269,7 @@ fn fill(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
 /// Finds the slots that get a task beside the one that is to give way.
 fn surge(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
     // A slot that was tried before holds its place in the surge, also while it pauses.
-    let mut room = view.update().max_surge;
+    let mut room = view.leeway().surge;
     let held = |seat: &&Seat<'_>| !seat.is_open() || seat.slot.last_try.is_some();
     let surging = seats.iter().filter(|seat| seat.stale.is_some());
     let (started, waiting): (Vec<_>, Vec<_>) = surging.partition(held);
@@ -313,8 +314,9 @@ fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
         .iter()
         .filter(|seat| seat.is_fresh_working && !seat.is_fresh_proved)
     {
-        if let Some(since) = seat.fresh.and_then(|task| task.healthy_since) {
-            plan.wake(since.saturating_add(view.spec.update.min_healthy));
+        let min_healthy = view.spec.update.min_healthy;
+        if let Some(at) = seat.fresh.and_then(|task| task.proved_at(min_healthy)) {
+            plan.wake(at);
         }
     }
     if let Some(deadline) = pace

@@ -1,7 +1,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-use kelson_sdk::testing::working_task;
-use kelson_sdk::{Backoff, Health, Rollout, Span, Workload};
+use kelson_sdk::testing::{cluster_with, working_task};
+use kelson_sdk::{AgentState, Backoff, Health, Leeway, Rollout, Span, Workload};
 
 use super::*;
 use crate::spec::{Ports, Spec, Update};
@@ -20,8 +20,7 @@ fn spec(instances: u32) -> Spec {
             max: Span(300_000),
         },
         update: Update {
-            max_unavailable: 0,
-            max_surge: 1,
+            leeway: Leeway { away: 0, surge: 1 },
             min_healthy: 5000,
             deadline: 600_000,
             on_failure: OnFailure::Rollback,
@@ -108,7 +107,6 @@ fn failed(id: u64, slot: u32, template_id: u64, attempts: u32, ago: u64) -> Task
 }
 
 fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>) -> Plan {
-    let is_reachable = |agent: u32| Some(agent) != unreachable;
     let mut tasks: Vec<&Task> = tasks.iter().collect();
     tasks.sort_by_key(|task| (task.slot, task.id));
     let view = View {
@@ -124,8 +122,7 @@ fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>
         name: "web",
         now: NOW,
         counted_from: None,
-        is_reachable: &is_reachable,
-        is_drained: &|_| false,
+        cluster: &cluster_with(unreachable.map(|id| (id, AgentState::Unreachable))),
         is_homeless: &|_| false,
         end_of: &|_| Some("could not be started: another program listens at port 8080".to_owned()),
     };
@@ -466,8 +463,8 @@ fn an_old_task_goes_when_its_successor_has_proved_itself() {
 #[test]
 fn without_a_surge_one_goes_before_its_successor_comes() {
     let mut spec = spec(3);
-    spec.update.max_surge = 0;
-    spec.update.max_unavailable = 1;
+    spec.update.leeway.surge = 0;
+    spec.update.leeway.away = 1;
     let tasks = [task(1, 0, OLD), task(2, 1, OLD), task(3, 2, OLD)];
     let begun = plan(&updated(), &spec, &tasks);
     assert_eq!(begun.kills, [(1, KillReason::Replaced)]);
@@ -484,8 +481,8 @@ fn without_a_surge_one_goes_before_its_successor_comes() {
 #[test]
 fn without_a_surge_an_old_version_that_never_got_ready_can_be_replaced() {
     let mut spec = spec(3);
-    spec.update.max_surge = 0;
-    spec.update.max_unavailable = 1;
+    spec.update.leeway.surge = 0;
+    spec.update.leeway.away = 1;
     let unready = |id, slot| Task {
         is_ready: false,
         ..task(id, slot, OLD)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kelson_sdk::{Cluster, Task, Work};
+use kelson_sdk::{BySlot, Cluster, Task, Work};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -60,7 +60,7 @@ impl Roster {
         };
         work.spend(tasks.len() / 2);
         let wanted = usize::try_from(instances).unwrap_or(usize::MAX);
-        let by_slot = tasks.chunk_by(|one, other| one.slot == other.slot);
+        let by_slot = BySlot(tasks);
         let mut ranks: Vec<_> = by_slot.filter_map(|it| it.iter().map(rank).min()).collect();
         if ranks.len() > wanted {
             if let Some(attribute) = spec.group_by.as_ref().filter(|_| ranks.len() <= EVENED) {
@@ -140,9 +140,9 @@ impl Worth {
                 Self::Failed
             };
         }
-        if !task.is_working() || !cluster.is_reachable(task.agent) {
+        if !cluster.is_working(task) {
             Self::OnItsWay
-        } else if cluster.is_draining(task.agent) || task.deadline.is_some() {
+        } else if cluster.has_to_go(task) {
             Self::HasToMove
         } else {
             Self::Serves

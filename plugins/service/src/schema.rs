@@ -108,7 +108,7 @@ mod tests {
         fill(&kind().schema, &mut spec);
         let read = Spec::read(&spec).unwrap();
         assert_eq!(read.instances, 1);
-        assert_eq!((read.update.max_surge, read.update.max_unavailable), (1, 0));
+        assert_eq!((read.update.leeway.surge, read.update.leeway.away), (1, 0));
         assert_eq!(crate::validate::problems(&spec), []);
     }
 }

@@ -345,8 +345,7 @@ impl Memo {
             counted_from: counted_from.map(|(_, from)| from).max(from),
             failed_gate: look.extras.failed_gate.as_deref(),
             culprits: look.culprits,
-            is_reachable: &|agent| work.cluster.is_reachable(agent),
-            is_drained: &|agent| work.cluster.is_draining(agent),
+            cluster: work.cluster,
             is_homeless: &|slot| homes.get(&slot) == Some(&None),
             end_of: &|task| turn.read.end_of(task),
         };

@@ -23,18 +23,6 @@ pub(crate) struct Slot<'a> {
     pub(crate) moved_at: u64,
 }
 
-/// Takes the tasks of a slot off the front of those that come by slot and then by age.
-#[inline]
-pub(crate) fn take<'a>(tasks: &mut &'a [&'a Task], number: u32) -> &'a [&'a Task] {
-    let mut count = 0;
-    while tasks.get(count).is_some_and(|task| task.slot == number) {
-        count += 1;
-    }
-    let own;
-    (own, *tasks) = tasks.split_at(count);
-    own
-}
-
 impl<'a> Slot<'a> {
     pub(crate) fn of(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Self {
         let mut slot = Self {
@@ -75,17 +63,4 @@ impl<'a> Slot<'a> {
         self.ended()
             .filter(move |task| task.id != youngest && Some(task.id) != telling)
     }
-}
-
-/// Whether a task runs, works and may take traffic, as far as anyone can tell now.
-#[inline]
-pub(crate) fn is_working(task: &Task, is_reachable: bool) -> bool {
-    is_reachable && task.is_working()
-}
-
-/// Whether a working task has been healthy for long enough.
-#[inline]
-pub(crate) fn has_proved(task: &Task, now: u64, min_healthy: u64) -> bool {
-    task.healthy_since
-        .is_some_and(|since| now >= since.saturating_add(min_healthy))
 }

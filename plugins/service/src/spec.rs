@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::{Constraint, Template};
-use kelson_sdk::{Backoff, Problem};
+use kelson_sdk::{Backoff, Leeway, Problem};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -57,10 +57,8 @@ pub struct Ports {
 /// How a new version is rolled out, with the roundings worked in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Update {
-    /// How many slots may be without a working task; with `max_surge` 0 it is at least 1.
-    pub max_unavailable: u32,
-    /// How many tasks there may be beyond `instances`.
-    pub max_surge: u32,
+    /// How many tasks are replaced at a time.
+    pub leeway: Leeway,
     /// How long a task must be healthy to count, in ms.
     pub min_healthy: u64,
     /// How long a rollout may go on without a task that becomes healthy, in ms.
@@ -101,26 +99,12 @@ impl Ports {
 }
 
 impl Update {
-    /// The same where nothing can be started beside what it replaces.
-    pub(crate) fn without_surge(self) -> Self {
-        Self {
-            max_surge: 0,
-            max_unavailable: self.max_unavailable.max(1),
-            ..self
-        }
-    }
-
     fn of(written: &manifest::Update, instances: u32) -> Self {
-        let update = Self {
-            max_unavailable: written.max_unavailable.floor_of(instances),
-            max_surge: written.max_surge.ceil_of(instances),
+        Self {
+            leeway: Leeway::of(written.max_unavailable, written.max_surge, instances),
             min_healthy: written.min_healthy_time.0,
             deadline: written.progress_deadline.0,
             on_failure: written.on_failure,
-        };
-        match update.max_surge {
-            0 => update.without_surge(),
-            _ => update,
         }
     }
 }
@@ -190,7 +174,7 @@ mod tests {
     fn a_whole_specification_is_read() {
         let spec = Spec::read(&whole()).unwrap();
         assert_eq!(spec.backoff.factor, 1.15);
-        assert_eq!((spec.update.max_surge, spec.update.max_unavailable), (1, 0));
+        assert_eq!((spec.update.leeway.surge, spec.update.leeway.away), (1, 0));
         assert_eq!(spec.template.shape, "0.5 cpus and 256Mi");
     }
 
@@ -200,10 +184,10 @@ mod tests {
         spec["ports"] = json!([{"name": "http", "port": 8080}]);
         spec["resources"]["gpus"] = json!("2");
         let spec = Spec::read(&spec).unwrap();
-        let update = spec.update;
-        assert_eq!((update.max_surge, update.max_unavailable), (1, 0));
-        let update = update.without_surge();
-        assert_eq!((update.max_surge, update.max_unavailable), (0, 1));
+        let leeway = spec.update.leeway;
+        assert_eq!((leeway.surge, leeway.away), (1, 0));
+        let leeway = leeway.without_surge();
+        assert_eq!((leeway.surge, leeway.away), (0, 1));
         assert_eq!(spec.ports.fixed, BTreeSet::from([8080]));
         assert_eq!(
             spec.template.shape,
@@ -235,8 +219,8 @@ mod tests {
         let mut spec = whole();
         spec["update"]["maxUnavailable"] = json!("25%");
         spec["update"]["maxSurge"] = json!("0%");
-        let update = Spec::read(&spec).unwrap().update;
-        assert_eq!((update.max_surge, update.max_unavailable), (0, 1));
+        let leeway = Spec::read(&spec).unwrap().update.leeway;
+        assert_eq!((leeway.surge, leeway.away), (0, 1));
     }
 
     #[test]

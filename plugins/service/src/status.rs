@@ -1,13 +1,10 @@
 //! What is said about a Service, and what it waits for, in words.
 
 use kelson_sdk::quantity::duration_text;
-use kelson_sdk::{Check, Health, Rollout, Status, Task, TaskState};
+use kelson_sdk::{Backoff, Check, Health, Rollout, Status, Task, TaskState};
 
 use crate::pace::Pace;
 use crate::view::{Seat, Start, View, Want};
-
-/// How many failures in a row make a loop.
-const LOOP: u32 = 3;
 
 /// Why a Service is not as it should be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -337,11 +334,11 @@ fn on_the_way(
             .filter(|seat| !seat.is_fresh_proved || seat.stale.is_some())
     };
     let looping = open().find(|seat| match seat.fresh {
-        Some(task) => !seat.is_fresh_proved && task.attempts > LOOP,
+        Some(task) => !seat.is_fresh_proved && task.attempts > Backoff::LOOP,
         None => seat
             .slot
             .last_try
-            .is_some_and(|task| !task.is_refused() && task.attempts >= LOOP),
+            .is_some_and(|task| !task.is_refused() && task.attempts >= Backoff::LOOP),
     });
     let last_tries = open().filter(|seat| seat.is_open());
     let refused = last_tries
@@ -370,7 +367,7 @@ fn on_the_way(
         } else {
             Reason::MachineUnfit
         };
-        if task.attempts >= LOOP {
+        if task.attempts >= Backoff::LOOP {
             status.health = Health::Degraded;
         }
     }
@@ -395,7 +392,7 @@ fn wait_of(view: &View<'_>, seat: &Seat<'_>, starting: &[u32]) -> Waiting {
         }
         return Waiting::of(
             task,
-            (view.is_reachable)(task.agent),
+            view.cluster.is_reachable(task.agent),
             view.spec.update.min_healthy,
         );
     }

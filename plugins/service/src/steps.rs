@@ -4,7 +4,7 @@
 //! one budget. What has been passed is kept, for the template that it was passed with.
 
 use kelson_sdk::serde_json::{Value, json};
-use kelson_sdk::{Amount, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
+use kelson_sdk::{Amount, BySlot, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -151,13 +151,12 @@ impl Progress {
         }
         let (good_generation, good_template_id) = good_of(row)?;
         let share = step.map_or(0, |step| step.share.ceil_of(instances).min(instances));
-        let slots = tasks.chunk_by(|one, other| one.slot == other.slot);
         let is_new = |task: &&&Task| {
             // What has ended of an earlier try of this version has begun nothing.
             task.template_id == self.template_id
                 && (task.is_live() || task.generation >= self.generation)
         };
-        let begun = slots.filter_map(|tasks| tasks.last().filter(is_new));
+        let begun = BySlot(tasks).filter_map(|tasks| tasks.last().filter(is_new));
         let begun: Vec<u32> = begun.map(|task| task.slot).collect();
         // Those that have it count first, wherever they are; the lowest others make the share full.
         let has = |slot: &u32| begun.binary_search(slot).is_ok();

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use kelson_sdk::{Task, Workload};
+use kelson_sdk::{Cluster, Leeway, Task, Workload};
 
 use crate::roster::Roster;
 use crate::slots::Slot;
-use crate::spec::{Spec, Update};
+use crate::spec::Spec;
 use crate::steps::Reach;
 
 /// Which generation is worked towards.
@@ -70,10 +70,8 @@ pub struct View<'a> {
     pub failed_gate: Option<&'a str>,
     /// The sidecar with which an instance has ended, by the id of its task.
     pub culprits: &'a BTreeMap<u64, &'a Task>,
-    /// Whether an agent can be reached.
-    pub is_reachable: &'a dyn Fn(u32) -> bool,
-    /// Whether the tasks of an agent are to move off.
-    pub is_drained: &'a dyn Fn(u32) -> bool,
+    /// Asked how agents are.
+    pub cluster: &'a Cluster,
     /// Whether no task of this generation could begin now where the volumes of a slot are.
     pub is_homeless: &'a dyn Fn(u32) -> bool,
     /// How the kernel says that a task ended.
@@ -91,42 +89,36 @@ impl View<'_> {
     /// Whether a task of the good version runs on beside its successor for now.
     pub(crate) fn is_kept(&self, task: &Task) -> bool {
         let keeps = |reach: &Reach| reach.kept > 0 && task.template_id == reach.good_template_id;
-        self.reach.is_some_and(keeps) && !self.has_to_go(task)
+        self.reach.is_some_and(keeps) && !self.cluster.has_to_go(task)
     }
 
     /// Whether another task is to take the place of this one: it runs another version, or is where
-    /// tasks may not stay. One with a volume stays, since that does.
+    /// tasks may not stay.
     #[inline]
     pub(crate) fn is_stale(&self, task: &Task) -> bool {
         task.template_id != self.template_of(task.slot)
-            || self.has_to_go(task) && !self.spec.template.has_volumes
-    }
-
-    /// Whether a task may not stay where it is: its agent is drained, it gives way to others, or it
-    /// would stand better elsewhere.
-    #[inline]
-    fn has_to_go(&self, task: &Task) -> bool {
-        (self.is_drained)(task.agent) || task.deadline.is_some()
+            || self.cluster.is_to_move(task, &self.spec.template)
     }
 
     /// Whether no other task could take the place of this one: it has a volume where none may
     /// begin, or has no place.
     pub(crate) fn is_stuck(&self, task: &Task) -> bool {
-        self.spec.template.has_volumes && (self.has_to_go(task) || (self.is_homeless)(task.slot))
+        self.spec.template.has_volumes
+            && (self.cluster.has_to_go(task) || (self.is_homeless)(task.slot))
     }
 
-    /// How tasks of older versions are replaced.
-    pub(crate) fn update(&self) -> Update {
+    /// How many tasks are replaced at a time.
+    pub(crate) fn leeway(&self) -> Leeway {
+        let leeway = self.spec.update.leeway;
         if self.is_in_the_way || self.spec.template.has_volumes {
-            self.spec.update.without_surge()
+            leeway.without_surge()
         } else if let Some(reach) = self.reach.filter(|reach| reach.kept > 0) {
-            Update {
-                max_surge: reach.kept.saturating_add(self.spec.update.max_surge.max(1)),
-                max_unavailable: 0,
-                ..self.spec.update
+            Leeway {
+                away: 0,
+                surge: reach.kept.saturating_add(leeway.surge.max(1)),
             }
         } else {
-            self.spec.update
+            leeway
         }
     }
 

@@ -4,14 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use kelson_sdk::{AgentState, Check, Endpoint, KillReason, Span, Task, TaskState, Work};
+use kelson_sdk::{AgentState, Backoff, Endpoint, KillReason, Span, Task, TaskState, Work};
 
 use crate::ledger::{Ending, Failed, Launched, Record, Seen};
 use crate::look::Look;
 use crate::spec::{Goal, TaskType};
 
-/// After a healthy life of this many ms a failure is the first of a new row.
-const STEADY: u64 = 60_000;
 /// How many characters are kept of how a task ended.
 const LONGEST_END: usize = 100;
 
@@ -105,8 +103,7 @@ impl Look<'_, '_, '_> {
 fn see(launched: &mut Launched, row: &Task, min_healthy_time: Span, work: &mut Work<'_, '_>) {
     let cluster = work.cluster;
     let is_reachable = cluster.is_reachable(row.agent);
-    let is_working = is_reachable && row.is_live() && row.is_working();
-    let healthy_since = row.healthy_since.filter(|_| is_working);
+    let is_working = row.is_live() && cluster.is_working(row);
     let silent = cluster.agent(row.agent).filter(|_| !is_reachable);
     let fence = launched.fenced_after.zip(silent);
     launched.task = Some(row.id);
@@ -114,13 +111,13 @@ fn see(launched: &mut Launched, row: &Task, min_healthy_time: Span, work: &mut W
         agent: Some(row.agent),
         is_live: row.is_live(),
         is_working,
-        is_proved: healthy_since.is_some_and(|since| work.has_passed(min_healthy_time, since)),
+        is_proved: is_working && work.has_proved(row, min_healthy_time),
         is_unreachable: !is_reachable,
         is_fenced_off: fence.is_some_and(|(span, agent)| work.has_passed(span, agent.since)),
-        has_to_move: row.deadline.is_some() || cluster.is_draining(row.agent),
+        has_to_move: cluster.has_to_go(row),
         endpoints: Vec::new(),
     };
-    if is_reachable && row.health == Check::Unhealthy {
+    if cluster.is_unhealthy(row) {
         launched.end(Ending::Unhealthy);
     }
 }
@@ -139,7 +136,10 @@ fn count(record: &mut Record, row: &Task, is_kept: bool, work: &Work<'_, '_>) ->
     let is_by_order = row.is_stop_asked && launched.ending != Some(Ending::Unhealthy);
     if !is_by_order && !row.is_agent_lost {
         let lived = |since: u64| row.state_since.saturating_sub(since);
-        let was_steady = is_kept && row.healthy_since.is_some_and(|it| lived(it) >= STEADY);
+        let was_steady = is_kept
+            && row
+                .healthy_since
+                .is_some_and(|it| lived(it) >= Backoff::STEADY);
         let before = before.filter(|it| it.content == content && !was_steady);
         let how = work.turn.read.end_of(row.id).unwrap_or_default();
         record.failed = Some(Failed {

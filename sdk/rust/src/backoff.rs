@@ -7,10 +7,6 @@ use crate::problem::{Field, Problem};
 use crate::quantity::Span;
 use crate::rows::Task;
 
-/// After a healthy life of at least this long, in ms, a failure is the first of a new row, however
-/// many there were before.
-const STEADY: u64 = 60_000;
-
 /// The pauses before a slot is tried again after failures in a row.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -35,6 +31,12 @@ impl Default for Backoff {
 }
 
 impl Backoff {
+    /// How many failures in a row make a loop.
+    pub const LOOP: u32 = 3;
+    /// After a healthy life of at least this long, in ms, a failure is the first of a new row,
+    /// however many there were before.
+    pub const STEADY: u64 = 60_000;
+
     /// The pause after the `attempts`-th failure in a row, in ms.
     pub fn pause(&self, attempts: u32) -> u64 {
         let (mut pause, max) = (self.initial.0, self.max.0);
@@ -79,8 +81,8 @@ pub(crate) fn is_forgiven(ended: &Task, min_healthy: u64) -> bool {
         .healthy_since
         .map(|since| ended.state_since.saturating_sub(since));
     let is_by_order = ended.is_ended_by_hand && ended.is_stop_asked;
-    let was_healthy =
-        healthy_for.is_some_and(|ms| ms >= STEADY || ms >= min_healthy && ended.attempts <= 1);
+    let was_healthy = healthy_for
+        .is_some_and(|ms| ms >= Backoff::STEADY || ms >= min_healthy && ended.attempts <= 1);
     is_by_order || ended.is_agent_lost || was_healthy
 }
 

@@ -36,6 +36,7 @@ mod place;
 mod problem;
 pub mod quantity;
 mod rows;
+mod rules;
 mod runner;
 mod scheduler;
 pub mod schema;
@@ -73,6 +74,7 @@ pub use rows::{
     Agent, AgentState, Call, Check, Endpoint, Message, Offer, Refusal, RefusalCode, RefusedWish,
     Supply, Task, TaskState, Workload,
 };
+pub use rules::{BySlot, Clearing, Leeway};
 pub use runner::Runner;
 pub use scheduler::Scheduler;
 pub use serde_json;

@@ -12,15 +12,14 @@ use crate::backoff::{Backoff, is_forgiven};
 use crate::calm::Calm;
 use crate::lane::Lane;
 use crate::quantity::Span;
-use crate::rows::{Check, Task, TaskState};
+use crate::rows::{Task, TaskState};
+use crate::rules::{BySlot, Leeway};
 use crate::starts::Start;
 use crate::turn::{Health, KillReason, Rollout, Status};
 use crate::work::Work;
 
 /// The highest slot.
 const LAST_SLOT: u32 = 1_000_000;
-/// From which try in a row on a slot counts as failing.
-const FAILING: u32 = 3;
 
 /// How a new version is rolled out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -208,7 +207,7 @@ impl Slots {
     /// What is known of slots that need no look, and those that need one, unless all do.
     fn calm(&self, work: &mut Work<'_, '_>) -> (Calm, Option<BTreeSet<u32>>) {
         let terms = (work.row.template_id, self.rolling);
-        let (away, surge) = self.pace(work);
+        let Leeway { away, surge } = self.leeway(work);
         let next = usize::try_from(away.saturating_add(surge)).unwrap_or(usize::MAX);
         if let Some(mut calm) = work.calm.take()
             && calm.terms == terms
@@ -237,24 +236,22 @@ impl Slots {
         work: &mut Work<'_, '_>,
     ) -> (Vec<u32>, Vec<u32>) {
         let (mut queued, mut busy) = (Vec::new(), Vec::new());
-        let mut slots = tasks
-            .chunk_by(|one, other| one.slot == other.slot)
-            .peekable();
+        let mut slots = BySlot(tasks);
         let mut open = Vec::with_capacity(wanted.len());
         // They count as away: it may be the new version that has cut their agents off.
         let mut silent = Vec::new();
-        let slot_of = |tasks: &&[&Task]| tasks.first().map(|task| task.slot);
+        let slot_of = |tasks: &[&Task]| tasks.first().map(|task| task.slot);
         for (start, is_open) in wanted {
-            while let Some(others) = slots.next_if(|it| slot_of(it) < Some(start.slot)) {
-                busy.extend(slot_of(&others));
-                clear(others, work);
+            while let Some(others) = slots.next_below(start.slot) {
+                busy.extend(slot_of(others));
+                work.clear(others, KillReason::ScaledDown);
             }
-            let own = slots.next_if(|it| slot_of(it) == Some(start.slot));
+            let own = slots.next_at(start.slot);
             if *is_open {
-                let held = self.weed(*start, own.unwrap_or_default(), work);
+                let held = self.weed(*start, own, work);
                 match own {
-                    Some([_]) if held.is_proved => {}
-                    Some([_]) if held.is_stale_working => queued.push(start.slot),
+                    [_] if held.is_proved => {}
+                    [_] if held.is_stale_working => queued.push(start.slot),
                     _ => busy.push(start.slot),
                 }
                 open.push((*start, held));
@@ -263,14 +260,14 @@ impl Slots {
                     task.state == TaskState::Lost
                         || task.is_live() && !work.cluster.is_reachable(task.agent)
                 };
-                let mut own = own.into_iter().flatten().copied();
+                let mut own = own.iter().copied();
                 let new = own.rfind(|task| task.template_id == work.row.template_id);
                 silent.extend(new.filter(is_cut_off));
             }
         }
         for others in slots {
-            busy.extend(slot_of(&others));
-            clear(others, work);
+            busy.extend(slot_of(others));
+            work.clear(others, KillReason::ScaledDown);
         }
         busy.extend(silent.iter().map(|task| task.slot));
         let starts = self.roll(&open, silent.len(), work);
@@ -286,7 +283,7 @@ impl Slots {
             tally.away = tally.away.or(held.is_away().then_some(start.slot));
             tally.proved += usize::from(held.is_proved);
             tally.stale += usize::from(held.stale.is_some());
-            let is_looping = |task: &&Task| task.attempts >= FAILING && !is_forgiven(task, 0);
+            let is_looping = |task: &&Task| task.attempts >= Backoff::LOOP && !is_forgiven(task, 0);
             let failed = held.last_try.filter(is_looping);
             tally.failing = tally.failing.or(failed.filter(|_| !held.is_proved));
         }
@@ -301,7 +298,6 @@ impl Slots {
             ..Held::default()
         };
         let cluster = work.cluster;
-        let can_move = start.agent.is_none() && !work.template.has_volumes;
         let mut ended = None;
         for task in tasks.iter().rev().copied() {
             let is_current = task.template_id == work.row.template_id;
@@ -311,16 +307,14 @@ impl Slots {
                 }
                 continue;
             }
-            let has_to_go =
-                can_move && (task.deadline.is_some() || cluster.is_draining(task.agent));
-            let is_reachable = cluster.is_reachable(task.agent);
+            let has_to_go = start.agent.is_none() && cluster.is_to_move(task, &work.template);
             let place = match is_current && !has_to_go {
                 true => &mut held.fresh,
                 false => &mut held.stale,
             };
             if !task.is_live() {
                 held.is_ending = true;
-            } else if is_reachable && task.health == Check::Unhealthy {
+            } else if cluster.is_unhealthy(task) {
                 work.kill(task.id, KillReason::Unhealthy);
                 held.is_ending = true;
             } else if let Some(younger) = *place {
@@ -337,11 +331,9 @@ impl Slots {
                 *place = Some(task);
             }
         }
-        let works = |task: &&Task| task.is_working() && cluster.is_reachable(task.agent);
-        let since = held.fresh.filter(works).and_then(|task| task.healthy_since);
         let long = self.rolling.min_healthy_time;
-        held.is_proved = since.is_some_and(|since| work.has_passed(long, since));
-        held.is_stale_working = held.stale.filter(works).is_some();
+        held.is_proved = held.fresh.is_some_and(|task| work.has_proved(task, long));
+        held.is_stale_working = held.stale.is_some_and(|task| cluster.is_working(task));
         if let Some(task) = ended.take_if(|_| held.is_proved) {
             work.forget(task.id);
         }
@@ -349,17 +341,13 @@ impl Slots {
         held
     }
 
-    /// How many tasks may be away, and how many may run beside others.
-    fn pace(&self, work: &Work<'_, '_>) -> (u32, u32) {
+    fn leeway(&self, work: &Work<'_, '_>) -> Leeway {
         let all = u32::try_from(self.wanted.len()).unwrap_or(u32::MAX);
-        let is_alone = work.template.has_volumes || work.template.has_fixed_port;
-        let surge = if is_alone {
-            0
-        } else {
-            self.rolling.max_surge.ceil_of(all)
-        };
-        let away = self.rolling.max_unavailable.floor_of(all);
-        (away.max(u32::from(surge == 0)), surge)
+        let leeway = Leeway::of(self.rolling.max_unavailable, self.rolling.max_surge, all);
+        match work.template.has_volumes || work.template.has_fixed_port {
+            true => leeway.without_surge(),
+            false => leeway,
+        }
     }
 
     /// Ends the tasks that may be replaced now; gives the slots that are to start one.
@@ -369,7 +357,10 @@ impl Slots {
         silent: usize,
         work: &mut Work<'_, '_>,
     ) -> Vec<Start> {
-        let (mut away, mut surge) = self.pace(work);
+        let Leeway {
+            mut away,
+            mut surge,
+        } = self.leeway(work);
         let silent = u32::try_from(silent).unwrap_or(u32::MAX);
         (away, surge) = (away.saturating_sub(silent), surge.saturating_sub(silent));
         for (_, held) in open {
@@ -450,17 +441,6 @@ impl Slots {
             },
             reason: reason.to_owned(),
             message,
-        }
-    }
-}
-
-/// Ends and forgets the tasks of a slot that is not wanted.
-fn clear(tasks: &[&Task], work: &mut Work<'_, '_>) {
-    for task in tasks {
-        if task.state.is_terminal() {
-            work.forget(task.id);
-        } else if task.is_live() {
-            work.kill(task.id, KillReason::ScaledDown);
         }
     }
 }

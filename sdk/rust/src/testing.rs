@@ -25,7 +25,7 @@ use self::pages::{
     of_agents, of_calls, of_endpoints, of_messages, of_offer_demands, of_offers,
     of_refusal_details, of_refusals, of_resource, of_tasks, of_workloads,
 };
-pub use self::rows::working_task;
+pub use self::rows::{cluster_with, working_task};
 
 /// One launch that was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::kept;
 use crate::quantity::Span;
 use crate::rows::{Offer, Task, Workload};
+use crate::rules::Clearing;
 use crate::template::Template;
 use crate::tending::Memo;
 use crate::turn::{Health, KillReason, Rollout, Status, Turn};
@@ -121,6 +122,24 @@ impl<'a, 'b> Work<'a, 'b> {
         has_room
     }
 
+    /// Ends and forgets tasks that nobody wants.
+    pub fn clear(&mut self, tasks: &[&Task], reason: KillReason) {
+        for task in tasks {
+            match task.clearing() {
+                Clearing::Kill => self.kill(task.id, reason),
+                Clearing::Wait => continue,
+                Clearing::Forget => self.forget(task.id),
+            };
+        }
+    }
+
+    /// Whether a task [has proved](Task::has_proved) itself. Where it only needs time, there is
+    /// another look then.
+    pub fn has_proved(&mut self, task: &Task, min_healthy: Span) -> bool {
+        let at = task.proved_at(min_healthy.0);
+        self.cluster.is_working(task) && at.is_some_and(|at| self.has_passed(Span(0), at))
+    }
+
     /// Says how the workload does. What was said before is not said again, and what is said last in
     /// one look counts.
     pub fn say(&mut self, status: Status) {
@@ -206,13 +225,7 @@ impl<'a, 'b> Work<'a, 'b> {
 
     /// Ends and drops all that is left of a workload that was removed.
     pub(crate) fn clear_away(&mut self) {
-        for task in Rc::clone(&self.tasks).iter() {
-            if task.state.is_terminal() {
-                self.forget(task.id);
-            } else if task.is_live() {
-                self.kill(task.id, KillReason::Removed);
-            }
-        }
+        self.clear(&Rc::clone(&self.tasks), KillReason::Removed);
         let keys = kept::keys(self.turn.read, self.row.id);
         for key in &keys {
             if self.has_room() {

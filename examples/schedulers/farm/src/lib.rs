@@ -116,7 +116,7 @@ fn tend_slots(work: &mut Work<'_, '_>, count: u32, belongs: impl Fn(&Task) -> bo
     for slot in tasks.chunk_by(|one, other| one.slot == other.slot) {
         for (place, task) in slot.iter().enumerate() {
             // Workers move out of the way; a master stays for as long as it may.
-            let has_to_go = task.deadline.is_some() || work.cluster.is_draining(task.agent);
+            let has_to_go = work.cluster.has_to_go(task);
             let is_free = if !task.state.is_terminal() {
                 if task.is_live() && (!belongs(task) || has_to_go && task.slot != MASTER) {
                     work.kill(task.id, KillReason::Replaced);

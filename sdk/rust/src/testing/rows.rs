@@ -1,7 +1,8 @@
 //! Rows to put on a stage.
 
 use super::Stated;
-use crate::rows::{Check, Offer, Task, TaskState};
+use crate::cluster::Cluster;
+use crate::rows::{Agent, AgentState, Check, Offer, Task, TaskState};
 
 /// A task that has worked since time 0: in slot 0 of workload 1, of generation 1, on agent 1.
 pub fn working_task(id: u64) -> Task {
@@ -28,6 +29,24 @@ pub fn working_task(id: u64) -> Task {
         exit_code: None,
         attempts: 1,
     }
+}
+
+/// A cluster of which nothing is known but how these agents are.
+pub fn cluster_with(agents: impl IntoIterator<Item = (u32, AgentState)>) -> Cluster {
+    let mut cluster = Cluster::default();
+    for (id, state) in agents {
+        cluster.put_agent(Agent {
+            id,
+            state,
+            since: 0,
+            deadline: None,
+            free_cpus: 0,
+            free_memory: 0,
+            free_disk: 0,
+            others: Default::default(),
+        });
+    }
+    cluster
 }
 
 impl Stated {

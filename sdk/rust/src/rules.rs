@@ -1,0 +1,146 @@
+//! What [`Slots`](crate::Slots) goes by, for whoever plans slots in another way.
+
+use crate::amount::Amount;
+use crate::cluster::Cluster;
+use crate::rows::{Check, Task};
+use crate::template::Template;
+
+impl Cluster {
+    /// Whether a task [works](Task::is_working), on an agent that can be reached.
+    #[inline]
+    pub fn is_working(&self, task: &Task) -> bool {
+        task.is_working() && self.is_reachable(task.agent)
+    }
+
+    /// Whether a task has failed its health check. Nobody can tell while its agent is cut off.
+    #[inline]
+    pub fn is_unhealthy(&self, task: &Task) -> bool {
+        task.health == Check::Unhealthy && self.is_reachable(task.agent)
+    }
+
+    /// Whether a task may not stay where it is: its agent is drained, it gives way to others, or it
+    /// would stand better elsewhere.
+    #[inline]
+    pub fn has_to_go(&self, task: &Task) -> bool {
+        task.deadline.is_some() || self.is_draining(task.agent)
+    }
+
+    /// Whether a task is to be replaced elsewhere. One with a volume stays, since that does.
+    #[inline]
+    pub fn is_to_move(&self, task: &Task, template: &Template) -> bool {
+        self.has_to_go(task) && !template.has_volumes
+    }
+}
+
+/// What is done next about a task that nobody wants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Clearing {
+    /// It is there.
+    Kill,
+    /// It is ending.
+    Wait,
+    /// It has ended.
+    Forget,
+}
+
+impl Task {
+    /// The cluster time from which it counts, where it has to be healthy for so many ms.
+    #[inline]
+    pub fn proved_at(&self, min_healthy: u64) -> Option<u64> {
+        Some(self.healthy_since?.saturating_add(min_healthy))
+    }
+
+    /// Whether that time has come.
+    #[inline]
+    pub fn has_proved(&self, min_healthy: u64, now: u64) -> bool {
+        self.proved_at(min_healthy).is_some_and(|at| at <= now)
+    }
+
+    /// What is done next where nobody wants it.
+    #[inline]
+    pub fn clearing(&self) -> Clearing {
+        if self.state.is_terminal() {
+            Clearing::Forget
+        } else if self.is_live() {
+            Clearing::Kill
+        } else {
+            Clearing::Wait
+        }
+    }
+}
+
+/// How many slots a rollout may have in hand at a time.
+///
+/// ```
+/// use kelson_sdk::{Amount, Leeway};
+///
+/// let leeway = Leeway::of(Amount::Percent(25), Amount::Percent(25), 3);
+/// assert_eq!(leeway, Leeway { away: 0, surge: 1 });
+/// assert_eq!(leeway.without_surge(), Leeway { away: 1, surge: 0 });
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Leeway {
+    /// How many may be without a working task.
+    pub away: u32,
+    /// How many may have a new task beside the one that it replaces.
+    pub surge: u32,
+}
+
+impl Leeway {
+    /// What a manifest's amounts come to among so many slots: never nothing at all.
+    pub fn of(max_unavailable: Amount, max_surge: Amount, slots: u32) -> Self {
+        let leeway = Self {
+            away: max_unavailable.floor_of(slots),
+            surge: max_surge.ceil_of(slots),
+        };
+        match leeway.surge {
+            0 => leeway.without_surge(),
+            _ => leeway,
+        }
+    }
+
+    /// The same where nothing can be started beside what it replaces.
+    #[inline]
+    #[must_use]
+    pub fn without_surge(self) -> Self {
+        Self {
+            away: self.away.max(1),
+            surge: 0,
+        }
+    }
+}
+
+/// Hands out, slot by slot, tasks that come as [`Work::tasks`](crate::Work::tasks) do. It holds
+/// those that are left.
+#[derive(Debug, Clone)]
+pub struct BySlot<'s, 't>(pub &'s [&'t Task]);
+
+impl<'s, 't> BySlot<'s, 't> {
+    /// The tasks of the next slot, where that is a lower one than this.
+    #[inline]
+    pub fn next_below(&mut self, slot: u32) -> Option<&'s [&'t Task]> {
+        let first = self.0.first().filter(|task| task.slot < slot)?;
+        Some(self.next_at(first.slot))
+    }
+
+    /// The tasks of this slot, where it is the next; else none.
+    #[inline]
+    pub fn next_at(&mut self, slot: u32) -> &'s [&'t Task] {
+        let mut count = 0;
+        while self.0.get(count).is_some_and(|task| task.slot == slot) {
+            count += 1;
+        }
+        let own;
+        (own, self.0) = self.0.split_at(count);
+        own
+    }
+}
+
+impl<'s, 't> Iterator for BySlot<'s, 't> {
+    type Item = &'s [&'t Task];
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.next_at(self.0.first()?.slot))
+    }
+}
