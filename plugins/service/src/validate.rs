@@ -176,10 +176,16 @@ fn check_times(spec: &Manifest, problems: &mut Vec<Problem>) {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use kelson_sdk::Runner;
     use kelson_sdk::serde_json::json;
+    use kelson_sdk::testing::Stage;
 
     /// The pointers that are complained about, with the first message.
     fn of(spec: Value) -> Vec<(String, String)> {
+        // The SDK checks how fields are spelt.
+        let about = json!({"kind": "Service", "spec": spec}).to_string();
+        let runner = Runner::<crate::Service>::default();
+        runner.ask(&Stage::default(), "validate", &about).unwrap();
         let found = problems(&spec).into_iter();
         found
             .map(|problem| (problem.pointer, problem.message))

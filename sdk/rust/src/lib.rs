@@ -42,6 +42,8 @@ mod scheduler;
 pub mod schema;
 mod slots;
 mod spec;
+#[cfg(not(target_arch = "wasm32"))]
+mod spelling;
 mod starts;
 mod stated;
 mod table;

@@ -17,6 +17,16 @@ impl Field {
         Self(Cow::Borrowed(pointer))
     }
 
+    /// For [`field!`](crate::field): has its names checked, in native tests.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn spelt(self, _path: &'static str) -> Self {
+        #[cfg(not(target_arch = "wasm32"))]
+        crate::spelling::note(_path);
+        self
+    }
+
     /// The field of this one that has a name, or its item that has a number.
     #[must_use]
     pub fn then(&self, step: impl Display) -> Self {
@@ -39,6 +49,9 @@ impl Display for Field {
 /// Names a [`Field`] as manifests spell it, with numbers and keys in brackets. Without anything it
 /// is all of the specification.
 ///
+/// In native tests, a turn or question fails that comes by a field which neither struct nor task
+/// template has. A component does not check.
+///
 /// ```
 /// use kelson_sdk::{Problem, field};
 ///
@@ -47,11 +60,16 @@ impl Display for Field {
 /// ```
 #[macro_export]
 macro_rules! field {
+    (@any $key:expr) => {
+        "/*"
+    };
     ($($name:ident).*) => {
         $crate::Field::known(concat!($("/", stringify!($name)),*))
+            .spelt(concat!($("/", stringify!($name)),*))
     };
     ($([$first:expr])* $(.)? $($name:ident $([$key:expr])*).*) => {
         $crate::Field::default()$(.then($first))*$(.then(stringify!($name))$(.then($key))*)*
+            .spelt(concat!($("/", stringify!($name), $($crate::field!(@any $key),)*)*))
     };
 }
 

@@ -11,6 +11,8 @@ use crate::draft::Draft;
 use crate::problem::Problem;
 use crate::rows::Call;
 use crate::scheduler::Scheduler;
+#[cfg(not(target_arch = "wasm32"))]
+use crate::spelling::{check_problems, checked};
 use crate::stated::Stated;
 use crate::treaty::{Reads, Treaty};
 use crate::turn::Turn;
@@ -95,7 +97,9 @@ impl<S: Scheduler> Runner<S> {
         question: &str,
         arguments: &str,
     ) -> Result<String, String> {
-        self.seat.ask(&self.scheduler, treaty, question, arguments)
+        checked(S::describe, || {
+            self.seat.ask(&self.scheduler, treaty, question, arguments)
+        })
     }
 
     /// Reads all tables anew.
@@ -118,14 +122,22 @@ impl<S: Scheduler> Runner<S> {
         seed: u64,
         number: u64,
     ) -> Result<(), String> {
-        self.seat
-            .turn(&mut self.scheduler, treaty, now, seed, number)
+        let Self { scheduler, seat } = self;
+        checked(S::describe, || {
+            seat.turn(scheduler, treaty, now, seed, number)
+        })
     }
 
     /// The rows as the last call left them.
     pub fn cluster(&self) -> &Cluster {
         &self.seat.cluster
     }
+}
+
+/// In a cluster, a misspelt field is no reason to stop.
+#[cfg(target_arch = "wasm32")]
+fn checked<T>(_: fn() -> Description, call: impl FnOnce() -> T) -> T {
+    call()
 }
 
 impl Seat {
@@ -143,7 +155,10 @@ impl Seat {
             "describe" => json!(scheduler.description()),
             "validate" => {
                 let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;
-                json!({"problems": scheduler.validate(&about)})
+                let problems = scheduler.validate(&about);
+                #[cfg(not(target_arch = "wasm32"))]
+                check_problems(&scheduler.description(), &about.kind, &problems)?;
+                json!({"problems": problems})
             }
             "variables" => {
                 let about: AboutSpec = serde_json::from_str(arguments).map_err(unreadable)?;

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-const TEMPLATE: &str = "urn:kelson:template";
+pub(crate) const TEMPLATE: &str = "urn:kelson:template";
 
 /// The schema of a specification that is a task template, as `wit/schemas/template.json` has it,
 /// with the `properties` that the kind adds. What they say of a field of the template goes over it.

@@ -109,8 +109,8 @@ pub fn read_spec<T: DeserializeOwned>(whole: &Value) -> Result<T, Problem> {
 fn problem(error: Error<serde_json::Error>) -> Problem {
     let step = |field: Field, segment: &Segment| match segment {
         Segment::Seq { index } => field.then(index),
-        Segment::Map { key } => field.then(key),
-        Segment::Enum { .. } | Segment::Unknown => field,
+        Segment::Map { key } | Segment::Enum { variant: key } => field.then(key),
+        Segment::Unknown => field,
     };
     let field = error.path().iter().fold(Field::default(), step);
     Problem::new(field, error.inner().to_string())

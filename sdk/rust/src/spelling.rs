@@ -1,0 +1,137 @@
+//! Holds the fields that a scheduler names against its schemas, where it runs natively.
+//!
+//! The compiler cannot: manifests spell fields otherwise than structs, and those of a task template
+//! are in none. A component has nothing of this.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+use crate::describe::Description;
+use crate::problem::Problem;
+use crate::template::list;
+
+/// Stands for what is in brackets: any number or key.
+const ANY: &str = "*";
+
+static TEMPLATE: LazyLock<Value> = LazyLock::new(|| {
+    serde_json::from_str(include_str!("../wit/schemas/template.json")).unwrap_or_default()
+});
+
+thread_local! {
+    /// What [`field!`](crate::field) has named in this call, as `/ports/*/name`.
+    static NAMED: RefCell<BTreeSet<&'static str>> = RefCell::default();
+}
+
+pub(crate) fn note(path: &'static str) {
+    NAMED.with_borrow_mut(|named| named.insert(path));
+}
+
+/// Makes a call, which fails where it names a field that no part of any schema has.
+pub(crate) fn checked<T>(
+    describe: fn() -> Description,
+    call: impl FnOnce() -> Result<T, String>,
+) -> Result<T, String> {
+    NAMED.take();
+    let answer = call();
+    let named = NAMED.take();
+    if named.is_empty() {
+        return answer;
+    }
+    let described = describe();
+    let kinds = described.kinds.iter().map(|kind| &kind.schema);
+    let schemas = Vec::from_iter(kinds.chain(&described.config_schema));
+    for path in named {
+        let steps = steps(path);
+        if !schemas
+            .iter()
+            .any(|it| has(it, &steps) || has_within(it, &steps))
+        {
+            let field = steps.join(".").replace(".*", "[…]");
+            return Err(format!(
+                "field!({field}) names no field: spell it as manifests do"
+            ));
+        }
+    }
+    answer
+}
+
+/// Fails where a problem is at a field that its kind does not have.
+pub(crate) fn check_problems(
+    described: &Description,
+    kind: &str,
+    problems: &[Problem],
+) -> Result<(), String> {
+    let known = described.kinds.iter().find(|it| it.kind == kind);
+    for Problem { pointer, message } in problems {
+        if known.is_some_and(|it| !has(&it.schema, &steps(pointer))) {
+            return Err(format!(
+                "'{message}' is said of {pointer}, which is no field of {kind}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn steps(path: &str) -> Vec<String> {
+    let plain = |step: &str| step.replace("~1", "/").replace("~0", "~");
+    path.split('/').skip(1).map(plain).collect()
+}
+
+/// A schema, and the others that speak of the same value.
+fn sides(schema: &Value) -> Vec<&Value> {
+    let choices = ["oneOf", "anyOf", "allOf"].map(|keyword| list(&schema[keyword]));
+    let template = (schema["$ref"] == crate::schema::TEMPLATE).then(|| &*TEMPLATE);
+    let others = choices.into_iter().flatten().chain(template);
+    others.flat_map(sides).chain([schema]).collect()
+}
+
+/// The schemas of what a value has at a step.
+fn below<'a>(schema: &'a Value, step: &str) -> Vec<&'a Value> {
+    let mut found = Vec::new();
+    for side in sides(schema) {
+        let fields = side["properties"].as_object().into_iter().flatten();
+        let meant = fields.filter(|(name, _)| step == ANY || *name == step);
+        found.extend(meant.map(|(_, field)| field));
+        found.extend(side.get("additionalProperties").filter(|it| **it != false));
+        let patterns = side["patternProperties"].as_object();
+        found.extend(patterns.into_iter().flat_map(|it| it.values()));
+        if step == ANY || step.parse::<usize>().is_ok() {
+            found.extend(side.get("items"));
+            found.extend(list(&side["prefixItems"]));
+        }
+    }
+    found
+}
+
+/// Whether these steps lead somewhere. Where a schema says nothing of what is within, any do.
+fn has(schema: &Value, steps: &[String]) -> bool {
+    let Some((step, rest)) = steps.split_first() else {
+        return true;
+    };
+    let may_hold = |side: &Value| {
+        side.get("type")
+            .is_none_or(|it| it == "object" || it == "array")
+    };
+    below(schema, step).into_iter().any(|it| has(it, rest))
+        || below(schema, ANY).is_empty() && sides(schema).into_iter().all(may_hold)
+}
+
+/// The same from any part on that has the first step by name: a field may be one of an item.
+fn has_within(schema: &Value, steps: &[String]) -> bool {
+    let names = |side: &Value| {
+        steps
+            .first()
+            .is_some_and(|it| side["properties"].get(it).is_some())
+    };
+    sides(schema).into_iter().any(names) && has(schema, steps)
+        || below(schema, ANY)
+            .into_iter()
+            .any(|it| has_within(it, steps))
+}
+
+#[cfg(test)]
+#[path = "spelling_tests.rs"]
+mod tests;
