@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::serde_json::{Map, Value, json};
-use kelson_sdk::{Check, Cluster, KillReason, Task, TaskState, Turn};
+use kelson_sdk::{Check, Clearing, Cluster, KillReason, Task, TaskState, Turn};
 
 use crate::lanes::{self, INSTANCES, Lanes};
 use crate::sidecars::Lineups;
@@ -55,10 +55,10 @@ impl<'a> Groups<'a> {
         claimed.sort_unstable();
         let is_left = |task: &&&Task| claimed.binary_search(&task.id).is_err();
         for task in lanes.sidecars.iter().filter(is_left) {
-            if task.state.is_terminal() {
-                groups.forgets.push(task.id);
-            } else if task.is_live() {
-                groups.kills.push((task.id, KillReason::Replaced));
+            match task.clearing() {
+                Clearing::Kill => groups.kills.push((task.id, KillReason::Replaced)),
+                Clearing::Wait => {}
+                Clearing::Forget => groups.forgets.push(task.id),
             }
         }
         groups
@@ -145,7 +145,8 @@ pub(crate) fn tell_ports(cluster: &Cluster, turn: &mut Turn<'_>) {
         let members: Vec<u64> = near.filter(is_member).map(|it| it.id).collect();
         let ports = turn.read.endpoints(&members).into_iter();
         let ports = ports.filter(|it| !it.name.is_empty()).take(PORTS);
-        let ports: Map<String, Value> = ports.map(|it| (it.name, it.port.into())).collect();
-        turn.send(task.id, &json!({"ports": ports}));
+        let mut named = Map::new();
+        named.extend(ports.map(|it| (it.name, it.port.into())));
+        turn.send(task.id, &json!({"ports": named}));
     }
 }

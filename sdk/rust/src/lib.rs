@@ -9,7 +9,7 @@
 //! functions compiles natively as well, so that a scheduler's logic is tested with `cargo test` in
 //! a simulated cluster ([`harness`]), or turn by turn on a [`testing::Stage`].
 //!
-//! Read next: `guide.md`, [`Spec`], `wit/` (the treaty).
+//! Read next: `README.md`, [`Spec`], `wit/` (the treaty).
 
 mod amount;
 mod backoff;
@@ -26,24 +26,30 @@ mod framework;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod harness;
 mod kept;
+mod keys;
 mod lane;
 mod last_words;
+mod map;
 mod migration;
 mod offers;
 mod place;
 mod problem;
 pub mod quantity;
 mod rows;
+mod rules;
 mod runner;
 mod scheduler;
 pub mod schema;
 mod slots;
 mod spec;
+#[cfg(not(target_arch = "wasm32"))]
+mod spelling;
 mod starts;
 mod stated;
 mod table;
 pub mod template;
 mod tending;
+#[cfg(not(target_arch = "wasm32"))]
 pub mod testing;
 mod treaty;
 mod turn;
@@ -70,6 +76,7 @@ pub use rows::{
     Agent, AgentState, Call, Check, Endpoint, Message, Offer, Refusal, RefusalCode, RefusedWish,
     Supply, Task, TaskState, Workload,
 };
+pub use rules::{BySlot, Clearing, Leeway};
 pub use runner::Runner;
 pub use scheduler::Scheduler;
 pub use serde_json;
@@ -82,7 +89,7 @@ pub use turn::{Demand, Health, KillReason, Level, Placement, Rollout, Status, To
 pub use wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumns};
 pub use work::{OPERATIONS, Work};
 
-/// The guide's examples, compiled and run.
+/// The example of the README, compiled and run.
 #[cfg(doctest)]
-#[doc = include_str!("../guide.md")]
-mod guide {}
+#[doc = include_str!("../README.md")]
+mod readme {}
