@@ -157,6 +157,15 @@ fn a_rollout_without_steps_is_paused_where_it_is_and_resumed() {
 }
 
 #[test]
+fn a_canary_can_be_promoted_as_soon_as_it_is_resumed() {
+    let mut world = begun(&json!([{"share": 1}]));
+    world.run();
+    for verb in ["pause", "resume", "promote"] {
+        call(&mut world, verb).unwrap();
+    }
+}
+
+#[test]
 fn what_was_promoted_counts_for_nothing_after_a_revert_or_with_other_steps() {
     let steps = json!([{"share": 1}, {"share": "100%", "keepOld": true}]);
     let mut world = begun(&steps);

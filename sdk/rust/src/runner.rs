@@ -212,6 +212,7 @@ impl Seat {
             }
             turn.messages.extend(columns::messages(rows));
         }
+        turn.is_in_calls = true;
         for call in calls {
             turn.together(|turn| {
                 if let Some(answer) = scheduler.call(&self.cluster, turn, &call) {
@@ -219,6 +220,7 @@ impl Seat {
                 }
             });
         }
+        turn.is_in_calls = false;
         scheduler.turn(&self.cluster, &mut turn)?;
         turn.flush(&mut self.stated)?;
         self.cluster.settle();

@@ -308,7 +308,7 @@ fn what_is_asked_for_together_has_a_group_of_its_own() {
     turn.flush(&mut Stated::default()).unwrap();
     let mut stage = stage;
     let groups: Vec<u32> = stage.take().launches.iter().map(|row| row.group).collect();
-    assert_eq!(groups, [0, 1, 1, 2, 2, 0]);
+    assert_eq!(groups, [0, 0, 1, 1, 2, 2]);
 }
 
 /// Rings at the next full hour.

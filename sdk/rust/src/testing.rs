@@ -193,8 +193,9 @@ impl Noted {
     }
 
     /// What counts of it: of a full turn no group of which a part is missing, and no state that was
-    /// written alone.
-    fn into_whole(self) -> impl Iterator<Item = Wish> {
+    /// written alone. Groups come by their numbers, as the kernel carries them out.
+    fn into_whole(mut self) -> impl Iterator<Item = Wish> {
+        self.wishes.sort_by_key(|(group, _)| *group);
         let (is_full, cut) = (self.is_full, self.cut);
         let counts = move |(group, wish): &(u32, Wish)| {
             let is_alone = *group == 0 && matches!(wish, Wish::Pair(..));

@@ -1,5 +1,7 @@
 //! One turn: what is offered, and the buffer of what the scheduler wants of it.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
 use crate::budget::{Budget, Row};
@@ -160,6 +162,9 @@ pub struct Turn<'a> {
     pub(crate) group: u32,
     /// How many groups were begun.
     pub(crate) groups: u32,
+    /// Whether calls are being answered, and the last group in which they have written each key.
+    pub(crate) is_in_calls: bool,
+    written_by_calls: BTreeMap<String, u32>,
     launches: LaunchColumns,
     environments: EnvironmentColumns,
     sizes: SizeColumns,
@@ -215,6 +220,8 @@ impl<'a> Turn<'a> {
             writes: 0,
             group: 0,
             groups: 0,
+            is_in_calls: false,
+            written_by_calls: BTreeMap::new(),
             launches: LaunchColumns::default(),
             environments: EnvironmentColumns::default(),
             sizes: SizeColumns::default(),
@@ -290,7 +297,7 @@ impl<'a> Turn<'a> {
     }
 
     /// What is asked for within stands on its own, also inside [`Self::together`], and becomes true
-    /// before all groups.
+    /// before all groups; but a write over what a call of this turn has written goes with that.
     pub fn alone(&mut self, ask: impl FnOnce(&mut Self)) {
         let before = self.set_group(0);
         ask(self);
@@ -509,7 +516,7 @@ impl<'a> Turn<'a> {
         let texts = key.len() + value.len();
         self.budget.row(Row::Write, texts);
         self.writes += 1;
-        self.treaty.set(self.group, key, value);
+        self.treaty.set(self.group_of_write(key), key, value);
     }
 
     /// Deletes one of the seat's own pairs.
@@ -518,7 +525,19 @@ impl<'a> Turn<'a> {
             return;
         }
         self.budget.row(Row::Write, key.len());
-        self.treaty.delete(self.group, key);
+        self.treaty.delete(self.group_of_write(key), key);
+    }
+
+    /// What is written alone over the write of a call joins its group: it would be carried out
+    /// before that, and be lost.
+    fn group_of_write(&mut self, key: &str) -> u32 {
+        if self.group == 0 {
+            return self.written_by_calls.get(key).copied().unwrap_or(0);
+        }
+        if self.is_in_calls {
+            self.written_by_calls.insert(key.to_owned(), self.group);
+        }
+        self.group
     }
 
     /// A line for the author of the framework: 100 a turn, 1,000 bytes each.
