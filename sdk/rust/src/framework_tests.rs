@@ -74,6 +74,20 @@ fn turn(runner: &mut Runner<Schedules<Diaries>>, stage: &mut Stage) -> Asked {
 }
 
 #[test]
+fn fields_that_a_template_gets_later_change_nothing() {
+    let known = json!({"run": {"command": "write"}});
+    let later = json!({"image": "diary:2", "run": {"command": "write", "shell": true}});
+    let [known, later] = [known, later].map(|spec| {
+        assert_eq!(Schedules::<Diaries>::validate("Diary", &spec, None), []);
+        let (mut runner, mut stage) = begin();
+        stage.specs.insert((1, 1), spec.to_string());
+        turn(&mut runner, &mut stage)
+    });
+    assert_eq!(later.demand.as_ref().map(Vec::len), Some(1));
+    assert_eq!(later, known);
+}
+
+#[test]
 fn a_workload_whose_writes_are_refused_rests_until_the_state_has_more_room() {
     let (mut runner, mut stage) = begin();
     stage.set(0, "ballast", &[0; 100]);
