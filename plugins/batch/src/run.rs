@@ -388,3 +388,68 @@ impl Run {
         self.end(Outcome::Failed, &sentence);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_sdk::{read_spec, serde_json::json};
+
+    use super::*;
+
+    fn ended(how: fn(&mut Task)) -> Task {
+        let mut task = Task {
+            id: 7,
+            workload: 1,
+            generation: 1,
+            template: 0,
+            template_id: 0,
+            slot: 0,
+            agent: 1,
+            state: TaskState::Failed,
+            health: Check::Healthy,
+            is_ready: false,
+            is_stop_asked: false,
+            is_ended_by_hand: false,
+            is_out_of_memory: false,
+            is_agent_lost: false,
+            is_port_taken: false,
+            is_machine_unfit: false,
+            state_since: 0,
+            healthy_since: None,
+            deadline: None,
+            exit_code: None,
+            attempts: 1,
+        };
+        how(&mut task);
+        task
+    }
+
+    #[test]
+    fn a_rule_fits_the_ends_of_its_cause_and_no_other() {
+        use Then::{FailRun, Ignore, Retry};
+        let killed = || ended(|it| it.is_stop_asked = true);
+        let by_hand = ended(|it| (it.is_stop_asked, it.is_ended_by_hand) = (true, true));
+        let swollen = ended(|it| (it.is_out_of_memory, it.exit_code) = (true, Some(137)));
+        let drained = ended(|it| (it.is_stop_asked, it.is_agent_lost) = (true, true));
+        let gone = ended(|it| it.state = TaskState::Lost);
+        let ends = [
+            ("exit", ended(|it| it.exit_code = Some(1)), None, Retry),
+            ("crash", ended(|_| ()), None, Retry),
+            ("outOfMemory", swollen, None, Retry),
+            ("timeout", killed(), Some(Asked::Timeout), Retry),
+            ("unhealthy", killed(), Some(Asked::Unhealthy), Retry),
+            ("lost", drained, None, Ignore),
+            ("lost", gone, Some(Asked::Timeout), Ignore),
+            ("stopped", by_hand, None, Ignore),
+        ];
+        for (named, ..) in &ends {
+            let spec = json!({"onFailure": [{"causes": [named], "then": "failRun"}]});
+            let policy: Policy = read_spec(&spec).unwrap();
+            for (cause, task, asked, usual) in &ends {
+                let then = policy.then(cause_of(task, *asked).unwrap(), task.exit_code);
+                let expected = if cause == named { FailRun } else { *usual };
+                assert_eq!(then, expected, "{cause} under a rule for {named}");
+            }
+        }
+    }
+}
