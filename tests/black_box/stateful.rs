@@ -1,5 +1,5 @@
-//! `kind: Stateful`: its scenarios and its certificate, and the examples with unmodified servers
-//! under the loss of a machine.
+//! `kind: Stateful`: its scenarios and its certificate, the plan of HDFS, and the examples with
+//! unmodified servers under the loss of a machine.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -59,28 +59,32 @@ struct Example {
 }
 
 impl Example {
-    /// Its script finds the programs of a package, which stand in `programs` there.
-    fn deploy(name: &'static str, package: &Package, programs: &str) -> Self {
+    /// Its script does `first` before all else.
+    fn start(name: &'static str, first: &str) -> Self {
         let repo = TestRepo::init().unwrap();
         let examples = programs::workspace().unwrap().join("examples");
         repo.copy_from(&examples.join(name)).unwrap();
-        let (path, libraries) = (package.file(programs), package.library_path());
-        let path = path.display();
-        let found =
-            format!("export PATH=\"{path}:$PATH\" LD_LIBRARY_PATH=\"{libraries}\"\nset -eu");
-        let script = format!("kelson/{name}.sh");
-        repo.commit_edit(&script, "set -eu", &found, name).unwrap();
+        let (script, begin) = (format!("kelson/{name}.sh"), format!("{first}\nset -eu"));
+        repo.commit_edit(&script, "set -eu", &begin, name).unwrap();
         let mut members = Members::following(repo.path(), 1).unwrap();
         for _ in 0..3 {
             let gives = ["--cpus", "1", "--memory", "1Gi", "--disk", "2Gi"];
             members.join_agent(&gives).unwrap();
         }
-        let example = Self {
+        Self {
             name,
             cli: members.cli(),
             members,
             _repo: repo,
-        };
+        }
+    }
+
+    /// A primary and a follower, of the programs of a package, which stand in `programs` there.
+    fn deploy(name: &'static str, package: &Package, programs: &str) -> Self {
+        let (path, libraries) = (package.file(programs), package.library_path());
+        let path = path.display();
+        let found = format!("export PATH=\"{path}:$PATH\" LD_LIBRARY_PATH=\"{libraries}\"");
+        let example = Self::start(name, &found);
         example.wait_until("2 of 2 members are ready", "-0 is the primary");
         example
     }
@@ -187,6 +191,36 @@ impl Example {
         self.ask("call", "start", arguments);
         self.wait_until("2 of 2 members are ready", "-1 is the primary");
     }
+}
+
+#[test]
+fn the_nodes_of_hdfs_begin_in_order_know_their_peers_and_find_what_was_formatted() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let example = Example::start("hdfs", &format!("exec >>'{}'", file.path().display()));
+    example.wait_until("8 of 8 members", "are ready");
+    let journals = [0, 1, 2].map(|it| example.address(it)).join(",");
+    let [first, second] = [3, 4].map(|it| example.address(it));
+    let said = std::fs::read_to_string(file.path()).unwrap();
+    let mut lines: Vec<&str> = said.lines().collect();
+    // The first phase and the last are parallel.
+    lines[..3].sort_unstable();
+    lines[10..].sort_unstable();
+    let expected = format!(
+        "journal-0 journalnode
+journal-1 journalnode
+journal-2 journalnode
+name-0 format {journals}
+name-0 namenode journals={journals} finds format of name-0
+name-1 bootstrap {first},
+name-1 namenode journals={journals} finds bootstrap of name-1
+name-0 zkfc-format
+name-0 zkfc
+name-1 zkfc
+data-0 datanode {first},{second}
+data-1 datanode {first},{second}
+data-2 datanode {first},{second}"
+    );
+    assert_eq!(lines.join("\n"), expected);
 }
 
 /// A connection to Redis, for commands whose answer is one line.
