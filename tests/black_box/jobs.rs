@@ -9,18 +9,18 @@ use kelson_testkit::{Look, wait_for};
 use crate::cluster::{Cluster, DEADLINE};
 use crate::documents::has_program;
 
-fn manifest(kind: &str, name: &str, spec: &str) -> String {
+pub(crate) fn manifest(kind: &str, name: &str, spec: &str) -> String {
     format!("apiVersion: kelson/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec:\n{spec}\n")
 }
 
 /// A task that adds a line with one of its variables to a file.
-fn writes(variable: &str, file: &Path) -> String {
+pub(crate) fn writes(variable: &str, file: &Path) -> String {
     let script = format!("echo ${{{variable}}} >> {}", file.display());
     format!("  run: {{command: sh, args: [-c, \"{script}\"]}}")
 }
 
 /// The lines of a file, once it has so many.
-fn lines(file: &Path, least: usize) -> Vec<String> {
+pub(crate) fn lines(file: &Path, least: usize) -> Vec<String> {
     let look = || {
         let text = std::fs::read_to_string(file).unwrap_or_default();
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
@@ -78,6 +78,10 @@ fn no_index_and_no_instant_runs_twice_though_the_kernel_is_killed() {
     assert_eq!(history["items"][0]["succeeded"], 30, "{history}");
     cluster.dev.ok(&["jobs", "suspend", "tick"]).unwrap();
     cluster.dev.ok(&["wait", "--revision", "HEAD"]).unwrap();
+    let before = lines(&instants, 1).len();
+    cluster.dev.ok(&["jobs", "resume", "tick"]).unwrap();
+    // One may be of a run that was under way.
+    lines(&instants, before + 2);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use kelson_testkit::manifest::service;
 use kelson_testkit::{Look, Visitor, status};
 
 use crate::cluster::{Cluster, DEADLINE, text};
+use crate::jobs::lines;
 
 #[test]
 fn a_service_scales_up_and_down_and_keeps_the_tasks_it_has() {
@@ -141,7 +142,7 @@ fn a_task_that_exits_by_itself_is_replaced_with_back_off_and_is_no_drift() {
 }
 
 #[test]
-fn a_canary_waits_until_a_person_promotes_it() {
+fn a_canary_waits_until_a_person_promotes_it_which_a_pause_forbids() {
     let cluster = Cluster::empty();
     let commit = |seconds: u32| {
         let manifest = format!(
@@ -157,6 +158,10 @@ fn a_canary_waits_until_a_person_promotes_it() {
     let outcome = cluster.dev.run(&wait).unwrap();
     assert_eq!(outcome.code, Some(1), "{outcome}");
     assert!(outcome.to_string().contains("rollout promote"), "{outcome}");
+    cluster.dev.ok(&["rollout", "pause", "web"]).unwrap();
+    let outcome = cluster.dev.run(&["rollout", "promote", "web"]).unwrap();
+    assert!(outcome.stderr.contains("resume it first"), "{outcome}");
+    cluster.dev.ok(&["rollout", "resume", "web"]).unwrap();
     let said = cluster.dev.ok(&["rollout", "promote", "web"]).unwrap();
     assert_eq!(said, "web goes beyond step 1 of 1\n");
     cluster.dev.ok(&wait).unwrap();
@@ -183,6 +188,7 @@ spec:
       run:
         command: kelson
         args: [probe, '${{TARGETS_HTTP}}', --path, /env/CART, --times, '1', --timeout, 30s]
+    - {{name: greet, run: {{command: sh, args: [-c, 'echo hello >${{TO}}'], env: {{TO: nobody}}}}}}
   update: {{minHealthyTime: 100ms, steps: [{{share: 1, gates: [answers]}}]}}"
         );
         cluster
@@ -198,6 +204,11 @@ spec:
         let outcome = release(good);
         assert_eq!(outcome.code, Some(0), "{outcome}");
     }
+    // An action that is no gate is run by hand.
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let to = format!("TO={}", file.path().display());
+    cluster.dev.ok(&["run", "web", "greet", &to]).unwrap();
+    assert_eq!(lines(file.path(), 1), ["hello"]);
     let outcome = release("");
     assert_eq!(outcome.code, Some(1), "{outcome}");
     assert!(outcome.to_string().contains("answers"), "{outcome}");

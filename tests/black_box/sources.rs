@@ -11,6 +11,7 @@ use kelson_testkit::{Dev, Look, Members, PortRange, TestRepo, http, wait_for};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, DEADLINE, file, text};
+use crate::jobs::{lines, manifest, writes};
 
 const SHOP: &str = "Source/shop";
 
@@ -193,9 +194,12 @@ fn an_object_goes_from_one_source_to_another_without_a_restart_and_a_duplicate_f
 }
 
 #[test]
-fn one_commit_moves_hundreds_of_objects_between_two_sources_of_a_repository() {
+fn one_commit_moves_hundreds_of_objects_between_two_sources_and_a_finished_job_stays_so() {
     let cluster = Cluster::empty();
-    let all = (0..250).map(|n| service(&format!("s{n}")).instances(0).yaml());
+    let runs = tempfile::NamedTempFile::new().unwrap();
+    let job = manifest("Job", "once", &writes("KELSON_RUN", runs.path()));
+    let services = (1..250).map(|n| service(&format!("s{n}")).instances(0).yaml());
+    let all = [job].into_iter().chain(services);
     let repo = &cluster.repo;
     repo.write("kelson/all.yaml", all.collect::<Vec<_>>().join("---\n"))
         .unwrap();
@@ -225,6 +229,11 @@ fn one_commit_moves_hundreds_of_objects_between_two_sources_of_a_repository() {
     };
     wait("shop", &first);
     wait("dev", &first);
+    let ran_once = || {
+        cli.ok(&["wait", "Job/once"]).unwrap();
+        assert_eq!(lines(runs.path(), 1), ["1"]);
+    };
+    ran_once();
     repo.rename("kelson/all.yaml", "shop/all.yaml").unwrap();
     let mended = repo.read("shop/all.yaml").unwrap();
     repo.commit_file(
@@ -250,6 +259,7 @@ fn one_commit_moves_hundreds_of_objects_between_two_sources_of_a_repository() {
         .unwrap();
     let history = cli.ok(&["history", "--last", "0", "-o", "json"]).unwrap();
     assert!(!history.contains("\"removed\""), "{history}");
+    ran_once();
 }
 
 #[test]
