@@ -213,15 +213,9 @@ fn drop_marks(cache: &Cache) {
 }
 
 fn describe() -> Value {
-    let run = json!({"type": "object", "additionalProperties": false, "required": ["command"],
-        "properties": {"command": {"type": "string", "minLength": 1, "maxLength": 4096},
-            "args": {"type": "array", "items": {"type": "string"}, "default": []}}});
-    let resources = json!({"type": "object", "additionalProperties": false, "default": {},
-        "properties": {"cpus": {"type": ["number", "string"], "format": "cpus", "default": "0.1"},
-            "memory": {"type": "string", "format": "bytes", "default": "128Mi"}}});
-    let schema = json!({"type": "object", "additionalProperties": false,
-        "required": ["size", "run"], "properties": {"run": run, "resources": resources,
-            "size": {"type": "integer", "minimum": 1, "maximum": 100}}});
+    let size = json!({"type": "integer", "minimum": 1, "maximum": 100});
+    let schema = json!({"$ref": "urn:kelson:template", "unevaluatedProperties": false,
+        "required": ["size"], "properties": {"size": size}});
     json!({"name": "crew", "version": "1",
         "kinds": [{"kind": "Crew", "schema": schema, "templates": [""], "count": "/size"}]})
 }
