@@ -70,7 +70,7 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
         );
     };
     let is_owned = volume.orphaned_at.is_none();
-    if is_owned || volume.task.is_some() {
+    if is_owned {
         say(&plan(volume));
     }
     let done = !is_owned || yes;

@@ -9,7 +9,7 @@ use kelson_model::task::StopReason;
 use kelson_model::volume::VolumeState;
 
 use crate::context::Context;
-use crate::lifecycle::{goes_in_order, lose, order_stop};
+use crate::lifecycle::{lose, order_stop};
 use crate::record::Volume;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -32,9 +32,7 @@ pub(super) fn apply(
     if volume.state == VolumeState::Going && may_come_back {
         return Ok(context.done(None));
     }
-    // What goes in order still runs, and may stay after all.
-    let is_owned = volume.orphaned.is_none() || goes_in_order(state, &volume.object);
-    if is_owned && !command.owned {
+    if volume.orphaned.is_none() && !command.owned {
         return Err(refusal(
             Code::VolumeOwned,
             format!(

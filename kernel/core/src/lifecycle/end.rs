@@ -6,6 +6,7 @@ use kelson_model::drift::{DriftItem, DriftState, Plane};
 use kelson_model::id::{TaskId, WorkloadId};
 use kelson_model::task::{Exit, TaskState};
 
+use super::orphan_volumes;
 use crate::context::Context;
 use crate::record::{KEPT_ENDED_OF_SLOT, KEPT_FORGOTTEN, KEPT_TRIES_OF_SLOT};
 use crate::state::State;
@@ -54,7 +55,10 @@ pub(crate) fn end_task(
     let is_over = owner.as_ref().is_none_or(|(is_removed, _)| *is_removed);
     if is_over && state.counts_of(workload).live == 0 {
         match owner {
-            Some((_, key)) => state.drop_object(&key),
+            Some((_, key)) => {
+                orphan_volumes(state, context, &key);
+                state.drop_object(&key);
+            }
             None => state.drop_tasks_of(workload),
         }
     } else {

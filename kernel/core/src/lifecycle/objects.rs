@@ -15,7 +15,6 @@ use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 
 use super::removal::{end_at_once, end_unordered, free_name, goes_in_order};
-use super::volumes::own_volumes_again;
 use super::{grow_volumes, orphan_volumes, settle_reservations};
 use crate::command::kinds_of;
 use crate::context::Context;
@@ -57,7 +56,6 @@ pub(crate) fn set_object(
         // A new generation, so that it is looked at again: others may have taken its kinds.
         object.is_removed = false;
         object.spec = Spec::default();
-        own_volumes_again(state, &object);
     }
     object.labels.clone_from(&desired.labels);
     object.lifecycle.clone_from(&desired.lifecycle);
@@ -176,11 +174,11 @@ pub(crate) fn remove_object(
         Some(key),
         format!("{key} is removed: no manifest wants it any more"),
     ));
-    orphan_volumes(state, context, key);
     // One that came in the box has a record without an object.
     let is_framework = state.frameworks.get(key).is_some_and(|it| !it.is_built_in);
     let has_tasks = (object.workload).is_some_and(|it| state.live_tasks_of(it).next().is_some());
     if !has_tasks && !is_framework {
+        orphan_volumes(state, context, key);
         state.drop_object(key);
         settle_reservations(state, context, key);
         if declares(&key.kind) {

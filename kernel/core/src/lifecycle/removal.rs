@@ -12,7 +12,7 @@ use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_model::task::StopReason;
 
-use super::order_stop;
+use super::{order_stop, orphan_volumes};
 use crate::context::Context;
 use crate::state::State;
 use crate::tasks::TaskRef;
@@ -42,8 +42,9 @@ pub(crate) fn goes_in_order(state: &State, key: &ObjectKey) -> bool {
         && live_tasks(state, key).iter().all(is_its)
 }
 
-/// Asks all tasks of a removed object to end.
+/// Asks all tasks of a removed object to end. It cannot come back, so its volumes are orphans.
 pub(super) fn end_at_once(state: &mut State, context: &Context, key: &ObjectKey) {
+    orphan_volumes(state, context, key);
     let tasks: Vec<TaskId> = live_tasks(state, key).iter().map(|it| it.id()).collect();
     for task in tasks {
         order_stop(state, context, task, StopReason::Removed);

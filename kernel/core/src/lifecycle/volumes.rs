@@ -12,11 +12,9 @@ use kelson_model::volume::{KEEPS_VOLUMES, VolumeState};
 
 use crate::allocator::attribute;
 use crate::context::Context;
-use crate::object::Object;
 use crate::record::Volume;
 use crate::state::{State, VOLUMES_SINCE, kept_from};
 use crate::tasks::TaskRef;
-use crate::volumes::is_held;
 
 /// A slot that a task is launched in.
 #[derive(Debug, Clone, Copy)]
@@ -212,21 +210,7 @@ pub(crate) fn settle_volumes(state: &mut State, task: TaskRef<'_>, has_run: bool
     }
 }
 
-/// Gives its volumes back to an object whose removal is taken back: tasks that run on are not
-/// launched again to take them.
-pub(super) fn own_volumes_again(state: &mut State, object: &Object) {
-    let all = state.volumes_of(&object.key);
-    let left = all.filter(|it| it.orphaned.is_some() && !is_held(state, it, object.workload));
-    let left: Vec<Arc<Volume>> = left.cloned().collect();
-    for volume in left {
-        state.put_volume(Volume {
-            orphaned: None,
-            ..Arc::unwrap_or_clone(volume)
-        });
-    }
-}
-
-/// Keeps the volumes of an object that is removed, for whoever has its name next.
+/// Keeps the volumes of an object that cannot come back, for whoever has its name next.
 pub(crate) fn orphan_volumes(state: &mut State, context: &Context, key: &ObjectKey) {
     let own: Vec<Arc<Volume>> = state.volumes_of(key).cloned().collect();
     for volume in own.into_iter().filter(|volume| volume.orphaned.is_none()) {

@@ -36,15 +36,22 @@ fn runs(world: &World, task: TaskId) -> bool {
     matches!(order, Order::Run(_))
 }
 
+fn orphans(world: &World) -> usize {
+    let volumes = world.state.volumes.values();
+    volumes.filter(|it| it.orphaned.is_some()).count()
+}
+
 #[test]
 fn its_tasks_run_until_its_scheduler_ends_them_and_it_goes_with_the_last() {
-    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    let (mut world, _, tasks) = removed(2, with_volume(spec("a", 2), 8));
     for task in tasks {
         assert!(world.object(&service("db")).is_removed && runs(&world, task));
+        assert_eq!(orphans(&world), 0);
         world.kill(task, StopReason::Removed);
         world.say(task, TaskState::Killed);
     }
     assert!(world.state.objects.is_empty() && world.state.tasks.is_empty());
+    assert_eq!(orphans(&world), 2);
 }
 
 #[test]
@@ -56,8 +63,7 @@ fn wanted_again_meanwhile_it_is_the_same_workload_with_its_tasks_and_volumes() {
     let object = world.object(&service("db"));
     assert_eq!((object.is_removed, object.generation), (false, 2));
     assert_eq!(tasks.map(|task| runs(&world, task)), [true, false]);
-    let volumes = world.state.volumes.values();
-    assert_eq!(volumes.filter(|it| it.orphaned.is_none()).count(), 2);
+    assert_eq!((world.state.volumes.len(), orphans(&world)), (2, 0));
     assert!(through_snapshot(&world.state) == world.state);
 }
 
@@ -87,19 +93,21 @@ fn its_volumes_are_not_given_up_as_orphans_are() {
 
 #[test]
 fn another_source_does_not_bring_it_back() {
-    let (mut world, workload, tasks) = removed(2, spec("a", 2));
+    let (mut world, workload, tasks) = removed(2, with_volume(spec("a", 2), 8));
     let theirs = desired(&service("db"), spec("b", 1));
     let accept = world.stage("other", vec![theirs], Vec::new());
     world.done(accept);
     assert_ne!(world.workload(&service("db")), workload);
     assert!(tasks.iter().all(|it| world.seen(*it).stop().is_some()));
+    assert_eq!(orphans(&world), 2);
 }
 
 #[test]
 fn its_tasks_are_asked_to_end_when_its_scheduler_sees_to_that_no_more() {
-    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    let (mut world, _, tasks) = removed(2, with_volume(spec("a", 2), 8));
     world.done(Command::InstallFramework(Box::new(install("3"))));
     assert_eq!(tasks.map(|task| runs(&world, task)), [false, false]);
+    assert_eq!(orphans(&world), 2);
 }
 
 #[test]
