@@ -312,6 +312,14 @@ impl Looks {
         } else {
             self.memos.remove(&id);
             tend(id, None);
+            // The next look at a removal has to take these back, or they ring for ever.
+            if after.alarms != [None; 2] {
+                let memo = Memo {
+                    alarms: after.alarms,
+                    ..Memo::default()
+                };
+                self.memos.insert(id, memo);
+            }
         }
         rows
     }
