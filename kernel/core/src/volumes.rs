@@ -140,7 +140,7 @@ pub(crate) fn wanted_of<'a>(
 }
 
 /// Whether a task of another workload has a volume still.
-pub(crate) fn is_held(state: &State, volume: &Volume, workload: Option<WorkloadId>) -> bool {
+fn is_held(state: &State, volume: &Volume, workload: Option<WorkloadId>) -> bool {
     let mut users = state.users_of(volume);
     users.any(|task| Some(task.workload()) != workload)
 }

@@ -5,9 +5,10 @@
 
 use std::rc::Rc;
 
-use kelson_sdk::{KillReason, Work};
+use kelson_sdk::{KillReason, Task, Work};
 
-use crate::ledger::{LEDGER, Ledger};
+use crate::ledger::{LEDGER, Ledger, Member};
+use crate::rows::has_fence_closed;
 
 pub(crate) fn tend(work: &mut Work<'_, '_>) {
     // One that cannot be read only leaves unknown who the primaries are.
@@ -21,8 +22,19 @@ pub(crate) fn tend(work: &mut Work<'_, '_>) {
     }
     let tasks = Rc::clone(&work.tasks);
     let there = tasks.iter().filter(|task| !task.state.is_terminal());
-    let next = ledger.first_to_go(there.clone().map(|task| task.slot));
-    for task in there.filter(|task| Some(task.slot) == next && task.is_live()) {
+    let (fenced, mut others): (Vec<&Task>, Vec<&Task>) =
+        there.partition(|task| is_fenced_off(&ledger, task, work));
+    let next = ledger.first_to_go(others.iter().map(|task| task.slot));
+    others.retain(|task| Some(task.slot) == next);
+    for task in fenced.iter().chain(&others).filter(|task| task.is_live()) {
         work.kill(task.id, KillReason::Removed);
     }
+}
+
+fn is_fenced_off(ledger: &Ledger, task: &Task, work: &mut Work<'_, '_>) -> bool {
+    let member = ledger.members.get(&task.slot);
+    let mut all = member.into_iter().flat_map(Member::launched);
+    let source = (task.generation, task.template);
+    let own = all.find(|it| (it.version.generation, it.template) == source);
+    own.is_some_and(|it| has_fence_closed(it, task, work))
 }

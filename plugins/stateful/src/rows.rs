@@ -107,8 +107,6 @@ fn see(launched: &mut Launched, row: &Task, min_healthy_time: Span, work: &mut W
     let is_reachable = cluster.is_reachable(row.agent);
     let is_working = is_reachable && row.is_live() && row.is_working();
     let healthy_since = row.healthy_since.filter(|_| is_working);
-    let silent = cluster.agent(row.agent).filter(|_| !is_reachable);
-    let fence = launched.fenced_after.zip(silent);
     launched.task = Some(row.id);
     launched.seen = Seen {
         agent: Some(row.agent),
@@ -116,13 +114,22 @@ fn see(launched: &mut Launched, row: &Task, min_healthy_time: Span, work: &mut W
         is_working,
         is_proved: healthy_since.is_some_and(|since| work.has_passed(min_healthy_time, since)),
         is_unreachable: !is_reachable,
-        is_fenced_off: fence.is_some_and(|(span, agent)| work.has_passed(span, agent.since)),
+        is_fenced_off: has_fence_closed(launched, row, work),
         has_to_move: row.deadline.is_some() || cluster.is_draining(row.agent),
         endpoints: Vec::new(),
     };
     if is_reachable && row.health == Check::Unhealthy {
         launched.end(Ending::Unhealthy);
     }
+}
+
+/// Whether a task has ended on a machine that cannot say so.
+pub(crate) fn has_fence_closed(launched: &Launched, row: &Task, work: &mut Work<'_, '_>) -> bool {
+    let cluster = work.cluster;
+    let is_reachable = cluster.is_reachable(row.agent);
+    let silent = cluster.agent(row.agent).filter(|_| !is_reachable);
+    let fence = launched.fenced_after.zip(silent);
+    fence.is_some_and(|(span, agent)| work.has_passed(span, agent.since))
 }
 
 /// Counts the end of a task; returns whether that has reached its goal by it. The kernel's count of

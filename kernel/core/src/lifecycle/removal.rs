@@ -69,7 +69,11 @@ pub(crate) fn holding_up<'a>(state: &'a State, key: &ObjectKey) -> Option<TaskRe
         let agent = state.agents.get(&task.agent());
         agent.is_some_and(|agent| agent.state == AgentState::Unreachable)
     };
-    (tasks.into_iter()).find(|task| is_waited_for && task.stop().is_some() && is_away(task))
+    let mut asked = tasks.into_iter().filter(|task| task.stop().is_some());
+    // Where another one is ending, its scheduler has gone on.
+    asked
+        .next()
+        .filter(|first| is_waited_for && is_away(first) && asked.all(|task| is_away(&task)))
 }
 
 /// Takes the name from a removed object, where there is one. Its last tasks end under their old

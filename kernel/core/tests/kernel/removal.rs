@@ -120,3 +120,17 @@ fn a_task_that_holds_the_others_up_is_named() {
     assert_eq!(status(&world).health, Health::Degraded);
     assert!(status(&world).message.is_some_and(|it| it.contains("db.1")));
 }
+
+#[test]
+fn a_task_that_its_scheduler_has_passed_over_holds_nobody_up() {
+    let (mut world, _, tasks) = removed(2, spec("a", 2));
+    let (agent, db) = (world.agent(4, 1024), service("db"));
+    world.serve(&db, spec("a", 3));
+    let away = world.launch(&db, 2, agent);
+    world.commit(Vec::new(), vec![db.clone()]);
+    world.kill(away, StopReason::Removed);
+    world.set_agent(agent, AgentState::Unreachable);
+    world.kill(tasks[1], StopReason::Removed);
+    let status = object_status(&world.state, &world.object(&db));
+    assert_eq!(status.health, Health::Progressing);
+}
