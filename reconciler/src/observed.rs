@@ -233,9 +233,12 @@ impl Mirror {
             None => self.object_keys.remove(row),
         };
         let was_leaving = key.as_ref().and_then(|key| self.leaving.remove(key));
+        let was_ordered = (was_leaving.as_ref()).is_some_and(|it| self.goes_in_order(&it.key));
+        let has_gone = was_ordered && object.is_none();
         let mut before = key.and_then(|key| self.remove_object(&key));
         let mut changes = Changes {
-            objects: before.is_some(),
+            // A change of it that was refused is none any more.
+            objects: before.is_some() || has_gone,
             health: was_leaving.is_some(),
             ..Changes::default()
         };
@@ -335,6 +338,21 @@ impl Mirror {
     /// The objects whose tasks are ending.
     pub fn leaving(&self) -> impl Iterator<Item = &ObservedObject> {
         self.leaving.values()
+    }
+
+    /// The objects of which a manifest is a change: also those that go in order, and may stay.
+    pub fn changeable(&self) -> Observed {
+        let mut all = self.objects.clone();
+        for object in self.leaving().filter(|it| self.goes_in_order(&it.key)) {
+            all.insert(object.key.clone(), object.clone());
+        }
+        all
+    }
+
+    fn goes_in_order(&self, key: &ObjectKey) -> bool {
+        let described = self.frameworks().filter_map(|it| it.description.as_ref());
+        let mut kinds = described.flat_map(|it| &it.kinds);
+        kinds.any(|it| it.kind == key.kind && it.has_ordered_removal())
     }
 
     /// The object of a source that does worst, where one does not do well.
@@ -544,6 +562,30 @@ mod tests {
         let names: Vec<&str> = mirror.objects().keys().map(|key| &*key.name).collect();
         assert_eq!(names, ["api"]);
         assert_eq!(mirror.index(), Index(9));
+    }
+
+    #[test]
+    fn what_goes_in_order_can_be_changed_until_it_has_gone() {
+        for is_ordered in [false, true] {
+            let schema = serde_json::json!({"x-kelson-ordered-removal": is_ordered});
+            let kind = serde_json::json!({"kind": "Service", "schema": schema, "templates": []});
+            let framework = serde_json::json!({"name": "service", "namespace": "shop",
+                "description": {"name": "service", "version": "1", "kinds": [kind]}});
+            let framework = Row {
+                kind: RowKind::Framework,
+                key: "service".to_owned(),
+                json: Some(framework.to_string()),
+            };
+            let [mut going, mut gone] = ["web"; 2].map(|name| object_row(name, "Healthy", 1));
+            let json = gone.json.take().unwrap();
+            going.json = Some(json.replacen('{', r#"{"isRemoved":true,"#, 1));
+            let mut mirror = Mirror::default();
+            mirror.take_in(batch(1, true, vec![framework, going]), WallTime(1));
+            assert_eq!(mirror.changeable().len(), usize::from(is_ordered));
+            let changes = mirror.take_in(batch(2, false, vec![gone]), WallTime(2));
+            assert_eq!(changes.objects, is_ordered);
+            assert!(mirror.changeable().is_empty());
+        }
     }
 
     #[test]

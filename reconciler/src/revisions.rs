@@ -99,7 +99,8 @@ impl Revisions {
         if self.keys != keys {
             (self.keys, self.desired) = (keys, None);
         }
-        let is_there = |key: &ObjectKey| mirror.objects().contains_key(key);
+        let there = mirror.changeable();
+        let is_there = |key: &ObjectKey| there.contains_key(key);
         // A change of one that has gone since may have been refused, and is no change any more.
         let gone = self.unchanged.iter().filter(|key| !is_there(key));
         let kinds: BTreeSet<String> = gone.map(|key| key.kind.clone()).collect();

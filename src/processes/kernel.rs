@@ -592,7 +592,10 @@ impl Validator for Frameworks {
                     return Vec::new();
                 }
             }
-            let old = known.filter(|it| !it.is_removed).and_then(|it| {
+            let kind = framework.and_then(|framework| framework.kind(&key.kind));
+            let may_stay = kind.is_some_and(|(_, kind)| kind.has_ordered_removal());
+            let known = known.filter(|it| !it.is_removed || may_stay);
+            let old = known.and_then(|it| {
                 let is_by_hand = it.by_hand.is_some();
                 before(
                     spec,

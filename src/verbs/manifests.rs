@@ -143,7 +143,7 @@ impl Schedulers {
         there: &Mirror,
         reading: Reading,
     ) -> Result<Foretold> {
-        let objects = there.objects().clone();
+        let objects = there.changeable();
         let there = there.frameworks().filter(|row| !row.built_in).cloned();
         let frameworks = self.built_in.iter().cloned().chain(there).collect();
         Ok(check_source(
