@@ -3,6 +3,7 @@
 //! It is the contract with people: every field has its default and a sentence for editors, and
 //! unknown fields are refused everywhere. What a task template may say is the treaty's.
 
+use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Description, Kind};
 
 use crate::manifest::Manifest;
@@ -18,17 +19,29 @@ pub(crate) fn description() -> Description {
 }
 
 fn kind() -> Kind {
-    Kind::of::<Manifest>()
+    let mut kind = Kind::of::<Manifest>()
         .listing("sidecars")
         .listing("actions")
-        .counted_by("instances")
+        .counted_by("instances");
+    // Volumes are of the Service's own task, and a sidecar goes where that goes.
+    for (list, field) in [
+        ("sidecars", "placement"),
+        ("sidecars", "volumes"),
+        ("actions", "volumes"),
+    ] {
+        let fields = format!("/properties/{list}/items/properties");
+        if let Some(Value::Object(fields)) = kind.schema.pointer_mut(&fields) {
+            fields.insert(field.to_owned(), false.into());
+        }
+    }
+    kind
 }
 
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use kelson_sdk::Runner;
-    use kelson_sdk::serde_json::{Value, json};
+    use kelson_sdk::serde_json::json;
     use kelson_sdk::testing::Stage;
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kelson_sdk::serde_json::Value;
-use kelson_sdk::template::{Port, Template};
+use kelson_sdk::template::Port;
 use kelson_sdk::{Amount, Field, Problem, Span, field};
 
 use crate::manifest::Manifest;
@@ -22,10 +22,10 @@ pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
     let mut problems = Vec::new();
     check_update(spec, &mut problems);
     check_times(spec, &mut problems);
-    let sidecars = spec.sidecars.iter().map(|it| (&it.name, &it.template));
+    let sidecars = spec.sidecars.iter().map(|it| &it.name);
     check_named(sidecars.collect(), "sidecars", &mut problems);
     check_group(spec, &mut problems);
-    let actions = spec.actions.iter().map(|it| (&it.name, &it.template));
+    let actions = spec.actions.iter().map(|it| &it.name);
     check_named(actions.collect(), "actions", &mut problems);
     check_gates(spec, &mut problems);
     if spec.kill_selection.is_some() && spec.template.has_volumes {
@@ -46,20 +46,13 @@ pub(crate) fn variables(spec: &Value, list: &str) -> Vec<String> {
 }
 
 /// Checks a list of templates that have names.
-fn check_named(items: Vec<(&String, &Template)>, field: &str, problems: &mut Vec<Problem>) {
+fn check_named(items: Vec<&String>, field: &str, problems: &mut Vec<Problem>) {
     let mut names = BTreeSet::new();
-    for (place, (name, template)) in items.into_iter().enumerate() {
-        let mut own = Vec::new();
+    for (place, name) in items.into_iter().enumerate() {
         if !names.insert(name) {
             let message = format!("two {field} are named '{name}': give each a name of its own");
-            own.push(Problem::new(field!(name), message));
+            problems.push(Problem::new(field!([field][place].name), message));
         }
-        if template.has_volumes {
-            let message = format!("{field} have no volumes: only the Service's own task has");
-            own.push(Problem::new(field!(volumes), message));
-        }
-        let item = field!([field][place]);
-        problems.extend(own.into_iter().map(|it| it.within(&item)));
     }
 }
 
@@ -71,10 +64,6 @@ fn check_group(spec: &Manifest, problems: &mut Vec<Problem>) {
         let mut wrong = |at: Field, message: String| {
             problems.push(Problem::new(at, message).within(&field!(sidecars[place])));
         };
-        if !sidecar.constraints.is_empty() || sidecar.has_preferences {
-            let message = "a sidecar goes where its instance goes: say it in spec.placement";
-            wrong(field!(placement), message.to_owned());
-        }
         if sidecar.priority != spec.task.priority {
             let own = spec.task.priority;
             let message = format!("a group gives way as one: write `priority: {own}` here too");
@@ -225,8 +214,6 @@ mod tests {
                 .insert("name".into(), "log".into());
             json!({"ports": [{"name": "a", "port": 80}], "sidecars": [sidecar]})
         };
-        let placed = json!({"placement": {"constraints": [{"attribute": "a", "is": "b"}]}});
-        only(with(placed), "/sidecars/0/placement", "spec.placement");
         only(with(json!({"priority": 5})), "/sidecars/0", "priority: 0");
         let same = json!({"ports": [{"name": "b", "port": 80}]});
         only(with(same), "/sidecars/0/ports/0/port", "another task");

@@ -17,8 +17,6 @@ pub struct Details {
     pub priority: i64,
     /// Where they may go, as it is written.
     pub constraints: Vec<Constraint>,
-    /// Whether it says where they should go.
-    pub has_preferences: bool,
     /// The names in `run.env`.
     pub variables: Vec<String>,
 }
@@ -63,7 +61,6 @@ impl Details {
                 .iter()
                 .map(constraint)
                 .collect(),
-            has_preferences: !list(&placement["preferences"]).is_empty(),
             variables: variables.map(|(name, _)| name.clone()).collect(),
         }
     }

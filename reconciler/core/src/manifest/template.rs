@@ -10,7 +10,7 @@ const SCHEMA: &str = include_str!("../../../../wit/schemas/template.json");
 const MOST: usize = 64;
 
 /// Writes the template's schema out wherever it is named. What stands beside the name goes over it,
-/// field by field at any depth.
+/// field by field at any depth; a field of which it says `false` is left out.
 ///
 /// # Errors
 /// It is named too often.
@@ -46,6 +46,12 @@ fn write_out_within(schema: &mut Value, count: &mut usize) -> Result<(), String>
         own.insert("additionalProperties".to_owned(), others);
     }
     lay_over(&mut whole, std::mem::take(own));
+    // Only where that refuses it all the same.
+    if whole.get("additionalProperties") == Some(&Value::Bool(false))
+        && let Some(Value::Object(fields)) = whole.get_mut("properties")
+    {
+        fields.retain(|_, field| *field != Value::Bool(false));
+    }
     *own = whole;
     Ok(())
 }
@@ -74,12 +80,13 @@ mod tests {
     fn what_a_kind_says_of_one_field_leaves_the_others_as_the_template_has_them() {
         let stop = json!({"properties": {"grace": {"default": "1h"}}});
         let hen = json!({"$ref": TEMPLATE, "unevaluatedProperties": false, "required": ["eggs"],
-            "properties": {"eggs": {"type": "integer"}, "stop": stop}});
+            "properties": {"eggs": {"type": "integer"}, "stop": stop, "volumes": false}});
         let mut schema = json!({"properties": {"hen": hen}});
         write_out(&mut schema).unwrap();
         let hen = &schema["properties"]["hen"];
         assert_eq!(hen["required"], json!(["run", "eggs"]));
         assert_eq!(hen["additionalProperties"], false);
+        assert_eq!(hen["properties"].get("volumes"), None);
         let stop = &hen["properties"]["stop"]["properties"];
         assert_eq!(stop["grace"]["default"], "1h");
         assert_eq!(stop["grace"]["format"], "duration");
