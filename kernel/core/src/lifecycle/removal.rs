@@ -12,7 +12,7 @@ use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_model::task::StopReason;
 
-use super::order_stop;
+use super::{order_stop, orphan_volumes};
 use crate::context::Context;
 use crate::state::State;
 use crate::tasks::TaskRef;
@@ -42,8 +42,9 @@ pub(crate) fn goes_in_order(state: &State, key: &ObjectKey) -> bool {
         && live_tasks(state, key).iter().all(is_its)
 }
 
-/// Asks all tasks of a removed object to end.
+/// Asks all tasks of a removed object to end. It cannot come back, so its volumes are orphans.
 pub(super) fn end_at_once(state: &mut State, context: &Context, key: &ObjectKey) {
+    orphan_volumes(state, context, key);
     let tasks: Vec<TaskId> = live_tasks(state, key).iter().map(|it| it.id()).collect();
     for task in tasks {
         order_stop(state, context, task, StopReason::Removed);
@@ -68,7 +69,11 @@ pub(crate) fn holding_up<'a>(state: &'a State, key: &ObjectKey) -> Option<TaskRe
         let agent = state.agents.get(&task.agent());
         agent.is_some_and(|agent| agent.state == AgentState::Unreachable)
     };
-    (tasks.into_iter()).find(|task| is_waited_for && task.stop().is_some() && is_away(task))
+    let mut asked = tasks.into_iter().filter(|task| task.stop().is_some());
+    // Where another one is ending, its scheduler has gone on.
+    asked
+        .next()
+        .filter(|first| is_waited_for && is_away(first) && asked.all(|task| is_away(&task)))
 }
 
 /// Takes the name from a removed object, where there is one. Its last tasks end under their old
