@@ -224,12 +224,8 @@ async fn an_upgrade_is_held_where_its_dry_run_has_more_to_say_than_is_kept() {
     let kernel = start(folder.path(), Arc::clone(&host)).await;
     tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
     host.is_broken.store(true, Ordering::Relaxed);
-    let birds = async |component| {
-        let mut birds = framework(&kernel, "birds", component, json!({})).await;
-        birds.key.namespace = "default".parse().unwrap();
-        birds
-    };
-    let tit = |number| ObjectKey::new("Bird", format!("n{number}").parse().unwrap(), "tit");
+    let birds = async |component| framework(&kernel, "birds", component, json!({})).await;
+    let tit = |number| ObjectKey::new("Bird", format!("data/n{number}").parse().unwrap(), "tit");
     let mut objects = Vec::from_iter((0..400).map(tit).map(workload));
     objects.push(birds("describe Bird 10").await);
     accept(&kernel, objects).await;

@@ -45,6 +45,7 @@ impl Desk {
             .env("PATH", &self.path)
             .env("XDG_CACHE_HOME", self.home.path())
             .env("GOCACHE", target().join("tmp/go"))
+            .env("GOFLAGS", "-trimpath -gcflags=all=-dwarf=false")
             .env("ZIG_GLOBAL_CACHE_DIR", target().join("tmp/zig"))
             .env("ROOT", programs::workspace().unwrap());
         command
