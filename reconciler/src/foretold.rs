@@ -16,7 +16,7 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
-use kelson_reconciler_core::manifest::{Kinds, Loaded, LoadedObject, fault_at};
+use kelson_reconciler_core::manifest::{Kinds, KindsError, Loaded, LoadedObject, fault_at};
 use kelson_reconciler_core::observed::Observed;
 use kelson_trust::check_certified;
 use serde::Deserialize as _;
@@ -158,7 +158,13 @@ impl<'a> Checking<'a> {
             let object = brought
                 .iter()
                 .find(|it| it.desired.key.name == error.framework())?;
-            Some(unusable(object, error.to_string(), ANOTHER_NAME))
+            let hint = match error {
+                KindsError::Taken { .. } | KindsError::Name { .. } => ANOTHER_NAME,
+                KindsError::Schema { .. } | KindsError::ConfigSchema { .. } => {
+                    "the component's author puts its schema right"
+                }
+            };
+            Some(unusable(object, error.to_string(), hint))
         });
         desired.components = hearing.faults;
         desired.components.extend(unusable);

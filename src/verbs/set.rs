@@ -239,6 +239,12 @@ fn judge(kinds: &Kinds, key: &ObjectKey, spec: &Value, change: &Change) -> Resul
         let changed = kinds.judge_change(&key.kind, spec, &wished);
         standing = changed.standing;
         match changed.outcome {
+            Ok(normal) if loses_a_constraint(own, &wished, &normal) => {
+                first_error = Some(Unfit {
+                    message: format!("that constraint holds for every {}", key.kind),
+                    hint: "only another version of its framework changes it".to_owned(),
+                });
+            }
             Ok(normal) => {
                 // A field that was taken away may have a default.
                 let value = normal.pointer(own).cloned().unwrap_or_default();
@@ -264,6 +270,17 @@ fn judge(kinds: &Kinds, key: &ObjectKey, spec: &Value, change: &Change) -> Resul
         standing,
         outcome: Err(failure.into()),
     })
+}
+
+/// Whether a change within a list of constraints undoes one of the kind's. Only the field is sent,
+/// so what the normal form puts back at the end of the list would not reach the kernel.
+fn loses_a_constraint(pointer: &str, wished: &Value, normal: &Value) -> bool {
+    let Some((template, _)) = pointer.split_once("/placement/constraints/") else {
+        return false;
+    };
+    let list = format!("{template}/placement/constraints");
+    let count = |spec: &Value| spec.pointer(&list).and_then(Value::as_array).map(Vec::len);
+    count(wished) < count(normal)
 }
 
 /// Puts a value into a specification, null takes it away; `false` where there is no place for it.
@@ -307,6 +324,8 @@ mod tests {
             kinds: vec![KindDescription {
                 kind: "Thing".into(),
                 schema: json!({"type": "object", "additionalProperties": false, "properties": {
+                    "task": {"$ref": "urn:kelson:template",
+                        "x-kelson-constraints": [{"attribute": "gpu", "is": "a100"}]},
                     "instances": {"type": "integer", "minimum": 0, "default": 1},
                     "memory": {"type": "string", "format": "bytes", "default": "128Mi"},
                     "env": {"type": "object", "additionalProperties": {"type": "string"}, "default": {}}
@@ -364,6 +383,25 @@ mod tests {
     }
 
     #[test]
+    fn a_constraint_of_the_kind_cannot_be_changed() {
+        let key = ObjectKey::new("Thing", "shop".parse().unwrap(), "x");
+        let gpu = json!({"attribute": "gpu", "is": "a100"});
+        let placement = json!({"constraints": [{"attribute": "disk", "is": "ssd"}, gpu]});
+        let spec = json!({"task": {"run": {"command": "train"}, "placement": placement}});
+        let of = |rest: &str| {
+            let change = format!("spec.task.placement.constraints{rest}");
+            let judged = judge(&kinds(), &key, &spec, &change.parse().unwrap());
+            judged.unwrap().outcome.map(|(value, _)| value)
+        };
+        assert_eq!(of(".0.is=hdd").unwrap(), json!("hdd"));
+        assert_eq!(of("=null").unwrap(), json!([gpu]));
+        for rest in [".1.is=t4", ".1=null"] {
+            let told = of(rest).unwrap_err().to_string();
+            assert_eq!(told, "that constraint holds for every Thing");
+        }
+    }
+
+    #[test]
     fn a_value_is_what_its_kind_wants() {
         assert_eq!(judged("spec.instances=5").unwrap(), json!(5));
         assert_eq!(judged("spec.instances=2.0").unwrap(), json!(2));
@@ -395,7 +433,7 @@ mod tests {
             (
                 "spec.nonsense=1",
                 "spec has no field `nonsense`",
-                "known here: env, instances, memory",
+                "known here: env, instances, memory, task",
             ),
             (
                 "spec.memory=1GB",

@@ -4,6 +4,7 @@ mod drift;
 mod fixing;
 mod golden;
 mod history;
+mod imposed;
 mod loading;
 mod namespaces;
 mod planning;

@@ -21,6 +21,7 @@ mod flaw;
 mod foreign;
 mod framework;
 mod git;
+mod imposed;
 mod indent;
 mod kinds;
 mod lines;

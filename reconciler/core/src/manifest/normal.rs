@@ -13,6 +13,7 @@ use kelson_model::spec::plain_numbers;
 use serde_json::{Map, Value};
 
 use super::flaw::{Flaw, Rewrite};
+use super::imposed;
 use super::pointer;
 use super::resource::is_resource;
 use super::surprise;
@@ -383,7 +384,8 @@ impl<'a> Filler<'a> {
     }
 
     /// Puts in the defaults of fields that are not there, but none that names a secret: by those a
-    /// framework could give its tasks any secret of the namespace.
+    /// framework could give its tasks any secret of the namespace. A template gets the constraints
+    /// of its kind too.
     fn defaults(
         &mut self,
         facets: &[&'a Value],
@@ -416,6 +418,7 @@ impl<'a> Filler<'a> {
                 map.insert(name.clone(), value);
             }
         }
+        imposed::append(facets, map);
         Ok(())
     }
 

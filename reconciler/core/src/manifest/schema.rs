@@ -412,6 +412,15 @@ impl View<'_> {
                 format!("{name} is not allowed here"),
                 words::description(around).unwrap_or_else(|| "leave it out".to_owned()),
             ),
+            Problem::MaxItems { limit } if self.added(error) > 0 => {
+                let added = self.added(error);
+                let own = error.instance().as_array().map_or(0, Vec::len) - added;
+                flaw(
+                    Code::BadValue,
+                    format!("{name} has {own} and its kind adds {added}: more than {limit}"),
+                    "leave some out".to_owned(),
+                );
+            }
             // What is left are limits: lengths, ranges, counts, options, patterns.
             _ => {
                 let wanted = words::schema(around);
@@ -434,6 +443,15 @@ impl View<'_> {
                     Flaw::at_value(Code::BadValue, node, message, hint).with_rewrite(rewrite),
                 );
             }
+        }
+    }
+
+    /// How many items a written list has gained in its normal form: the constraints of its kind.
+    fn added(&self, error: &ValidationError<'_>) -> usize {
+        let written = self.node.at(error.instance_path().as_str());
+        match (written.map(|it| &it.content), error.instance().as_array()) {
+            (Some(Content::Sequence(own)), Some(all)) => all.len().saturating_sub(own.len()),
+            _ => 0,
         }
     }
 

@@ -3,6 +3,8 @@
 
 use serde_json::{Map, Value};
 
+use super::imposed::{self, WORD};
+
 /// What a schema says as its `$ref` where a template stands.
 const TEMPLATE: &str = "urn:kelson:template";
 const SCHEMA: &str = include_str!("../../../../wit/schemas/template.json");
@@ -13,7 +15,7 @@ const MOST: usize = 64;
 /// field by field at any depth.
 ///
 /// # Errors
-/// It is named too often.
+/// It is named too often, or the constraints of the kind are wrong or stand elsewhere.
 pub(super) fn write_out(schema: &mut Value) -> Result<(), String> {
     write_out_within(schema, &mut 0)
 }
@@ -31,6 +33,9 @@ fn write_out_within(schema: &mut Value, count: &mut usize) -> Result<(), String>
     own.values_mut()
         .try_for_each(|it| write_out_within(it, count))?;
     if own.get("$ref").and_then(Value::as_str) != Some(TEMPLATE) {
+        if own.contains_key(WORD) {
+            return Err(format!("{WORD} must stand beside \"$ref\": \"{TEMPLATE}\""));
+        }
         return Ok(());
     }
     *count += 1;
@@ -40,6 +45,9 @@ fn write_out_within(schema: &mut Value, count: &mut usize) -> Result<(), String>
     let mut whole: Map<String, Value> =
         serde_json::from_str(SCHEMA).map_err(|error| error.to_string())?;
     whole.retain(|key, _| matches!(key.as_str(), "type" | "required" | "properties"));
+    if let Some(constraints) = own.get_mut(WORD) {
+        imposed::check(constraints, &whole)?;
+    }
     own.remove("$ref");
     // All fields stand in one list now, and of that faults are told best.
     if let Some(others) = own.remove("unevaluatedProperties") {
