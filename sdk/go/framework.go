@@ -37,6 +37,8 @@ type Kind struct {
 	Count string
 	// PerAgent has its workloads looked at whenever agents change; [Slots.PerAgent] needs that.
 	PerAgent bool
+	// Constraints hold for the tasks of each of its workloads, beside those of the manifest.
+	Constraints []Constraint
 	// KeptBytes is how much one look may keep, where that is more than 2,048; 200 KiB at the most.
 	KeptBytes int
 	// KeptForm counts the forms that its kept values have had; raise it with a [Migrator].
@@ -111,6 +113,9 @@ func (k Kind) describe() (object, error) {
 	}
 	if k.PerAgent {
 		schema["x-kelson-per-agent"] = true
+	}
+	if len(k.Constraints) > 0 {
+		schema["x-kelson-constraints"] = describeConstraints(k.Constraints)
 	}
 	kind := object{"kind": k.name(), "schema": schema, "templates": []string{""}}
 	if k.Count != "" {

@@ -482,6 +482,29 @@ typedef struct {
     const char *(*answer)(const kelson_work *work, const kelson_request *request);
 } kelson_verb;
 
+/// One thing that must hold of an attribute of agents where a task goes; the macros below make it.
+/// Every agent has "machine".
+typedef struct {
+    const char *attribute, *rule, *text;
+    int tasks;
+    bool is_flag;
+} kelson_constraint;
+
+/// It has this value.
+#define KELSON_IS(attribute, value) {(attribute), "is", (value), 0, false}
+/// Its value is like this: `*` stands for any characters, `|` between alternatives.
+#define KELSON_LIKE(attribute, pattern) {(attribute), "like", (pattern), 0, false}
+/// Its value is not like this, or the agent does not have it.
+#define KELSON_UNLIKE(attribute, pattern) {(attribute), "unlike", (pattern), 0, false}
+/// Each value has one task at the most.
+#define KELSON_UNIQUE(attribute) {(attribute), "unique", NULL, 0, true}
+/// Each value has so many tasks at the most.
+#define KELSON_MAX_PER(attribute, tasks) {(attribute), "maxPer", NULL, (tasks), false}
+/// All tasks have the same value.
+#define KELSON_CLUSTER(attribute) {(attribute), "cluster", NULL, 0, true}
+/// Values differ by so many tasks at the most.
+#define KELSON_GROUP_BY(attribute, tasks) {(attribute), "groupBy", NULL, (tasks), false}
+
 /// A kind of manifests. Its fields stand beside those of any task: `run`, `resources`, `ports`.
 typedef struct kelson_kind {
     const char *name, *description;
@@ -512,6 +535,8 @@ typedef struct kelson_kind {
     /// Verbs about the workload that their argument `name` names: those that change something,
     /// after which it is tended, and those that only read.
     const kelson_verb *calls, *queries;
+    /// What holds for the tasks of each of its workloads, beside the constraints of the manifest.
+    const kelson_constraint *constraints;
 } kelson_kind;
 
 /// A name, kinds, and what else a framework has.

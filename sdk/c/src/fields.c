@@ -352,6 +352,18 @@ static void put_properties(kelson_text *out, const kelson_field *fields) {
     put(out, "required", kl_list_of(required.items));
 }
 
+static void put_constraints(kelson_text *out, const kelson_constraint *all) {
+    put(out, "x-kelson-constraints", "[");
+    for (const kelson_constraint *it = all; it->rule; it++) {
+        kelson_append(out, it == all ? "{" : ",{");
+        put_text(out, "attribute", it->attribute);
+        if (it->text) put_text(out, it->rule, it->text);
+        else put(out, it->rule, it->is_flag ? "true" : kelson_format("%d", it->tasks));
+        kelson_append(out, "}");
+    }
+    kelson_append(out, "]");
+}
+
 static void put_kind(kelson_text *out, const kelson_kind *kind) {
     if (!kind->tend) kl_misuse("the kind '%s' has no .tend", kind->name);
     if (kind->kept_bytes > 100 << 10)
@@ -368,6 +380,7 @@ static void put_kind(kelson_text *out, const kelson_kind *kind) {
     put_text(out, "type", "object");
     put(out, "unevaluatedProperties", "false");
     if (kind->is_per_agent) put(out, "x-kelson-per-agent", "true");
+    if (kind->constraints) put_constraints(out, kind->constraints);
     put_properties(out, kind->fields);
     kelson_append(out, "}");
 }

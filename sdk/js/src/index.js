@@ -3,6 +3,7 @@
 
 export { log } from "./ambient.js";
 export { Backoff } from "./backoff.js";
+export { attribute } from "./constraints.js";
 export { Demand, demand } from "./demand.js";
 export { UserError } from "./errors.js";
 export * as s from "./fields.js";

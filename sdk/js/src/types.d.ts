@@ -29,6 +29,9 @@ export interface About<Written> {
 /** A JSON object of a form that the SDK does not know. */
 export type Document = Readonly<Record<string, any>>;
 
+/** One thing that must hold where a task goes; `attribute` makes it. */
+export type Constraint = Readonly<{ attribute: string; [rule: string]: string | number | true }>;
+
 /** A kind of manifest, and what is to be done about one. `C` is the framework's configuration. */
 export interface Kind<F extends Fields, C> {
   /** A sentence for people, which editors show. */
@@ -39,6 +42,8 @@ export interface Kind<F extends Fields, C> {
   count?: keyof F & string;
   /** Whether it wants a task on each agent: it is tended whenever agents change. */
   perAgent?: boolean;
+  /** What holds for the tasks of each of its workloads, beside the constraints of the manifest. */
+  constraints?: readonly Constraint[];
   /** The variables that it gives to tasks, so that manifests may name them. */
   variables?: readonly string[] | ((spec: Infer<F>) => readonly string[]);
   /** Counts the forms that its kept values have had, from 0; raise it where they need `migrate`. */

@@ -11,6 +11,7 @@ Read next: `Spec`, `Work`, `Slots`, `kelson.testing`.
 
 from ._ambient import log
 from ._codec import Amount, Field, Json, Refused, parse
+from ._constraints import Attribute, Constraint
 from ._demand import Demand
 from ._framework import Framework, Problem, Spec, call, query
 from ._rows import (
@@ -41,11 +42,13 @@ __all__ = [
     "Agent",
     "AgentState",
     "Amount",
+    "Attribute",
     "Backoff",
     "Call",
     "Change",
     "Check",
     "Choices",
+    "Constraint",
     "Demand",
     "Endpoint",
     "Field",

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Self, TypeVar
 
 from ._codec import Json, Unreadable, codec_of, dumps, key_of, parse, pointer_to
+from ._constraints import Constraint
 from ._rows import Call, Message
 from ._seat import Seat
 from ._work import Change, View, Work
@@ -42,6 +43,8 @@ class Spec(ABC):
     """The field that says how many tasks are to run, for `kelson status`."""
     PER_AGENT: ClassVar[bool] = False
     """Whether it wants a task on each agent: it is looked at whenever agents change."""
+    CONSTRAINTS: ClassVar[Sequence[Constraint]] = ()
+    """What holds for the tasks of each of its workloads, beside the constraints of the manifest."""
     KEPT_FORM: ClassVar[int] = 0
     """Counts the forms that its kept values have had; raise it where they need `migrate`."""
 
@@ -128,6 +131,10 @@ class Kind:
         del schema["additionalProperties"]
         if self.spec.PER_AGENT:
             schema["x-kelson-per-agent"] = True
+        if self.spec.CONSTRAINTS:
+            schema["x-kelson-constraints"] = [
+                {"attribute": it.attribute, it.rule: it.value} for it in self.spec.CONSTRAINTS
+            ]
         count = {"count": f"/{key_of(self.spec.COUNT)}"} if self.spec.COUNT else {}
         return {"kind": self.name, "schema": schema, "templates": [""], **count}
 

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::rule::Rule;
 use crate::schema;
 
 /// What [`crate::Scheduler::describe`] returns.
@@ -66,6 +67,20 @@ impl Kind {
     pub fn listing(mut self, field: &str) -> Self {
         schema::list_templates(&mut self.schema, field);
         self.templates.push(format!("/{field}/*"));
+        self
+    }
+
+    /// The same, where these constraints hold for each template that it has so far.
+    #[must_use]
+    pub fn constrained_by(mut self, rules: &[Rule]) -> Self {
+        for template in &self.templates {
+            let place = template.replace('/', "/properties/");
+            let place = place.replace("/properties/*", "/items");
+            if let Some(Value::Object(schema)) = self.schema.pointer_mut(&place) {
+                let written = rules.iter().map(Rule::written).collect();
+                schema.insert("x-kelson-constraints".to_owned(), written);
+            }
+        }
         self
     }
 

@@ -88,7 +88,7 @@ impl<S: Spec> AnySpec for S {
     }
 }
 
-fn describe<S: Spec>() -> Kind {
+pub(crate) fn describe<S: Spec>() -> Kind {
     let mut kind = match S::TEMPLATES {
         None => Kind::of::<S>(),
         Some(field) => Kind::without_template::<S>().listing(field),
@@ -98,6 +98,9 @@ fn describe<S: Spec>() -> Kind {
     }
     if let Some(schema) = kind.schema.as_object_mut().filter(|_| S::REMOVAL.is_some()) {
         schema.insert("x-kelson-ordered-removal".to_owned(), true.into());
+    }
+    if !S::CONSTRAINTS.is_empty() {
+        kind = kind.constrained_by(S::CONSTRAINTS);
     }
     match S::COUNT {
         Some(field) => kind.counted_by(field),

@@ -34,6 +34,7 @@ mod place;
 mod problem;
 pub mod quantity;
 mod rows;
+mod rule;
 mod runner;
 mod scheduler;
 pub mod schema;
@@ -70,6 +71,7 @@ pub use rows::{
     Agent, AgentState, Call, Check, Endpoint, Message, Offer, Refusal, RefusalCode, RefusedWish,
     Supply, Task, TaskState, Workload,
 };
+pub use rule::{Attribute, Rule};
 pub use runner::Runner;
 pub use scheduler::Scheduler;
 pub use serde_json;

@@ -7,6 +7,7 @@ use serde_path_to_error::{Error, Segment};
 
 use crate::problem::{Field, Problem};
 use crate::rows::{Call, Message, Workload};
+use crate::rule::Rule;
 use crate::treaty::Reads;
 use crate::turn::Turn;
 use crate::work::Work;
@@ -21,6 +22,9 @@ pub trait Spec: DeserializeOwned + JsonSchema + 'static {
     const COUNT: Option<&'static str> = None;
     /// Whether it wants a task on each agent: it is looked at whenever agents change.
     const IS_PER_AGENT: bool = false;
+    /// What holds for the tasks of each of its workloads, beside the constraints of the manifest.
+    /// Each of its [`Self::TEMPLATES`] gets them.
+    const CONSTRAINTS: &'static [Rule] = &[];
     /// The field that lists its task templates, where it has several and is none itself. Its items
     /// have a flattened [`Listed`](crate::template::Listed); [`Work::start_listed`] starts them.
     const TEMPLATES: Option<&'static str> = None;

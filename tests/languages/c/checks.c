@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include ".kelson/sdk/src/internal.h"
+
 #define SAME(text, wanted)                                                                         \
     do {                                                                                           \
         const char *got = (text);                                                                  \
@@ -66,6 +68,19 @@ static void pauses_grow_by_the_factor_up_to_the_longest(void) {
     assert(kelson_retry_at(&vast, &(kelson_task){.attempts = 2}, 0) == (1ull << 62) + 1);
 }
 
+static void constraints_are_published_in_the_schema(void) {
+    const char *path = KELSON_PATH("kinds", kelson_index(3), "schema", "x-kelson-constraints");
+    kelson_json said = kelson_json_at(kelson_json_of(kl_describe()), path);
+    SAME(kl_copy(&kl_scratch, said.text, said.size),
+         "[{\"attribute\":\"gpu\",\"is\":\"a100\"},"
+         "{\"attribute\":\"disk\",\"like\":\"ssd*\"},"
+         "{\"attribute\":\"os\",\"unlike\":\"bsd\"},"
+         "{\"attribute\":\"machine\",\"unique\":true},"
+         "{\"attribute\":\"rack\",\"maxPer\":2},"
+         "{\"attribute\":\"region\",\"cluster\":true},"
+         "{\"attribute\":\"zone\",\"groupBy\":1}]");
+}
+
 // Natively the C library is the system's.
 #ifdef __wasm__
 static void formats_are_those_of_printf(void) {
@@ -105,6 +120,7 @@ const char *check_sdk(const kelson_work *work, const kelson_request *request) {
     structs_are_read_with_defaults_and_written_back();
     the_largest_double_is_read_back();
     pauses_grow_by_the_factor_up_to_the_longest();
+    constraints_are_published_in_the_schema();
 #ifdef __wasm__
     formats_are_those_of_printf();
     the_heap_grows_sorts_and_is_used_again();

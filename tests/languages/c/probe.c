@@ -94,6 +94,21 @@ static void tend_everywhere(const kelson_work *work) {
     kelson_keep_slots(work, (kelson_slots){.is_per_agent = true});
 }
 
+static const kelson_constraint of_trainers[] = {
+    KELSON_IS("gpu", "a100"),
+    KELSON_LIKE("disk", "ssd*"),
+    KELSON_UNLIKE("os", "bsd"),
+    KELSON_UNIQUE("machine"),
+    KELSON_MAX_PER("rack", 2),
+    KELSON_CLUSTER("region"),
+    KELSON_GROUP_BY("zone", 1),
+    {0},
+};
+
+static void tend_trainer(const kelson_work *work) {
+    kelson_keep_slots(work, (kelson_slots){.count = 2});
+}
+
 // Wants something else every second, of which nothing ever has room.
 static void tend_restless(const kelson_work *work) {
     kelson_slot slots[8] = {0};
@@ -199,6 +214,7 @@ const kelson_framework kelson_this_framework = {
          .queries = (const kelson_verb[]){{"look", look}, {0}}},
         {.name = "Everywhere", .is_per_agent = true, .tend = tend_everywhere},
         {.name = "Restless", .tend = tend_restless},
+        {.name = "Trainer", .constraints = of_trainers, .tend = tend_trainer},
         {0},
     },
     .calls = (const kelson_verb[]){{"mark", mark}, {0}},
