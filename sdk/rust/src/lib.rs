@@ -18,6 +18,7 @@ mod budget;
 mod calm;
 mod cluster;
 mod columns;
+mod constraints;
 mod describe;
 mod details;
 mod draft;
@@ -65,6 +66,7 @@ pub use columns::{
     OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
     TaskColumns, VolumeColumns, WorkloadColumns,
 };
+pub use constraints::{Attribute, Rule};
 pub use describe::{Description, Kind};
 pub use framework::{Defined, Framework, Schedules};
 pub use lane::Lane;
