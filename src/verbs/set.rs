@@ -246,8 +246,11 @@ fn judge(kinds: &Kinds, key: &ObjectKey, spec: &Value, change: &Change) -> Resul
                 });
             }
             Ok(normal) => {
-                // A field that was taken away may have a default.
-                let value = normal.pointer(own).cloned().unwrap_or_default();
+                // A field that was taken away may have a default; behind an item the next one stands.
+                let around = own.rsplit_once('/').and_then(|(it, _)| spec.pointer(it));
+                let is_gone = reading.is_null() && around.is_some_and(Value::is_array);
+                let value = normal.pointer(own).filter(|_| !is_gone);
+                let value = value.cloned().unwrap_or_default();
                 return Ok(Judged {
                     standing,
                     outcome: Ok((value, normal)),
@@ -394,6 +397,7 @@ mod tests {
             judged.unwrap().outcome.map(|(value, _)| value)
         };
         assert_eq!(of(".0.is=hdd").unwrap(), json!("hdd"));
+        assert_eq!(of(".0=null").unwrap(), Value::Null);
         assert_eq!(of("=null").unwrap(), json!([gpu]));
         for rest in [".1.is=t4", ".1=null"] {
             let told = of(rest).unwrap_err().to_string();
