@@ -28,8 +28,10 @@ pub(super) fn decode_entry(bytes: &[u8]) -> Result<Decoded, CodecError> {
     if envelope.version != VERSION {
         return Err(CodecError::Version(envelope.version));
     }
+    // As a state is read: each further type of reader is megabytes of code.
+    let body: &mut dyn Read = &mut envelope.body.as_slice();
     Ok(Decoded {
-        entry: rmp_serde::from_slice(&envelope.body)?,
+        entry: rmp_serde::from_read(body)?,
         since: 0,
     })
 }
