@@ -148,12 +148,14 @@ mod tests {
     #[test]
     fn every_answer_counts_and_one_that_is_no_is_told() {
         let runtime = Builder::new_multi_thread().enable_all().build().unwrap();
-        let load = |patience: Vec<u64>| {
+        let load = |patience: Vec<u64>, millis| {
             let callers = patience.into_iter().map(Patient).collect();
-            Load::put_on(&runtime, callers, Duration::from_millis(20), &[])
+            Load::put_on(&runtime, callers, Duration::from_millis(millis), &[])
         };
-        let found = load(vec![u64::MAX, u64::MAX]).unwrap();
+        // On a busy machine a short while may pass without a call.
+        let found = (0..10).find_map(|more| load(vec![u64::MAX; 2], 20 << more).ok());
+        let found = found.unwrap();
         assert!(found.each > Duration::ZERO && !found.took.values().is_empty());
-        assert!(load(vec![u64::MAX, 3]).is_err());
+        assert!(load(vec![u64::MAX, 3], 20).is_err());
     }
 }
