@@ -227,7 +227,6 @@ impl Seat {
             }
             turn.messages.extend(columns::messages(rows));
         }
-        turn.is_in_calls = true;
         for call in calls {
             turn.together(|turn| {
                 if let Some(answer) = scheduler.call(&self.cluster, turn, &call) {
@@ -235,7 +234,7 @@ impl Seat {
                 }
             });
         }
-        turn.is_in_calls = false;
+        turn.groups_of_calls = turn.groups;
         scheduler.turn(&self.cluster, &mut turn)?;
         turn.flush(&mut self.stated)?;
         self.cluster.settle();

@@ -1,6 +1,6 @@
 //! One turn: what is offered, and the buffer of what the scheduler wants of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -179,9 +179,10 @@ pub struct Turn<'a> {
     pub(crate) group: u32,
     /// How many groups were begun.
     pub(crate) groups: u32,
-    /// Whether calls are being answered, and the last group in which they have written each key.
-    pub(crate) is_in_calls: bool,
-    written_by_calls: BTreeMap<String, u32>,
+    /// How many of the first groups are those of calls.
+    pub(crate) groups_of_calls: u32,
+    /// The last group other than 0 in which each key is written.
+    written: BTreeMap<String, u32>,
     launches: LaunchColumns,
     environments: EnvironmentColumns,
     sizes: SizeColumns,
@@ -237,8 +238,8 @@ impl<'a> Turn<'a> {
             writes: 0,
             group: 0,
             groups: 0,
-            is_in_calls: false,
-            written_by_calls: BTreeMap::new(),
+            groups_of_calls: 0,
+            written: BTreeMap::new(),
             launches: LaunchColumns::default(),
             environments: EnvironmentColumns::default(),
             sizes: SizeColumns::default(),
@@ -306,7 +307,9 @@ impl<'a> Turn<'a> {
             + self.sent.len()
     }
 
-    /// Runs `ask` so that everything it asks for is accepted or refused together.
+    /// Runs `ask` so that everything it asks for is accepted or refused together. Groups are
+    /// carried out as they were begun, so one within another comes behind all of that; and where
+    /// the outer one writes a key over the inner one, that write goes with the inner one.
     pub fn together(&mut self, ask: impl FnOnce(&mut Self)) {
         let before = self.begin_group();
         ask(self);
@@ -314,7 +317,8 @@ impl<'a> Turn<'a> {
     }
 
     /// What is asked for within stands on its own, also inside [`Self::together`], and becomes true
-    /// before all groups; but a write over what a call of this turn has written goes with that.
+    /// before all groups; but a write comes behind those that have written its key, and a task is
+    /// forgotten behind those that end or forget it. A write over that of a call goes with it.
     pub fn alone(&mut self, ask: impl FnOnce(&mut Self)) {
         let before = self.set_group(0);
         ask(self);
@@ -545,16 +549,40 @@ impl<'a> Turn<'a> {
         self.treaty.delete(self.group_of_write(key), key);
     }
 
-    /// What is written alone over the write of a call joins its group: it would be carried out
-    /// before that, and be lost.
+    /// Has no write carried out before an older one of its key, which would go over it.
     fn group_of_write(&mut self, key: &str) -> u32 {
-        if self.group == 0 {
-            return self.written_by_calls.get(key).copied().unwrap_or(0);
+        let Some(last) = self.written.get_mut(key) else {
+            if self.group != 0 {
+                self.written.insert(key.to_owned(), self.group);
+            }
+            return self.group;
+        };
+        // A call that is refused comes again, so what builds on it goes with it. A hearing or a
+        // migration is not to be refused for a later write.
+        if self.group == 0 && *last > self.groups_of_calls {
+            self.groups = self.groups.saturating_add(1);
+            *last = self.groups;
         }
-        if self.is_in_calls {
-            self.written_by_calls.insert(key.to_owned(), self.group);
+        *last = self.group.max(*last);
+        *last
+    }
+
+    /// Group 0 comes first, and a group that names a forgotten task is refused. So such a task
+    /// gets a group of its own, behind all others.
+    fn forget_behind_groups(&mut self) {
+        if self.groups == 0 || !self.forgets.group.contains(&0) {
+            return;
         }
-        self.group
+        let kills = self.kills.group.iter().zip(&self.kills.task);
+        let all = kills.chain(self.forgets.group.iter().zip(&self.forgets.task));
+        let mut named = BTreeSet::new();
+        named.extend(all.filter(|(group, _)| **group != 0).map(|(_, task)| *task));
+        for (group, task) in self.forgets.group.iter_mut().zip(&self.forgets.task) {
+            if *group == 0 && named.contains(task) {
+                self.groups = self.groups.saturating_add(1);
+                *group = self.groups;
+            }
+        }
     }
 
     /// A line for the author of the framework: 100 a turn, 1,000 bytes each.
@@ -585,6 +613,7 @@ impl<'a> Turn<'a> {
         if stated.send(self.treaty, &self.budget) {
             self.wake_at(self.now);
         }
+        self.forget_behind_groups();
         let treaty = self.treaty;
         for (group, workload, generation) in self.good {
             treaty.set_good_generation(group, workload, generation);
@@ -653,3 +682,7 @@ fn flush_status(treaty: &dyn Treaty, group: u32, workload: u64, status: &Status)
         &status.message,
     );
 }
+
+#[cfg(test)]
+#[path = "turn_tests.rs"]
+mod tests;
