@@ -54,6 +54,8 @@ type wishes struct {
 	// written is the bytes of keys and values, and mostWritten its limit once that was asked for.
 	written, mostWritten int
 	groups               uint32
+	// named are the tasks that are ended or forgotten in another group than 0.
+	named map[TaskID]bool
 
 	unsent
 	// alarms are by cluster time and by wall time.
@@ -154,6 +156,17 @@ func limit(name string) uint64 {
 func (w *wishes) newGroup() uint32 {
 	w.groups++
 	return w.groups
+}
+
+// name notes that a group ends or forgets a task.
+func (w *wishes) name(group uint32, task TaskID) {
+	if group == 0 {
+		return
+	}
+	if w.named == nil {
+		w.named = map[TaskID]bool{}
+	}
+	w.named[task] = true
 }
 
 func (w *wishes) wakeAt(at Time) { w.alarms[byCluster].set(int64(at)) }

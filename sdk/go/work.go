@@ -132,6 +132,7 @@ func (w *Work) Kill(task TaskID, reason KillReason) bool {
 		return false
 	}
 	w.wishes().count(priceKill, 0)
+	w.wishes().name(w.group, task)
 	k := &w.wishes().kills
 	k.group, k.task = append(k.group, w.group), append(k.task, uint64(task))
 	k.reason = append(k.reason, uint32(reason))
@@ -143,9 +144,15 @@ func (w *Work) Forget(task TaskID) bool {
 	if !w.hasRoom(0) {
 		return false
 	}
-	w.wishes().count(priceForget, 0)
-	f := &w.wishes().forgets
-	f.group, f.task = append(f.group, w.group), append(f.task, uint64(task))
+	out, group := w.wishes(), w.group
+	out.count(priceForget, 0)
+	out.name(group, task)
+	if group == 0 && out.named[task] {
+		// Group 0 comes first, and a group that names a forgotten task is refused.
+		group = out.newGroup()
+	}
+	f := &out.forgets
+	f.group, f.task = append(f.group, group), append(f.task, uint64(task))
 	return true
 }
 

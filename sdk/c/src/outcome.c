@@ -29,6 +29,8 @@ uint32_t kl_group;
 static uint32_t groups, prices[PRICES];
 static uint64_t kept_bytes, state_writes;
 static kl_list wishes;
+// The tasks that are ended or forgotten in another group than 0.
+static kl_tree named;
 
 // ---- The account --------------------------------------------------------------------------------
 
@@ -47,6 +49,7 @@ void kl_begin_turn(void) {
     kl_group = groups = 0;
     state_writes = 0;
     wishes = (kl_list){0};
+    kl_clear(&named);
 }
 
 void kl_begin_group(void) {
@@ -123,6 +126,10 @@ void kl_wish_for(kl_wish wish) {
         kl_turn.operations_left = KL_LESS(kl_turn.operations_left, 1);
     }
     wish.group = kl_group;
+    bool is_forget = wish.type == KL_FORGET;
+    if (kl_group && (is_forget || wish.type == KL_KILL)) kl_put(&named, wish.subject, 0);
+    // Group 0 comes first, and a group that names a forgotten task is refused.
+    else if (is_forget && kl_find(&named, wish.subject, 0)) wish.group = ++groups;
     if (wish.text) wish.text = kl_copy(&kl_lasting, wish.text, strlen(wish.text));
     if (wish.more) wish.more = kl_copy(&kl_lasting, wish.more, strlen(wish.more));
     wishes.count = kl_turn.wishes++;

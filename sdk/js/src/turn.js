@@ -4,6 +4,7 @@ import { FUEL } from "./fuel.js";
 import { byteLength } from "./quantity.js";
 
 /** @import { Context } from "./context.js" */
+/** @import { Ids } from "./ids.js" */
 
 /** Places in `outcome.prices`. */
 export const PRICE = {
@@ -53,6 +54,8 @@ export class Turn {
   #mark = { wishes: 0, topics: 0, used: this.#used };
   /** The keys that have crossed in another group than 0. @type {Set<string> | undefined} */
   #grouped;
+  /** The tasks that are ended or forgotten in such a group. @type {Ids} */
+  #named = {};
   #groups = 0;
   #context;
   #prices;
@@ -88,6 +91,17 @@ export class Turn {
   /** Gives a group that nothing is in yet. */
   newGroup() {
     return ++this.#groups;
+  }
+
+  /**
+   * The group in which a task is ended or forgotten.
+   * @param {number} task
+   */
+  groupAbout(task, isForgotten = false) {
+    if (this.group !== 0) this.#named[task] = task;
+    // Group 0 comes first, and a group that names a forgotten task is refused.
+    else if (isForgotten && task in this.#named) return this.newGroup();
+    return this.group;
   }
 
   /** Whether so many more operations of those that can wait fit, with so many bytes beside. */

@@ -138,7 +138,8 @@ export class Work {
    */
   kill(task, reason) {
     const { turn } = this.#context;
-    const row = [turn.group, idOf(task), numberOf("a reason", KILL_REASONS, reason)];
+    const id = idOf(task);
+    const row = [turn.groupAbout(id), id, numberOf("a reason", KILL_REASONS, reason)];
     if (!this.#takes(0)) return false;
     turn.ask("kill", PRICE.kill, row);
     return true;
@@ -151,7 +152,8 @@ export class Work {
   forget(task) {
     const { turn } = this.#context;
     if (!this.#takes(0)) return false;
-    turn.ask("forget", PRICE.forget, [turn.group, idOf(task)]);
+    const id = idOf(task);
+    turn.ask("forget", PRICE.forget, [turn.groupAbout(id, true), id]);
     return true;
   }
 

@@ -68,6 +68,8 @@ class Turn:
         self.writes: dict[str, bytes | None] = {}
         self._said: list[tuple[int, tuple[Any, ...]]] = []
         self._groups = 0
+        # The tasks that are ended or forgotten in another group than 0.
+        self._named: set[int] = set()
         self._all_bytes = self.bytes_left
         self._spare = min(_SPARE_OPERATIONS, self.operations_left // 2)
         self._spare_state = min(_SPARE_BYTES, state_writes // 2)
@@ -99,6 +101,16 @@ class Turn:
         self.operations_left -= 1
         self.fuel += _FUEL_OF_AN_OPERATION
         self._said.append((what, row))
+
+    def group_about(self, task: int, is_forgotten: bool = False) -> int:
+        """The group in which a task is ended or forgotten."""
+        if self.group:
+            self._named.add(task)
+        elif is_forgotten and task in self._named:
+            # Group 0 comes first, and a group that names a forgotten task is refused.
+            self._groups += 1
+            return self._groups
+        return self.group
 
     def write(self, key: str, value: bytes | None) -> None:
         """Notes a write of state, in place of one of the same key in this attempt."""

@@ -109,13 +109,13 @@ class Change(View):
     def kill(self, task: Task, reason: KillReason = KillReason.REPLACED) -> bool:
         """Ends a task. Returns whether the turn had room for that."""
         if has_room := self._has_room():
-            self._turn.say(KILL, (self._turn.group, task.id, KillReason(reason)))
+            self._turn.say(KILL, (self._turn.group_about(task.id), task.id, KillReason(reason)))
         return has_room
 
     def forget(self, task: Task) -> bool:
         """Drops an ended task from the rows. Returns whether the turn had room for that."""
         if has_room := self._has_room():
-            self._turn.say(FORGET, (self._turn.group, task.id))
+            self._turn.say(FORGET, (self._turn.group_about(task.id, is_forgotten=True), task.id))
         return has_room
 
     def send(self, task: Task, body: object) -> bool:

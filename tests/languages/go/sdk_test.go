@@ -309,3 +309,39 @@ func TestOffersThatNobodyTakesAreNotRead(t *testing.T) {
 		t.Error("a page of offers was fetched")
 	}
 }
+
+// Race ends all of its tasks when one has said something.
+type Race struct{}
+
+const isWon, isCheered = kelson.Kept[bool]("won"), kelson.Kept[bool]("cheered")
+
+func (Race) Tend(work *kelson.Work) error {
+	slots := kelson.Slots{Count: 12}
+	if isWon.Has(work) {
+		slots.Count = 0
+	}
+	slots.Keep(work)
+	work.Say(kelson.Status{Message: fmt.Sprint(isWon.Has(work), isCheered.Has(work))})
+	isCheered.Delete(work)
+	return nil
+}
+
+func (Race) Hear(work *kelson.Work, _ kelson.Message) error {
+	isWon.Set(work, true)
+	isCheered.Set(work, true)
+	for _, task := range work.Tasks() {
+		work.Kill(task.ID, kelson.KillReplaced)
+	}
+	return nil
+}
+
+func TestALookWritesOverAHearingAndDoesNotUndoItByWhatItForgets(t *testing.T) {
+	kelsontest.Play(t, only(t, Race{}), `steps:
+  # The kernel still knows the last ten tasks that were forgotten.
+  - agents: {cpus: 11}
+  - apply: {kind: Race, name: a, spec: {resources: {cpus: 1}}}
+  - agents: {cpus: 1}
+  - lose: m1
+  - say: {task: a.11, body: 7}
+  - expect: {workload: a, running: 0, says: true false}`)
+}

@@ -402,3 +402,33 @@ test("offers that nobody takes are not read, nor refusals that nobody asks for",
   play(fickle, { steps: [agents, { refuse: 1 }, apply("hall")] });
   assert.deepEqual([isRead("refusal-details", 0), isRead("refusals", 1)], [false, true]);
 });
+
+test("a look writes over a hearing, and does not undo it by what it forgets", () => {
+  /**
+   * @param {Pick<Work, "kept">} work
+   * @param {string} name
+   */
+  const kept = (work, name) => work.kept(name, s.string());
+  const race = lamps({
+    tend(work) {
+      if (kept(work, "race").get() === "won") kept(work, "race").set("over");
+      Slots.count(kept(work, "race").get() ? 0 : 12).keep(work);
+    },
+    hear(work) {
+      kept(work, "race").set("won");
+      kept(work, "winner").set("known");
+      for (const task of work.tasks) work.kill(task, "replaced");
+    },
+    queries: { result: (work) => ["race", "winner"].map((name) => kept(work, name).get()) },
+  });
+  const steps = [
+    // The kernel still knows the last ten tasks that were forgotten.
+    { agents: { cpus: 11 } },
+    { apply: { kind: "Lamp", name: "a", spec: { resources: { cpus: 1 } } } },
+    { agents: { cpus: 1 } },
+    { lose: "m1" },
+    { say: { task: "a.11", body: 7 } },
+    { query: { verb: "result", arguments: { name: "a" }, answer: ["over", "known"] } },
+  ];
+  play(race, { steps });
+});

@@ -37,6 +37,20 @@ static void waver(const kelson_work *work) {
     kelson_keep(work, "asked", "true");
 }
 
+static void race(const kelson_work *work) {
+    kelson_keep_slots(work, (kelson_slots){.count = kelson_kept(work, "won").text ? 0 : 12});
+    kelson_keep(work, "cheered", NULL);
+}
+
+static void win(const kelson_work *work, const kelson_task *task, const kelson_message *said,
+                size_t count) {
+    (void)task, (void)said, (void)count;
+    kelson_keep(work, "won", "true");
+    kelson_keep(work, "cheered", "true");
+    for (size_t at = 0; at < work->task_count; at++)
+        kelson_kill(&work->tasks[at], KELSON_KILL_REPLACED);
+}
+
 static void validate_change(const void *spec, const void *before) {
     const heap *now = spec, *old = before;
     if (now->size < old->size) kelson_problem(KELSON_PATH("size"), "was %d", old->size);
@@ -88,6 +102,8 @@ const kelson_framework kelson_this_framework = {
          .calls = (const kelson_verb[]){{"leave", leave}, {0}},
          .queries = (const kelson_verb[]){{"count", count_kept}, {0}}},
         {.name = "Fickle", .fields = fields, .tend = waver},
+        {.name = "Race", .fields = fields, .tend = race, .hear = win,
+         .queries = (const kelson_verb[]){{"count", count_kept}, {0}}},
         {0},
     },
     .calls = (const kelson_verb[]){{"misbehave", misbehave}, {0}},

@@ -4,7 +4,21 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 import pytest
-from kelson import Change, Framework, Health, Json, Message, Refused, Spec, Together, Work, testing
+from kelson import (
+    Change,
+    Framework,
+    Health,
+    Json,
+    Message,
+    Refused,
+    Slots,
+    Spec,
+    Together,
+    View,
+    Work,
+    query,
+    testing,
+)
 
 
 @dataclass(frozen=True)
@@ -148,3 +162,34 @@ def test_offers_that_nobody_takes_are_not_read(monkeypatch: pytest.MonkeyPatch) 
     steps = [{"agents": {}}, {"apply": {"kind": "Fickle", "name": "one", "spec": {}}}]
     testing.play(Framework("fickle", "1", kinds=[Fickle]), {"steps": steps})
     assert shown == {"tables.offer-demands"}
+
+
+@dataclass(frozen=True)
+class Race(Spec):
+    def tend(self, work: Work) -> None:
+        if work.kept("race", str) == "won":
+            work.keep("race", "over")
+        Slots.count(0 if work.kept("race", str) else 12).keep(work)
+
+    def hear(self, change: Change, messages: Sequence[Message]) -> None:
+        change.keep("race", "won")
+        change.keep("winner", messages[0].body)
+        for task in change.tasks:
+            change.kill(task)
+
+    @query
+    def result(self, view: View, arguments: Json) -> Json:
+        return [view.kept("race", str), view.kept("winner", int)]
+
+
+def test_a_look_writes_over_a_hearing_and_does_not_undo_it_by_what_it_forgets() -> None:
+    steps = [
+        # The kernel still knows the last ten tasks that were forgotten.
+        {"agents": {"cpus": 11}},
+        {"apply": {"kind": "Race", "name": "a", "spec": {"resources": {"cpus": 1}}}},
+        {"agents": {"cpus": 1}},
+        {"lose": "m1"},
+        {"say": {"task": "a.11", "body": 7}},
+        {"query": {"verb": "result", "arguments": {"name": "a"}, "answer": ["over", 7]}},
+    ]
+    testing.play(Framework("race", "1", kinds=[Race]), {"steps": steps})
