@@ -169,6 +169,10 @@ func (w *Work) Send(task TaskID, message any) bool {
 	if !w.hasRoom(len(body)) {
 		return false
 	}
+	// That to an ended task is refused, and is not to take along what was heard of it.
+	if to := w.task(w.turn.cluster.tasks.rowOf[task]); to.isThere() && to.HasEnded() {
+		group = 0
+	}
 	w.ask(priceNote, len(body), func() { outcome.Send(group, uint64(task), body) })
 	return true
 }

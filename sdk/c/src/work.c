@@ -152,7 +152,12 @@ bool kelson_forget(const kelson_task *task) {
 
 bool kelson_send(const kelson_task *task, const char *json) {
     if (strlen(json) > 4096) kl_misuse("a message to a task has 4,096 bytes at the most");
-    return wish_beside((kl_wish){KL_SEND, .subject = task->id, .text = json}, __func__);
+    uint32_t group = kl_group;
+    // That to an ended task is refused, and is not to take along what was heard of it.
+    if (kelson_has_ended(task)) kl_group = 0;
+    bool has_room = wish_beside((kl_wish){KL_SEND, .subject = task->id, .text = json}, __func__);
+    kl_group = group;
+    return has_room;
 }
 
 bool kelson_note(const kelson_work *work, const char *format, ...) {

@@ -330,6 +330,8 @@ func (Race) Hear(work *kelson.Work, _ kelson.Message) error {
 	isWon.Set(work, true)
 	isCheered.Set(work, true)
 	for _, task := range work.Tasks() {
+		// Also to those that have ended, which is refused.
+		work.Send(task.ID, "over")
 		work.Kill(task.ID, kelson.KillReplaced)
 	}
 	return nil

@@ -47,8 +47,11 @@ static void win(const kelson_work *work, const kelson_task *task, const kelson_m
     (void)task, (void)said, (void)count;
     kelson_keep(work, "won", "true");
     kelson_keep(work, "cheered", "true");
-    for (size_t at = 0; at < work->task_count; at++)
+    for (size_t at = 0; at < work->task_count; at++) {
+        // Also to those that have ended, which is refused.
+        kelson_send(&work->tasks[at], "0");
         kelson_kill(&work->tasks[at], KELSON_KILL_REPLACED);
+    }
 }
 
 static void validate_change(const void *spec, const void *before) {
