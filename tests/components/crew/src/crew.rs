@@ -220,7 +220,8 @@ fn describe() -> Value {
         "kinds": [{"kind": "Crew", "schema": schema, "templates": [""], "count": "/size"}]})
 }
 
-pub(crate) struct Scheduler;
+/// What the component exports.
+pub struct Scheduler;
 
 impl Guest for Scheduler {
     fn ask(question: String, _arguments: String) -> Result<String, String> {

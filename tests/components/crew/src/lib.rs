@@ -5,3 +5,5 @@
 
 mod bindings;
 mod crew;
+
+pub use crew::Scheduler;

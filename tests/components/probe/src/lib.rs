@@ -10,3 +10,5 @@
 mod bindings;
 mod probe;
 mod suite;
+
+pub use probe::Probe;

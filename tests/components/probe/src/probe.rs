@@ -7,7 +7,8 @@ use crate::bindings::exports::kelson::scheduler::scheduler::Guest;
 use crate::bindings::kelson::scheduler::{clock, limits, log, outcome, state, tables};
 use crate::suite;
 
-pub(crate) struct Probe;
+/// What the component exports.
+pub struct Probe;
 
 const DESCRIPTION: &str = r#"{"name":"probe","version":"1.0.0","kinds":[{"kind":"Probe","schema":{"type":"object"},"templates":[""]}],"configSchema":{}}"#;
 const UNKNOWN: &str = "unknown question";
