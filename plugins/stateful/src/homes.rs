@@ -4,8 +4,6 @@
 //! held to `unique` and its like. So room is asked for the keeper of its volumes, or the first task
 //! where it has none, and nothing is launched from that. The first task is started where it was
 //! offered, once `room.rs` finds that the rest fits. *Caveats*: that room is not held meanwhile.
-//! Room is made for one task at a time, and nobody tells how much could be. So a member of a high
-//! priority that fits nowhere as things are begins without knowing that the rest will fit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +17,6 @@ use crate::spec::{Goal, TaskType};
 
 /// How long a first task waits for room on one machine.
 const PATIENCE: Span = Span(10_000);
-/// How long after the last try a member of a high priority waits for another machine to try.
-const SPARING: Span = Span(2 * PATIENCE.0);
 /// How long after the last try the machines that had none are left alone, and how many of them.
 const REST: Span = Span(60_000);
 const MOST_TIGHT: usize = 64;
@@ -36,8 +32,6 @@ pub(crate) struct Search {
     pub(crate) unsure: BTreeSet<u32>,
     /// The agents that had none.
     tight: BTreeSet<u32>,
-    /// Whether free room for all was looked for in vain, so that others are to give way to each.
-    presses: bool,
 }
 
 impl Search {
@@ -79,10 +73,7 @@ impl<'l> Look<'l, '_, '_> {
                 continue;
             };
             let homeless: Vec<Due<'_>> = due.extract_if(.., |it| binds(it)).collect();
-            let mut search = searches.remove(group).unwrap_or_else(|| Search {
-                since: self.work.turn.now,
-                ..Search::default()
-            });
+            let mut search = searches.remove(group).unwrap_or_default();
             self.search(&mut search, (chooser, place), &homeless);
             self.measure(&mut search, group, place);
             for mut first in homeless {
@@ -152,17 +143,8 @@ impl<'l> Look<'l, '_, '_> {
         agents
     }
 
-    /// Whether a member has several tasks to keep running, all of a priority above the usual.
-    fn outranks(&self, slot: u32) -> bool {
-        let places = self.unstarted(slot);
-        let mut tasks = self.spec.tasks.iter().zip(0..);
-        places.len() > 1 && tasks.all(|(it, place)| it.priority > 0 || !places.contains(&place))
-    }
-
     fn search(&mut self, search: &mut Search, keeper: (&TaskType, u32), homeless: &[Due<'_>]) {
         let promised = self.promised(keeper);
-        let may_press = homeless.iter().all(|it| self.outranks(it.slot));
-        search.presses &= may_press;
         let (work, generation, (keeper, place)) = (&mut *self.work, self.ledger.generation, keeper);
         let waits = |slot: u32| homeless.iter().any(|it| it.slot == slot);
         search.tried.retain(|slot, _| waits(*slot));
@@ -175,13 +157,7 @@ impl<'l> Look<'l, '_, '_> {
         let in_vain = std::mem::take(&mut search.tried);
         search.tight.extend(in_vain.into_values());
         let tight = search.tight.len();
-        if may_press
-            && !search.presses
-            && (tight > MOST_TIGHT || work.has_passed(SPARING, search.since))
-        {
-            search.presses = true;
-            search.tight.clear();
-        } else if tight > MOST_TIGHT || tight > 0 && work.has_passed(REST, search.since) {
+        if tight > MOST_TIGHT || tight > 0 && work.has_passed(REST, search.since) {
             search.tight.clear();
         }
         let offers = work.offers_for(generation, place, None);
@@ -202,9 +178,7 @@ impl<'l> Look<'l, '_, '_> {
             if let Some(offer) = offers.iter_mut().find(|it| it.count > 0 && suits(it.agent)) {
                 offer.count -= 1;
                 search.tried.insert(first.slot, offer.agent);
-                if !search.presses {
-                    search.unsure.insert(first.slot);
-                }
+                search.unsure.insert(first.slot);
                 search.since = work.turn.now;
             } else {
                 break;
@@ -214,7 +188,7 @@ impl<'l> Look<'l, '_, '_> {
             let demand = work.demand(generation, place, None, homeless.len() + promised.len());
             demand.placement = keeper.listed.template.placement;
             // Or others would give way on machine after machine, for a task that fits on none.
-            demand.spares_others = !search.tight.is_empty() || may_press && !search.presses;
+            demand.spares_others = !search.tight.is_empty();
         }
     }
 }

@@ -93,9 +93,6 @@ pub(crate) struct TaskType {
     #[serde(default)]
     #[schemars(length(max = 8))]
     pub(crate) peers: Vec<String>,
-    #[serde(default)]
-    #[schemars(skip)]
-    pub(crate) priority: i64,
     #[serde(flatten)]
     #[schemars(skip)]
     pub(crate) listed: Listed,
