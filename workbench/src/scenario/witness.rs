@@ -104,7 +104,10 @@ impl SchedulerHost for Witness {
         let refused = refused.map(|row| format!("refused: {}", row.reason));
         seen.told.extend(refused);
         for operation in &mut outcome.operations {
-            seen.spoil(&mut operation.op);
+            // What was heard does not come again, so nobody could try once more.
+            if request.messages.is_empty() {
+                seen.spoil(&mut operation.op);
+            }
             if let Op::Launch { agent, .. } = &mut operation.op {
                 seen.unoffered += u64::from(*agent == NOT_OFFERED);
                 if let Some(left) = seen.refusals.checked_sub(1) {
