@@ -246,7 +246,7 @@ fn judge(kinds: &Kinds, key: &ObjectKey, spec: &Value, change: &Change) -> Resul
                 });
             }
             Ok(normal) => {
-                // A field that was taken away may have a default; behind an item the next one stands.
+                // A field that was taken away may have a default; an item has a successor.
                 let around = own.rsplit_once('/').and_then(|(it, _)| spec.pointer(it));
                 let is_gone = reading.is_null() && around.is_some_and(Value::is_array);
                 let value = normal.pointer(own).filter(|_| !is_gone);
