@@ -23,6 +23,8 @@ export class Demand {
    * @param {number} agent
    */
   on(agent) {
+    // Or a misspelt field would mean any agent.
+    if (!Number.isInteger(agent)) throw new TypeError(`on() takes an agent's number, not ${agent}`);
     return this.#with({ agent });
   }
 
