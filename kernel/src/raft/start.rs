@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use openraft::{Raft, RaftMetrics};
+use openraft::Raft;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ use super::runtime::OwnRuntime;
 use super::service::Receiver;
 use super::snapshot::SnapshotDirectory;
 use super::transfer::Pace;
-use super::types::{LogId, Peer, TypeConfig};
+use super::types::{LogId, Peer};
 use crate::blocking::blocking;
 
 /// What was found in the data directory.
@@ -107,15 +107,15 @@ impl Member {
                 Err(ReadError::NotLeader { .. } | ReadError::NoQuorumInTime) => {}
             }
         }
-        // What `is_leader` and `term` tell lags a little behind what was just proven.
-        let leads = |metrics: &RaftMetrics<TypeConfig>| {
-            metrics.running_state.is_err() || metrics.state.is_leader()
+        // The metrics lag behind what was just proven, and who leads is told behind them.
+        let (mut leadership, mut end) = (self.watch_leadership(), self.inner.end.clone());
+        let leads = tokio::select! {
+            told = leadership.wait_for(|it| it.is_mine) => told.is_ok(),
+            _ = end.wait_for(Option::is_some) => false,
         };
-        raft.wait(None)
-            .metrics(leads, "the sole member leads")
-            .await
-            .map_err(|error| fatal(error.to_string()))?;
-        Ok(())
+        leads
+            .then_some(())
+            .ok_or_else(|| fatal("it has ended before it led".to_owned()))
     }
 }
 
