@@ -81,6 +81,8 @@ impl<'a> Next<'a> {
         let Some(first) = wanted.first() else {
             let others = self.state.volumes_of_slot(key, slot);
             let others = others.filter(|volume| volume.state != VolumeState::Missing);
+            // A scheduler would take what an earlier object has left for data of this one.
+            let others = others.filter(|volume| volume.orphaned.is_none());
             let agent = others.max_by_key(|volume| volume.rank())?.agent;
             return self.has_place(slot, agent).then_some((slot, Some(agent)));
         };

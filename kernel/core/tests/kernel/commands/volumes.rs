@@ -194,6 +194,21 @@ fn a_new_volume_is_made_beside_the_old_one_where_its_task_may_go_there() {
 }
 
 #[test]
+fn an_orphan_that_is_not_asked_for_is_no_home() {
+    let mut world = world();
+    let (agent, key) = (world.agent(4, 1024), service("db"));
+    let before = with_volume(spec("a", 1), 100);
+    world.serve(&key, before.clone());
+    let task = world.launch(&key, 0, agent);
+    world.run_and_end(task);
+    world.commit(Vec::new(), vec![key.clone()]);
+    let workload = world.serve(&key, renamed(before.clone()));
+    assert_eq!(world.homes(workload), []);
+    world.serve(&key, before);
+    assert_eq!(world.homes(workload), [(0, Some(agent))]);
+}
+
+#[test]
 fn a_slot_whose_volumes_are_on_two_agents_waits_until_one_of_them_is_given_up() {
     let mut world = world();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
