@@ -70,7 +70,7 @@ impl Scheduler for Service {
     }
 
     fn variables(_kind: &str, spec: &Value, item: Option<(&str, usize)>) -> Option<Vec<String>> {
-        Some(item.map_or_else(Vec::new, |(list, _)| validate::variables(spec, list)))
+        Some(validate::variables(spec, item.map(|(list, _)| list)))
     }
 
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {

@@ -37,10 +37,11 @@ pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
     problems
 }
 
-/// The variables that tasks of the templates in this list are given.
-pub(crate) fn variables(spec: &Value, list: &str) -> Vec<String> {
+/// The variables that tasks of the templates in this list are given; without one, main tasks.
+pub(crate) fn variables(spec: &Value, list: Option<&str>) -> Vec<String> {
     match list {
-        "sidecars" => vec![placing::SLOT.to_owned()],
+        None if field!(sidecars[0]).of(spec).is_null() => Vec::new(),
+        None | Some("sidecars") => vec![placing::SLOT.to_owned()],
         _ => Manifest::read(spec).map_or(Vec::new(), |it| actions::given(&it)),
     }
 }
@@ -189,6 +190,12 @@ mod tests {
     }
 
     #[test]
+    fn a_main_task_may_name_its_slot_where_it_has_sidecars() {
+        assert!(variables(&json!({"sidecars": []}), None).is_empty());
+        assert_eq!(variables(&json!({"sidecars": [{}]}), None), [placing::SLOT]);
+    }
+
+    #[test]
     fn an_update_must_be_possible() {
         only(
             json!({"update": {"maxSurge": 0, "maxUnavailable": 0}}),
@@ -232,7 +239,7 @@ mod tests {
         let smoke = json!({"name": "smoke", "run": {"args": ["${TARGET_HTTP}"]}});
         let update = json!({"steps": [{"share": 1, "gates": ["smoke", "fog"]}]});
         let spec = json!({"ports": [{"name": "http"}], "actions": [smoke], "update": update});
-        assert!(variables(&spec, "actions").contains(&"TARGET_HTTP".to_owned()));
+        assert!(variables(&spec, Some("actions")).contains(&"TARGET_HTTP".to_owned()));
         only(spec, "/update/steps/0/gates/1", "there are smoke");
         let twice = json!({"actions": [{"name": "a"}, {"name": "a"}]});
         only(twice, "/actions/1/name", "two actions");
