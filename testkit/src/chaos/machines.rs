@@ -16,7 +16,7 @@ use super::system;
 use super::wires::{Wire, Wires};
 use crate::guardian::Guardian;
 use crate::processes::{self, Signal};
-use crate::{http, programs};
+use crate::{compiled, http, programs};
 
 /// How long a question to a member may take.
 const ASKING: Duration = Duration::from_secs(3);
@@ -190,6 +190,7 @@ impl Machines {
             Sort::Member => {
                 command.args(["--listen", &self.wires.address(machine)]);
                 command.arg("--repo").arg(&self.repo);
+                compiled::share(&unit.data())?;
             }
             Sort::Agent => {
                 let first = 20_000 + u32::from(machine) * 200;

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { attribute, framework } from "#kelson";
+import { attribute, demand, framework } from "#kelson";
 import { declaredOf, describe } from "./.kelson/sdk/src/framework.js";
 
 test("constraints are published in the schema", () => {
@@ -26,4 +26,9 @@ test("constraints are published in the schema", () => {
     { attribute: "region", cluster: true },
     { attribute: "zone", groupBy: 1 },
   ]);
+});
+
+test("a demand is bound to an agent by its number alone", () => {
+  assert.equal(demand().on(3).options.agent, 3);
+  assert.throws(() => demand().on(JSON.parse("{}").id), /not undefined/);
 });
