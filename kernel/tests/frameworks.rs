@@ -220,7 +220,10 @@ async fn a_component_on_probation_is_degraded_for_as_long_as_later_turns_are_voi
 #[tokio::test]
 async fn an_upgrade_is_held_where_its_dry_run_has_more_to_say_than_is_kept() {
     let folder = tempfile::tempdir().unwrap();
-    let host = Arc::<Talker>::default();
+    let host = Arc::new(Talker {
+        has_forks: true,
+        ..Talker::default()
+    });
     let kernel = start(folder.path(), Arc::clone(&host)).await;
     tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
     host.is_broken.store(true, Ordering::Relaxed);

@@ -32,6 +32,8 @@ pub(crate) struct Talker {
     pub(crate) loaded: Mutex<BTreeSet<Digest>>,
     /// Whether all turns are void.
     pub(crate) is_broken: AtomicBool,
+    /// Whether it takes turns on forks as it does others; else they do nothing.
+    pub(crate) has_forks: bool,
     /// Whose turns there were, and the workloads that each was shown as changed.
     pub(crate) turns: Mutex<Vec<(SeatId, Vec<WorkloadId>)>>,
 }
@@ -123,7 +125,18 @@ impl SchedulerHost for Talker {
     }
     fn drop_instance(&self, _: &SeatId) {}
     fn fork(&self) -> Box<dyn ForkTurns + '_> {
-        Box::new(NoFork)
+        match self.has_forks {
+            true => Box::new(Fork(self)),
+            false => Box::new(NoFork),
+        }
+    }
+}
+
+struct Fork<'a>(&'a Talker);
+
+impl ForkTurns for Fork<'_> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+        self.0.turn(request)
     }
 }
 
