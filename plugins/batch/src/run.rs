@@ -392,33 +392,16 @@ impl Run {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
-    use kelson_sdk::{read_spec, serde_json::json};
+    use kelson_sdk::{read_spec, serde_json::json, testing::working_task};
 
     use super::*;
 
     fn ended(how: fn(&mut Task)) -> Task {
         let mut task = Task {
-            id: 7,
-            workload: 1,
-            generation: 1,
-            template: 0,
-            template_id: 0,
-            slot: 0,
-            agent: 1,
             state: TaskState::Failed,
-            health: Check::Healthy,
             is_ready: false,
-            is_stop_asked: false,
-            is_ended_by_hand: false,
-            is_out_of_memory: false,
-            is_agent_lost: false,
-            is_port_taken: false,
-            is_machine_unfit: false,
-            state_since: 0,
             healthy_since: None,
-            deadline: None,
-            exit_code: None,
-            attempts: 1,
+            ..working_task(7)
         };
         how(&mut task);
         task
