@@ -96,7 +96,7 @@ pub(super) fn apply(
     }
     state.check_blobs(&command.object, &spec)?;
     state.check_declared(&command.object, &spec)?;
-    let accepted = object.spec.clone();
+    let (accepted, changed) = (object.spec.clone(), changed_path(&before, command));
     if object.put_spec(
         &spec,
         &pointers,
@@ -105,7 +105,7 @@ pub(super) fn apply(
         context.wall,
     ) {
         let field = HandField {
-            path: changed_path(&before, command).to_owned(),
+            path: changed.to_owned(),
             by: context.principal.clone(),
             at: context.wall,
         };
@@ -120,10 +120,10 @@ pub(super) fn apply(
         state.push_event(context.event("ChangedByHand", Some(&command.object), message));
     }
     let lifecycle = &object.lifecycle;
-    if lifecycle.is_owned_by(&command.path, &context.principal.actor) {
+    if lifecycle.is_owned_by(changed, &context.principal.actor) {
         let mut accepted = object.accepted_spec().value();
         if set_at(&mut accepted, pointer, &command.value).is_some() {
-            object.take_owners_word(accepted.into(), &command.path);
+            object.take_owners_word(accepted.into(), changed);
         }
     }
     let generation = object.generation;

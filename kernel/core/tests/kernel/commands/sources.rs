@@ -346,6 +346,30 @@ fn what_its_owner_sets_in_an_ignored_field_is_no_drift_and_outlasts_commits() {
 }
 
 #[test]
+fn who_owns_one_item_of_a_list_and_takes_it_away_doubles_no_other() {
+    let mut world = with_shop(json!({}));
+    let listing = |version| {
+        let (mut web, mut listed) = (web(version), spec(version, 1));
+        listed["more"] = json!(["a", "b"]);
+        web.spec = listed.into();
+        let (path, owner) = ("/spec/more/0".to_owned(), "ada".to_owned());
+        web.lifecycle.ignore = vec![Ignored { path, owner }];
+        web
+    };
+    let key = web("a").key;
+    world.commit(vec![listing("a")], Vec::new());
+    let set = SetField {
+        object: key.clone(),
+        path: "/spec/more/0".to_owned(),
+        value: json!(null),
+    };
+    world.as_person("ada", Command::SetField(set));
+    assert_eq!(world.object(&key).sync(), Sync::OutOfSync);
+    world.commit(vec![listing("b")], Vec::new());
+    assert_eq!(world.object(&key).spec.value()["more"], json!(["a", "b"]));
+}
+
+#[test]
 fn the_history_is_bounded_in_rows_and_in_changes() {
     let mut world = with_shop(json!({}));
     for _ in 0..Happening::KEPT + 10 {
