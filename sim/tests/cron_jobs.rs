@@ -147,6 +147,26 @@ fn what_is_due_while_it_is_suspended_is_left_out_and_a_person_may_run_it() {
 }
 
 #[test]
+fn a_new_trigger_is_one_run_which_waits_for_another_and_while_it_is_suspended() {
+    each_way(1, |world| {
+        let commit = |world: &mut World, trigger: &str, suspend: bool| {
+            let spec = json!({"schedule": "@hourly", "trigger": trigger, "suspend": suspend});
+            world.commit(&[(CRON, &spec)]);
+        };
+        hourly(world, json!({"trigger": "a"}));
+        commit(world, "b", true);
+        assert_eq!(world.slots(CRON), NONE);
+        commit(world, "b", false);
+        commit(world, "c", false);
+        assert_eq!(world.history(CRON), ["running"]);
+        world.exit(CRON, 0, 0);
+        world.exit(CRON, 0, 0);
+        commit(world, "", false);
+        assert_eq!(world.history(CRON), ["succeeded"; 2]);
+    });
+}
+
+#[test]
 fn a_run_goes_on_with_its_version_and_a_repeat_comes_to_its_end() {
     each_way(1, |world| {
         set_clocks(world, 0);

@@ -51,6 +51,10 @@ pub(crate) struct CronJob {
     /// Where several are late: only the latest has a run, or all have, in their order.
     #[serde(default)]
     missed: Missed,
+    /// Any text: when it changes to another that is not empty, there is one run beside the others.
+    #[serde(default)]
+    #[schemars(length(max = 256))]
+    trigger: String,
     #[serde(flatten)]
     policy: Policy,
 }
@@ -87,6 +91,8 @@ struct Progress {
     schedule: Option<String>,
     /// Of each that is waited for: its id, and how many of its runs have been answered.
     seen: BTreeMap<String, (u64, u64)>,
+    /// The last one that needs no run any more; absent: it was never looked at.
+    trigger: Option<String>,
 }
 
 /// What becomes of a run that is due.
@@ -105,6 +111,7 @@ impl Spec for CronJob {
         let ended = look.ledger.last.as_ref().map(|last| last.count);
         look.close_runs();
         self.drop_lapsed(&mut look);
+        self.follow_trigger(&mut progress, &mut look);
         if look.ledger.asked.is_some()
             && matches!(self.make_way(&mut look), Turnout::Begins)
             && let Some(reason) = look.ledger.asked.take()
@@ -204,6 +211,22 @@ impl CronJob {
         look.ledger.asked = None;
         look.history()
             .add_gap("missed", "after", [planned; 2], &why);
+    }
+
+    /// Asks for the run of a new `trigger`, once it is not suspended and no other run waits.
+    fn follow_trigger(&self, progress: &mut Progress, look: &mut Look<'_, '_, '_>) {
+        let before = progress.trigger.as_ref();
+        if before.is_some_and(|it| *it != self.trigger) && !self.trigger.is_empty() {
+            if look.suspended_by().is_some() || look.ledger.asked.is_some() {
+                return;
+            }
+            look.ledger.asked = Some(Reason {
+                by: "git".to_owned(),
+                planned: Some(look.work.turn.wall()),
+                ..Reason::default()
+            });
+        }
+        progress.trigger = Some(self.trigger.clone());
     }
 
     /// Decides what becomes of a run that is due, and ends those that it replaces.
