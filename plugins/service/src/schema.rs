@@ -3,7 +3,6 @@
 //! It is the contract with people: every field has its default and a sentence for editors, and
 //! unknown fields are refused everywhere. What a task template may say is the treaty's.
 
-use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Description, Kind};
 
 use crate::manifest::Manifest;
@@ -19,29 +18,21 @@ pub(crate) fn description() -> Description {
 }
 
 fn kind() -> Kind {
-    let mut kind = Kind::of::<Manifest>()
+    Kind::of::<Manifest>()
         .listing("sidecars")
         .listing("actions")
-        .counted_by("instances");
-    // Volumes are of the Service's own task, and a sidecar goes where that goes.
-    for (list, field) in [
-        ("sidecars", "placement"),
-        ("sidecars", "volumes"),
-        ("actions", "volumes"),
-    ] {
-        let fields = format!("/properties/{list}/items/properties");
-        if let Some(Value::Object(fields)) = kind.schema.pointer_mut(&fields) {
-            fields.insert(field.to_owned(), false.into());
-        }
-    }
-    kind
+        // Volumes are of the Service's own task, and a sidecar goes where that goes.
+        .without("sidecars", "placement")
+        .without("sidecars", "volumes")
+        .without("actions", "volumes")
+        .counted_by("instances")
 }
 
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use kelson_sdk::Runner;
-    use kelson_sdk::serde_json::json;
+    use kelson_sdk::serde_json::{Value, json};
     use kelson_sdk::testing::Stage;
 
     use super::*;

@@ -70,6 +70,16 @@ impl Kind {
         self
     }
 
+    /// The same, where the templates of a [`listing`](Self::listing) may not have this field.
+    #[must_use]
+    pub fn without(mut self, listing: &str, field: &str) -> Self {
+        let fields = format!("/properties/{listing}/items/properties");
+        if let Some(Value::Object(fields)) = self.schema.pointer_mut(&fields) {
+            fields.insert(field.to_owned(), false.into());
+        }
+        self
+    }
+
     /// The same, where these constraints hold for each template that it has so far.
     #[must_use]
     pub fn constrained_by(mut self, rules: &[Rule]) -> Self {
