@@ -247,6 +247,8 @@ fn rust_goes_from_an_empty_folder_to_a_cluster_and_its_example_is_certified() {
     ] {
         assert!(inspected.contains(line), "{line}: {inspected}");
     }
+    let inspected = desk.run("kelson framework inspect -o json frameworks/my-kind.wasm");
+    assert!(inspected.contains(r#""properties""#), "{inspected}");
     let (code, said) = desk.attempt(
         "sed -i s/m2/m1/ scenarios/restart.out
          kelson framework test --component frameworks/my-kind.wasm",
@@ -443,7 +445,9 @@ END
     is("reason", "NotCertified");
     runs("0.1.0");
     desk.run(&format!(
-        "kelson framework certify --level beta --sign ../key && {COMMIT}"
+        "kelson framework certify --level beta --sign ../key && cp frameworks/*.json ../first
+         kelson framework certify --level beta --sign ../key && cmp frameworks/*.json ../first
+         {COMMIT}"
     ));
     runs("0.2.0");
 }

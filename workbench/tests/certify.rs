@@ -27,6 +27,9 @@ fn certified(fails: &str, level: Level, only: Option<&str>) -> Certificate {
             "{invalid: {kind: Careless, spec: {run: {command: deterministic}}, says: mistake}}, "
         }
         "refusals/kills" => "{apply: {kind: Careless, name: a}}, {sick: a.3}, ",
+        "refusals/forgets" => {
+            "{apply: {kind: Careless, name: a}}, {exit: {task: a.3, code: 1}}, {wait: 1m}, "
+        }
         // It leaks nothing, and is not to hide that the other does.
         "no-leaks/tasks" => "{apply: {kind: Careless, name: large}}, ",
         _ => "",
@@ -105,6 +108,8 @@ fn alpha_and_beta_are_refused_for_each_of_their_faults() {
             ("no-launch-too-many", "tasks at a time, not 20"),
             ("refusals", "17 tasks run, not 20"),
             ("refusals/kills", "a.3 still runs"),
+            ("refusals/forgets", "a turn is void"),
+            ("refusals/messages", "a turn is void"),
             ("backs-off", "all tasks of a fail"),
             ("no-leaks", "the key 'a-again'"),
             ("no-leaks/tasks", "12 ended tasks of a are not forgotten"),

@@ -92,6 +92,9 @@ mod tests {
                 assert!(new(bad).is_err(), "{bad}");
             }
             new("street-lamp").unwrap();
+            for file in [".github/workflows/test.yml", ".vscode/settings.json"] {
+                assert!(folder.path().join(file).is_file(), "{template}: {file}");
+            }
             let files = files_below(folder.path()).unwrap().into_iter();
             let all: String = files
                 .map(|it| std::fs::read_to_string(it.1).unwrap())

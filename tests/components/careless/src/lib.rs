@@ -43,6 +43,8 @@ impl Spec for Careless {
         let has_to_go = |task: &&Task| {
             task.is_agent_lost || task.deadline.is_some() || cluster.is_draining(task.agent)
         };
+        let refused = Vec::from_iter(work.turn.refusals().iter().map(|it| it.wish));
+        let is_refused = |wish| refused.contains(&wish);
         let mut slots = Slots::count(20);
         let config = work.turn.read.config();
         match config.get("fails").and_then(|it| it.as_str()).unwrap_or("") {
@@ -60,12 +62,19 @@ impl Spec for Careless {
                 }
             }
             switch @ ("refusals" | "refusals/kills") => {
-                let mut refused = work.turn.refusals().iter();
-                if refused.any(|it| switch == "refusals" || it.wish == RefusedWish::Kill) {
+                if is_refused(RefusedWish::Kill) || switch == "refusals" && !refused.is_empty() {
                     work.keep("sulks", &true);
                 }
                 if work.kept::<bool>("sulks")?.is_some() {
                     return Ok(());
+                }
+            }
+            "refusals/forgets" if is_refused(RefusedWish::Forget) => std::process::abort(),
+            "refusals/messages" if is_refused(RefusedWish::Send) => std::process::abort(),
+            "refusals/messages" => {
+                let running = tasks.iter().find(|it| it.state == TaskState::Running);
+                if let Some(task) = running {
+                    work.turn.together(|turn| turn.send(task.id, &Value::Null));
                 }
             }
             "backs-off" => {
