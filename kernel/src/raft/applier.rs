@@ -16,6 +16,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::storage::ApplyResponder;
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 use super::compaction::Compaction;
 use super::log::LogWatch;
@@ -172,7 +173,7 @@ impl Worker {
     }
 
     fn apply(&mut self, entries: Vec<Committed>) -> io::Result<()> {
-        let mut answers = Vec::new();
+        let (mut answers, begun) = (Vec::new(), Instant::now());
         reach(Point::BeforeApply);
         for (entry, responder) in entries {
             let reply = match entry.payload {
@@ -192,6 +193,9 @@ impl Worker {
         }
         reach(Point::AfterApply);
         self.publish();
+        let written = self.outlets.log.written_bytes();
+        let compaction = &self.outlets.compaction;
+        compaction.note_applied(written, begun.elapsed());
         if !answers.is_empty() {
             reach(Point::BeforeAnswer);
             for (responder, reply) in answers {
@@ -225,9 +229,6 @@ impl Worker {
         let at = position(&applied);
         self.machine.publish(at);
         self.outlets.progress.send_replace(at);
-        self.outlets
-            .compaction
-            .note_written(self.outlets.log.written_bytes());
     }
 
     fn capture(&self) -> Capture {

@@ -1,17 +1,18 @@
 //! When snapshots are made, and how the log is cut behind them.
 //!
-//! *Flow*: the replica counts what was logged and wakes the loop here; the loop asks openraft for a
-//! snapshot, waits for its outcome, and purges the log up to the older of the two snapshots that
-//! are kept, so that a damaged newest one costs nothing. *Guarantees*: one attempt at a time; a
-//! failed attempt is told and leaves everything as it was; a tail of the log stays for members that
-//! lag. *Caveats*: entries that are being read for a lagging member are purged later.
+//! *Flow*: the replica counts what was logged and how long it took to apply, and wakes the loop
+//! here; the loop asks openraft for a snapshot, waits for its outcome, and purges the log up to the
+//! older of the two snapshots that are kept, so that a damaged newest one costs nothing.
+//! *Guarantees*: one attempt at a time; a failed attempt is told and leaves everything as it was; a
+//! tail of the log stays for members that lag.
+//! *Caveats*: entries that are being read for a lagging member are purged later.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::{Raft, RaftMetrics};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use super::log::LogWatch;
 use super::machine::Position;
@@ -26,45 +27,64 @@ use crate::heart::Heart;
 const PURGE_PATIENCE: Duration = Duration::from_secs(10);
 /// How long a snapshot may take before somebody should look.
 const SNAPSHOT: Duration = Duration::from_secs(120);
+/// Applying has to take this many times as long as the last snapshot did before it calls for
+/// another one.
+const SPARING: u32 = 4;
 
 /// When a snapshot is due, and what became of the last attempt.
 pub(crate) struct Compaction {
     after_bytes: u64,
-    newest_bytes: AtomicU64,
-    written_at_last: AtomicU64,
+    after_applying: Duration,
+    since: Mutex<Since>,
     /// Wakes the loop that asks for snapshots.
     pub(crate) due: Notify,
     /// Counts attempts, with the outcome of the last.
     pub(crate) outcome: watch::Sender<(u64, Option<Arc<SnapshotError>>)>,
 }
 
+/// The newest snapshot, and what has come since the last attempt.
+#[derive(Debug, Default)]
+struct Since {
+    newest_bytes: u64,
+    newest_took: Duration,
+    /// How much was logged until that attempt.
+    written: u64,
+    applying: Duration,
+}
+
 impl Compaction {
     /// Starts counting at nothing.
-    pub(crate) fn new(after_bytes: u64) -> Self {
+    pub(crate) fn new(after_bytes: u64, after_applying: Duration) -> Self {
         Self {
             after_bytes,
-            newest_bytes: AtomicU64::new(0),
-            written_at_last: AtomicU64::new(0),
+            after_applying,
+            since: Mutex::default(),
             due: Notify::new(),
             outcome: watch::Sender::new((0, None)),
         }
     }
 
+    fn since(&self) -> MutexGuard<'_, Since> {
+        self.since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Notes how large the newest snapshot is: the next one is due after as much was logged, so
     /// that snapshots never cost more writing than the log itself.
     pub(crate) fn note_size(&self, bytes: u64) {
-        self.newest_bytes.store(bytes, Ordering::Relaxed);
+        self.since().newest_bytes = bytes;
     }
 
-    /// Notes how much was logged, and wakes the loop when it is enough.
-    pub(crate) fn note_written(&self, written: u64) {
-        let enough = self
-            .after_bytes
-            .max(self.newest_bytes.load(Ordering::Relaxed));
-        if written.saturating_sub(self.written_at_last.load(Ordering::Relaxed)) >= enough {
+    /// Notes how much was logged in all and how long the last of it took to apply, and wakes the
+    /// loop when it is enough. Bytes alone say little of a replay: a launch has ten.
+    pub(crate) fn note_applied(&self, written: u64, took: Duration) {
+        let mut since = self.since();
+        since.applying += took;
+        let bytes = self.after_bytes.max(since.newest_bytes);
+        let time = self.after_applying.max(since.newest_took * SPARING);
+        if written.saturating_sub(since.written) >= bytes || since.applying >= time {
             // Counted from here even if the attempt fails: a full disk must not make one attempt
             // per entry.
-            self.written_at_last.store(written, Ordering::Relaxed);
+            (since.written, since.applying) = (written, Duration::ZERO);
             self.due.notify_one();
         }
     }
@@ -140,7 +160,7 @@ impl Compactor {
         self.compaction.note_size(self.snapshots.newest_bytes());
         if newest().is_none_or(|newest| newest.index < applied) {
             let mut outcomes = self.compaction.outcome.subscribe();
-            let before = outcomes.borrow_and_update().0;
+            let (before, begun) = (outcomes.borrow_and_update().0, Instant::now());
             self.raft
                 .trigger()
                 .snapshot()
@@ -152,6 +172,7 @@ impl Compactor {
                 .map_err(|_| stopped())?
                 .1
                 .clone();
+            self.compaction.since().newest_took = begun.elapsed();
             // On a full disk what the last one covers can go all the same.
             failure = outcome;
             if failure.is_some() && !self.reserve.is_missing() {
@@ -216,5 +237,24 @@ impl Compactor {
         }
         self.reserve.ensure();
         failure.map_or(Ok(()), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_slow_snapshot_is_not_made_again_before_applying_has_taken_four_times_as_long() {
+        let compaction = Compaction::new(u64::MAX, Duration::from_secs(10));
+        let is_due_after = |seconds| {
+            compaction.note_applied(0, Duration::from_secs(seconds));
+            compaction.due.notified().now_or_never().is_some()
+        };
+        assert_eq!([9, 1, 9].map(is_due_after), [false, true, false]);
+        compaction.since().newest_took = Duration::from_secs(5);
+        assert_eq!([10, 1].map(is_due_after), [false, true]);
     }
 }

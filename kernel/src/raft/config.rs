@@ -45,6 +45,8 @@ pub struct MemberConfig {
     pub cache_bytes: usize,
     /// A snapshot is made when this many bytes were logged since the last one.
     pub snapshot_after_bytes: u64,
+    /// And when what was logged since has taken this long to apply: a start takes as long again.
+    pub snapshot_after_applying: Duration,
     /// How many entries stay in the log when it is cut behind a snapshot, for members that lag.
     pub kept_entries: u64,
     /// How many bytes these may have.
@@ -85,6 +87,7 @@ impl MemberConfig {
             segment_bytes: 64 << 20,
             cache_bytes: 64 << 20,
             snapshot_after_bytes: after_bytes,
+            snapshot_after_applying: Duration::from_secs(10),
             kept_entries,
             kept_bytes: 256 << 20,
             transfer_bytes_per_second: 64 << 20,

@@ -141,7 +141,10 @@ async fn start(
     openraft_config.cluster_name = cluster.to_string();
     let watch_log = log.watch();
     let is_empty = watch_log.is_empty() && snapshots.newest().is_none();
-    let compaction = Arc::new(Compaction::new(config.snapshot_after_bytes));
+    let compaction = Arc::new(Compaction::new(
+        config.snapshot_after_bytes,
+        config.snapshot_after_applying,
+    ));
     compaction.note_size(snapshots.newest_bytes());
     let (progress_sender, progress) = watch::channel(Position::default());
     let (roster_sender, roster) = watch::channel(Roster::default());

@@ -52,7 +52,7 @@ fn replica(directory: &Path, log: &LogStore) -> Replica {
     let snapshots =
         Arc::new(SnapshotDirectory::open(directory.join("snapshots"), CLUSTER).unwrap());
     let reserve = Arc::new(Reserve::open(directory, 0));
-    let compaction = Arc::new(Compaction::new(u64::MAX));
+    let compaction = Arc::new(Compaction::new(u64::MAX, std::time::Duration::MAX));
     let outlets = Outlets {
         progress: watch::Sender::new(Position::default()),
         roster: watch::Sender::new(Roster::default()),

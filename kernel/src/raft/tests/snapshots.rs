@@ -140,13 +140,23 @@ async fn a_log_without_the_snapshot_that_it_follows_is_refused_by_name() {
 
 #[tokio::test]
 async fn a_snapshot_is_made_by_itself_when_enough_was_logged() {
-    let directory = tempfile::tempdir().unwrap();
-    let running = start_with(MemberConfig {
-        snapshot_after_bytes: 20_000,
-        ..config(directory.path())
+    snapshots_are_made(|config| config.snapshot_after_bytes = 20_000).await;
+}
+
+#[tokio::test]
+async fn a_snapshot_is_made_by_itself_when_a_replay_would_take_long() {
+    snapshots_are_made(|config| {
+        config.snapshot_after_bytes = u64::MAX;
+        config.snapshot_after_applying = Duration::from_millis(1);
     })
-    .await
-    .unwrap();
+    .await;
+}
+
+async fn snapshots_are_made(set: impl FnOnce(&mut MemberConfig)) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = config(directory.path());
+    set(&mut config);
+    let running = start_with(config).await.unwrap();
     within(async {
         let mut next = 0;
         while files(&directory.path().join("snapshots"))
