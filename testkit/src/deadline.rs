@@ -4,8 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-/// How long between two looks.
-const PAUSE: Duration = Duration::from_millis(20);
+/// How long between two looks: at least, and at most.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+
+/// A look may start a program, and takes the processor from what is waited for. So costly looks
+/// become rare as the wait goes on, and make it at most a fifth longer.
+fn pause(waited: Duration, look: Duration) -> Duration {
+    (waited / 5).min(look * 4).clamp(PAUSES.0, PAUSES.1)
+}
 
 /// Looks again and again until `look` returns a value, and returns it.
 ///
@@ -20,13 +26,16 @@ pub fn wait_for<T>(
     let started = Instant::now();
     loop {
         // The deadline is read before the look, so that a slow last look still counts.
-        let is_last = started.elapsed() >= deadline;
+        let waited = started.elapsed();
+        let is_last = waited >= deadline;
         match look().with_context(|| format!("while waiting until {what}"))? {
             Look::Found(value) => return Ok(value),
             Look::NotYet(seen) if is_last => {
                 bail!("waited {deadline:?} until {what}; last seen: {seen}")
             }
-            Look::NotYet(_) => std::thread::sleep(PAUSE),
+            Look::NotYet(_) => {
+                std::thread::sleep(pause(waited, started.elapsed().saturating_sub(waited)))
+            }
         }
     }
 }
@@ -57,6 +66,16 @@ mod tests {
             })
         });
         assert_eq!(found.unwrap(), 3);
+    }
+
+    #[test]
+    fn only_costly_looks_of_a_long_wait_are_rare() {
+        let ms = Duration::from_millis;
+        assert_eq!(pause(ms(60_000), ms(1)), ms(20));
+        assert_eq!(pause(ms(50), ms(50)), ms(20));
+        assert_eq!(pause(ms(500), ms(50)), ms(100));
+        assert_eq!(pause(ms(60_000), ms(50)), ms(200));
+        assert_eq!(pause(ms(60_000), ms(5_000)), ms(500));
     }
 
     #[test]

@@ -13,16 +13,16 @@ use crate::{packages, setup, shell};
 /// match the filters).
 pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
     setup::ensure_tools(root)?;
-    // The one waits for the network, the other for processors.
+    // All tests, and the programs that they start as processes: built together, so that both are
+    // made from the same dependencies, and nothing is built twice.
+    let all = ["test", "--workspace", "--no-run"];
+    shell::run(root, shell::cargo().args(all))?;
+    // Its crates wait for each other, which leaves a processor for unpacking.
     std::thread::scope(|scope| {
         let fetching = scope.spawn(|| packages::ensure_all(root));
-        // All tests, and the programs that they start as processes: built together, so that both
-        // are made from the same dependencies, and nothing is built twice.
-        let all = ["test", "--workspace", "--no-run"];
-        let built = shell::run(root, shell::cargo().args(all));
+        let built = programs::build_faulty_kelson();
         built.and(fetching.join().unwrap_or_else(|why| resume_unwind(why)))
     })?;
-    programs::build_faulty_kelson()?;
     // It has the schedulers in the box compiled, which the first tests would all do side by side.
     // Should it fail, it does so again among the others.
     let first = ["test", "--quiet", "--workspace", "--test", "clusters"];
