@@ -1,10 +1,10 @@
 //! A rack: agents that share one connection.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kelson_trust::Dialer;
+use kelson_proto::v1;
+use kelson_trust::{Address, Dialer};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -35,14 +35,23 @@ pub(crate) struct Line {
     pub(crate) phase: u32,
 }
 
+/// What an agent says of a line.
+#[derive(Debug)]
+pub(crate) enum Complaint {
+    /// It is of no use any more.
+    Useless,
+    /// Its member has more than its share of agents.
+    Crowded(v1::Elsewhere),
+}
+
 /// Agents that share one connection.
 pub(crate) struct Rack {
     dialer: Dialer,
     lines: watch::Sender<Option<Line>>,
-    /// Which connection is of no use any more.
-    complaints: mpsc::Receiver<u64>,
+    /// Each with the number of its line.
+    complaints: mpsc::Receiver<(u64, Complaint)>,
     seed: u64,
-    is_shared: bool,
+    agents: usize,
 }
 
 impl Rack {
@@ -57,9 +66,9 @@ impl Rack {
         attaching: &Arc<Semaphore>,
         work: &mut JoinSet<()>,
     ) {
-        let (complain, complaints) = mpsc::channel(joined.agents.len().max(1));
-        let is_shared = joined.agents.len() > 1;
-        let dialer = match is_shared {
+        let agents = joined.agents.len();
+        let (complain, complaints) = mpsc::channel(agents.max(1));
+        let dialer = match agents > 1 {
             true => joined.dialer.gathering(),
             false => joined.dialer,
         };
@@ -73,7 +82,7 @@ impl Rack {
             dialer,
             lines,
             complaints,
-            is_shared,
+            agents,
             seed: u64::try_from(number).unwrap_or_default(),
         };
         work.spawn(rack.run());
@@ -83,26 +92,25 @@ impl Rack {
     async fn run(mut self) {
         let mut number = 0;
         let mut attempts = 0_u32;
+        let mut next = None;
         while self.lines.receiver_count() > 0 {
             let begun = Instant::now();
-            if let Ok(channel) = self.connect().await {
+            if next.is_none() {
+                next = connect(self.dialer.clone()).await.ok();
+            }
+            if let Some(channel) = next.take() {
                 number += 1;
                 let phase = u32::try_from(self.draw(1000)).unwrap_or_default();
-                let (way, carry) = Way::over(channel, self.is_shared);
+                let (way, carry) = Way::over(channel, self.agents > 1);
                 self.lines.send_replace(Some(Line { number, way, phase }));
-                let mut carry = pin!(carry);
-                loop {
-                    let complaint = tokio::select! {
-                        complaint = self.complaints.recv() => complaint,
-                        _ = &mut carry => break,
-                    };
-                    match complaint {
-                        Some(line) if line == number => break,
-                        Some(_) => {}
-                        None => return,
-                    }
-                }
+                next = tokio::select! {
+                    next = self.keep(number) => next,
+                    _ = carry => None,
+                };
                 self.lines.send_replace(None);
+                if next.is_some() {
+                    continue;
+                }
                 self.dialer.turn_away();
             }
             if begun.elapsed() > Duration::from_millis(PAUSES.1) {
@@ -113,17 +121,29 @@ impl Rack {
         }
     }
 
-    async fn connect(&self) -> Result<Channel, tonic::transport::Error> {
-        // Where it goes is for the dialer to say.
-        Endpoint::from_static("http://members.kelson.internal")
-            .connect_timeout(CONNECTING)
-            .initial_stream_window_size(WINDOWS.0)
-            .initial_connection_window_size(WINDOWS.1)
-            .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE)
-            .keep_alive_while_idle(true)
-            .connect_with_connector(self.dialer.clone())
-            .await
+    /// Keeps a line while it is of use, or until there is a connection to a member with fewer
+    /// agents; gives that.
+    async fn keep(&mut self, number: u64) -> Option<Channel> {
+        let mut reaching = JoinSet::new();
+        loop {
+            tokio::select! {
+                complaint = self.complaints.recv() => match complaint? {
+                    (line, _) if line != number => {}
+                    (_, Complaint::Useless) => return None,
+                    (_, Complaint::Crowded(to)) => {
+                        let fits = u32::try_from(self.agents).is_ok_and(|all| all <= to.room);
+                        if fits && reaching.is_empty() && let Ok(at) = to.address.parse::<Address>() {
+                            let connecting = connect(self.dialer.at(at.clone()));
+                            reaching.spawn(async move { (at, connecting.await) });
+                        }
+                    }
+                },
+                Some(reached) = reaching.join_next() => if let Ok((at, Ok(channel))) = reached {
+                    self.dialer.prefer(&at);
+                    return Some(channel);
+                },
+            }
+        }
     }
 
     /// A number below `limit`: good enough to spread racks, and the same in each run.
@@ -140,4 +160,17 @@ impl Rack {
         let half = whole / 2;
         Duration::from_millis(half + self.draw(half + 1))
     }
+}
+
+async fn connect(dialer: Dialer) -> Result<Channel, tonic::transport::Error> {
+    // Where it goes is for the dialer to say.
+    Endpoint::from_static("http://members.kelson.internal")
+        .connect_timeout(CONNECTING)
+        .initial_stream_window_size(WINDOWS.0)
+        .initial_connection_window_size(WINDOWS.1)
+        .http2_keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE)
+        .keep_alive_while_idle(true)
+        .connect_with_connector(dialer)
+        .await
 }

@@ -19,7 +19,7 @@ use tokio_stream::wrappers::WatchStream;
 
 use crate::board::Board;
 use crate::plan::Plan;
-use crate::rack::Line;
+use crate::rack::{Complaint, Line};
 use crate::work::Work;
 
 /// How long the kernel may take to answer an Attach.
@@ -100,7 +100,7 @@ impl Pretender {
     pub(crate) async fn run(
         mut self,
         mut lines: watch::Receiver<Option<Line>>,
-        complain: mpsc::Sender<u64>,
+        complain: mpsc::Sender<(u64, Complaint)>,
         attaching: Arc<Semaphore>,
     ) {
         let mut useless = None;
@@ -114,7 +114,7 @@ impl Pretender {
             // A rack has one connection: where one agent finds it of no use, all leave it.
             let end = tokio::select! {
                 biased;
-                end = self.session(line, &attaching) => end,
+                end = self.session(line, &attaching, &complain) => end,
                 () = given_up => Err(End::Member),
             };
             if self.wishes.borrow().leaves {
@@ -123,7 +123,7 @@ impl Pretender {
             match end {
                 Ok(()) | Err(End::Member) => {
                     useless = Some(number);
-                    if complain.send(number).await.is_err() {
+                    if complain.send((number, Complaint::Useless)).await.is_err() {
                         return;
                     }
                 }
@@ -180,7 +180,12 @@ impl Pretender {
         self.work.restart(self.incarnation);
     }
 
-    async fn session(&mut self, line: Line, attaching: &Semaphore) -> Result<(), End> {
+    async fn session(
+        &mut self,
+        line: Line,
+        attaching: &Semaphore,
+        complain: &mpsc::Sender<(u64, Complaint)>,
+    ) -> Result<(), End> {
         let place = attaching.acquire().await;
         self.sessions += 1;
         let attach = self.attach();
@@ -261,6 +266,10 @@ impl Pretender {
             };
             match received.message {
                 Some(Down::Renewed(renewed)) => {
+                    if let Some(to) = renewed.elsewhere {
+                        // Where it is full, others have said so.
+                        let _ = complain.try_send((line.number, Complaint::Crowded(to)));
+                    }
                     while let Some((number, sent)) = open.pop_front() {
                         if number == renewed.number {
                             self.board.renewed(self.place, sent, lease);

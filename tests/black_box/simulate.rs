@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use kelson_testkit::manifest::service;
 use kelson_testkit::processes::{self, Signal};
-use kelson_testkit::{Cli, Dev, Look, TestRepo, programs, status, wait_for};
+use kelson_testkit::{Cli, Dev, Look, Members, TestRepo, http, programs, status, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -146,4 +146,32 @@ fn agents_that_pretend_join_a_running_dev_and_are_gone_when_they_leave() {
     assert_eq!(simulation.end(), Some(0), "{}", simulation.said("stdout"));
     assert_eq!((agents(&dev, "gone"), agents(&dev, "ready")), (50, 1));
     assert!(dev.running("Service/web").unwrap().is_empty());
+}
+
+#[test]
+fn agents_of_one_member_spread_over_those_that_join_and_none_is_missed_meanwhile() {
+    let mut members = Members::raise(1).unwrap();
+    let cli = members.cli();
+    let typed = ["simulate", "--agents", "120", "-o", "json"];
+    let mut simulation = Simulation::start(cli.command(&typed));
+    simulation.ready();
+    members.join().unwrap();
+    members.join().unwrap();
+    let client = http::Client::with_credentials(&members.credentials()).unwrap();
+    let sessions = |member| {
+        let address = members.address(member)?;
+        let page = client.get(&format!("https://{address}/metrics"), DEADLINE)?;
+        let mut lines = page.body.lines();
+        let count = lines.find_map(|line| line.strip_prefix("kelson_agent_sessions "));
+        anyhow::Ok(count.unwrap().parse::<usize>()?)
+    };
+    wait_for("each member has a third", DEADLINE, || {
+        let counts = [sessions(0)?, sessions(1)?, sessions(2)?];
+        Ok(match counts {
+            [40, 40, 40] => Look::Found(()),
+            _ => Look::NotYet(format!("{counts:?}")),
+        })
+    })
+    .unwrap();
+    assert_eq!(agents(&cli, "ready"), 120);
 }

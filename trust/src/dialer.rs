@@ -155,6 +155,25 @@ impl Dialer {
         *known.unwrap_or_else(PoisonError::into_inner) = addresses;
     }
 
+    /// Lets the next connection begin with this address, which need not be known.
+    pub fn prefer(&self, address: &Address) {
+        let addresses = self.addresses().and(&address.clone().into());
+        let place = addresses.iter().position(|one| one == address);
+        self.replace_addresses(addresses);
+        let first = &self.inner.first;
+        first.store(place.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Another one like this, which tries this address and no other.
+    #[must_use]
+    pub fn at(&self, address: Address) -> Self {
+        let (tls, only) = (self.inner.tls.clone(), self.inner.only.clone());
+        Self {
+            is_gathering: self.is_gathering,
+            ..Self::new(address.into(), tls, only)
+        }
+    }
+
     /// Whether it speaks TLS.
     pub fn is_secure(&self) -> bool {
         self.inner.tls.is_some()

@@ -17,9 +17,11 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+use tonic::transport::Channel;
 
 use super::backoff::Backoff;
-use super::channel::channel;
+use super::channel::{Reached, channel, reach};
 use super::logs;
 use super::orders::OrderReader;
 use crate::clock;
@@ -76,6 +78,16 @@ pub(crate) struct Told {
     listing: u64,
 }
 
+/// A session whose Attach was answered.
+struct Begun {
+    /// Holds the connection.
+    _client: AgentsClient<Channel>,
+    attached: v1::Attached,
+    stream: Streaming<v1::KernelMessage>,
+    out: mpsc::Sender<AgentMessage>,
+    output: mpsc::Sender<AgentMessage>,
+}
+
 /// Why a session is over.
 #[derive(Debug, thiserror::Error)]
 enum SessionError {
@@ -85,12 +97,20 @@ enum SessionError {
     Unintelligible(String),
     #[error("the stream has ended")]
     Ended,
-    #[error("no answer to the Attach within {} s", ATTACH_DEADLINE.as_secs())]
-    Silent,
+    #[error("no answer to the Attach within {0:?}")]
+    Silent(Duration),
     #[error("the kernel renews the lease no more")]
     Forsaken,
+    #[error("it goes to {}, which has fewer agents", .to.address)]
+    Moving {
+        to: Reached,
+        /// How long that one may take to answer.
+        patience: Duration,
+    },
     #[error("this member is at index {index}, and assignments are known up to {known}")]
     Behind { index: u64, known: u64 },
+    #[error(transparent)]
+    NotMoved(Box<SessionError>),
     #[error("the kernel did not begin with Attached")]
     Protocol,
     #[error("the kernel calls this agent agt_{given}, and it is agt_{own}")]
@@ -134,7 +154,9 @@ impl From<v1::Goodbye> for SessionError {
 ///
 /// *Guarantees*: after each Attach everything that is not acknowledged is sent again. A member that
 /// renews the lease no more, because it hangs or is cut off, is left for the next one while the
-/// lease still lasts. Nothing is taken from a member that knows less than an earlier one.
+/// lease still lasts. Nothing is taken from a member that knows less than an earlier one. Asked to
+/// go to another member, it leaves only once it is connected there, and comes back where that one
+/// does not attach it within a quarter of a lease.
 ///
 /// # Errors
 /// Where the kernel says that this process must not speak for the agent any more, or the identity
@@ -142,8 +164,9 @@ impl From<v1::Goodbye> for SessionError {
 pub(crate) async fn run_connection(mut attachment: Attachment) -> AgentError {
     let mut backoff = Backoff::default();
     let (begun, mut is_told) = (Instant::now(), false);
+    let mut moving = None;
     loop {
-        let error = attachment.session(&mut backoff).await;
+        let error = attachment.session(&mut backoff, moving.take()).await;
         let _ = attachment.supervisor.send(Notice::SessionDown).await;
         match error {
             SessionError::Fatal(error) => return error,
@@ -151,6 +174,8 @@ pub(crate) async fn run_connection(mut attachment: Attachment) -> AgentError {
                 end: Some(end),
                 message,
             } if end.is_final() => return AgentError::Dismissed { end, message },
+            SessionError::Moving { to, patience } => moving = Some((to, patience)),
+            SessionError::NotMoved(error) => tracing::info!(%error, "the agent goes back"),
             error => {
                 attachment.dialer.turn_away();
                 let pause = backoff.pause();
@@ -174,17 +199,27 @@ fn message(message: agent_message::Message) -> AgentMessage {
 }
 
 impl Attachment {
-    async fn session(&mut self, backoff: &mut Backoff) -> SessionError {
-        match self.try_session(backoff).await {
-            Ok(()) => SessionError::Ended,
-            Err(error) => error,
-        }
+    async fn session(
+        &mut self,
+        backoff: &mut Backoff,
+        moving: Option<(Reached, Duration)>,
+    ) -> SessionError {
+        let begun = match moving {
+            // A connection of its own: the next session begins with another member.
+            None => self.attach(channel(&self.dialer), ATTACH_DEADLINE).await,
+            Some((to, patience)) => {
+                let begun = self.attach(to.channel, patience).await;
+                let begun = begun.inspect(|_| self.dialer.prefer(&to.address));
+                begun.map_err(|error| SessionError::NotMoved(Box::new(error)))
+            }
+        };
+        let ended = async { self.talk(begun?, backoff).await };
+        ended.await.err().unwrap_or(SessionError::Ended)
     }
 
-    async fn try_session(&mut self, backoff: &mut Backoff) -> Result<(), SessionError> {
+    async fn attach(&mut self, over: Channel, patience: Duration) -> Result<Begun, SessionError> {
         self.told.sessions += 1;
-        // A connection of its own: the next session begins with another member.
-        let mut client = AgentsClient::new(channel(&self.dialer))
+        let mut client = AgentsClient::new(over)
             .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
             .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
         let (out, outgoing) = mpsc::channel(OUTGOING);
@@ -214,15 +249,32 @@ impl Attachment {
             let first = stream.message().await?;
             Ok::<_, SessionError>((stream, first))
         };
-        let (mut stream, first) = tokio::time::timeout(ATTACH_DEADLINE, begin)
+        let (stream, first) = tokio::time::timeout(patience, begin)
             .await
-            .map_err(|_| SessionError::Silent)??;
+            .map_err(|_| SessionError::Silent(patience))??;
         let attached = match first.and_then(|first| first.message) {
             Some(kernel_message::Message::Attached(attached)) => attached,
             Some(kernel_message::Message::Goodbye(goodbye)) => return Err(goodbye.into()),
             Some(_) => return Err(SessionError::Protocol),
             None => return Err(SessionError::Ended),
         };
+        Ok(Begun {
+            _client: client,
+            attached,
+            stream,
+            out,
+            output,
+        })
+    }
+
+    async fn talk(&mut self, begun: Begun, backoff: &mut Backoff) -> Result<(), SessionError> {
+        let Begun {
+            _client,
+            attached,
+            mut stream,
+            out,
+            output,
+        } = begun;
         self.keep_id(attached.agent, &attached.cluster)?;
         self.learn(&attached.members);
         backoff.reset();
@@ -236,6 +288,7 @@ impl Attachment {
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut readers = Readers::default();
         let mut orders = OrderReader::default();
+        let mut reaching = JoinSet::new();
         loop {
             tokio::select! {
                 received = stream.message() => match received?.map(|one| one.message) {
@@ -244,6 +297,9 @@ impl Attachment {
                             self.lease.keep(begun, end);
                         }
                         self.learn(&renewed.members);
+                        if let Some(to) = renewed.elsewhere.filter(|_| reaching.is_empty()) {
+                            reaching.spawn(reach(self.dialer.clone(), to.address));
+                        }
                         self.replace.send_replace(renewed.replace);
                         self.authorities.send_if_modified(|known| {
                             let told = Index(renewed.authorities);
@@ -266,6 +322,9 @@ impl Attachment {
                     // Where the stream is full, the next one may get through.
                     let _ = out.try_send(message(agent_message::Message::Heartbeat(heartbeat)));
                 }
+                Some(reached) = reaching.join_next() => if let Ok(Some(to)) = reached {
+                    return Err(SessionError::Moving { to, patience: heartbeat.period() });
+                },
                 Some(_) = readers.work.join_next(), if !readers.work.is_empty() => readers.tidy(),
             }
         }

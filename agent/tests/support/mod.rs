@@ -425,6 +425,7 @@ impl Agents for FakeKernel {
                     let renewed = v1::Renewed {
                         number: beat.number,
                         replace: false,
+                        elsewhere: None,
                         authorities: *kernel.inner.authorities.lock().unwrap(),
                         members: kernel.inner.members.lock().unwrap().clone(),
                     };

@@ -4,6 +4,7 @@ use kelson_model::id::{AgentId, Index};
 use kelson_proto::v1;
 use tokio::time::Instant;
 
+use crate::attendance::spread::plan_move;
 use crate::faults::{Bug, has};
 use crate::kernel::Kernel;
 use crate::raft::ReadError;
@@ -24,7 +25,7 @@ impl Kernel {
         if !is_next {
             return Ok(v1::HeardReply {
                 again: true,
-                over: Vec::new(),
+                ..v1::HeardReply::default()
             });
         }
         if !has(Bug::RenewedWhileCutOff) {
@@ -34,7 +35,7 @@ impl Kernel {
                 false => self.member().leader_barrier().await?,
             }
         }
-        let state = self.state();
+        let (state, members) = (self.state(), self.member().members());
         let mut roll = self.roll();
         let Some(roll) = roll.as_mut().filter(|roll| roll.term == heard.term) else {
             return Err(not_leading());
@@ -51,6 +52,10 @@ impl Kernel {
                 over.push(agent.0);
             }
         }
-        Ok(v1::HeardReply { again: false, over })
+        Ok(v1::HeardReply {
+            again: false,
+            over,
+            spread: plan_move(heard.member, &members, roll.count(), |id| roll.count_of(id)),
+        })
     }
 }

@@ -20,6 +20,8 @@ pub(crate) struct Roll {
     /// The term that it is about.
     pub(crate) term: u64,
     here: BTreeMap<AgentId, Here>,
+    /// How many of these each member has.
+    counts: BTreeMap<u64, usize>,
     tellers: BTreeMap<u64, Teller>,
     missing: BTreeMap<AgentId, Missing>,
     /// Those that are missed and not overdue yet, by when they were heard of.
@@ -52,6 +54,7 @@ impl Roll {
         Self {
             term,
             here: BTreeMap::new(),
+            counts: BTreeMap::new(),
             tellers: BTreeMap::new(),
             missing: BTreeMap::new(),
             by_time: BTreeSet::new(),
@@ -91,7 +94,7 @@ impl Roll {
             let silent = Duration::from_millis(u64::from(went.silent_ms));
             let is_here = |here: &Here| here.via == heard.member && here.session == session;
             if self.here.get(&agent).is_some_and(is_here) {
-                self.here.remove(&agent);
+                self.strike(agent);
                 self.miss(agent, session, now.checked_sub(silent).unwrap_or(now));
             }
         }
@@ -107,9 +110,18 @@ impl Roll {
             self.by_time.remove(&(missing.heard, agent));
             self.missing.remove(&agent);
         }
-        let here = self.here.entry(agent).or_insert(Here { session, via });
-        if session >= here.session {
-            *here = Here { session, via };
+        if self.here.get(&agent).is_none_or(|it| session >= it.session) {
+            self.strike(agent);
+            self.here.insert(agent, Here { session, via });
+            *self.counts.entry(via).or_default() += 1;
+        }
+    }
+
+    /// The agent is at no member any more.
+    fn strike(&mut self, agent: AgentId) {
+        let here = self.here.remove(&agent);
+        if let Some(count) = here.and_then(|here| self.counts.get_mut(&here.via)) {
+            *count -= 1;
         }
     }
 
@@ -129,7 +141,7 @@ impl Roll {
         let of_it = self.here.iter().filter(|(_, here)| here.via == member);
         let lost: Vec<(AgentId, SessionId)> = of_it.map(|(id, here)| (*id, here.session)).collect();
         for (agent, session) in lost {
-            self.here.remove(&agent);
+            self.strike(agent);
             self.miss(agent, session, heard);
         }
     }
@@ -143,7 +155,7 @@ impl Roll {
             .get(&agent)
             .map(|missing| missing.session.since);
         if here.max(missing).is_none_or(|known| known < since) {
-            self.here.remove(&agent);
+            self.strike(agent);
             self.miss(agent, SessionId { since, number: 0 }, now);
         }
     }
@@ -160,7 +172,7 @@ impl Roll {
         let is_newest = here == Some(session);
         let counts = since == Some(session.since);
         if is_newest && !counts {
-            self.here.remove(&agent);
+            self.strike(agent);
         }
         is_newest && counts
     }
@@ -216,6 +228,16 @@ impl Roll {
         let tellers = self.tellers.values().map(|one| one.heard).min();
         let first = [missing, tellers].into_iter().flatten().min()?;
         Some(first + patience)
+    }
+
+    /// How many agents are there or missed.
+    pub(crate) fn count(&self) -> usize {
+        self.here.len() + self.missing.len()
+    }
+
+    /// How many are attached to this member.
+    pub(crate) fn count_of(&self, member: u64) -> usize {
+        self.counts.get(&member).copied().unwrap_or_default()
     }
 
     /// The member that an agent is attached to.
@@ -299,8 +321,10 @@ mod tests {
         assert!(roll.take(&word(3, 2, &[], &[(8, 80, 1, 0)]), begin + secs(9)));
         assert!(roll.take(&word(4, 1, &[(8, 80, 1)], &[]), begin + secs(9)));
         assert!(!roll.confirm(AgentId(8), id(80, 1), Some(Index(80))));
+        assert_eq!([2, 3, 4].map(|member| roll.count_of(member)), [1, 1, 0]);
         assert_eq!(roll.overdue(begin + secs(11), PATIENCE), one(7, 70, 1));
         assert_eq!(roll.via(AgentId(8)), Some(3));
+        assert_eq!((roll.count_of(2), roll.count()), (0, 2));
     }
 
     #[test]

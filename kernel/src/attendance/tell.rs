@@ -43,14 +43,18 @@ pub async fn run_attendance(kernel: Kernel) {
         let (changes, beats) = kernel.sessions().unheard.take();
         let told = timeout(lease / ATTEMPTS, telling.tell(&kernel, changes)).await;
         match told.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
-            Ok(over) => {
+            Ok(Answer { over, spread }) => {
                 in_vain = None;
                 news.authorities = kernel.authorities_since();
                 news.replaced = kernel.state().replaced_machines();
                 news.follow(kernel.addresses());
+                let v1::MoveAgents { to, mut count } = spread.unwrap_or_default();
                 for (session, number) in beats {
                     if !over.contains(&session.agent) {
-                        session.renew(number, &news);
+                        let is_asked = count > 0 && session.ask_to_go(lease);
+                        count -= u32::from(is_asked);
+                        let elsewhere = to.as_ref().filter(|_| is_asked);
+                        session.renew(number, &news, elsewhere.cloned());
                     }
                 }
                 for agent in over {
@@ -85,13 +89,22 @@ struct Telling {
     number: u64,
 }
 
+/// What the leader says to all that it was told.
+#[derive(Debug)]
+struct Answer {
+    /// The agents whose sessions here count no more.
+    over: BTreeSet<AgentId>,
+    /// Where some of the others are to go.
+    spread: Option<v1::MoveAgents>,
+}
+
 impl Telling {
-    /// Tells whoever leads; gives the agents whose sessions here count no more.
+    /// Tells whoever leads.
     async fn tell(
         &mut self,
         kernel: &Kernel,
         changes: Vec<(AgentId, Change)>,
-    ) -> Result<BTreeSet<AgentId>, String> {
+    ) -> Result<Answer, String> {
         let now = *kernel.member().watch_leadership().borrow();
         let to = (now.leader.ok_or("there is none")?, now.term);
         let changes = if self.to.take() == Some(to) {
@@ -105,9 +118,9 @@ impl Telling {
             self.number = 0;
             answer = self.tell_all(kernel, to, &everything(kernel)).await?;
         }
-        let over = answer.ok_or("it does not take everything either")?;
+        let answer = answer.ok_or("it does not take everything either")?;
         self.to = Some(to);
-        Ok(over)
+        Ok(answer)
     }
 
     /// `None`: the leader needs everything.
@@ -116,7 +129,7 @@ impl Telling {
         kernel: &Kernel,
         to: (u64, u64),
         changes: &[(AgentId, Change)],
-    ) -> Result<Option<BTreeSet<AgentId>>, String> {
+    ) -> Result<Option<Answer>, String> {
         let mut over = BTreeSet::new();
         let mut parts = changes.chunks(MOST_TOLD);
         // Where nothing has changed, that is what is told.
@@ -131,7 +144,10 @@ impl Telling {
             over.extend(answer.over.into_iter().map(AgentId));
             match parts.next() {
                 Some(next) => part = next,
-                None => return Ok(Some(over)),
+                None => {
+                    let spread = answer.spread;
+                    return Ok(Some(Answer { over, spread }));
+                }
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use kelson_kernel_core::record::Agent;
 use kelson_model::agent::AgentState;
@@ -128,6 +129,8 @@ pub(crate) struct Session {
     roll: AtomicU64,
     /// When its last heartbeat came; at first, when it began.
     heard: Mutex<Instant>,
+    /// When it was last asked to go to another member; at first, when it began.
+    asked: Mutex<Instant>,
 }
 
 impl Session {
@@ -152,6 +155,7 @@ impl Session {
             ending: watch::Sender::new(None),
             roll: AtomicU64::new(0),
             heard: Mutex::new(Instant::now()),
+            asked: Mutex::new(Instant::now()),
         }
     }
 
@@ -202,8 +206,19 @@ impl Session {
         }
     }
 
+    /// Notes that it is asked to go to another member, unless it came or was asked within a lease:
+    /// those that cannot go leave the turn to others.
+    pub(crate) fn ask_to_go(&self, lease: Duration) -> bool {
+        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = asked.elapsed() >= lease;
+        if is_due {
+            *asked = Instant::now();
+        }
+        is_due
+    }
+
     /// Answers a heartbeat. Where the agent takes nothing more for now, the next one is answered.
-    pub(crate) fn renew(&self, number: u64, news: &News) {
+    pub(crate) fn renew(&self, number: u64, news: &News, elsewhere: Option<v1::Elsewhere>) {
         // The leader may have refused it, or never have heard of it: its word is for the others.
         if self.ending.borrow().is_some() {
             return;
@@ -218,6 +233,7 @@ impl Session {
             } else {
                 news.members.clone()
             },
+            elsewhere,
         });
         if self.control.try_send(Ok(say(renewed))).is_ok() {
             self.roll.store(news.roll, Ordering::Relaxed);
@@ -418,15 +434,24 @@ mod tests {
         assert_eq!(beats, [(7, 2), (3, 2), (5, 1)]);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn an_agent_is_asked_to_go_once_in_a_lease_and_not_in_its_first() {
+        let (session, lease) = (session(1, 10, 7), Duration::from_secs(10));
+        assert!(!session.ask_to_go(lease));
+        tokio::time::advance(lease).await;
+        assert!(session.ask_to_go(lease));
+        assert!(!session.ask_to_go(lease));
+    }
+
     #[tokio::test]
     async fn a_heartbeat_that_has_waited_is_not_answered_once_its_session_has_ended() {
         let (control, mut down) = mpsc::channel(4);
         let id = session(1, 10, 7).id;
         let session = Session::new(AgentId(1), 1, id, None, control);
-        session.renew(1, &News::default());
+        session.renew(1, &News::default(), None);
         down.try_recv().unwrap().unwrap();
         session.cut(Ending::new(SessionEnd::Silent, "it counts no more"));
-        session.renew(2, &News::default());
+        session.renew(2, &News::default(), None);
         down.try_recv().unwrap_err();
     }
 }
