@@ -156,13 +156,39 @@ fn a_new_trigger_is_one_run_which_waits_for_another_and_while_it_is_suspended() 
         hourly(world, json!({"trigger": "a"}));
         commit(world, "b", true);
         assert_eq!(world.slots(CRON), NONE);
+        world.says(
+            CRON,
+            "Suspended Suspended: a run waits that git has asked for",
+        );
         commit(world, "b", false);
         commit(world, "c", false);
-        assert_eq!(world.history(CRON), ["running"]);
+        commit(world, "d", true);
         world.exit(CRON, 0, 0);
+        assert_eq!(world.slots(CRON), NONE);
+        commit(world, "d", false);
         world.exit(CRON, 0, 0);
         commit(world, "", false);
-        assert_eq!(world.history(CRON), ["succeeded"; 2]);
+        commit(world, "e", true);
+        world.call("cancel", json!({"name": "a"})).unwrap();
+        commit(world, "e", false);
+        let mut history = world.history(CRON);
+        history.sort();
+        assert_eq!(history, ["skipped", "succeeded", "succeeded"]);
+    });
+}
+
+#[test]
+fn a_job_behind_it_waits_for_the_run_that_the_same_commit_triggers() {
+    each_way(1, |world| {
+        let cron = |trigger| json!({"schedule": "@hourly", "trigger": trigger});
+        hourly(world, cron("a"));
+        world.commit(&[(CRON, &cron("b"))]);
+        world.exit(CRON, 0, 0);
+        let job = json!({"after": [{"workload": CRON}]});
+        world.commit(&[("Job/next", &job), (CRON, &cron("c"))]);
+        world.says("Job/next", "Progressing Waiting: waits for CronJob/a");
+        world.exit(CRON, 0, 0);
+        assert_eq!(world.slots("Job/next"), [0]);
     });
 }
 

@@ -42,6 +42,9 @@ pub(crate) struct Standing {
     pub(crate) generation: u64,
     /// Whether a run is under way.
     pub(crate) is_busy: bool,
+    /// Whether that of a CronJob's `trigger` is, or waits.
+    #[serde(default)]
+    pub(crate) is_triggered: bool,
     pub(crate) hold: Option<Hold>,
     /// Those that its manifest names.
     pub(crate) after: Vec<String>,
@@ -95,18 +98,18 @@ impl Parent {
     /// What keeps a Job from beginning.
     pub(crate) fn hold(&self, work: &mut Work<'_, '_>) -> Option<Hold> {
         let name = self.workload.clone();
-        if !name.starts_with("Job/") {
-            // Another run of it may come.
-            return match self.runs(work) {
-                Some((.., fits)) => (!fits).then_some(Hold::Waits(name)),
-                None => Some(Hold::Misses(name)),
-            };
-        }
         let Some((row, standing)) = work.published::<Standing>(&name) else {
             return Some(Hold::Misses(name));
         };
         // What it says of an older generation may be about to be run again.
-        let standing = standing.filter(|it| it.generation == row.generation && !it.is_busy);
+        let standing = standing.filter(|it| it.generation == row.generation);
+        if !name.starts_with("Job/") {
+            // Another run of it may come; one that git has asked for is waited for.
+            let is_over = standing.is_some_and(|it| !it.is_triggered);
+            let fits = is_over && self.runs(work).is_some_and(|(.., fits)| fits);
+            return (!fits).then_some(Hold::Waits(name));
+        }
+        let standing = standing.filter(|it| !it.is_busy);
         let has_succeeded = match standing.map(|it| (it.hold, it.last)) {
             Some((None, Some(last))) => Some(last.verdict.outcome == Outcome::Succeeded),
             Some((Some(Hold::Blocked(_)), _)) => Some(false),

@@ -112,7 +112,9 @@ impl Spec for CronJob {
         look.close_runs();
         self.drop_lapsed(&mut look);
         self.follow_trigger(&mut progress, &mut look);
-        if look.ledger.asked.is_some()
+        let is_suspended = look.suspended_by().is_some();
+        let asked = look.ledger.asked.as_ref();
+        if asked.is_some_and(|it| !(it.is_triggered && is_suspended))
             && matches!(self.make_way(&mut look), Turnout::Begins)
             && let Some(reason) = look.ledger.asked.take()
         {
@@ -213,18 +215,27 @@ impl CronJob {
             .add_gap("missed", "after", [planned; 2], &why);
     }
 
-    /// Asks for the run of a new `trigger`, once it is not suspended and no other run waits.
+    /// Asks for the run of a new `trigger`, unless that of an earlier one has not begun.
     fn follow_trigger(&self, progress: &mut Progress, look: &mut Look<'_, '_, '_>) {
         let before = progress.trigger.as_ref();
         if before.is_some_and(|it| *it != self.trigger) && !self.trigger.is_empty() {
-            if look.suspended_by().is_some() || look.ledger.asked.is_some() {
-                return;
+            let wall = look.work.turn.wall();
+            match &look.ledger.asked {
+                Some(waiting) if waiting.is_triggered => {
+                    let why = "the run of the trigger before had not begun";
+                    look.history().add_gap("skipped", "git", [wall; 2], why);
+                }
+                // Behind that one, which has parameters of its own.
+                Some(_) => return,
+                None => {
+                    look.ledger.asked = Some(Reason {
+                        by: "git".to_owned(),
+                        planned: Some(wall),
+                        is_triggered: true,
+                        ..Reason::default()
+                    });
+                }
             }
-            look.ledger.asked = Some(Reason {
-                by: "git".to_owned(),
-                planned: Some(look.work.turn.wall()),
-                ..Reason::default()
-            });
         }
         progress.trigger = Some(self.trigger.clone());
     }
@@ -370,6 +381,7 @@ impl CronJob {
                 planned: Some(planned),
                 parameters,
                 may_lapse: true,
+                is_triggered: false,
             });
         }
         progress.seen = newest;

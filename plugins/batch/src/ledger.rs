@@ -189,7 +189,9 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
         if let Some(history) = self.history.take() {
             history.write(self.policy.history, self.work);
         }
+        let reasons = self.ledger.runs.iter().map(|run| &run.reason);
         self.work.publish(&Standing {
+            is_triggered: reasons.chain(&self.ledger.asked).any(|it| it.is_triggered),
             generation: self.work.row.generation,
             is_busy: !self.ledger.runs.is_empty() || self.ledger.asked.is_some(),
             hold,

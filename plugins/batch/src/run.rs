@@ -6,6 +6,7 @@
 //! operations.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Not;
 use std::ops::Range;
 
 use kelson_sdk::{Check, KillReason, Span, Start, Task, TaskState, Work};
@@ -49,6 +50,9 @@ pub(crate) struct Reason {
     /// Whether it is left out where it has waited for too long; not what a person asks for.
     #[serde(default, rename = "mayLapse")]
     pub(crate) may_lapse: bool,
+    /// Whether a CronJob's `trigger` has asked for it.
+    #[serde(default, rename = "isTriggered", skip_serializing_if = "Not::not")]
+    pub(crate) is_triggered: bool,
 }
 
 /// Why the run has asked a task to end, where that is a failure. Rows do not tell.

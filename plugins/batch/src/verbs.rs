@@ -57,7 +57,7 @@ pub(crate) fn call(
                 by,
                 planned: (beside != Beside::Job).then(|| turn.wall()),
                 parameters,
-                may_lapse: false,
+                ..Reason::default()
             });
             if beside == Beside::Job {
                 // Whoever waits for it after the answer does not take the run before for this one.
