@@ -114,6 +114,13 @@ impl Heartbeats {
     pub(crate) fn is_forsaken(&self, now: Moment) -> bool {
         now.since(self.confirmed).0 > self.lease.0 / 2
     }
+
+    /// How long it is until then, which a move to another member may take; nothing where that is
+    /// less than the time between two heartbeats.
+    pub(crate) fn time_to_move(&self, now: Moment) -> Option<Millis> {
+        let left = (self.lease.0 / 2).saturating_sub(now.since(self.confirmed).0);
+        Some(Millis(left)).filter(|left| *left >= self.interval())
+    }
 }
 
 /// Keeps the lease in its file.
@@ -175,6 +182,15 @@ pub(crate) fn read_lease(root: &Path) -> Option<Lease> {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn a_move_has_until_half_of_the_lease_is_over_and_does_not_begin_late() {
+        let mut beats = Heartbeats::new(Millis(10_000), Moment(0));
+        let number = beats.send(Moment(1_000));
+        beats.answer(number);
+        assert_eq!(beats.time_to_move(Moment(1_100)), Some(Millis(4_900)));
+        assert_eq!(beats.time_to_move(Moment(3_501)), None);
+    }
 
     #[test]
     fn a_lease_counts_from_the_sending_of_the_heartbeat_that_is_answered() {

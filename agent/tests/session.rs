@@ -6,9 +6,7 @@ use crate::support;
 use kelson_agent::{Agent, ShutdownMode, run_agent};
 use kelson_model::id::Index;
 use kelson_model::task::TaskState;
-use kelson_proto::v1::{
-    Elsewhere, Goodbye, LogRequest, LogWindow, Renewed, SessionEnd, kernel_message,
-};
+use kelson_proto::v1::{Goodbye, LogRequest, LogWindow, SessionEnd, kernel_message};
 use support::{FakeKernel, Seen, config, is_alive, script, start, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -214,14 +212,6 @@ async fn an_agent_that_was_told_of_one_member_finds_the_others_when_that_one_is_
     agent.stop(ShutdownMode::StopTasks).await;
 }
 
-fn go_to(address: &str) -> kernel_message::Message {
-    let address = address.replace("http://", "");
-    kernel_message::Message::Renewed(Renewed {
-        elsewhere: Some(Elsewhere { address, room: 1 }),
-        ..Renewed::default()
-    })
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_goes_to_a_member_with_fewer_agents_only_if_that_one_takes_it() {
     let (first, second) = (FakeKernel::start().await, FakeKernel::start().await);
@@ -230,7 +220,7 @@ async fn an_agent_goes_to_a_member_with_fewer_agents_only_if_that_one_takes_it()
     first.wait_attached(1).await;
 
     // Nobody listens there: the session goes on.
-    first.send(go_to("127.0.0.1:1"));
+    first.ask_to_go("127.0.0.1:1");
     let beats = first.seen().heartbeats;
     let goes_on = |seen: &Seen| (seen.heartbeats > beats + 1).then_some(());
     first.wait("two heartbeats", goes_on).await;
@@ -238,12 +228,18 @@ async fn an_agent_goes_to_a_member_with_fewer_agents_only_if_that_one_takes_it()
 
     // This one takes the connection, and says nothing.
     let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    first.send(go_to(&mute.local_addr().unwrap().to_string()));
+    first.ask_to_go(&mute.local_addr().unwrap().to_string());
     first.wait_attached(2).await;
 
-    first.send(go_to(&second.address));
-    second.wait_attached(1).await;
-    assert_eq!(first.seen().attaches.len(), 2);
+    // This one attaches it, and renews no lease: it is only asked again by the first.
+    second.renew(false);
+    first.ask_to_go(&second.address);
+    second.wait_attached(2).await;
+    assert!(first.seen().attaches.len() > 2);
+
+    second.renew(true);
+    let stays = |seen: &Seen| (seen.heartbeats as usize > 3 * seen.attaches.len()).then_some(());
+    second.wait("it stays there", stays).await;
     agent.stop(ShutdownMode::StopTasks).await;
 }
 

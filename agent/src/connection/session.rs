@@ -12,7 +12,7 @@ use kelson_model::session::SessionEnd;
 use kelson_model::volume::VolumeLabel;
 use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::v1::{self, AgentMessage, agent_message, kernel_message};
-use kelson_trust::{Addresses, Dialer, TrustFolder};
+use kelson_trust::{Address, Addresses, Dialer, TrustFolder};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::StreamExt;
@@ -78,6 +78,14 @@ pub(crate) struct Told {
     listing: u64,
 }
 
+/// A move to another member, which is done when that one has renewed the lease.
+#[derive(Debug)]
+struct Move {
+    address: Address,
+    /// By then, or the rest of the lease is needed to go back.
+    until: tokio::time::Instant,
+}
+
 /// A session whose Attach was answered.
 struct Begun {
     /// Holds the connection.
@@ -101,12 +109,8 @@ enum SessionError {
     Silent(Duration),
     #[error("the kernel renews the lease no more")]
     Forsaken,
-    #[error("it goes to {}, which has fewer agents", .to.address)]
-    Moving {
-        to: Reached,
-        /// How long that one may take to answer.
-        patience: Duration,
-    },
+    #[error("it goes to {}, which has fewer agents", .0.address)]
+    Moving(Move, Channel),
     #[error("this member is at index {index}, and assignments are known up to {known}")]
     Behind { index: u64, known: u64 },
     #[error(transparent)]
@@ -156,7 +160,7 @@ impl From<v1::Goodbye> for SessionError {
 /// renews the lease no more, because it hangs or is cut off, is left for the next one while the
 /// lease still lasts. Nothing is taken from a member that knows less than an earlier one. Asked to
 /// go to another member, it leaves only once it is connected there, and comes back where that one
-/// does not attach it within a quarter of a lease.
+/// has not renewed the lease before half of it is over.
 ///
 /// # Errors
 /// Where the kernel says that this process must not speak for the agent any more, or the identity
@@ -174,7 +178,7 @@ pub(crate) async fn run_connection(mut attachment: Attachment) -> AgentError {
                 end: Some(end),
                 message,
             } if end.is_final() => return AgentError::Dismissed { end, message },
-            SessionError::Moving { to, patience } => moving = Some((to, patience)),
+            SessionError::Moving(to, over) => moving = Some((to, over)),
             SessionError::NotMoved(error) => tracing::info!(%error, "the agent goes back"),
             error => {
                 attachment.dialer.turn_away();
@@ -202,19 +206,23 @@ impl Attachment {
     async fn session(
         &mut self,
         backoff: &mut Backoff,
-        moving: Option<(Reached, Duration)>,
+        moving: Option<(Move, Channel)>,
     ) -> SessionError {
-        let begun = match moving {
-            // A connection of its own: the next session begins with another member.
-            None => self.attach(channel(&self.dialer), ATTACH_DEADLINE).await,
-            Some((to, patience)) => {
-                let begun = self.attach(to.channel, patience).await;
-                let begun = begun.inspect(|_| self.dialer.prefer(&to.address));
-                begun.map_err(|error| SessionError::NotMoved(Box::new(error)))
-            }
+        let (mut moving, over) = moving.unzip();
+        let patience = moving.as_ref().map_or(ATTACH_DEADLINE, |to| {
+            to.until.duration_since(tokio::time::Instant::now())
+        });
+        // A connection of its own: the next session begins with another member.
+        let over = over.unwrap_or_else(|| channel(&self.dialer));
+        let ended = match self.attach(over, patience).await {
+            Ok(begun) => self.talk(begun, backoff, &mut moving).await,
+            Err(error) => Err(error),
         };
-        let ended = async { self.talk(begun?, backoff).await };
-        ended.await.err().unwrap_or(SessionError::Ended)
+        let error = ended.err().unwrap_or(SessionError::Ended);
+        match moving {
+            Some(_) => SessionError::NotMoved(Box::new(error)),
+            None => error,
+        }
     }
 
     async fn attach(&mut self, over: Channel, patience: Duration) -> Result<Begun, SessionError> {
@@ -267,7 +275,12 @@ impl Attachment {
         })
     }
 
-    async fn talk(&mut self, begun: Begun, backoff: &mut Backoff) -> Result<(), SessionError> {
+    async fn talk(
+        &mut self,
+        begun: Begun,
+        backoff: &mut Backoff,
+        moving: &mut Option<Move>,
+    ) -> Result<(), SessionError> {
         let Begun {
             _client,
             attached,
@@ -289,12 +302,20 @@ impl Attachment {
         let mut readers = Readers::default();
         let mut orders = OrderReader::default();
         let mut reaching = JoinSet::new();
+        let until = moving.as_ref().map(|to| to.until);
+        let until = until.unwrap_or_else(tokio::time::Instant::now);
         loop {
             tokio::select! {
+                () = tokio::time::sleep_until(until), if moving.is_some() => {
+                    return Err(SessionError::Forsaken);
+                }
                 received = stream.message() => match received?.map(|one| one.message) {
                     Some(Some(kernel_message::Message::Renewed(renewed))) => {
                         if let Some(end) = beats.answer(renewed.number) {
                             self.lease.keep(begun, end);
+                            if let Some(to) = moving.take() {
+                                self.dialer.prefer(&to.address);
+                            }
                         }
                         self.learn(&renewed.members);
                         if let Some(to) = renewed.elsewhere.filter(|_| reaching.is_empty()) {
@@ -322,9 +343,14 @@ impl Attachment {
                     // Where the stream is full, the next one may get through.
                     let _ = out.try_send(message(agent_message::Message::Heartbeat(heartbeat)));
                 }
-                Some(reached) = reaching.join_next() => if let Ok(Some(to)) = reached {
-                    return Err(SessionError::Moving { to, patience: heartbeat.period() });
-                },
+                Some(reached) = reaching.join_next() => {
+                    if let Ok(Some(Reached { address, channel })) = reached
+                        && let Some(spare) = beats.time_to_move(clock::now())
+                    {
+                        let until = tokio::time::Instant::now() + Duration::from_millis(spare.0);
+                        return Err(SessionError::Moving(Move { address, until }, channel));
+                    }
+                }
                 Some(_) = readers.work.join_next(), if !readers.work.is_empty() => readers.tidy(),
             }
         }

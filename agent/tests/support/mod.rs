@@ -67,6 +67,7 @@ struct Inner {
     blob_breaks: Mutex<u32>,
     acks: Mutex<bool>,
     renews: Mutex<bool>,
+    elsewhere: Mutex<Option<v1::Elsewhere>>,
     /// The entry that has changed the CAs last.
     authorities: Mutex<u64>,
     is_behind: Mutex<bool>,
@@ -93,6 +94,7 @@ impl FakeKernel {
             blob_breaks: Mutex::default(),
             acks: Mutex::new(true),
             renews: Mutex::new(true),
+            elsewhere: Mutex::default(),
             authorities: Mutex::default(),
             is_behind: Mutex::default(),
             members: Mutex::default(),
@@ -116,6 +118,12 @@ impl FakeKernel {
     /// Whether heartbeats are answered.
     pub(crate) fn renew(&self, yes: bool) {
         *self.inner.renews.lock().unwrap() = yes;
+    }
+
+    /// Has each lease from now on ask the agent to go there.
+    pub(crate) fn ask_to_go(&self, address: &str) {
+        let address = address.replace("http://", "");
+        *self.inner.elsewhere.lock().unwrap() = Some(v1::Elsewhere { address, room: 1 });
     }
 
     /// The CAs are others from this entry on.
@@ -425,7 +433,7 @@ impl Agents for FakeKernel {
                     let renewed = v1::Renewed {
                         number: beat.number,
                         replace: false,
-                        elsewhere: None,
+                        elsewhere: kernel.inner.elsewhere.lock().unwrap().clone(),
                         authorities: *kernel.inner.authorities.lock().unwrap(),
                         members: kernel.inner.members.lock().unwrap().clone(),
                     };
