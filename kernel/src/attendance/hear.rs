@@ -52,10 +52,13 @@ impl Kernel {
                 over.push(agent.0);
             }
         }
+        let lease = self.config().lease;
+        let steady = roll.spread.steady(&members, lease, Instant::now());
+        let count = |member| roll.count_of(member);
         Ok(v1::HeardReply {
             again: false,
             over,
-            spread: plan_move(heard.member, &members, roll.count(), |id| roll.count_of(id)),
+            spread: plan_move(heard.member, heard.number, &steady, roll.count(), count),
         })
     }
 }

@@ -7,6 +7,7 @@ use kelson_model::id::{AgentId, Index};
 use kelson_proto::v1;
 use tokio::time::Instant;
 
+use crate::attendance::spread::Spread;
 use crate::sessions::SessionId;
 
 /// The agents of a cluster in one term.
@@ -22,6 +23,7 @@ pub(crate) struct Roll {
     here: BTreeMap<AgentId, Here>,
     /// How many of these each member has.
     counts: BTreeMap<u64, usize>,
+    pub(super) spread: Spread,
     tellers: BTreeMap<u64, Teller>,
     missing: BTreeMap<AgentId, Missing>,
     /// Those that are missed and not overdue yet, by when they were heard of.
@@ -55,6 +57,7 @@ impl Roll {
             term,
             here: BTreeMap::new(),
             counts: BTreeMap::new(),
+            spread: Spread::default(),
             tellers: BTreeMap::new(),
             missing: BTreeMap::new(),
             by_time: BTreeSet::new(),
