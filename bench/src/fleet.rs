@@ -8,6 +8,9 @@ use kelson_testkit::{Look, Members, wait_for};
 use kelson_trust::Token;
 use tokio::runtime::{Builder, Runtime};
 
+/// No agent moves for a lease after a member has come back: so long, and some heartbeats.
+const AT_REST: Duration = Duration::from_secs(15);
+
 /// How long attaching may take until this gives up.
 const PATIENCE: Duration = Duration::from_secs(300);
 
@@ -68,6 +71,21 @@ impl Fleet {
                 Look::Found(())
             } else {
                 Look::NotYet(format!("{tally:?}"))
+            })
+        })
+    }
+
+    /// Waits until the agents have spread over the members.
+    ///
+    /// # Errors
+    /// When that takes too long; with how many still move.
+    pub fn rest(&self) -> Result<()> {
+        wait_for("the agents have spread", PATIENCE, || {
+            let since = Instant::now();
+            std::thread::sleep(AT_REST);
+            Ok(match self.board().attaches(since).len() {
+                0 => Look::Found(()),
+                moved => Look::NotYet(format!("{moved} have moved")),
             })
         })
     }

@@ -231,6 +231,7 @@ impl Cluster {
 
     fn kill(&mut self, round: usize, found: &mut Found) -> Result<()> {
         let leader = self.members.settle()?;
+        self.fleet.rest()?;
         let other = self.members.address((leader + 1) % MEMBERS)?.to_owned();
         for weight in 1..=CHANGES {
             let namespace = "bench".parse()?;

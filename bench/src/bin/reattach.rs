@@ -94,6 +94,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
     let joined = begun.elapsed();
     fleet.settle(Instant::now())?;
     let attached = begun.elapsed();
+    fleet.rest()?;
     eprintln!("{all_agents} agents joined in {joined:?}, attached in {attached:?}");
     let full = held(&members);
 
@@ -119,6 +120,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
     let mut entries = Vec::new();
     for _ in 0..rounds {
         let leader = members.settle()?;
+        fleet.rest()?;
         let other = members.address((leader + 1) % MEMBERS)?.to_owned();
         let index = way.applied(&other)?;
         let killed = Instant::now();
