@@ -120,7 +120,9 @@ fn shown(request: &TurnRequest, is_restored: bool) -> String {
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);
     let counts = counts.map(|(count, noun)| number(u64::try_from(count).unwrap_or(0), noun));
     let restored = is_restored.then(|| "a new instance".to_owned());
-    let all: Vec<String> = restored.into_iter().chain(counts).collect();
+    let refused = request.refusals.first();
+    let refused = refused.map(|row| format!("first refused: {}", row.reason));
+    let all: Vec<String> = restored.into_iter().chain(counts).chain(refused).collect();
     match all.is_empty() {
         true => "nothing new".to_owned(),
         false => all.join(", "),

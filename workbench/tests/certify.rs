@@ -85,6 +85,13 @@ fn a_check_that_is_made_alone_awards_nothing() {
 }
 
 #[test]
+fn a_version_before_that_is_named_is_tried_at_any_level() {
+    let certificate = certified("upgrade", Level::Alpha, Some("upgrade"));
+    let last = certificate.checks.last().unwrap();
+    assert_eq!((last.name, last.holds), ("upgrade", Some(false)));
+}
+
+#[test]
 fn many_rows_are_as_many_where_copies_have_fewer_tasks_than_one_alone() {
     let certificate = certified("capped", Level::Production, Some("many-rows"));
     assert!(certificate.cost.unwrap().rows >= 5000);

@@ -118,8 +118,9 @@ const CHECKS: [(Level, &str, Checker); 15] = [
 pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)) -> Certificate {
     let trial = Trial::new(subject, terms);
     let mut checks: Vec<Check> = Vec::new();
-    for (level, name, check) in CHECKS.into_iter().filter(|it| it.0 <= terms.level) {
-        if !checks.is_empty() && terms.only.is_some_and(|only| only != name) {
+    for (level, name, check) in CHECKS {
+        let is_asked = level <= terms.level || name == Check::UPGRADE && terms.previous.is_some();
+        if !is_asked || !checks.is_empty() && terms.only.is_some_and(|only| only != name) {
             continue;
         }
         let (holds, why) = if checks.first().is_some_and(|it| it.holds == Some(false)) {
