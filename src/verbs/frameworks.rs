@@ -347,7 +347,7 @@ async fn call(client: &Client, request: CallFramework, patience: Millis) -> Resu
         let message = format!("framework {framework} has not answered within {patience}");
         let late = Failure::new(Exit::TimedOut, message);
         return Err(late
-            .with_hint("it may still do it; `kelson frameworks` says how its scheduler does")
+            .with_hint("it may still do it within ten minutes, so a second call may double it; `kelson frameworks` says how its scheduler does")
             .into());
     };
     answer

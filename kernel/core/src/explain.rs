@@ -36,7 +36,7 @@ use crate::lifecycle::goes_in_order;
 use crate::pools;
 use crate::port::SeatId;
 use crate::report::{framework_fault, object_status};
-use crate::round::{RoundMemory, Standing};
+use crate::round::{Pause, RoundMemory, Standing};
 use crate::state::State;
 use crate::tasks::TaskRef;
 
@@ -171,6 +171,11 @@ pub fn explain_object(
                         pause.failures, pause.fault
                     ),
                 ));
+            } else if let Some(Pause { fault, .. }) = memory.deafness(state, &seat) {
+                let message = format!(
+                    "calls and messages wait, since the scheduler of {seat} fails over them: {fault}"
+                );
+                lines.push(line("SchedulerDoesNotHear", message));
             }
             let demands = state
                 .seats
@@ -265,6 +270,12 @@ pub fn explain_object(
         ));
     }
     if let Some(seat) = state.seat_of(key).filter(|_| !is_settled) {
+        let workload = object.workload;
+        if let Some(row) = workload.and_then(|it| memory.refused_launch(&seat, it, now)) {
+            let (slot, reason) = (row.details.slot, &row.reason);
+            let message = format!("the last launch of slot {slot} was refused: {reason}");
+            lines.push(line("LaunchRefused", message));
+        }
         lines.extend(explain_seat(state, memory, &seat, now));
     }
     if lines.is_empty() {

@@ -22,6 +22,7 @@ mod overlooked;
 mod pace;
 mod patience;
 mod standing;
+mod trouble;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -126,9 +127,7 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
                 .get(&id)
                 .is_some_and(|known| known.refused.is_some())
         {
-            memory
-                .seat(&id)
-                .note_refusals(seat.turn_no, is_refused, now);
+            memory.seat(&id).note_refusals(seat, now);
         }
         let wants = !seat.demand.is_empty();
         let reasons = match memory.standing(state, &id, now) {

@@ -237,12 +237,16 @@ pub(crate) fn framework_view(
         namespaces: framework.namespaces.clone(),
         fault: fault(framework),
         limits: framework.limits.clone(),
-        seats: seats.map(|seat| seat_view(seat, memory, now)).collect(),
+        seats: seats
+            .map(|seat| seat_view(state, seat, memory, now))
+            .collect(),
     }
 }
 
-fn seat_view(seat: &Seat, memory: &RoundMemory, now: ClusterTime) -> SeatView {
+fn seat_view(state: &State, seat: &Seat, memory: &RoundMemory, now: ClusterTime) -> SeatView {
     let pause = memory.pauses().get(&seat.id);
+    let failing = pause.or_else(|| memory.deafness(state, &seat.id));
+    let cause = pause.map_or("calls and messages wait: ", |_| "");
     let demand: u64 = seat
         .demand
         .iter()
@@ -263,9 +267,9 @@ fn seat_view(seat: &Seat, memory: &RoundMemory, now: ClusterTime) -> SeatView {
             .iter()
             .map(|refusal| refusal.reason.clone())
             .collect(),
-        fault: pause.map(|pause| pause.fault.to_string()),
-        failures: pause.map_or(0, |pause| pause.failures),
-        retry_in_ms: pause.map(|pause| pause.until.since(now).0),
+        fault: failing.map(|it| format!("{cause}{}", it.fault)),
+        failures: failing.map_or(0, |it| it.failures),
+        retry_in_ms: failing.map(|it| it.until.since(now).0),
     }
 }
 

@@ -15,7 +15,10 @@ use super::pace::{Full, Pace};
 use super::patience::Patience;
 use crate::allocator::{Precedence, Progress, Rooms};
 use crate::fairness::Held;
-use crate::port::{Demand, Op, SeatId, TurnFault, TurnOutcome, TurnRequest, WorkloadRow};
+use crate::port::{
+    Demand, Op, RefusalRow, SeatId, TurnFault, TurnOutcome, TurnRequest, WorkloadRow,
+};
+use crate::record::Seat;
 use crate::reply::Reply;
 use crate::rows::Changes;
 use crate::state::State;
@@ -129,6 +132,8 @@ pub(super) struct SeatMemory {
     /// The turn whose wish to be woken was answered.
     pub(super) woken: Option<u64>,
     pub(super) refused: Option<Refused>,
+    /// The last refusals that it has had, and when they were last seen.
+    pub(super) last_refusals: Option<(Arc<Vec<RefusalRow>>, ClusterTime)>,
     /// Why and until when it is told nothing of what is said to it.
     pub(super) deaf: Option<Pause>,
     pub(super) pace: Pace,
@@ -200,17 +205,6 @@ impl RoundMemory {
     /// The seats that are paused, and why.
     pub fn pauses(&self) -> &BTreeMap<SeatId, Pause> {
         &self.pauses
-    }
-
-    /// How a seat's component fails now: in all turns, or in those that are told what waits for it.
-    pub fn failing(&self, state: &State, seat: &SeatId) -> Option<&Pause> {
-        let component = state.frameworks.get(&seat.framework)?.component.as_ref()?;
-        let is_called = state.seats.get(seat)?.is_called();
-        let known = self.seats.get(seat).filter(|_| is_called);
-        let both = [self.pauses.get(seat), known.and_then(|it| it.deaf.as_ref())];
-        let own = both.into_iter().flatten();
-        own.filter(|it| it.component == *component)
-            .max_by_key(|it| it.strikes)
     }
 
     /// Lets a paused seat be tried again at once.
@@ -654,11 +648,13 @@ impl SeatMemory {
     /// Notes the refusals of this turn, or that there are none. They are shown at once after the
     /// first turn with some, then after a pause, since a scheduler that asks for the same again and
     /// again would fill the log.
-    pub(super) fn note_refusals(&mut self, turn_no: u64, has_some: bool, now: ClusterTime) {
-        if !has_some {
+    pub(super) fn note_refusals(&mut self, seat: &Seat, now: ClusterTime) {
+        if seat.refusals.is_empty() {
             self.refused = None;
             return;
         }
+        self.last_refusals = Some((Arc::clone(&seat.refusals), now));
+        let turn_no = seat.turn_no;
         let turns = match &self.refused {
             Some(known) if known.turn_no == turn_no => return,
             Some(known) => known.turns.saturating_add(1),

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use kelson_kernel_core::command::{Command, CommitTurn};
+use kelson_kernel_core::command::{Command, CommitTurn, SetClusterVersion};
 use kelson_kernel_core::port::Op;
 use kelson_kernel_core::{explain_demand, explain_object};
 use kelson_model::agent::AgentState;
+use kelson_model::id::AgentId;
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
@@ -14,7 +15,7 @@ use serde_json::json;
 
 use crate::leader::{Leader, trapped};
 use crate::world::{
-    World, alone, component, counted, demand, seat, service, spec, template, with_ports,
+    World, alone, component, counted, demand, launch, seat, service, spec, template, with_ports,
 };
 
 /// The reasons that are given for the Service `web`.
@@ -22,6 +23,24 @@ fn reasons(leader: &Leader) -> Vec<String> {
     let world = &leader.world;
     let lines = explain_object(&world.state, &leader.memory, &service("web"), world.now).unwrap();
     lines.into_iter().map(|line| line.reason).collect()
+}
+
+#[test]
+fn a_launch_that_was_refused_is_told_for_a_minute_though_later_turns_ask_for_nothing() {
+    let mut leader = Leader::new();
+    let version = SetClusterVersion { version: 2 };
+    leader.world.done(Command::SetClusterVersion(version));
+    let workload = leader.world.serve(&service("web"), spec("a", 1));
+    let turn = leader.one();
+    let nowhere = alone(launch(workload, 1, 3, AgentId(99)));
+    leader.count(&turn, |wish| wish.operations = vec![nowhere]);
+    let turn = leader.one();
+    leader.count(&turn, |_| ());
+    assert!(leader.is_quiet());
+    leader.world.now.0 += 60_000;
+    assert_eq!(reasons(&leader), ["LaunchRefused", "WaitsForChange"]);
+    leader.world.now.0 += 1;
+    assert_eq!(reasons(&leader), ["WaitsForChange"]);
 }
 
 #[test]

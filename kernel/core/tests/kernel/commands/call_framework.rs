@@ -1,4 +1,5 @@
 use kelson_kernel_core::command::{CallFramework, Command, SetClusterVersion};
+use kelson_kernel_core::explain_object;
 use kelson_kernel_core::port::{CallAnswer, Op, RefusalRow, TurnOutcome};
 use kelson_kernel_core::round::{PlannedTurn, says_nothing};
 use kelson_model::code::Code;
@@ -109,6 +110,28 @@ fn a_call_that_voids_turns_is_told_ever_later_and_keeps_nothing_else_back() {
     }
     assert_eq!(told, [0, 2, 5, 10, 19]);
     assert_eq!(others, [1, 3, 6, 11]);
+}
+
+#[test]
+fn why_tells_of_a_call_that_voids_turns_until_one_is_answered() {
+    let mut leader = leader();
+    let is_told = |leader: &Leader| {
+        let world = &leader.world;
+        let lines = explain_object(&world.state, &leader.memory, &service("web"), world.now);
+        let mut lines = lines.unwrap().into_iter();
+        lines.any(|line| line.reason == "SchedulerDoesNotHear")
+    };
+    let call = ask(&mut leader, "trap");
+    let (turn, now) = (leader.one(), leader.world.now);
+    leader.memory.turn_was_void(&turn, &trapped(), now);
+    leader.world.wait(1000);
+    let without_it = leader.one();
+    commit(&mut leader, &without_it, Vec::new());
+    assert!(is_told(&leader));
+    leader.world.wait(1000);
+    let turn = leader.one();
+    commit(&mut leader, &turn, vec![reply(call, "1")]);
+    assert!(!is_told(&leader));
 }
 
 #[test]

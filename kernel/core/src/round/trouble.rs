@@ -1,0 +1,50 @@
+//! What goes wrong with a seat, as far as only the leader knows of it: void turns, and refusals
+//! that a later turn has replaced.
+
+use kelson_model::id::WorkloadId;
+use kelson_model::quantity::Millis;
+use kelson_model::time::ClusterTime;
+
+use super::memory::{Pause, RoundMemory};
+use crate::port::{RefusalRow, SeatId};
+use crate::refusal::RefusedWish;
+use crate::state::State;
+
+/// For how long people are told of a refusal.
+const REFUSAL_TOLD: Millis = Millis(60_000);
+
+impl RoundMemory {
+    /// How a seat's component fails now: in all turns, or in those that are told what waits for it.
+    pub fn failing(&self, state: &State, seat: &SeatId) -> Option<&Pause> {
+        let paused = self.pauses.get(seat).filter(|it| it.is_of(state, seat));
+        let both = paused.into_iter().chain(self.deafness(state, seat));
+        both.max_by_key(|it| it.strikes)
+    }
+
+    /// How it fails in the turns that are shown the calls and messages that wait for it.
+    pub fn deafness(&self, state: &State, seat: &SeatId) -> Option<&Pause> {
+        let is_called = state.seats.get(seat)?.is_called();
+        let deaf = self.seats.get(seat)?.deaf.as_ref();
+        deaf.filter(|it| is_called && it.is_of(state, seat))
+    }
+
+    /// A launch of this workload that was refused within the last minute.
+    pub(crate) fn refused_launch(
+        &self,
+        seat: &SeatId,
+        workload: WorkloadId,
+        now: ClusterTime,
+    ) -> Option<&RefusalRow> {
+        let (rows, at) = self.seats.get(seat)?.last_refusals.as_ref()?;
+        let mut rows = rows.iter().filter(|_| now.since(*at) <= REFUSAL_TOLD);
+        rows.find(|row| row.details.wish == RefusedWish::Launch && row.subject == workload.0)
+    }
+}
+
+impl Pause {
+    /// Whether it is of the component that is in force.
+    fn is_of(&self, state: &State, seat: &SeatId) -> bool {
+        let framework = state.frameworks.get(&seat.framework);
+        framework.is_some_and(|it| it.component.as_ref() == Some(&self.component))
+    }
+}
