@@ -180,14 +180,20 @@ fn a_new_trigger_is_one_run_which_waits_for_another_and_while_it_is_suspended() 
 #[test]
 fn a_job_behind_it_waits_for_the_run_that_the_same_commit_triggers() {
     each_way(1, |world| {
-        let cron = |trigger| json!({"schedule": "@hourly", "trigger": trigger});
+        let cron = |it| json!({"schedule": "@hourly", "concurrency": "queue", "trigger": it});
         hourly(world, cron("a"));
-        world.commit(&[(CRON, &cron("b"))]);
+        let run = |world: &mut World| world.call("run", json!({"name": "a"})).unwrap();
+        run(world);
         world.exit(CRON, 0, 0);
+        run(world);
+        run(world);
         let job = json!({"after": [{"workload": CRON}]});
-        world.commit(&[("Job/next", &job), (CRON, &cron("c"))]);
-        world.says("Job/next", "Progressing Waiting: waits for CronJob/a");
-        world.exit(CRON, 0, 0);
+        world.commit(&[("Job/next", &job), (CRON, &cron("b"))]);
+        // Two runs that people have asked for come first.
+        for _ in 0..3 {
+            world.says("Job/next", "Progressing Waiting: waits for CronJob/a");
+            world.exit(CRON, 0, 0);
+        }
         assert_eq!(world.slots("Job/next"), [0]);
     });
 }

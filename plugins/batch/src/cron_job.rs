@@ -51,7 +51,7 @@ pub(crate) struct CronJob {
     /// Where several are late: only the latest has a run, or all have, in their order.
     #[serde(default)]
     missed: Missed,
-    /// Any text: when it changes to another that is not empty, there is one run beside the others.
+    /// Any text: when it changes to another that is not empty, there is one more run.
     #[serde(default)]
     #[schemars(length(max = 256))]
     trigger: String,
@@ -91,7 +91,7 @@ struct Progress {
     schedule: Option<String>,
     /// Of each that is waited for: its id, and how many of its runs have been answered.
     seen: BTreeMap<String, (u64, u64)>,
-    /// The last one that needs no run any more; absent: it was never looked at.
+    /// The last one that was seen; absent: it was never looked at.
     trigger: Option<String>,
 }
 
@@ -111,15 +111,13 @@ impl Spec for CronJob {
         let ended = look.ledger.last.as_ref().map(|last| last.count);
         look.close_runs();
         self.drop_lapsed(&mut look);
-        self.follow_trigger(&mut progress, &mut look);
-        let is_suspended = look.suspended_by().is_some();
-        let asked = look.ledger.asked.as_ref();
-        if asked.is_some_and(|it| !(it.is_triggered && is_suspended))
+        if look.ledger.asked.is_some()
             && matches!(self.make_way(&mut look), Turnout::Begins)
             && let Some(reason) = look.ledger.asked.take()
         {
             look.begin(reason);
         }
+        self.follow_trigger(&mut progress, &mut look);
         let next = match &self.schedule {
             Some(schedule) => self.follow_schedule(schedule, &mut progress, &mut look),
             None => self.follow_others(&mut progress, &mut look),
@@ -215,29 +213,30 @@ impl CronJob {
             .add_gap("missed", "after", [planned; 2], &why);
     }
 
-    /// Asks for the run of a new `trigger`, unless that of an earlier one has not begun.
+    /// Notes a new `trigger`, and begins its run once nothing else that was asked for waits.
     fn follow_trigger(&self, progress: &mut Progress, look: &mut Look<'_, '_, '_>) {
-        let before = progress.trigger.as_ref();
-        if before.is_some_and(|it| *it != self.trigger) && !self.trigger.is_empty() {
+        let before = progress.trigger.replace(self.trigger.clone());
+        if before.is_some_and(|it| it != self.trigger) && !self.trigger.is_empty() {
             let wall = look.work.turn.wall();
-            match &look.ledger.asked {
-                Some(waiting) if waiting.is_triggered => {
-                    let why = "the run of the trigger before had not begun";
-                    look.history().add_gap("skipped", "git", [wall; 2], why);
-                }
-                // Behind that one, which has parameters of its own.
-                Some(_) => return,
-                None => {
-                    look.ledger.asked = Some(Reason {
-                        by: "git".to_owned(),
-                        planned: Some(wall),
-                        is_triggered: true,
-                        ..Reason::default()
-                    });
-                }
+            if look.ledger.triggered.is_some() {
+                let why = "the run of the trigger before had not begun";
+                look.history().add_gap("skipped", "git", [wall; 2], why);
             }
+            look.ledger.triggered.get_or_insert(wall);
         }
-        progress.trigger = Some(self.trigger.clone());
+        if look.ledger.triggered.is_some()
+            && look.ledger.asked.is_none()
+            && look.suspended_by().is_none()
+            && matches!(self.make_way(look), Turnout::Begins)
+        {
+            let planned = look.ledger.triggered.take();
+            look.begin(Reason {
+                by: "git".to_owned(),
+                planned,
+                is_triggered: true,
+                ..Reason::default()
+            });
+        }
     }
 
     /// Decides what becomes of a run that is due, and ends those that it replaces.

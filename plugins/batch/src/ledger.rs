@@ -30,6 +30,8 @@ pub(crate) struct Ledger {
     pub(crate) last: Option<Last>,
     /// A run that waits to begin: somebody has asked for it, or others have had theirs.
     pub(crate) asked: Option<Reason>,
+    /// Since when the run of a CronJob's `trigger` waits, in ms since 1970.
+    pub(crate) triggered: Option<u64>,
     pub(crate) suspended_by: Option<String>,
     /// The last call that was carried out.
     pub(crate) call: u64,
@@ -189,9 +191,9 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
         if let Some(history) = self.history.take() {
             history.write(self.policy.history, self.work);
         }
-        let reasons = self.ledger.runs.iter().map(|run| &run.reason);
+        let mut reasons = self.ledger.runs.iter().map(|run| &run.reason);
         self.work.publish(&Standing {
-            is_triggered: reasons.chain(&self.ledger.asked).any(|it| it.is_triggered),
+            is_triggered: self.ledger.triggered.is_some() || reasons.any(|it| it.is_triggered),
             generation: self.work.row.generation,
             is_busy: !self.ledger.runs.is_empty() || self.ledger.asked.is_some(),
             hold,
@@ -259,6 +261,7 @@ mod tests {
             runs: serde_json::from_value(json!(vec![&run; MOST_RUNS])).unwrap(),
             last: Some(last.clone()),
             asked: Some(run.reason),
+            triggered: Some(large),
             suspended_by: Some(sentence),
             call: large,
             written: serde_json::from_value(written).unwrap(),

@@ -90,7 +90,12 @@ pub(crate) fn of_cron_job(look: &Look<'_, '_, '_>, next: Next, doing: &[Doing]) 
         parts.extend((has_failed || runs.is_empty()).then(|| of_last(last).2));
     }
     let asked = look.ledger.asked.as_ref().filter(|it| !it.may_lapse);
-    parts.extend(asked.map(|it| format!("a run waits that {} has asked for", it.by)));
+    let askers = [
+        asked.map(|it| &*it.by),
+        look.ledger.triggered.map(|_| "git"),
+    ];
+    let askers = askers.into_iter().flatten();
+    parts.extend(askers.map(|by| format!("a run waits that {by} has asked for")));
     parts.push(next);
     status(look, Rollout::Complete, (health, reason, parts.join("; ")))
 }

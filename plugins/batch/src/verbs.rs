@@ -76,7 +76,8 @@ pub(crate) fn call(
             }
         }
         "cancel" => {
-            if ledger.asked.take().is_none() && ledger.runs.is_empty() {
+            let waiting = (ledger.asked.take(), ledger.triggered.take());
+            if matches!(waiting, (None, None)) && ledger.runs.is_empty() {
                 return Err("it has no run under way".to_owned());
             }
             for run in &mut ledger.runs {
