@@ -174,4 +174,6 @@ fn agents_of_one_member_spread_over_those_that_join_and_none_is_missed_meanwhile
     })
     .unwrap();
     assert_eq!(agents(&cli, "ready"), 120);
+    let events = cli.json(&["events", "-A"]).unwrap().to_string();
+    assert!(events.contains("AgentAttached") && !events.contains("AgentUnreachable"));
 }

@@ -113,8 +113,6 @@ enum SessionError {
     Moving(Move, Channel),
     #[error("this member is at index {index}, and assignments are known up to {known}")]
     Behind { index: u64, known: u64 },
-    #[error(transparent)]
-    NotMoved(Box<SessionError>),
     #[error("the kernel did not begin with Attached")]
     Protocol,
     #[error("the kernel calls this agent agt_{given}, and it is agt_{own}")]
@@ -168,9 +166,10 @@ impl From<v1::Goodbye> for SessionError {
 pub(crate) async fn run_connection(mut attachment: Attachment) -> AgentError {
     let mut backoff = Backoff::default();
     let (begun, mut is_told) = (Instant::now(), false);
-    let mut moving = None;
+    let mut next = None;
     loop {
-        let error = attachment.session(&mut backoff, moving.take()).await;
+        let (mut moving, over) = next.take().unzip();
+        let error = attachment.session(&mut backoff, over, &mut moving).await;
         let _ = attachment.supervisor.send(Notice::SessionDown).await;
         match error {
             SessionError::Fatal(error) => return error,
@@ -178,8 +177,8 @@ pub(crate) async fn run_connection(mut attachment: Attachment) -> AgentError {
                 end: Some(end),
                 message,
             } if end.is_final() => return AgentError::Dismissed { end, message },
-            SessionError::Moving(to, over) => moving = Some((to, over)),
-            SessionError::NotMoved(error) => tracing::info!(%error, "the agent goes back"),
+            SessionError::Moving(to, over) => next = Some((to, over)),
+            error if moving.is_some() => tracing::info!(%error, "the agent goes back"),
             error => {
                 attachment.dialer.turn_away();
                 let pause = backoff.pause();
@@ -206,23 +205,19 @@ impl Attachment {
     async fn session(
         &mut self,
         backoff: &mut Backoff,
-        moving: Option<(Move, Channel)>,
+        over: Option<Channel>,
+        moving: &mut Option<Move>,
     ) -> SessionError {
-        let (mut moving, over) = moving.unzip();
         let patience = moving.as_ref().map_or(ATTACH_DEADLINE, |to| {
             to.until.duration_since(tokio::time::Instant::now())
         });
         // A connection of its own: the next session begins with another member.
         let over = over.unwrap_or_else(|| channel(&self.dialer));
         let ended = match self.attach(over, patience).await {
-            Ok(begun) => self.talk(begun, backoff, &mut moving).await,
+            Ok(begun) => self.talk(begun, backoff, moving).await,
             Err(error) => Err(error),
         };
-        let error = ended.err().unwrap_or(SessionError::Ended);
-        match moving {
-            Some(_) => SessionError::NotMoved(Box::new(error)),
-            None => error,
-        }
+        ended.err().unwrap_or(SessionError::Ended)
     }
 
     async fn attach(&mut self, over: Channel, patience: Duration) -> Result<Begun, SessionError> {
