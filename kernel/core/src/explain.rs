@@ -171,7 +171,8 @@ pub fn explain_object(
                         pause.failures, pause.fault
                     ),
                 ));
-            } else if let Some(Pause { fault, .. }) = memory.deafness(state, &seat) {
+            }
+            if let Some(Pause { fault, .. }) = memory.deafness(state, &seat) {
                 let message = format!(
                     "calls and messages wait, since the scheduler of {seat} fails over them: {fault}"
                 );
@@ -273,7 +274,8 @@ pub fn explain_object(
         let workload = object.workload;
         if let Some(row) = workload.and_then(|it| memory.refused_launch(&seat, it, now)) {
             let (slot, reason) = (row.details.slot, &row.reason);
-            let message = format!("the last launch of slot {slot} was refused: {reason}");
+            let message =
+                format!("within the last minute a launch of slot {slot} was refused: {reason}");
             lines.push(line("LaunchRefused", message));
         }
         lines.extend(explain_seat(state, memory, &seat, now));

@@ -245,8 +245,9 @@ pub(crate) fn framework_view(
 
 fn seat_view(state: &State, seat: &Seat, memory: &RoundMemory, now: ClusterTime) -> SeatView {
     let pause = memory.pauses().get(&seat.id);
-    let failing = pause.or_else(|| memory.deafness(state, &seat.id));
-    let cause = pause.map_or("calls and messages wait: ", |_| "");
+    let deafness = memory.deafness(state, &seat.id);
+    let failing = memory.failing(state, &seat.id).or(pause);
+    let cause = deafness.map_or("", |_| "calls and messages wait: ");
     let demand: u64 = seat
         .demand
         .iter()

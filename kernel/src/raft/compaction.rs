@@ -69,7 +69,7 @@ impl Compaction {
     }
 
     /// Notes how large the newest snapshot is: the next one is due after as much was logged, so
-    /// that snapshots never cost more writing than the log itself.
+    /// that those which are due by bytes never cost more writing than the log itself.
     pub(crate) fn note_size(&self, bytes: u64) {
         self.since().newest_bytes = bytes;
     }
