@@ -425,7 +425,7 @@ pub struct SeatView {
     pub used: Resources,
     /// What was refused of its last turn.
     pub refusals: Vec<String>,
-    /// Why it is paused, or why calls and messages wait.
+    /// Why it is paused, or why a call or a message waits.
     pub fault: Option<String>,
     /// How often in a row its turns were void.
     pub failures: u32,

@@ -174,7 +174,7 @@ pub fn explain_object(
             }
             if let Some(Pause { fault, .. }) = memory.deafness(state, &seat) {
                 let message = format!(
-                    "calls and messages wait, since the scheduler of {seat} fails over them: {fault}"
+                    "a call or a message waits, since the scheduler of {seat} fails over it: {fault}"
                 );
                 lines.push(line("SchedulerDoesNotHear", message));
             }

@@ -21,7 +21,9 @@ mod memory;
 mod overlooked;
 mod pace;
 mod patience;
+mod refused;
 mod standing;
+mod suspects;
 mod trouble;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +49,7 @@ use memory::Cut;
 pub use memory::{Pause, RoundMemory};
 pub use overlooked::overlooked_seats;
 pub use standing::{Reasons, Standing};
+use suspects::Told;
 
 /// One turn to run.
 #[derive(Clone)]
@@ -189,7 +192,8 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
             wanting.insert(id.clone(), seat.demand.clone());
         }
         let refused = known.refused.as_ref().map(|refused| refused.at);
-        let deaf = known.deaf.as_ref().map(|deaf| deaf.until);
+        let deaf = known.deaf.iter().chain(&known.suspects.pause);
+        let deaf: Vec<ClusterTime> = deaf.map(|pause| pause.until).collect();
         let moments = state.wakes_at(seat).into_iter().chain(refused).chain(deaf);
         let moments = moments.chain(memory.patience.next_part(&id, now));
         memory.set_alarm(&id, moments.filter(|at| *at > now).min(), wants);
@@ -310,9 +314,13 @@ fn plan_turn(
         known.seen = state.index;
     }
     let mut changes = known.pending.take().unwrap_or_default();
-    let hears = known.hears_at(&component, now) <= now;
+    let told = match known.hears_at(&component, now) <= now {
+        true => known.suspects.tell(record, &component, now),
+        false => Told::NOTHING,
+    };
+    let hears = matches!(told, Told::AllBut(_));
     let gives_up = known.gives_up(&component);
-    let heard = match hears && record.is_called() {
+    let heard = match hears && known.suspects.has_news(record) {
         true => record
             .told_until()
             .filter(|_| !gives_up)
@@ -337,7 +345,7 @@ fn plan_turn(
         .filter_map(|id| state.agents.get(id))
         .map(|agent| (agent.id, agent.room_version))
         .collect();
-    let calls = record.waiting_calls(now).filter(|_| hears).map(call_row);
+    let calls = record.waiting_calls(now).filter(|(at, _)| told.has(*at));
     let hears_tasks = hears && !gives_up;
     let messages = record.messages.range(..=heard).filter(|_| hears_tasks);
     let messages = messages.flat_map(|(_, said)| said.iter().cloned());
@@ -354,7 +362,7 @@ fn plan_turn(
         changed,
         offers: offers.iter().map(|(offer, _)| offer.clone()).collect(),
         refusals: record.refusals.to_vec(),
-        calls: calls.collect(),
+        calls: calls.map(call_row).collect(),
         messages: messages.collect(),
         pairs: record.pairs.clone(),
         view: Arc::new(view),

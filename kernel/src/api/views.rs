@@ -247,7 +247,7 @@ fn seat_view(state: &State, seat: &Seat, memory: &RoundMemory, now: ClusterTime)
     let pause = memory.pauses().get(&seat.id);
     let deafness = memory.deafness(state, &seat.id);
     let failing = memory.failing(state, &seat.id).or(pause);
-    let cause = deafness.map_or("", |_| "calls and messages wait: ");
+    let cause = deafness.map_or("", |_| "a call or a message waits: ");
     let demand: u64 = seat
         .demand
         .iter()

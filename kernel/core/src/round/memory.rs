@@ -13,12 +13,11 @@ use super::PlannedTurn;
 use super::declined::Declined;
 use super::pace::{Full, Pace};
 use super::patience::Patience;
+use super::refused::{LastRefusals, Refused};
+use super::suspects::Suspects;
 use crate::allocator::{Precedence, Progress, Rooms};
 use crate::fairness::Held;
-use crate::port::{
-    Demand, Op, RefusalRow, SeatId, TurnFault, TurnOutcome, TurnRequest, WorkloadRow,
-};
-use crate::record::Seat;
+use crate::port::{Demand, Op, SeatId, TurnFault, TurnOutcome, TurnRequest, WorkloadRow};
 use crate::reply::Reply;
 use crate::rows::Changes;
 use crate::state::State;
@@ -132,10 +131,10 @@ pub(super) struct SeatMemory {
     /// The turn whose wish to be woken was answered.
     pub(super) woken: Option<u64>,
     pub(super) refused: Option<Refused>,
-    /// The last refusals that it has had, and when they were last seen.
-    pub(super) last_refusals: Option<(Arc<Vec<RefusalRow>>, ClusterTime)>,
-    /// Why and until when it is told nothing of what is said to it.
+    pub(super) last_refusals: Option<LastRefusals>,
+    /// Why and until when it is told nothing, after turns that were told messages were void.
     pub(super) deaf: Option<Pause>,
+    pub(super) suspects: Suspects,
     pub(super) pace: Pace,
     /// Its last turns, where they were full.
     pub(super) full: Option<Full>,
@@ -167,15 +166,6 @@ pub(super) struct Cut {
     pub(super) room: u64,
     pub(super) times_left: u64,
     pub(super) demand: u64,
-}
-
-/// When a seat is shown what was refused of its last turn: at once, but ever later where turn after
-/// turn is refused.
-#[derive(Debug, Clone)]
-pub(super) struct Refused {
-    turn_no: u64,
-    turns: u32,
-    pub(super) at: ClusterTime,
 }
 
 /// Why and until when a seat gets no turn.
@@ -213,6 +203,7 @@ impl RoundMemory {
         if let Some(known) = self.seats.get_mut(seat) {
             known.full = None;
             known.deaf = None;
+            known.suspects = Suspects::default();
         }
         self.stir(seat);
     }
@@ -413,11 +404,10 @@ impl RoundMemory {
         let before = self.pauses.remove(&turn.request.seat);
         self.pause(turn, before, fault, now);
         self.show_again(turn);
-        if !turn.request.calls.is_empty() || !turn.request.messages.is_empty() {
-            let known = self.seat(&turn.request.seat);
-            let mut deaf = Pause::after(known.deaf.take(), turn, fault, now);
-            deaf.until = deaf.until.after(FIRST_PAUSE);
-            known.deaf = Some(deaf);
+        let known = self.seat(&turn.request.seat);
+        known.suspects.turn_was_void(turn, fault, now);
+        if !turn.request.messages.is_empty() {
+            known.deaf = Some(Pause::of_hearing(known.deaf.take(), turn, fault, now));
         }
     }
 
@@ -566,7 +556,8 @@ impl RoundMemory {
         self.end_flight(seat);
         let known = self.seat(seat);
         known.full = None;
-        if !turn.request.calls.is_empty() || turn.heard > Index(0) {
+        known.suspects.turn_counted(turn);
+        if turn.heard > Index(0) {
             known.deaf = None;
         }
         known.seen = turn.cursor;
@@ -627,6 +618,16 @@ impl Pause {
             component: component.clone(),
         }
     }
+
+    /// Until when what a void turn was told is kept back: so long that one without it comes first.
+    pub(super) fn of_hearing(
+        before: Option<Self>,
+        turn: &PlannedTurn,
+        fault: &TurnFault,
+        now: ClusterTime,
+    ) -> Self {
+        Self::after(before, turn, fault, now.after(FIRST_PAUSE))
+    }
 }
 
 impl SeatMemory {
@@ -643,29 +644,6 @@ impl SeatMemory {
         let deaf = self.deaf.as_ref();
         let deaf = deaf.filter(|deaf| deaf.component == *component);
         deaf.is_some_and(|deaf| deaf.failures >= MOST_HEARINGS)
-    }
-
-    /// Notes the refusals of this turn, or that there are none. They are shown at once after the
-    /// first turn with some, then after a pause, since a scheduler that asks for the same again and
-    /// again would fill the log.
-    pub(super) fn note_refusals(&mut self, seat: &Seat, now: ClusterTime) {
-        if seat.refusals.is_empty() {
-            self.refused = None;
-            return;
-        }
-        self.last_refusals = Some((Arc::clone(&seat.refusals), now));
-        let turn_no = seat.turn_no;
-        let turns = match &self.refused {
-            Some(known) if known.turn_no == turn_no => return,
-            Some(known) => known.turns.saturating_add(1),
-            None => 1,
-        };
-        let at = if turns == 1 {
-            now
-        } else {
-            now.after(pause_after(turns - 1))
-        };
-        self.refused = Some(Refused { turn_no, turns, at });
     }
 }
 

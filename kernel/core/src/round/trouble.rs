@@ -23,9 +23,11 @@ impl RoundMemory {
 
     /// How it fails in the turns that are shown the calls and messages that wait for it.
     pub fn deafness(&self, state: &State, seat: &SeatId) -> Option<&Pause> {
-        let is_called = state.seats.get(seat)?.is_called();
-        let deaf = self.seats.get(seat)?.deaf.as_ref();
-        deaf.filter(|it| is_called && it.is_of(state, seat))
+        let (is_called, known) = (state.seats.get(seat)?.is_called(), self.seats.get(seat)?);
+        let deaf = known.deaf.iter().filter(|_| is_called);
+        let both = deaf.chain(&known.suspects.pause);
+        both.filter(|it| it.is_of(state, seat))
+            .max_by_key(|it| it.strikes)
     }
 
     /// A launch of this workload that was refused within the last minute.
@@ -35,8 +37,11 @@ impl RoundMemory {
         workload: WorkloadId,
         now: ClusterTime,
     ) -> Option<&RefusalRow> {
-        let (rows, at) = self.seats.get(seat)?.last_refusals.as_ref()?;
-        let mut rows = rows.iter().filter(|_| now.since(*at) <= REFUSAL_TOLD);
+        let last = self.seats.get(seat)?.last_refusals.as_ref()?;
+        let mut rows = last
+            .rows
+            .iter()
+            .filter(|_| now.since(last.at) <= REFUSAL_TOLD);
         rows.find(|row| row.details.wish == RefusedWish::Launch && row.subject == workload.0)
     }
 }

@@ -48,6 +48,41 @@ fn turns_that_are_refused_again_and_again_come_ever_later() {
 }
 
 #[test]
+fn the_same_refusal_comes_ever_later_though_other_turns_are_in_between() {
+    let mut leader = Leader::new();
+    leader.world.serve(&service("web"), spec("a", 1));
+    let mut turn = leader.one();
+    let mut count = 1;
+    // How long it takes until a refusal is shown to a turn that asks for nothing.
+    let mut refuse = |leader: &mut Leader, task: u64| {
+        let op = Op::Forget { task: TaskId(task) };
+        leader.count(&turn, |wish| wish.operations = vec![alone(op)]);
+        let (round, now) = (leader.plan(), leader.world.now);
+        let (pause, shown) = match round.turns.first() {
+            Some(shown) => (0, shown.clone()),
+            None => {
+                let pause = round.wake_at.unwrap().0 - now.0;
+                leader.world.wait(pause);
+                (pause, leader.one())
+            }
+        };
+        leader.count(&shown, |_| {});
+        count += 1;
+        leader.world.serve(&service("web"), spec("a", count));
+        turn = leader.one();
+        pause
+    };
+    let pauses = [99; 11].map(|task| refuse(&mut leader, task));
+    assert_eq!(pauses, [0, 0, 0, 0, 0, 0, 0, 0, 1000, 2000, 4000]);
+    leader.world.wait(100_000);
+    assert_eq!(refuse(&mut leader, 99), 8000);
+    leader.world.wait(120_001);
+    assert_eq!(refuse(&mut leader, 99), 0);
+    let others: Vec<u64> = (100..120).map(|task| refuse(&mut leader, task)).collect();
+    assert_eq!(others, [0; 20]);
+}
+
+#[test]
 fn a_change_brings_refusals_along_before_their_time() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));

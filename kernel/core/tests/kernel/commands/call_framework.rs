@@ -112,6 +112,50 @@ fn a_call_that_voids_turns_is_told_ever_later_and_keeps_nothing_else_back() {
     assert_eq!(others, [1, 3, 6, 11]);
 }
 
+/// Plays the turns that are due, of a scheduler that traps over one call and answers all others.
+/// Gives the calls that each was shown.
+fn play(leader: &mut Leader, trap: Index) -> Vec<Vec<Index>> {
+    let mut all = Vec::new();
+    while let Some(turn) = leader.plan().turns.first() {
+        let calls = shown(turn);
+        if calls.contains(&trap) {
+            let now = leader.world.now;
+            leader.memory.turn_was_void(turn, &trapped(), now);
+        } else {
+            let answers = calls.iter().map(|call| alone(reply(*call, "1")));
+            let outcome = TurnOutcome {
+                operations: answers.collect(),
+                ..TurnOutcome::default()
+            };
+            counted(leader.world.apply(turn.commit(outcome, &leader.memory)));
+            leader.memory.turn_counted(turn, &leader.world.state);
+        }
+        all.push(calls);
+    }
+    all
+}
+
+#[test]
+fn a_call_that_voids_turns_keeps_back_none_that_came_with_it_or_after_it() {
+    let mut leader = leader();
+    let [before, trap, after] = ["feed", "trap", "sing"].map(|verb| ask(&mut leader, verb));
+    assert_eq!(play(&mut leader, trap), [[before, trap, after]]);
+    leader.world.wait(1000);
+    assert_eq!(play(&mut leader, trap), [vec![], vec![before], vec![trap]]);
+    leader.world.wait(1000);
+    assert_eq!(play(&mut leader, trap).concat(), [after]);
+    let later = ask(&mut leader, "feed");
+    assert_eq!(play(&mut leader, trap), [[later]]);
+    leader.world.wait(1000);
+    assert_eq!(play(&mut leader, trap), [[trap]]);
+    // When nobody waits for it any more, all is as before.
+    leader.world.wait(600_000);
+    assert_eq!(play(&mut leader, trap).concat(), []);
+    let state = &leader.world.state;
+    assert_eq!(leader.memory.failing(state, &seat("default")), None);
+    assert_eq!(leader.plan().wake_at, None);
+}
+
 #[test]
 fn why_tells_of_a_call_that_voids_turns_until_one_is_answered() {
     let mut leader = leader();

@@ -1,11 +1,13 @@
-use kelson_kernel_core::command::{Command, RecordWords, SetClusterVersion, TaskWords};
+use kelson_kernel_core::command::{
+    CallFramework, Command, RecordWords, SetClusterVersion, TaskWords,
+};
 use kelson_kernel_core::port::{Op, TaskRow, TurnOutcome};
 use kelson_kernel_core::round::{PlannedTurn, says_nothing};
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::task::TaskState;
 
 use crate::leader::{Leader, trapped};
-use crate::world::{service, spec, through_snapshot};
+use crate::world::{ns, service, spec, through_snapshot};
 
 /// A leader whose cluster knows messages, with two tasks whose seat has nothing to do.
 fn leader() -> (Leader, AgentId, [TaskId; 2]) {
@@ -141,6 +143,34 @@ fn messages_that_void_turn_after_turn_are_given_up() {
     assert!(leader.is_quiet());
     record(&mut leader, agent, vec![words(task, 2, &["1"], 0)]);
     assert_eq!(heard(&leader.one()), [(task, 2, "1")]);
+}
+
+#[test]
+fn a_call_that_voids_turns_costs_no_message() {
+    let (mut leader, agent, [task, _]) = leader();
+    leader.world.done(Command::CallFramework(CallFramework {
+        framework: "service".to_owned(),
+        namespace: ns("default"),
+        verb: "trap".to_owned(),
+        arguments: "{}".to_owned(),
+    }));
+    record(&mut leader, agent, vec![words(task, 1, &["0"], 0)]);
+    let mut hearings = Vec::new();
+    for second in 0..700 {
+        if let Some(turn) = leader.plan().turns.first() {
+            if turn.request.calls.is_empty() {
+                let commit = turn.commit(TurnOutcome::default(), &leader.memory);
+                leader.world.apply(commit);
+                leader.memory.turn_counted(turn, &leader.world.state);
+                hearings.extend(heard(turn).iter().map(|_| second));
+            } else {
+                let now = leader.world.now;
+                leader.memory.turn_was_void(turn, &trapped(), now);
+            }
+        }
+        leader.world.wait(1000);
+    }
+    assert!(matches!(hearings[..], [..10]), "{hearings:?}");
 }
 
 #[test]
