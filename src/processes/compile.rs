@@ -21,6 +21,9 @@ pub(crate) struct CompileComponent {
     /// Where its compiled form goes
     #[arg(long, value_name = "FILE")]
     artifact: PathBuf,
+    /// Functions that were compiled before; it may be made or replaced
+    #[arg(long, value_name = "FILE")]
+    functions: PathBuf,
     /// Bytes of address space
     #[arg(long, value_name = "BYTES")]
     memory: u64,
@@ -38,10 +41,11 @@ pub(crate) fn run(arguments: &CompileComponent) -> ExitCode {
     let CompileComponent {
         input,
         artifact,
+        functions,
         memory,
         cpu,
     } = arguments;
-    match compile_file(input, artifact, *memory, *cpu) {
+    match compile_file(input, artifact, functions, *memory, *cpu) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             say(&error.to_string());

@@ -1,7 +1,5 @@
 //! Frameworks from the repository: one that works beside one that does not.
 
-use std::path::PathBuf;
-
 use kelson_model::code::Code;
 use kelson_testkit::manifest::service;
 use kelson_testkit::{Look, programs, status};
@@ -11,12 +9,7 @@ use crate::cluster::{Cluster, DEADLINE, text};
 
 /// The component of a guest package, built from source.
 pub(crate) fn component(package: &str) -> Vec<u8> {
-    let workspace = programs::workspace().unwrap();
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| workspace.join("target"), PathBuf::from);
-    let built =
-        kelson_plugins_builder::build_component(&workspace, &target.join("guests"), package);
-    std::fs::read(built.unwrap()).unwrap()
+    kelson_plugins_builder::test_component(package).unwrap()
 }
 
 fn framework(name: &str, namespace: &str) -> String {
@@ -357,6 +350,7 @@ fn a_component_is_compiled_within_limits() {
                 "--artifact",
                 &output,
             ])
+            .args(["--functions", &file("functions")])
             .args(["--memory", memory, "--cpu", "600"])
             .output()
             .unwrap()

@@ -1,5 +1,6 @@
 //! What compiling came to, on disk: `<sha256>-<engine>.cwasm`, and beside it the checksum of what
-//! was written; or `….bad`, why not.
+//! was written; or `….bad`, why not. `<bytes>-<engine>.functions` serves the compiler for
+//! components of about that size, which are likely to have the same runtime.
 //!
 //! A file is used only if its checksum holds, and it is compared and used as one reading. The
 //! folder is closed to other users. Nothing here is ever needed: a file that cannot be read or
@@ -112,6 +113,21 @@ impl CompileCache {
         }
     }
 
+    /// The file of functions for a component of so many bytes: the one nearest in size, if that is
+    /// within a sixteenth, or else a new one.
+    pub(crate) fn functions_for(&self, bytes: usize) -> PathBuf {
+        let ending = format!("-{:016x}.functions", self.engine);
+        let size = |entry: io::Result<fs::DirEntry>| {
+            let name = entry.ok()?.file_name();
+            name.to_str()?.strip_suffix(&ending)?.parse().ok()
+        };
+        let all = fs::read_dir(&self.folder).into_iter().flatten();
+        let nearest = all.filter_map(size).min_by_key(|it| bytes.abs_diff(*it));
+        let near = nearest.filter(|it| bytes.abs_diff(*it) <= bytes / 16);
+        self.folder
+            .join(format!("{}{ending}", near.unwrap_or(bytes)))
+    }
+
     /// Two free names in the folder, for one compilation.
     pub(crate) fn scratch(&self) -> (PathBuf, PathBuf) {
         (self.part(), self.part())
@@ -162,24 +178,27 @@ impl CompileCache {
         done
     }
 
-    /// Removes what was written longest ago, beyond the number that is kept.
+    /// Removes what was written longest ago, beyond the number that is kept, and what a process has
+    /// left that was killed while it compiled.
     fn forget_oldest(&self) -> io::Result<()> {
-        let mut good: Vec<(SystemTime, PathBuf)> = Vec::new();
-        let mut bad: Vec<(SystemTime, PathBuf)> = Vec::new();
+        let (mut good, mut bad, mut functions) = (Vec::new(), Vec::new(), Vec::new());
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
             let path = entry.path();
             match path.extension().and_then(|ending| ending.to_str()) {
                 Some("cwasm") => good.push((entry.metadata()?.modified()?, path)),
                 Some("bad") => bad.push((entry.metadata()?.modified()?, path)),
+                Some("functions") => functions.push((entry.metadata()?.modified()?, path)),
+                Some("part") if is_left(&entry) => fs::remove_file(path)?,
                 Some(_) | None => {}
             }
         }
-        for path in oldest(good) {
+        for path in oldest(good, limits::CACHED_COMPONENTS) {
             fs::remove_file(path.with_extension("sum"))?;
             fs::remove_file(path)?;
         }
-        for path in oldest(bad) {
+        let functions = oldest(functions, limits::CACHED_FUNCTIONS);
+        for path in oldest(bad, limits::CACHED_COMPONENTS).chain(functions) {
             fs::remove_file(path)?;
         }
         Ok(())
@@ -193,13 +212,20 @@ fn checksum(code: &[u8]) -> String {
 }
 
 /// The files beyond the number that is kept.
-fn oldest(mut files: Vec<(SystemTime, PathBuf)>) -> impl Iterator<Item = PathBuf> {
+fn oldest(mut files: Vec<(SystemTime, PathBuf)>, kept: usize) -> impl Iterator<Item = PathBuf> {
     files.sort();
-    let spare = files.len().saturating_sub(limits::CACHED_COMPONENTS);
+    let spare = files.len().saturating_sub(kept);
     files.into_iter().take(spare).map(|(_, path)| path)
 }
 
-fn read(path: &Path, limit: u64) -> Option<Vec<u8>> {
+/// Is a file older than any compilation that still runs?
+fn is_left(entry: &fs::DirEntry) -> bool {
+    let written = entry.metadata().and_then(|it| it.modified());
+    written.is_ok_and(|it| it.elapsed().is_ok_and(|age| age > 2 * limits::COMPILE_WALL))
+}
+
+/// A file, unless it has more bytes than `limit`.
+pub(crate) fn read(path: &Path, limit: u64) -> Option<Vec<u8>> {
     let mut content = Vec::new();
     let file = fs::File::open(path).ok()?;
     file.take(limit + 1).read_to_end(&mut content).ok()?;
@@ -217,7 +243,7 @@ mod tests {
         let engine = crate::engine::make().unwrap();
         let cache = CompileCache::open(folder.path(), &engine).unwrap();
         for number in 0..limits::CACHED_COMPONENTS {
-            for ending in ["cwasm", "sum"] {
+            for ending in ["cwasm", "sum", "functions", "part"] {
                 let path = folder.path().join(format!("{number:03}.{ending}"));
                 let file = fs::File::create(path).unwrap();
                 let time = SystemTime::UNIX_EPOCH
@@ -229,7 +255,12 @@ mod tests {
             .precompile_component(b"\0asm\x0d\x00\x01\x00")
             .unwrap();
         let digest = Digest::of(b"the empty component");
+        let (in_use, _) = cache.scratch();
+        fs::write(&in_use, "").unwrap();
         cache.put(&digest, &empty);
+        assert!(in_use.exists() && !folder.path().join("255.part").exists());
+        assert!(!folder.path().join("247.functions").exists());
+        assert!(folder.path().join("248.functions").exists());
         assert!(!folder.path().join("000.cwasm").exists());
         assert!(!folder.path().join("000.sum").exists());
         assert!(folder.path().join("001.cwasm").exists());

@@ -11,16 +11,17 @@ use std::io::{self, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use kelson_kernel_core::port::LoadFault;
 use kelson_model::text;
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
-use wasmtime::Engine;
 
 use crate::component;
 use crate::engine;
+use crate::functions::Functions;
 use crate::limits;
 
 /// Where components are compiled.
@@ -34,8 +35,8 @@ pub enum Compiler {
 }
 
 /// A program that compiles one component and ends: it is called with `--input FILE --artifact FILE
-/// --memory BYTES --cpu SECONDS` behind the arguments given here, and is expected to call
-/// [`compile_file`].
+/// --functions FILE --memory BYTES --cpu SECONDS` behind the arguments given here, and is expected
+/// to call [`compile_file`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChildCompiler {
     /// The program.
@@ -98,23 +99,28 @@ impl Compiler {
     }
 
     /// Compiles a component whose beginning was looked at; `input` and `output` are free names in a
-    /// folder closed to others.
+    /// folder closed to others, and `functions` is the file there that may know some of its own.
     pub(crate) fn compile(
         &self,
-        engine: &Engine,
         content: &[u8],
         input: &Path,
         output: &Path,
+        functions: &Path,
     ) -> Result<Vec<u8>, CompileFault> {
         component::check_beginning(content).map_err(CompileFault::Component)?;
         match self {
-            Self::Here => component::compile(engine, content).map_err(CompileFault::Component),
+            Self::Here => compile(content, functions).map_err(|error| match error {
+                CompileError::Refused(why) => {
+                    CompileFault::Component(LoadFault::NotAComponent(why))
+                }
+                CompileError::Machine(why) => CompileFault::Machine(why),
+            }),
             Self::Child(child) => {
                 let machine =
                     |error: io::Error| CompileFault::Machine(format!("its files: {error}"));
                 let compiled = fs::write(input, content)
                     .map_err(machine)
-                    .and_then(|()| child.run(input, output))
+                    .and_then(|()| child.run(input, output, functions))
                     .and_then(|()| fs::read(output).map_err(machine));
                 for file in [input, output] {
                     // It may never have been written.
@@ -142,13 +148,15 @@ impl ChildCompiler {
         }
     }
 
-    fn run(&self, input: &Path, output: &Path) -> Result<(), CompileFault> {
+    fn run(&self, input: &Path, output: &Path, functions: &Path) -> Result<(), CompileFault> {
         let mut child = Command::new(&self.program)
             .args(&self.arguments)
             .arg("--input")
             .arg(input)
             .arg("--artifact")
             .arg(output)
+            .arg("--functions")
+            .arg(functions)
             .arg("--memory")
             .arg(self.limits.memory.to_string())
             .arg("--cpu")
@@ -246,31 +254,37 @@ impl CompileError {
 }
 
 /// Compiles the component in `input` into `output` within limits that hold for this whole process:
-/// what a child compiler does.
+/// what a child compiler does. The file `functions` is read, if it is there, and may be replaced.
 ///
 /// # Errors
 /// The component is none, or the machine does not let it.
 pub fn compile_file(
     input: &Path,
     output: &Path,
+    functions: &Path,
     memory: u64,
     cpu_seconds: u64,
 ) -> Result<(), CompileError> {
-    let machine = |what: &str, error: &dyn std::fmt::Display| {
-        CompileError::Machine(format!("{what}: {error}"))
-    };
     bind(memory, cpu_seconds).map_err(|error| machine("the limits of the compiler", &error))?;
     let content = fs::read(input).map_err(|error| machine("the component", &error))?;
-    let engine = engine::make().map_err(|error| machine("the sandbox", &error))?;
-    component::check_beginning(&content)
-        .and_then(|()| component::compile(&engine, &content))
-        .map_err(|fault| match fault {
-            LoadFault::NotAComponent(reason) => CompileError::Refused(reason),
-            other => CompileError::Refused(other.to_string()),
-        })
-        .and_then(|code| {
-            fs::write(output, code).map_err(|error| machine("the compiled component", &error))
-        })
+    let code = compile(&content, functions)?;
+    fs::write(output, code).map_err(|error| machine("the compiled component", &error))
+}
+
+/// Compiles a component into the form that is kept.
+fn compile(content: &[u8], file: &Path) -> Result<Vec<u8>, CompileError> {
+    let functions = Arc::new(Functions::read(file));
+    let engine = engine::knowing(functions.clone());
+    let engine = engine.map_err(|error| machine("the sandbox", &error))?;
+    let code = engine.precompile_component(content);
+    let code = code.map_err(|error| CompileError::Refused(text::message(&format!("{error:#}"))))?;
+    // Without them the next version takes as long as this one.
+    let _is_kept = functions.keep(file);
+    Ok(code)
+}
+
+fn machine(what: &str, error: &dyn std::fmt::Display) -> CompileError {
+    CompileError::Machine(format!("{what}: {error}"))
 }
 
 /// Binds this process to its limits, and to the life of its parent.

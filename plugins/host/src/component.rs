@@ -70,13 +70,6 @@ pub(crate) fn check_beginning(content: &[u8]) -> Result<(), LoadFault> {
     }
 }
 
-/// Compiles a component into the form that is kept.
-pub(crate) fn compile(engine: &Engine, content: &[u8]) -> Result<Vec<u8>, LoadFault> {
-    engine.precompile_component(content).map_err(|error| {
-        LoadFault::NotAComponent(text::message(&format!("{error:#}"), limits::MESSAGE_BYTES))
-    })
-}
-
 /// Links a component with what the sandbox gives, and with nothing else.
 pub(crate) fn link(
     engine: &Engine,

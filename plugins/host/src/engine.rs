@@ -1,14 +1,26 @@
 //! The one wasmtime engine of a host, and the clock of its guard.
 
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use wasmtime::{Config, Engine};
 
-/// Makes the engine. Whatever could make two runs differ is off: threads, the freedom of NaNs,
-/// relaxed SIMD.
+use crate::functions::Functions;
+
+/// Makes the engine.
 pub(crate) fn make() -> wasmtime::Result<Engine> {
+    Engine::new(&config())
+}
+
+/// Makes one that compiles as the other does, but not these functions again.
+pub(crate) fn knowing(functions: Arc<Functions>) -> wasmtime::Result<Engine> {
+    Engine::new(config().enable_incremental_compilation(functions)?)
+}
+
+/// Whatever could make two runs differ is off: threads, the freedom of NaNs, relaxed SIMD.
+fn config() -> Config {
     let mut config = Config::new();
     config
         .wasm_component_model(true)
@@ -17,7 +29,7 @@ pub(crate) fn make() -> wasmtime::Result<Engine> {
         .epoch_interruption(true)
         .relaxed_simd_deterministic(true)
         .cranelift_nan_canonicalization(true);
-    Engine::new(&config)
+    config
 }
 
 /// The thread that moves the engine's epoch on; it ends when this is dropped.

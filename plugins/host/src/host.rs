@@ -300,9 +300,10 @@ impl WasmHost {
             )));
         }
         let (input, output) = self.cache.scratch();
+        let functions = self.cache.functions_for(content.len());
         let compiled = self
             .compiler
-            .compile(&self.engine, content, &input, &output)
+            .compile(content, &input, &output, &functions)
             .and_then(|code| {
                 trusted::component(&self.engine, &code)
                     .map(|component| (component, code))

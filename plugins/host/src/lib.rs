@@ -30,6 +30,7 @@ mod cpu_limit;
 mod description;
 mod engine;
 mod fault;
+mod functions;
 mod guest;
 mod host;
 mod instance;

@@ -75,6 +75,10 @@ pub(crate) const TABLE_ELEMENTS: usize = 1_000_000;
 pub(crate) const PARTS: usize = 64;
 /// Files of compiled components kept in the cache.
 pub(crate) const CACHED_COMPONENTS: usize = 256;
+/// Files of compiled functions kept in the cache.
+pub(crate) const CACHED_FUNCTIONS: usize = 8;
+/// Bytes of one of them: the functions beyond are compiled each time.
+pub(crate) const FUNCTIONS_BYTES: usize = 128 << 20;
 /// Bytes of one compiled component.
 pub(crate) const COMPILED_BYTES: u64 = 1 << 30;
 /// Address space of the process that compiles a component.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::bench::{Bench, probe, request};
 use kelson_kernel_core::port::{LoadFault, SchedulerHost};
@@ -150,6 +150,30 @@ fn a_damaged_file_of_the_cache_is_not_used() {
     third
         .load(digest, b"not looked at", &Limits::default())
         .unwrap();
+}
+
+#[test]
+fn functions_that_were_compiled_before_are_not_again_and_the_code_is_the_same() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path();
+    drop(host_in(folder));
+    let [code, functions] = ["cwasm", "functions"].map(|it| compiled(folder, it).remove(0));
+    let first = fs::read(&code).unwrap();
+    // The file is written when a quarter of the functions had to be compiled.
+    let is_written_again = || {
+        let file = fs::File::options().write(true).open(&functions).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        fs::remove_file(&code).unwrap();
+        drop(host_in(folder));
+        assert!(fs::read(&code).unwrap() == first);
+        file.metadata().unwrap().modified().unwrap() != SystemTime::UNIX_EPOCH
+    };
+    assert!(!is_written_again());
+    let mut damaged = fs::read(&functions).unwrap();
+    let middle = damaged.len() / 2;
+    damaged[middle] ^= 1;
+    fs::write(&functions, damaged).unwrap();
+    assert!(is_written_again());
 }
 
 /// A host whose compiler is a shell script, which notes each of its starts in `starts`. It is
