@@ -29,7 +29,7 @@ impl Components {
     /// # Errors
     /// The sandbox or its folder cannot be made.
     pub fn showing(unknown: bool) -> Result<Self> {
-        let (_, target) = folders()?;
+        let target = target()?;
         let host = WasmHost::new(HostConfig::new(target.join("tmp/compiled")).patient())?;
         host.show_unknown(unknown);
         Ok(Self {
@@ -43,17 +43,13 @@ impl Components {
 /// # Errors
 /// It does not compile.
 pub fn guest(package: &str) -> Result<Vec<u8>> {
-    let (workspace, target) = folders()?;
-    let built =
-        kelson_plugins_builder::build_component(&workspace, &target.join("guests"), package)?;
-    std::fs::read(&built).with_context(|| format!("{} cannot be read", built.display()))
+    Ok(kelson_plugins_builder::test_component(package)?)
 }
 
-/// The folder of the workspace, and that of all that is built of it.
-fn folders() -> Result<(PathBuf, PathBuf)> {
+/// The folder of all that is built of the workspace.
+fn target() -> Result<PathBuf> {
     let workspace = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..");
     let workspace = workspace.canonicalize().context("the workspace is gone")?;
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| workspace.join("target"), PathBuf::from);
-    Ok((workspace, target))
+    let given = std::env::var_os("CARGO_TARGET_DIR");
+    Ok(given.map_or_else(|| workspace.join("target"), PathBuf::from))
 }

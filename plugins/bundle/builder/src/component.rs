@@ -100,6 +100,34 @@ pub fn build_component(
     write(&guests.join("components"), package, &component)
 }
 
+/// The component of a package of this workspace, built as [`build_component`] does. Under nextest,
+/// where each test is a process, only the first of a run has cargo look at it.
+///
+/// # Errors
+/// As [`build_component`].
+pub fn test_component(package: &str) -> Result<Vec<u8>, BuildError> {
+    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let workspace = here.ancestors().nth(3).unwrap_or(here);
+    let target = std::env::var_os("CARGO_TARGET_DIR");
+    let guests = workspace
+        .join(target.unwrap_or("target".into()))
+        .join("guests");
+    let built = guests.join(format!("components/{package}.wasm"));
+    let (run, last) = (
+        std::env::var("NEXTEST_RUN_ID").ok(),
+        built.with_extension("run"),
+    );
+    if run.is_none() || run != std::fs::read_to_string(&last).ok() {
+        build_component(workspace, &guests, package)?;
+        // Without it the next test looks again.
+        let _is_noted = run.map(|run| std::fs::write(last, run));
+    }
+    std::fs::read(&built).map_err(|source| BuildError::Io {
+        what: format!("cannot read {}", built.display()),
+        source,
+    })
+}
+
 fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
     ComponentEncoder::default()
         .validate(true)

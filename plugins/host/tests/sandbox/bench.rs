@@ -1,7 +1,7 @@
 //! A seat to play with: the probe's component, rows, and a host of its own.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,15 +19,7 @@ use kelson_plugin_host::{HostConfig, WasmHost};
 
 /// Builds a scheduler of the workspace.
 pub(crate) fn component(package: &str) -> Vec<u8> {
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .ancestors()
-        .nth(2)
-        .unwrap();
-    let guests = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| workspace.join("target"), PathBuf::from)
-        .join("guests");
-    let built = kelson_plugins_builder::build_component(workspace, &guests, package);
-    std::fs::read(built.unwrap()).unwrap()
+    kelson_plugins_builder::test_component(package).unwrap()
 }
 
 /// The component that does what its configuration says.
