@@ -17,13 +17,13 @@
 
 mod changes;
 mod declined;
+mod hearing;
 mod memory;
 mod overlooked;
 mod pace;
 mod patience;
 mod refused;
 mod standing;
-mod suspects;
 mod trouble;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,11 +45,11 @@ use crate::state::State;
 
 use changes::collect_changes;
 use declined::Declined;
+use hearing::Told;
 use memory::Cut;
 pub use memory::{Pause, RoundMemory};
 pub use overlooked::overlooked_seats;
 pub use standing::{Reasons, Standing};
-use suspects::Told;
 
 /// One turn to run.
 #[derive(Clone)]
@@ -68,6 +68,7 @@ pub struct PlannedTurn {
     last_task: TaskId,
     /// Up to which entry it hears what is said to it; 0: nothing more than the one before.
     heard: Index,
+    told: Told,
 }
 
 /// One round.
@@ -192,9 +193,9 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
             wanting.insert(id.clone(), seat.demand.clone());
         }
         let refused = known.refused.as_ref().map(|refused| refused.at);
-        let deaf = known.deaf.iter().chain(&known.suspects.pause);
-        let deaf: Vec<ClusterTime> = deaf.map(|pause| pause.until).collect();
-        let moments = state.wakes_at(seat).into_iter().chain(refused).chain(deaf);
+        let told = known.hearing.pauses().map(|pause| pause.until);
+        let told = told.filter(|at| *at > now).min();
+        let moments = state.wakes_at(seat).into_iter().chain(refused).chain(told);
         let moments = moments.chain(memory.patience.next_part(&id, now));
         memory.set_alarm(&id, moments.filter(|at| *at > now).min(), wants);
         if reasons.is_certain() {
@@ -314,13 +315,10 @@ fn plan_turn(
         known.seen = state.index;
     }
     let mut changes = known.pending.take().unwrap_or_default();
-    let told = match known.hears_at(&component, now) <= now {
-        true => known.suspects.tell(record, &component, now),
-        false => Told::NOTHING,
-    };
-    let hears = matches!(told, Told::AllBut(_));
-    let gives_up = known.gives_up(&component);
-    let heard = match hears && known.suspects.has_news(record) {
+    let told = known.hearing.tell(record, &component, now);
+    let hears = matches!(told, Told::Messages | Told::All);
+    let gives_up = known.hearing.gives_up();
+    let heard = match hears && known.hearing.has_news(record) {
         true => record
             .told_until()
             .filter(|_| !gives_up)
@@ -345,7 +343,8 @@ fn plan_turn(
         .filter_map(|id| state.agents.get(id))
         .map(|agent| (agent.id, agent.room_version))
         .collect();
-    let calls = record.waiting_calls(now).filter(|(at, _)| told.has(*at));
+    let calls = record.waiting_calls(now);
+    let calls = calls.filter(|(at, _)| known.hearing.shows(told, *at));
     let hears_tasks = hears && !gives_up;
     let messages = record.messages.range(..=heard).filter(|_| hears_tasks);
     let messages = messages.flat_map(|(_, said)| said.iter().cloned());
@@ -380,6 +379,7 @@ fn plan_turn(
         rooms,
         last_task: state.last_task,
         heard,
+        told,
     })
 }
 

@@ -188,7 +188,8 @@ impl CompileCache {
             match path.extension().and_then(|ending| ending.to_str()) {
                 Some("cwasm") => good.push((entry.metadata()?.modified()?, path)),
                 Some("bad") => bad.push((entry.metadata()?.modified()?, path)),
-                Some("functions") => functions.push((entry.metadata()?.modified()?, path)),
+                // One that serves well is only read.
+                Some("functions") => functions.push((entry.metadata()?.accessed()?, path)),
                 Some("part") if is_left(&entry) => fs::remove_file(path)?,
                 Some(_) | None => {}
             }
@@ -248,7 +249,8 @@ mod tests {
                 let file = fs::File::create(path).unwrap();
                 let time = SystemTime::UNIX_EPOCH
                     + std::time::Duration::from_secs(u64::try_from(number).unwrap());
-                file.set_modified(time).unwrap();
+                let times = fs::FileTimes::new().set_modified(time);
+                file.set_times(times.set_accessed(time)).unwrap();
             }
         }
         let empty = engine

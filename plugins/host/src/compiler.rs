@@ -71,7 +71,7 @@ impl Default for CompileLimits {
 /// Why there is no compiled form.
 #[derive(Debug)]
 pub(crate) enum CompileFault {
-    /// The component's own fault; the same again whenever it is tried.
+    /// The component's own fault; the same again whenever it is tried, but close to a limit.
     Component(LoadFault),
     /// The machine's; it may be otherwise the next time.
     Machine(String),
@@ -109,7 +109,7 @@ impl Compiler {
     ) -> Result<Vec<u8>, CompileFault> {
         component::check_beginning(content).map_err(CompileFault::Component)?;
         match self {
-            Self::Here => compile(content, functions).map_err(|error| match error {
+            Self::Here => compile(content, functions, Ok).map_err(|error| match error {
                 CompileError::Refused(why) => {
                     CompileFault::Component(LoadFault::NotAComponent(why))
                 }
@@ -267,20 +267,29 @@ pub fn compile_file(
 ) -> Result<(), CompileError> {
     bind(memory, cpu_seconds).map_err(|error| machine("the limits of the compiler", &error))?;
     let content = fs::read(input).map_err(|error| machine("the component", &error))?;
-    let code = compile(&content, functions)?;
-    fs::write(output, code).map_err(|error| machine("the compiled component", &error))
+    compile(&content, functions, |code| {
+        fs::write(output, code).map_err(|error| machine("the compiled component", &error))
+    })
 }
 
-/// Compiles a component into the form that is kept.
-fn compile(content: &[u8], file: &Path) -> Result<Vec<u8>, CompileError> {
+/// Compiles a component into the form that is kept, and hands that over before its functions take
+/// any room on the disk.
+fn compile<T>(
+    content: &[u8],
+    file: &Path,
+    take: impl FnOnce(Vec<u8>) -> Result<T, CompileError>,
+) -> Result<T, CompileError> {
     let functions = Arc::new(Functions::read(file));
     let engine = engine::knowing(functions.clone());
     let engine = engine.map_err(|error| machine("the sandbox", &error))?;
     let code = engine.precompile_component(content);
     let code = code.map_err(|error| CompileError::Refused(text::message(&format!("{error:#}"))))?;
-    // Without them the next version takes as long as this one.
-    let _is_kept = functions.keep(file);
-    Ok(code)
+    let taken = take(code)?;
+    if functions.keep(file).is_err() {
+        // What is left of it, if anything. The next version takes as long as this one.
+        let _removed = fs::remove_file(file);
+    }
+    Ok(taken)
 }
 
 fn machine(what: &str, error: &dyn std::fmt::Display) -> CompileError {

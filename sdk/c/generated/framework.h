@@ -353,7 +353,7 @@ extern void kelson_scheduler_tables_refusals(uint32_t page, kelson_scheduler_tab
 extern void kelson_scheduler_tables_refusal_details(uint32_t page, kelson_scheduler_tables_refusal_detail_columns_t *ret);
 // All calls that wait for an answer, the oldest first, 64 at the most: not only new ones. Each
 // turn has them until `outcome.reply` has answered them, or nobody has for ten minutes. None
-// during `restore`, nor in the first turns after one that had some and was void.
+// during `restore`. After a void turn that had some, turns may lack any: those still wait.
 extern void kelson_scheduler_tables_calls(uint32_t page, kelson_scheduler_tables_call_columns_t *ret);
 // The arguments of such a call as JSON, 65,536 bytes at the most; none where it is no call of
 // this turn.

@@ -1827,7 +1827,7 @@ pub mod kelson {
             #[allow(unused_unsafe, clippy::all)]
             /// All calls that wait for an answer, the oldest first, 64 at the most: not only new ones. Each
             /// turn has them until `outcome.reply` has answered them, or nobody has for ten minutes. None
-            /// during `restore`, nor in the first turns after one that had some and was void.
+            /// during `restore`. After a void turn that had some, turns may lack any: those still wait.
             #[allow(async_fn_in_trait)]
             pub fn calls(page: u32) -> CallColumns {
                 unsafe {

@@ -128,7 +128,11 @@ fn take_over(state: &State, memory: &mut RoundMemory) {
         let seen = seat.cursor.max(state.common_cursor);
         least = least.min(seen);
         memory.stir(id);
-        memory.seat(id).seen = seen;
+        let known = memory.seat(id);
+        known.seen = seen;
+        // It may have been kept from the turns that have heard what came after it.
+        let call = seat.waiting_calls(state.time).next();
+        known.hearing.begin_anew(call.is_some());
         if skips_others(state, memory, id) {
             memory.news(id);
         }

@@ -11,10 +11,10 @@ use kelson_model::time::ClusterTime;
 
 use super::PlannedTurn;
 use super::declined::Declined;
+use super::hearing::Hearing;
 use super::pace::{Full, Pace};
 use super::patience::Patience;
 use super::refused::{LastRefusals, Refused};
-use super::suspects::Suspects;
 use crate::allocator::{Precedence, Progress, Rooms};
 use crate::fairness::Held;
 use crate::port::{Demand, Op, SeatId, TurnFault, TurnOutcome, TurnRequest, WorkloadRow};
@@ -23,12 +23,10 @@ use crate::rows::Changes;
 use crate::state::State;
 
 /// First and longest pause of a seat whose turn was void; it doubles in between.
-const FIRST_PAUSE: Millis = Millis(1000);
+pub(super) const FIRST_PAUSE: Millis = Millis(1000);
 const LONGEST_PAUSE: Millis = Millis(60_000);
 /// How long until the next part is looked at of a demand that is too long for one round.
 const NEXT_PART: Millis = Millis(50);
-/// How many turns in a row may be void that were told something.
-const MOST_HEARINGS: u32 = 8;
 
 /// What a leader remembers from round to round.
 #[derive(Debug, Clone, Default)]
@@ -132,9 +130,7 @@ pub(super) struct SeatMemory {
     pub(super) woken: Option<u64>,
     pub(super) refused: Option<Refused>,
     pub(super) last_refusals: Option<LastRefusals>,
-    /// Why and until when it is told nothing, after turns that were told messages were void.
-    pub(super) deaf: Option<Pause>,
-    pub(super) suspects: Suspects,
+    pub(super) hearing: Hearing,
     pub(super) pace: Pace,
     /// Its last turns, where they were full.
     pub(super) full: Option<Full>,
@@ -202,8 +198,7 @@ impl RoundMemory {
         self.pauses.remove(seat);
         if let Some(known) = self.seats.get_mut(seat) {
             known.full = None;
-            known.deaf = None;
-            known.suspects = Suspects::default();
+            known.hearing.begin_anew(false);
         }
         self.stir(seat);
     }
@@ -398,17 +393,13 @@ impl RoundMemory {
         self.seats.entry(id.clone()).or_default()
     }
 
-    /// Says that a turn was void: its changes are shown again after a pause. Where it was told what
-    /// somebody says, that may be why: the next one is told nothing, and the others ever later.
+    /// Says that a turn was void: its changes are shown again after a pause.
     pub fn turn_was_void(&mut self, turn: &PlannedTurn, fault: &TurnFault, now: ClusterTime) {
         let before = self.pauses.remove(&turn.request.seat);
         self.pause(turn, before, fault, now);
         self.show_again(turn);
         let known = self.seat(&turn.request.seat);
-        known.suspects.turn_was_void(turn, fault, now);
-        if !turn.request.messages.is_empty() {
-            known.deaf = Some(Pause::of_hearing(known.deaf.take(), turn, fault, now));
-        }
+        known.hearing.turn_was_void(turn, fault, now);
     }
 
     fn pause(
@@ -556,10 +547,7 @@ impl RoundMemory {
         self.end_flight(seat);
         let known = self.seat(seat);
         known.full = None;
-        known.suspects.turn_counted(turn);
-        if turn.heard > Index(0) {
-            known.deaf = None;
-        }
+        known.hearing.turn_counted(turn);
         known.seen = turn.cursor;
         let is_behind = known.pending.is_some();
         known.declined.begin(turn.demand_version);
@@ -600,7 +588,7 @@ impl RoundMemory {
 
 impl Pause {
     /// The pause after a turn that was void, one longer than that before it of the same component.
-    fn after(
+    pub(super) fn after(
         before: Option<Self>,
         turn: &PlannedTurn,
         fault: &TurnFault,
@@ -617,33 +605,6 @@ impl Pause {
             until: now.after(pause_after(failures)),
             component: component.clone(),
         }
-    }
-
-    /// Until when what a void turn was told is kept back: so long that one without it comes first.
-    pub(super) fn of_hearing(
-        before: Option<Self>,
-        turn: &PlannedTurn,
-        fault: &TurnFault,
-        now: ClusterTime,
-    ) -> Self {
-        Self::after(before, turn, fault, now.after(FIRST_PAUSE))
-    }
-}
-
-impl SeatMemory {
-    /// When the scheduler of this component may hear what is said to it.
-    pub(super) fn hears_at(&self, component: &Digest, now: ClusterTime) -> ClusterTime {
-        let deaf = self.deaf.as_ref();
-        let deaf = deaf.filter(|deaf| deaf.component == *component);
-        deaf.map_or(now, |deaf| deaf.until.max(now))
-    }
-
-    /// Whether this component has failed so often over what was said to it that it never hears what
-    /// its tasks have said so far. Calls end by themselves.
-    pub(super) fn gives_up(&self, component: &Digest) -> bool {
-        let deaf = self.deaf.as_ref();
-        let deaf = deaf.filter(|deaf| deaf.component == *component);
-        deaf.is_some_and(|deaf| deaf.failures >= MOST_HEARINGS)
     }
 }
 

@@ -100,7 +100,7 @@ fn lost_wish(state: &State, seat: &Seat, known: &SeatMemory, now: ClusterTime) -
 
 /// Something that somebody has said to it, and that it could be told.
 fn unheard(seat: &Seat, known: &SeatMemory, now: ClusterTime) -> Option<String> {
-    let is_deaf = known.deaf.as_ref().is_some_and(|deaf| deaf.until > now);
+    let is_deaf = known.hearing.pauses().any(|pause| pause.until > now);
     (seat.is_called() && !is_deaf).then(|| "it has not heard what is said to it".to_owned())
 }
 

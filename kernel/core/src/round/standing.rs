@@ -139,8 +139,7 @@ impl RoundMemory {
         let wake = state.wakes_at(seat);
         let wake = wake.filter(|_| known.woken != Some(seat.turn_no));
         let refusals = known.refused.as_ref().map(|refused| refused.at);
-        let called = known.suspects.due_at(seat, component, now);
-        let called = called.map(|at| at.max(known.hears_at(component, now)));
+        let called = known.hearing.due_at(seat, component, now);
         let certain = Reasons {
             news: known.pending.is_some(),
             wake: wake.is_some_and(|at| at <= now),

@@ -23,11 +23,9 @@ impl RoundMemory {
 
     /// How it fails in the turns that are shown the calls and messages that wait for it.
     pub fn deafness(&self, state: &State, seat: &SeatId) -> Option<&Pause> {
-        let (is_called, known) = (state.seats.get(seat)?.is_called(), self.seats.get(seat)?);
-        let deaf = known.deaf.iter().filter(|_| is_called);
-        let both = deaf.chain(&known.suspects.pause);
-        both.filter(|it| it.is_of(state, seat))
-            .max_by_key(|it| it.strikes)
+        let pauses = self.seats.get(seat)?.hearing.pauses();
+        let own = pauses.filter(|it| it.is_of(state, seat));
+        own.max_by_key(|it| it.strikes)
     }
 
     /// A launch of this workload that was refused within the last minute.

@@ -1,7 +1,7 @@
 use kelson_kernel_core::command::{CallFramework, Command, SetClusterVersion};
 use kelson_kernel_core::explain_object;
 use kelson_kernel_core::port::{CallAnswer, Op, RefusalRow, TurnOutcome};
-use kelson_kernel_core::round::{PlannedTurn, says_nothing};
+use kelson_kernel_core::round::{PlannedTurn, RoundMemory, overlooked_seats, says_nothing};
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 
@@ -112,48 +112,119 @@ fn a_call_that_voids_turns_is_told_ever_later_and_keeps_nothing_else_back() {
     assert_eq!(others, [1, 3, 6, 11]);
 }
 
-/// Plays the turns that are due, of a scheduler that traps over one call and answers all others.
-/// Gives the calls that each was shown.
-fn play(leader: &mut Leader, trap: Index) -> Vec<Vec<Index>> {
+/// What a scheduler does with the calls that a turn is shown: it answers these, or traps.
+type Answers = Option<Vec<Index>>;
+
+/// Plays the turns of so many seconds. Gives the second and the calls of each that was shown some.
+fn play(
+    leader: &mut Leader,
+    seconds: u64,
+    scheduler: impl Fn(&[Index]) -> Answers,
+) -> Vec<(u64, Vec<Index>)> {
     let mut all = Vec::new();
-    while let Some(turn) = leader.plan().turns.first() {
-        let calls = shown(turn);
-        if calls.contains(&trap) {
-            let now = leader.world.now;
-            leader.memory.turn_was_void(turn, &trapped(), now);
-        } else {
-            let answers = calls.iter().map(|call| alone(reply(*call, "1")));
-            let outcome = TurnOutcome {
-                operations: answers.collect(),
-                ..TurnOutcome::default()
-            };
-            counted(leader.world.apply(turn.commit(outcome, &leader.memory)));
-            leader.memory.turn_counted(turn, &leader.world.state);
+    for second in 0..seconds {
+        while let Some(turn) = leader.plan().turns.first() {
+            let (calls, now) = (shown(turn), leader.world.now);
+            if let Some(answers) = scheduler(&calls) {
+                let answers = answers.iter().map(|call| alone(reply(*call, "1")));
+                let outcome = TurnOutcome {
+                    operations: answers.collect(),
+                    ..TurnOutcome::default()
+                };
+                counted(leader.world.apply(turn.commit(outcome, &leader.memory)));
+                leader.memory.turn_counted(turn, &leader.world.state);
+            } else {
+                leader.memory.turn_was_void(turn, &trapped(), now);
+            }
+            all.extend(calls.first().map(|_| (second, calls.clone())));
         }
-        all.push(calls);
+        let (round, world) = (leader.plan(), &leader.world);
+        let overlooked = overlooked_seats(&world.state, &leader.memory, &round, world.now);
+        assert!(overlooked.is_empty(), "{overlooked:?}");
+        leader.world.wait(1000);
     }
     all
+}
+
+/// A scheduler that traps over one call, and answers all others.
+fn tripping(trap: Index) -> impl Fn(&[Index]) -> Answers {
+    move |calls| (!calls.contains(&trap)).then(|| calls.to_vec())
 }
 
 #[test]
 fn a_call_that_voids_turns_keeps_back_none_that_came_with_it_or_after_it() {
     let mut leader = leader();
     let [before, trap, after] = ["feed", "trap", "sing"].map(|verb| ask(&mut leader, verb));
-    assert_eq!(play(&mut leader, trap), [[before, trap, after]]);
-    leader.world.wait(1000);
-    assert_eq!(play(&mut leader, trap), [vec![], vec![before], vec![trap]]);
-    leader.world.wait(1000);
-    assert_eq!(play(&mut leader, trap).concat(), [after]);
+    let told = [
+        (0, vec![before, trap, after]),
+        (1, vec![before]),
+        (1, vec![trap]),
+        (2, vec![after]),
+        (3, vec![trap]),
+    ];
+    assert_eq!(play(&mut leader, 5, tripping(trap)), told);
     let later = ask(&mut leader, "feed");
-    assert_eq!(play(&mut leader, trap), [[later]]);
-    leader.world.wait(1000);
-    assert_eq!(play(&mut leader, trap), [[trap]]);
+    assert_eq!(play(&mut leader, 1, tripping(trap)), [(0, vec![later])]);
     // When nobody waits for it any more, all is as before.
-    leader.world.wait(600_000);
-    assert_eq!(play(&mut leader, trap).concat(), []);
+    play(&mut leader, 700, tripping(trap));
     let state = &leader.world.state;
     assert_eq!(leader.memory.failing(state, &seat("default")), None);
     assert_eq!(leader.plan().wake_at, None);
+}
+
+#[test]
+fn calls_that_void_turns_only_together_are_told_ever_later() {
+    let mut leader = leader();
+    ask(&mut leader, "feed");
+    ask(&mut leader, "sing");
+    let told = play(&mut leader, 20, |calls| (calls.len() < 2).then(Vec::new));
+    let together = told.iter().filter(|(_, calls)| calls.len() == 2);
+    let seconds: Vec<u64> = together.map(|(second, _)| *second).collect();
+    assert_eq!(seconds, [0, 2, 5, 10, 19]);
+    let failing = leader
+        .memory
+        .deafness(&leader.world.state, &seat("default"));
+    assert_eq!(failing.unwrap().strikes, 5);
+}
+
+#[test]
+fn a_call_whose_turn_was_void_for_another_cause_is_not_tied_to_one_that_traps() {
+    let mut leader = leader();
+    let trap = ask(&mut leader, "trap");
+    play(&mut leader, 4, tripping(trap));
+    let unlucky = ask(&mut leader, "feed");
+    assert_eq!(play(&mut leader, 1, |_| None), [(0, vec![unlucky])]);
+    let told = play(&mut leader, 10, tripping(trap));
+    assert_eq!(told.first().unwrap().1, [unlucky]);
+}
+
+#[test]
+fn a_call_that_takes_its_time_is_shown_again_after_turns_without_it() {
+    let mut leader = leader();
+    let slow = ask(&mut leader, "feed");
+    play(&mut leader, 1, |_| Some(Vec::new()));
+    let trap = ask(&mut leader, "trap");
+    let never = |calls: &[Index]| (!calls.contains(&trap)).then(Vec::new);
+    play(&mut leader, 5, never);
+    assert_eq!(
+        play(&mut leader, 4, never),
+        [(1, vec![trap]), (2, vec![slow])]
+    );
+}
+
+#[test]
+fn a_call_that_was_overtaken_is_shown_after_a_reset_and_by_the_next_leader() {
+    let mut leader = leader();
+    let trap = ask(&mut leader, "trap");
+    for is_reset in [true, false] {
+        ask(&mut leader, "feed");
+        play(&mut leader, 30, tripping(trap));
+        match is_reset {
+            true => leader.memory.reset(&seat("default")),
+            false => leader.memory = RoundMemory::default(),
+        }
+        assert_eq!(play(&mut leader, 1, tripping(trap)), [(0, vec![trap])]);
+    }
 }
 
 #[test]

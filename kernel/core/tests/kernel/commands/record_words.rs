@@ -148,15 +148,19 @@ fn messages_that_void_turn_after_turn_are_given_up() {
 #[test]
 fn a_call_that_voids_turns_costs_no_message() {
     let (mut leader, agent, [task, _]) = leader();
-    leader.world.done(Command::CallFramework(CallFramework {
+    let call = Command::CallFramework(CallFramework {
         framework: "service".to_owned(),
         namespace: ns("default"),
         verb: "trap".to_owned(),
         arguments: "{}".to_owned(),
-    }));
+    });
     record(&mut leader, agent, vec![words(task, 1, &["0"], 0)]);
     let mut hearings = Vec::new();
     for second in 0..700 {
+        // Its caller tries again and again.
+        if second % 3 == 0 && second < 190 {
+            leader.world.done(call.clone());
+        }
         if let Some(turn) = leader.plan().turns.first() {
             if turn.request.calls.is_empty() {
                 let commit = turn.commit(TurnOutcome::default(), &leader.memory);
