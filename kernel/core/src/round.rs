@@ -6,14 +6,14 @@
 //! a turn; a seat whose turn is under way is left alone and the room that it was shown is kept for
 //! it; a round in which there is nothing to do plans nothing and costs what changed, not what there
 //! is; a new leader goes on where the cursors in the state say, so that a seat to which nothing is
-//! new gets no turn, unless it wants a task on each agent. *Assumes:* one leader, which hands the
-//! same memory to every call and tells it once how each turn ended. *Caveats:* a demand for more
-//! than a part of what is free is offered nothing while other seats look at workloads that are new
-//! or have changed, and where that takes long its seat has no turn (`patience.rs`). A turn that
-//! says nothing writes no entry, so that no cursor moves before the next turn that counts, of
-//! whichever seat, moves the common one: what was shown in between is shown once more by the next
-//! leader. A seat whose turns are void, or whose component is still being loaded, holds the common
-//! cursor back; the others then have their own.
+//! new gets no turn, unless it wants a task on each agent or a call waits. *Assumes:* one leader,
+//! which hands the same memory to every call and tells it once how each turn ended. *Caveats:* a
+//! demand for more than a part of what is free is offered nothing while other seats look at
+//! workloads that are new or have changed, and where that takes long its seat has no turn
+//! (`patience.rs`). A turn that says nothing writes no entry, so that no cursor moves before the
+//! next turn that counts, of whichever seat, moves the common one: what was shown in between is
+//! shown once more by the next leader. A seat whose turns are void, or whose component is still
+//! being loaded, holds the common cursor back; the others then have their own.
 
 mod changes;
 mod declined;

@@ -360,8 +360,8 @@ extern void kelson_scheduler_tables_calls(uint32_t page, kelson_scheduler_tables
 extern bool kelson_scheduler_tables_call_arguments(uint64_t call, framework_string_t *ret);
 // What tasks have said and no turn that counts was shown, those of each task in their order.
 // Of more than about 64 KiB the rest comes in the next turns. A message that a turn was shown
-// which was void or full comes again. None during `restore`, nor in the first turns after a
-// void one that had some. Where eight turns in a row are void over them, they are lost. The
+// which was void or full comes again. None during `restore`, nor in some turns after a void
+// one with these or calls. Where eight turns in a row are void over them, they are lost. The
 // task may have ended since; it is stopping until all is shown that was recorded before.
 extern void kelson_scheduler_tables_messages(uint32_t page, kelson_scheduler_tables_message_columns_t *ret);
 // The framework's `spec.config` as JSON; `null` where there is none.

@@ -2001,8 +2001,8 @@ pub mod kelson {
             #[allow(unused_unsafe, clippy::all)]
             /// What tasks have said and no turn that counts was shown, those of each task in their order.
             /// Of more than about 64 KiB the rest comes in the next turns. A message that a turn was shown
-            /// which was void or full comes again. None during `restore`, nor in the first turns after a
-            /// void one that had some. Where eight turns in a row are void over them, they are lost. The
+            /// which was void or full comes again. None during `restore`, nor in some turns after a void
+            /// one with these or calls. Where eight turns in a row are void over them, they are lost. The
             /// task may have ended since; it is stopping until all is shown that was recorded before.
             #[allow(async_fn_in_trait)]
             pub fn messages(page: u32) -> MessageColumns {

@@ -5,6 +5,7 @@
 //! again ever later, and stands in no other turn. Where the messages do, or nothing does alone, all
 //! is told ever later. *Guarantees:* a call over which a scheduler trips keeps no other call from
 //! it, and costs it no message; a call that waits is shown again after each turn without it.
+//! *Caveats:* guilty calls count among the most that may wait.
 
 use std::collections::VecDeque;
 
@@ -44,7 +45,7 @@ pub(super) struct Hearing {
     over_messages: Option<Pause>,
     /// After those that were over several things, of which none has been found guilty.
     over_several: Option<Pause>,
-    /// A call waits that the last turn may not have been shown.
+    /// A call waits that the last turn was not shown.
     is_owed: bool,
 }
 
@@ -97,13 +98,17 @@ impl Hearing {
         let waits = |at: &Index| seat.calls.get(at).is_some_and(|call| call.waits(now));
         self.guilty.retain(waits);
         self.over_call.take_if(|_| self.guilty.is_empty());
+        self.over_messages.take_if(|_| seat.messages.is_empty());
         self.is_owed = (seat.waiting_calls(now)).any(|(at, _)| !self.guilty.contains(&at));
         let again = self.guilty.front();
         let again = again.filter(|_| end(&self.over_call, component, now) <= now);
         match (std::mem::take(&mut self.is_hushed), self.trials.front()) {
             (false, Some(trial)) => *trial,
             (false, None) if let Some(call) = again => Told::Call(*call),
-            (false, None) if self.all_at(component, now) <= now => Told::All,
+            (false, None) if self.all_at(component, now) <= now => {
+                self.is_owed = false;
+                Told::All
+            }
             _ => Told::Nothing,
         }
     }
@@ -136,6 +141,10 @@ impl Hearing {
                 if self.guilty.pop_front_if(|first| *first == call).is_some() {
                     self.guilty.push_back(call);
                 } else {
+                    // Its turn may have been void for another cause, and the others' pause is long.
+                    if turn.told == Told::All && !self.guilty.is_empty() {
+                        self.trials.push_back(Told::Call(call));
+                    }
                     self.guilty.push_front(call);
                     self.over_several = None;
                 }
@@ -161,9 +170,7 @@ impl Hearing {
         self.guilty.retain(|call| Told::Call(*call) != turn.told);
         self.over_call.take_if(|_| self.guilty.is_empty());
         self.over_messages.take_if(|_| turn.heard > Index(0));
-        if turn.told == Told::All {
-            (self.over_several, self.is_owed) = (None, false);
-        }
+        self.over_several.take_if(|_| turn.told == Told::All);
     }
 }
 

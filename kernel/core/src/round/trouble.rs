@@ -23,8 +23,10 @@ impl RoundMemory {
 
     /// How it fails in the turns that are shown the calls and messages that wait for it.
     pub fn deafness(&self, state: &State, seat: &SeatId) -> Option<&Pause> {
+        let record = state.seats.get(seat)?;
+        let waits = record.is_called() || record.waiting_calls(state.time).next().is_some();
         let pauses = self.seats.get(seat)?.hearing.pauses();
-        let own = pauses.filter(|it| it.is_of(state, seat));
+        let own = pauses.filter(|it| waits && it.is_of(state, seat));
         own.max_by_key(|it| it.strikes)
     }
 

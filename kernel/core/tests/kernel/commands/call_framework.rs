@@ -191,11 +191,10 @@ fn calls_that_void_turns_only_together_are_told_ever_later() {
 fn a_call_whose_turn_was_void_for_another_cause_is_not_tied_to_one_that_traps() {
     let mut leader = leader();
     let trap = ask(&mut leader, "trap");
-    play(&mut leader, 4, tripping(trap));
+    play(&mut leader, 40, tripping(trap));
     let unlucky = ask(&mut leader, "feed");
     assert_eq!(play(&mut leader, 1, |_| None), [(0, vec![unlucky])]);
-    let told = play(&mut leader, 10, tripping(trap));
-    assert_eq!(told.first().unwrap().1, [unlucky]);
+    assert_eq!(play(&mut leader, 1, tripping(trap)), [(0, vec![unlucky])]);
 }
 
 #[test]
