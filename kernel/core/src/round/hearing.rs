@@ -64,6 +64,12 @@ impl Hearing {
         all.into_iter().flatten()
     }
 
+    /// Whether all is kept back, and not only guilty calls.
+    pub(super) fn is_deaf(&self, now: ClusterTime) -> bool {
+        let mut pauses = self.over_messages.iter().chain(&self.over_several);
+        pauses.any(|pause| pause.until > now)
+    }
+
     /// When the seat is to be told something.
     pub(super) fn due_at(
         &self,

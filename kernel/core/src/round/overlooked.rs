@@ -100,8 +100,8 @@ fn lost_wish(state: &State, seat: &Seat, known: &SeatMemory, now: ClusterTime) -
 
 /// Something that somebody has said to it, and that it could be told.
 fn unheard(seat: &Seat, known: &SeatMemory, now: ClusterTime) -> Option<String> {
-    let is_deaf = known.hearing.pauses().any(|pause| pause.until > now);
-    (seat.is_called() && !is_deaf).then(|| "it has not heard what is said to it".to_owned())
+    let is_unheard = known.hearing.has_news(seat) && !known.hearing.is_deaf(now);
+    is_unheard.then(|| "it has not heard what is said to it".to_owned())
 }
 
 /// Demand for which there is room that it was not shown.
