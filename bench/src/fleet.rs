@@ -75,18 +75,24 @@ impl Fleet {
         })
     }
 
-    /// Waits until the agents have spread over the members.
+    /// Waits until all members are there and the agents have spread over them; gives the one that
+    /// leads then. Where agents go on moving, that is said.
     ///
     /// # Errors
-    /// When that takes too long; with how many still move.
-    pub fn rest(&self) -> Result<()> {
-        wait_for("the agents have spread", PATIENCE, || {
+    /// When the members do not come to have a leader.
+    pub fn rest(&self, members: &Members) -> Result<usize> {
+        members.settle()?;
+        let spread = wait_for("the agents have spread", PATIENCE, || {
             let since = Instant::now();
             std::thread::sleep(AT_REST);
             Ok(match self.board().attaches(since).len() {
                 0 => Look::Found(()),
                 moved => Look::NotYet(format!("{moved} have moved")),
             })
-        })
+        });
+        if let Err(error) = spread {
+            eprintln!("{error:#}");
+        }
+        members.settle()
     }
 }

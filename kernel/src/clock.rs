@@ -1,8 +1,10 @@
 //! The clocks of one member: cluster time, which goes on while it leads and stands still while it
 //! does not, and the clock of its machine.
 //!
-//! *Guarantees:* cluster time never goes back, whoever leads. *Caveats:* a new leader goes on from
-//! the newest entry, so cluster time may stand still during an election.
+//! *Guarantees:* cluster time never goes back in the log, and between two entries no more of it
+//! passes than has really passed: fences count on that. *Caveats:* a new leader goes on from the
+//! newest entry and for how long it has heard of a leader since. So cluster time stands still
+//! during an election, and a member that was started meanwhile loses more.
 
 #[cfg(test)]
 use std::sync::Arc;
@@ -95,8 +97,6 @@ pub(crate) struct Clock {
 struct Inner {
     /// Since when it goes on, and from which time.
     anchor: Option<(Instant, ClusterTime)>,
-    /// What it told last.
-    last: ClusterTime,
     /// When this member last gave way to another one, since its machine's clock is wrong.
     gave_way: Option<Instant>,
 }
@@ -108,21 +108,26 @@ impl Clock {
 
     /// Tells the time; `committed` is that of the newest entry.
     pub(crate) fn now(&self, committed: ClusterTime) -> ClusterTime {
-        self.lock().tell(committed)
+        let mut inner = self.lock();
+        let Some((since, base)) = inner.anchor else {
+            return committed;
+        };
+        let elapsed = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let own = ClusterTime(base.0.saturating_add(elapsed));
+        if own < committed {
+            inner.anchor = Some((Instant::now(), committed));
+        }
+        own.max(committed)
     }
 
     /// Goes on from here: this member leads.
-    pub(crate) fn go_on(&self, committed: ClusterTime) {
-        let mut inner = self.lock();
-        let base = inner.tell(committed);
-        inner.anchor = Some((Instant::now(), base));
+    pub(crate) fn go_on(&self, from: ClusterTime) {
+        self.lock().anchor = Some((Instant::now(), from));
     }
 
     /// Stands still: it leads no more.
-    pub(crate) fn stand_still(&self, committed: ClusterTime) {
-        let mut inner = self.lock();
-        inner.tell(committed);
-        inner.anchor = None;
+    pub(crate) fn stand_still(&self) {
+        self.lock().anchor = None;
     }
 
     /// Says whether this member, which leads, may give way for its machine's clock, and counts
@@ -134,17 +139,6 @@ impl Clock {
             inner.gave_way = Some(Instant::now());
         }
         !is_soon
-    }
-}
-
-impl Inner {
-    fn tell(&mut self, committed: ClusterTime) -> ClusterTime {
-        let own = self.anchor.map_or(self.last, |(since, base)| {
-            let elapsed = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX);
-            ClusterTime(base.0.saturating_add(elapsed))
-        });
-        self.last = own.max(committed).max(self.last);
-        self.last
     }
 }
 
@@ -177,21 +171,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_goes_on_while_the_member_leads_stands_still_otherwise_and_never_goes_back() {
+    async fn it_goes_on_while_the_member_leads_and_is_that_of_the_log_otherwise() {
         let clock = Clock::default();
-        assert_eq!(clock.now(ClusterTime(7)), ClusterTime(7));
-        advance(Duration::from_secs(1)).await;
-        assert_eq!(clock.now(ClusterTime(7)), ClusterTime(7));
+        let later = async |millis, committed| {
+            advance(Duration::from_millis(millis)).await;
+            clock.now(ClusterTime(committed)).0
+        };
+        assert_eq!(later(1000, 7).await, 7);
         clock.go_on(ClusterTime(7));
-        advance(Duration::from_secs(1)).await;
-        assert_eq!(clock.now(ClusterTime(7)), ClusterTime(1007));
-        clock.stand_still(ClusterTime(500));
-        advance(Duration::from_secs(1)).await;
-        assert_eq!(clock.now(ClusterTime(500)), ClusterTime(1007));
-        // The next leader has written more meanwhile.
-        assert_eq!(clock.now(ClusterTime(2000)), ClusterTime(2000));
-        clock.go_on(ClusterTime(2000));
-        advance(Duration::from_millis(5)).await;
-        assert_eq!(clock.now(ClusterTime(2000)), ClusterTime(2005));
+        assert_eq!(later(60_000, 7).await, 60_007);
+        clock.stand_still();
+        // The next leader knew nothing of that minute: what it has begun must not be over at once.
+        assert_eq!(later(1000, 500).await, 500);
+        clock.go_on(ClusterTime(500));
+        assert_eq!(later(5, 500).await, 505);
+        // An entry that was under way.
+        assert_eq!([later(0, 9000).await, later(5, 9000).await], [9000, 9005]);
     }
 }

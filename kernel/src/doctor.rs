@@ -44,6 +44,7 @@ pub fn examine_directory(data_dir: &Path) -> Result<DoctorReport, RaftError> {
             segments: count(found.segments),
             first: found.first.map(Index),
             last: found.last.map(|at| Index(at.index)),
+            last_term: found.last.map(|at| at.term),
             committed: found.committed.map(|at| Index(at.index)),
         },
         snapshots: found.snapshots.into_iter().map(snapshot).collect(),

@@ -322,7 +322,13 @@ impl Kernel {
 
     /// This member leads, and knows all that was committed before.
     pub(crate) fn begin_tenure(&self, term: u64) {
-        self.inner.clock.go_on(self.inner.view.borrow().time);
+        // In this order: an entry that comes in between makes the sum smaller.
+        let written = self.inner.view.borrow().time;
+        let since = self.member().led_since_entry().as_millis();
+        let since = u64::try_from(since).unwrap_or_default();
+        self.inner
+            .clock
+            .go_on(ClusterTime(written.0.saturating_add(since)));
         *self.roll() = Some(Roll::new(term));
         self.inner.tenure.send_replace(Some(term));
         happened(Event::Led);
@@ -332,13 +338,18 @@ impl Kernel {
     pub(crate) fn end_tenure(&self) {
         self.inner.tenure.send_replace(None);
         *self.roll() = None;
-        self.inner.clock.stand_still(self.inner.view.borrow().time);
+        self.inner.clock.stand_still();
     }
 
     /// The term in which this member leads, once it knows all that was committed before; `None`
     /// while another one does.
     pub fn watch_tenure(&self) -> watch::Receiver<Option<u64>> {
         self.inner.tenure.subscribe()
+    }
+
+    /// That term, as of now.
+    pub(crate) fn tenure(&self) -> Option<u64> {
+        *self.inner.tenure.borrow()
     }
 
     /// The state as of the last applied batch.
@@ -351,8 +362,8 @@ impl Kernel {
         self.inner.view.clone()
     }
 
-    /// Cluster time: goes on from the newest entry while this member leads, and stands still while
-    /// it does not. Never goes back.
+    /// Cluster time: goes on from the newest entry while this member leads, and is that of the
+    /// newest entry while it does not. Never goes back within a tenure.
     pub fn now(&self) -> ClusterTime {
         self.inner.clock.now(self.inner.view.borrow().time)
     }

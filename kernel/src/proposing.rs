@@ -12,7 +12,8 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-use kelson_kernel_core::access::{Asked, Who};
+use bytes::Bytes;
+use kelson_kernel_core::access::{Asked, Proof, Who};
 use kelson_kernel_core::command::{Command, RecordDeed};
 use kelson_kernel_core::form;
 use kelson_kernel_core::{Entry, Reply};
@@ -168,7 +169,7 @@ impl Kernel {
         let client = if has(Bug::AnswerOfAnother) {
             "everybody".to_owned()
         } else {
-            submission.client
+            client_of(who, submission.client)
         };
         let entry = Entry {
             client: Some((client, submission.sequence)),
@@ -186,7 +187,8 @@ impl Kernel {
 
     /// Proposes an entry that another member has handed on; this one must lead.
     pub(crate) async fn propose_here(&self, entry: Entry) -> Result<Committed, SubmitError> {
-        let entry = self.stamped(self.member().term(), entry);
+        let tenure = self.tenure();
+        let entry = self.stamped(tenure.unwrap_or_default(), entry);
         let version = match self.allow_command(&entry.command) {
             Ok(version) => version,
             // The member that has handed it on may be of an older version.
@@ -199,7 +201,23 @@ impl Kernel {
             }
         };
         let payload = codec::encode_entry(&entry, version)?;
-        Ok(self.member().propose(payload).await?)
+        Ok(self.append(tenure, payload.into()).await?)
+    }
+
+    /// Writes an entry in the tenure in which it was stamped. Cluster time jumps where one begins:
+    /// with a stamp from before, whatever counts from this entry would be over too early.
+    async fn append(&self, tenure: Option<u64>, payload: Bytes) -> Result<Committed, ProposeError> {
+        if let Some(term) = tenure {
+            return self.member().propose_in_term(term, payload).await;
+        }
+        self.member().check_payload(&payload)?;
+        let (leader, address) = self
+            .leader_elsewhere()
+            .ok_or(ProposeError::NoLeaderInTime)?;
+        Err(ProposeError::NotLeader {
+            leader: Some(leader),
+            address: Some(address),
+        })
     }
 
     /// Refuses what not every member of the cluster knows; says which version the cluster has.
@@ -249,8 +267,9 @@ impl Kernel {
     async fn persist(&self, mut entry: Entry) -> Result<Reply, SubmitError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            entry = self.stamped(self.member().term(), entry);
-            match self.attempt(&entry, deadline).await {
+            let tenure = self.tenure();
+            entry = self.stamped(tenure.unwrap_or_default(), entry);
+            match self.attempt(tenure, &entry, deadline).await {
                 Err(error) if error.is_open() && Instant::now() + PAUSE < deadline => {
                     tracing::debug!(%error, "a command is proposed again");
                     sleep(PAUSE).await;
@@ -263,13 +282,18 @@ impl Kernel {
         }
     }
 
-    async fn attempt(&self, entry: &Entry, deadline: Instant) -> Result<Reply, SubmitError> {
+    async fn attempt(
+        &self,
+        tenure: Option<u64>,
+        entry: &Entry,
+        deadline: Instant,
+    ) -> Result<Reply, SubmitError> {
         let version = match self.allow_command(&entry.command) {
             Ok(version) => version,
             Err(refused) => return Ok(Reply::Refused(refused)),
         };
-        let payload = bytes::Bytes::from(codec::encode_entry(entry, version)?);
-        let reply = match self.member().propose(payload.clone()).await {
+        let payload = Bytes::from(codec::encode_entry(entry, version)?);
+        let reply = match self.append(tenure, payload.clone()).await {
             Ok(committed) => committed.reply,
             Err(ProposeError::NotLeader {
                 leader: Some(leader),
@@ -311,6 +335,18 @@ impl Kernel {
             term,
             ..entry
         }
+    }
+}
+
+/// What a client is known by: nobody is given the answers of another, or uses up its sequences.
+fn client_of(who: &Who, name: String) -> String {
+    let Who::Known(known) = who else {
+        return name;
+    };
+    match &known.proof {
+        // Whoever makes a token chooses its name.
+        Proof::Token(token) => format!("{token} {name}"),
+        Proof::Certificate { .. } | Proof::Provided { .. } => format!("{} {name}", known.name),
     }
 }
 
@@ -373,5 +409,19 @@ mod tests {
         assert!(matches!(first, Reply::Done { .. }), "{first:?}");
         let again = kernel.carry_out_for(&Who::Local, revoke).await;
         assert_eq!(again.unwrap(), first);
+    }
+
+    #[test]
+    fn two_who_call_their_clients_alike_have_one_each() {
+        let client = |token: &str| {
+            let who = Who::Known(kelson_kernel_core::access::Known {
+                name: "alice".to_owned(),
+                proof: Proof::Token(token.parse().unwrap()),
+                from: [127, 0, 0, 1].into(),
+            });
+            client_of(&who, "script".to_owned())
+        };
+        assert_eq!(client("tok_1"), client("tok_1"));
+        assert_ne!(client("tok_1"), client("tok_2"));
     }
 }

@@ -280,6 +280,16 @@ async fn a_token_for_one_machine_lets_one_in_however_many_ask_at_once() {
     let own = KeyedCertificate::new(chain, key).unwrap();
     assert_eq!(own.certified().identity.role, Role::Agent);
     assert_eq!(own.certified().identity.name, again["id"].as_str().unwrap());
+    // With a token that is spent, or for people, nobody writes the log or fills the audit.
+    let (_, readers) = stage
+        .token(json!({"role": "reader", "ttl": "60s", "name": "ada"}))
+        .await;
+    let audited = stage.kernel.state().audit.len();
+    for token in [&token, &readers] {
+        let stranger = PrivateKey::generate().unwrap();
+        assert_eq!(stage.enrol(token, &stranger, "two").await.0, 409);
+    }
+    assert_eq!(stage.kernel.state().audit.len(), audited);
 }
 
 #[tokio::test]

@@ -111,12 +111,23 @@ async fn a_framework_is_in_force_although_the_leader_dies_right_after_its_commit
         ..start()
     };
     let mut peers = Vec::from(start.trio().await);
+    let loaded_by = |digest: &Digest| {
+        let hosts = hosts.lock().unwrap();
+        let loaded = |host: &&Arc<Talker>| host.loaded.lock().unwrap().contains(digest);
+        hosts.iter().filter(loaded).count()
+    };
+    // Those who follow load a component too, long before one of them leads.
+    let fish = framework(&peers[0].kernel, "fish", "describe Fish 10", json!({})).await;
+    accept(&peers[0].kernel, vec![fish.clone()]).await;
+    let of_fish = Digest::of(b"describe Fish 10");
+    until("loaded by all three", async || loaded_by(&of_fish) == 3).await;
     let first = leader(&peers).await;
     let kernel = &peers[first].kernel;
     let birds = framework(kernel, "birds", "describe Bird 10", json!({})).await;
-    accept(kernel, vec![birds]).await;
+    accept(kernel, vec![fish, birds]).await;
     let digest = Digest::of(b"describe Bird 10");
     peers.remove(first).stop().await;
+    hosts.lock().unwrap().remove(first);
     let second = leader(&peers).await;
     let key = ObjectKey::new("Framework", "data".parse().unwrap(), "birds");
     until("in force", async || {
@@ -125,12 +136,7 @@ async fn a_framework_is_in_force_although_the_leader_dies_right_after_its_commit
         known.is_some_and(|known| known.component.as_ref() == Some(&digest))
     })
     .await;
-    until("loaded by all", async || {
-        let hosts = hosts.lock().unwrap();
-        let loaded = |host: &&Arc<Talker>| host.loaded.lock().unwrap().contains(&digest);
-        hosts.iter().filter(loaded).count() >= 2
-    })
-    .await;
+    until("loaded by both others", async || loaded_by(&digest) == 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,12 @@
 //! Three members: any of them answers, one leads, and nothing that was answered is lost when that
 //! one goes.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "tests"
+)]
 
 use crate::support;
 
@@ -181,8 +186,12 @@ async fn ask(address: &str, submission: &Submission) -> Option<Answer> {
 }
 
 /// Writes numbers one after another, at whichever member answers, and gives those that were
-/// answered.
-async fn write_load(addresses: Vec<String>, client: String, stop: watch::Sender<bool>) -> Vec<u32> {
+/// answered, each with the index of its entry.
+async fn write_load(
+    addresses: Vec<String>,
+    client: String,
+    stop: watch::Sender<bool>,
+) -> Vec<(u32, u64)> {
     let mut answered = Vec::new();
     let mut place = 0;
     for number in 1.. {
@@ -196,8 +205,10 @@ async fn write_load(addresses: Vec<String>, client: String, stop: watch::Sender<
                 break answer;
             }
         };
-        assert!(matches!(answer, Answer::Done { .. }), "{answer:?}");
-        answered.push(number);
+        let Answer::Done { index, .. } = answer else {
+            panic!("{answer:?}");
+        };
+        answered.push((number, index.0));
     }
     answered
 }
@@ -290,13 +301,14 @@ async fn nothing_answered_is_lost_or_done_twice_when_the_leader_goes_and_a_watch
     }
     for numbers in &answered {
         // Each client counts up and waits for each answer.
+        let numbers: Vec<u32> = numbers.iter().map(|(number, _)| *number).collect();
         let counted: Vec<u32> = (1..=numbers.last().copied().unwrap()).collect();
-        assert_eq!(*numbers, counted, "one was not answered");
+        assert_eq!(numbers, counted, "one was not answered");
     }
     for (client, numbers) in answered.iter().enumerate() {
         let namespace: Namespace = format!("client-{client}").parse().unwrap();
         let last = state.namespaces[&namespace].weight;
-        let told = numbers.last().copied().unwrap();
+        let (told, _) = numbers.last().copied().unwrap();
         assert!(
             last == told || last == told + 1,
             "client {client}: {told} was answered, {last} is kept"
@@ -305,6 +317,15 @@ async fn nothing_answered_is_lost_or_done_twice_when_the_leader_goes_and_a_watch
     for (message, times) in &seen {
         assert_eq!(*times, 1, "the watch saw {message} more than once");
     }
+    // Its last token says that it was told all up to there.
+    let mut due = Vec::new();
+    for (client, numbers) in answered.iter().enumerate() {
+        let before = numbers.iter().filter(|(_, index)| *index <= token.0);
+        due.extend(before.map(|(number, _)| format!("client-{client} weighs {number}")));
+    }
+    assert!(!due.is_empty(), "nothing was answered up to {token:?}");
+    due.retain(|message| !seen.contains_key(message));
+    assert!(due.is_empty(), "the watch has missed {due:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -317,6 +338,11 @@ async fn a_member_is_removed_for_good_and_leadership_is_handed_over() {
         principal: Principal::new("somebody", "test"),
         change,
     };
+    // Nothing is written for a while, and that time is not lost with the leadership.
+    let heir = &peers[(at + 1) % 3].kernel;
+    let is_quiet = async || heir.member().led_since_entry() > Duration::from_secs(1);
+    until("a quiet second", is_quiet).await;
+    let written = heir.state().time;
     let transfer = change(MemberChange::Transfer { member: next });
     peers[at]
         .kernel
@@ -327,7 +353,8 @@ async fn a_member_is_removed_for_good_and_leadership_is_handed_over() {
         peers[(at + 1) % 3].kernel.watch_tenure().borrow().is_some()
     })
     .await;
-    let leads = &peers[(at + 1) % 3].kernel;
+    let leads = heir;
+    assert!(leads.now().since(written).0 >= 1000);
     let gone = peers[at].id();
     let remove = change(MemberChange::Remove { member: gone });
     leads.change_members(&Who::Local, remove).await.unwrap();
@@ -441,6 +468,11 @@ async fn without_a_majority_a_member_says_what_it_has_to_whoever_asks_for_no_mor
         let (number, answer) = get(&alone.address, &format!("{path}?stale=true")).await;
         assert_eq!(number, 200, "{path}: {answer}");
     }
+    until("it says that it is not ready", async || {
+        let (number, said) = get(&alone.address, "/readyz").await;
+        number == 503 && said.to_string().contains("hears of no leader")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

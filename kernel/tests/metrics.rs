@@ -10,8 +10,6 @@
 use crate::support;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{ErrorKind, Write};
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -242,29 +240,4 @@ async fn rounds_turns_and_sessions_are_measured() {
     ] {
         assert_eq!(now[&format!("kelson_{one}")], 1.0, "{one}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn promtool_finds_nothing_wrong_with_the_page() {
-    let peer = at_work().await;
-    let page = get(&peer.address, "/metrics").await.body;
-    assert!(page.contains("\nkelson_turns_total{"), "{page}");
-    let started = Command::new("promtool")
-        .args(["check", "metrics"])
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn();
-    let mut promtool = match started {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            eprintln!("skipped: promtool is not on the PATH");
-            return;
-        }
-        started => started.unwrap(),
-    };
-    let mut input = promtool.stdin.take().unwrap();
-    input.write_all(page.as_bytes()).unwrap();
-    drop(input);
-    let output = promtool.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
 }

@@ -3,17 +3,10 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use kelson_model::access::Role;
+use kelson_testkit::provider::{KEYS, TOKEN};
 use serde_json::{Value, json};
 
 use crate::access::Stage;
-
-const KEYS: &str = r#"{"keys": [{"kty": "EC", "crv": "P-256", "kid": "a",
-    "x": "vLnKvFc3pv9DUq_rT6n-QsDtowtFUTpcdfun2ARcUb0",
-    "y": "vLFy0GXNoxC3sxHbHsm1n8y1ocW9lp6p6aIo4wcfT1w"}]}"#;
-/// Of alice, by `i` for kelson, until the year 2100.
-const TOKEN: &str = "eyJhbGciOiJFUzI1NiIsImtpZCI6ImEifQ.\
-    eyJpc3MiOiJpIiwiYXVkIjoia2Vsc29uIiwic3ViIjoiYWxpY2UiLCJleHAiOjQxMDI0NDQ4MDB9.\
-    DYLCClweNltJwTKpXbT2Jcc_XSZ0zBsfCuL_0Iu5SWy5sOpRSupvmHs4iTiYLmNka0PD2FKFwFbt--TXchFZOw";
 
 #[tokio::test]
 async fn a_token_of_the_provider_gives_what_was_granted_while_the_provider_is_believed() {

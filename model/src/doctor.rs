@@ -44,6 +44,8 @@ pub struct LogFinding {
     pub first: Option<Index>,
     /// The last entry, in log or snapshot.
     pub last: Option<Index>,
+    /// The term of that entry. Of two logs, that with the higher one is newer, however long.
+    pub last_term: Option<u64>,
     /// Up to which entry it is known to be agreed upon.
     pub committed: Option<Index>,
 }

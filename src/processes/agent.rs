@@ -80,9 +80,9 @@ struct Run {
         value_name = "FOLDER"
     )]
     data_dir: PathBuf,
-    /// The kernel's address, or those of several members with commas between [default: what
-    /// `KELSON_ADDR` says, else as it was told when it joined, else 127.0.0.1:7460]
-    // `address_of_kernel` reads the variable: clap would take it for a word typed behind `agent`,
+    /// The kernel's address, or those of several members with commas between [default: those of the
+    /// cluster that it has joined, else what `KELSON_ADDR` says, else 127.0.0.1:7460]
+    // `kernel_of` reads the variable: clap would take it for a word typed behind `agent`,
     // and ask for the others where `agent join` follows.
     #[arg(long, value_name = "ADDRESS")]
     kernel: Option<String>,
@@ -151,7 +151,11 @@ fn kernel_of(
     let Some((identity, bundle)) = folder.load()? else {
         let addresses = match given {
             Some(addresses) => addresses,
-            None => parse_addresses(KERNEL)?,
+            None => {
+                let told = std::env::var("KELSON_ADDR").ok();
+                let told = told.filter(|address| !address.is_empty());
+                parse_addresses(told.as_deref().unwrap_or(KERNEL))?
+            }
         };
         for address in addresses.iter() {
             ensure_loopback(address.authority())?;
@@ -212,12 +216,6 @@ pub(crate) async fn run(arguments: Agent) -> Result<Exit> {
     }
 }
 
-/// Where the kernel is, by what is typed and else by the environment.
-fn address_of_kernel(typed: Option<String>) -> Option<String> {
-    let told = || std::env::var("KELSON_ADDR").ok();
-    typed.or_else(told).filter(|address| !address.is_empty())
-}
-
 async fn go(arguments: Run) -> Result<Exit> {
     let running = Running::enter(&arguments.data_dir)?;
     running.leave(go_as(&running, arguments).await)
@@ -227,8 +225,8 @@ async fn go(arguments: Run) -> Result<Exit> {
 async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOrder>> {
     let mut endings = Endings::watch(arguments.supervised)?;
     let authorities = watch::Sender::new(Index(0));
-    let given = address_of_kernel(arguments.kernel);
-    let (kernel, renewal) = kernel_of(&arguments.data_dir, given.as_deref(), &authorities)?;
+    let given = arguments.kernel.as_deref();
+    let (kernel, renewal) = kernel_of(&arguments.data_dir, given, &authorities)?;
     std::fs::create_dir_all(&arguments.data_dir)
         .with_context(|| format!("cannot make {}", arguments.data_dir.display()))?;
     let replacing = Replacing::new(running, &arguments.data_dir, &kernel)?;

@@ -29,7 +29,7 @@ use kelson_model::report::LoopReport;
 use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
 use kelson_plugin_host::{HostConfig, WasmHost};
-use kelson_reconciler::client::GrpcKernel;
+use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::{Config, Hooks, Problem, Unusable, Validator, before, run_reconciler};
 use kelson_trust::Dialer;
 use serde::{Deserialize, Serialize};
@@ -58,6 +58,8 @@ use crate::verbs::manifests::ask;
 const HANDOVER: Duration = Duration::from_secs(3);
 /// How often it is looked whether every loop goes on.
 const LISTEN: Duration = Duration::from_secs(2);
+/// How often a repository is tried that cannot be opened.
+const OPEN_AGAIN: Duration = Duration::from_secs(1);
 /// How long objects wait in all for a component that is in force and not loaded here. Mostly that
 /// takes seconds; where this machine cannot compile it, whatever git says would wait for ever.
 const MISSING: Duration = Duration::from_secs(60);
@@ -196,6 +198,11 @@ async fn serve_as(
     files::make_own_folder(&arguments.data_dir)?;
     let doors = doors::open(&arguments.data_dir, typed, invitation).await?;
     let (address, is_secure) = (doors.address, doors.renewal.is_some());
+    if !is_secure && !arguments.supervised {
+        tracing::warn!(
+            "this data directory is of no `kelson kernel init` or `join`: it serves this machine alone, in plain, and every user here may do everything"
+        );
+    }
     let ceiling = arguments.framework_limits.clone().unwrap_or_default();
     let repository = arguments.repo.as_deref().map(absolute);
     let place = place_of(
@@ -435,6 +442,9 @@ fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<Duty> {
         ..Config::dev(repository)
     });
     let of_local = local.clone().map(|config| {
+        if let Err(error) = config.open() {
+            tracing::warn!(%error, "where this member leads, nothing comes of --repo");
+        }
         let own = own.clone();
         Duty::new("reconciler", move |tenure| {
             follow(tenure.kernel().clone(), config.clone(), own.clone())
@@ -465,15 +475,32 @@ pub(super) fn hooks(member: &Member, heart: Heart) -> Hooks {
     }
 }
 
+/// Follows the repository. One that cannot be opened ends no member: where all have the same fault,
+/// each that is elected would end, until there is no majority.
 async fn follow(member: Member, config: Config, own: Dialer) -> DutyEnd {
-    let port = GrpcKernel::new(own, Principal::reconciler());
-    let hooks = hooks(&member, member.hearts().start("reconciler"));
+    let port: Arc<dyn KernelPort> = Arc::new(GrpcKernel::new(own, Principal::reconciler()));
+    let mut hooks = hooks(&member, member.hearts().start("reconciler"));
+    let fault = watch::Sender::new(None);
+    let (asked, mended, on_beat) = (fault.subscribe(), fault.clone(), hooks.on_beat);
+    member
+        .hearts()
+        .check("reconciler", move || asked.borrow().clone());
+    // Its loop begins once the repository is open.
+    hooks.on_beat = Arc::new(move |doing, limit| {
+        mended.send_replace(None);
+        on_beat(doing, limit);
+    });
     // Before, nobody knows what a Service is, and every manifest would be wrong.
     built_in_loaded(&member).await;
-    run_reconciler(config, Arc::new(port), hooks, std::future::pending())
-        .await
-        .map_err(|error| error.to_string())?;
-    Err("it has ended by itself".to_owned())
+    loop {
+        let (port, hooks) = (Arc::clone(&port), hooks.clone());
+        let ended = run_reconciler(config.clone(), port, hooks, std::future::pending()).await;
+        let Err(error) = ended else {
+            return Err("it has ended by itself".to_owned());
+        };
+        fault.send_replace(Some(error.to_string()));
+        tokio::time::sleep(OPEN_AGAIN).await;
+    }
 }
 
 /// Says something to whoever started this, who may not care.

@@ -40,7 +40,7 @@ pub(crate) fn run(doctor: &Doctor, context: &Context) -> Result<Exit> {
 fn show(report: &DoctorReport) -> String {
     let mut lines = vec![
         format!("member {} of cluster {}", report.member, report.cluster),
-        format!("term {}", report.term),
+        format!("last ballot: term {}", report.term),
     ];
     let at = |index: &Option<kelson_model::id::Index>| match index {
         Some(index) => index.0.to_string(),
@@ -53,6 +53,9 @@ fn show(report: &DoctorReport) -> String {
         at(&report.log.committed),
         report.log.segments
     ));
+    if let Some((term, index)) = report.log.last_term.zip(report.log.last) {
+        lines.push(format!("last entry: term {term}, index {}", index.0));
+    }
     for snapshot in &report.snapshots {
         lines.push(format!(
             "snapshot: up to entry {}, {} bytes",

@@ -19,7 +19,7 @@ use crate::output::{
 };
 
 const MISSED: &str =
-    "more has happened at once than the kernel keeps: some events are missing here";
+    "more has happened meanwhile than the kernel keeps: events may be missing here";
 
 /// What may be typed behind `events`.
 #[derive(Debug, Args)]
@@ -87,8 +87,6 @@ pub(crate) async fn run(arguments: &Events, context: &Context) -> Result<Exit> {
         };
         let Err(error) = listening.await;
         patience.rest(error).await?;
-        // A member that was started again tells anew all that is kept, and misses nothing by that.
-        news.has_begun = false;
     }
 }
 
@@ -100,17 +98,18 @@ struct News {
 }
 
 impl News {
-    /// Whether the kernel has dropped events before they were seen.
+    /// Whether the kernel may have dropped events before they were seen: it tells all that it keeps
+    /// anew, and begins with one that was not shown.
     fn has_missed(&self, batch: &WatchBatch) -> bool {
-        batch.restart && self.has_begun
+        let oldest = batch.rows.first().and_then(|row| name_of(&row.key));
+        batch.restart && self.has_begun && oldest.is_none_or(|oldest| oldest > self.shown)
     }
 
     /// The events of a batch that are new, as JSON, oldest first.
     fn take(&mut self, batch: WatchBatch) -> Vec<Value> {
         self.has_begun |= batch.current;
         let named = batch.rows.into_iter().filter_map(|row| {
-            let (index, place) = row.key.split_once('.')?;
-            let name = (index.parse::<u64>().ok()?, place.parse::<u32>().ok()?);
+            let name = name_of(&row.key)?;
             (!row.json.is_null()).then_some((name, row.json))
         });
         let mut new = Vec::new();
@@ -122,6 +121,12 @@ impl News {
         }
         new
     }
+}
+
+/// The entry of an event, and its place among the events of that entry.
+fn name_of(key: &str) -> Option<(u64, u32)> {
+    let (index, place) = key.split_once('.')?;
+    Some((index.parse().ok()?, place.parse().ok()?))
 }
 
 fn is_wanted(event: &EventView, limit: Option<&Namespace>, arguments: &Events) -> bool {
@@ -258,7 +263,8 @@ mod tests {
         assert_eq!(news.take(first), ["4.0", "4.1"]);
         assert_eq!(news.take(batch(false, &["4.2", "10.0"])), ["4.2", "10.0"]);
         let again = batch(true, &["4.2", "10.0", "10.1"]);
-        assert!(news.has_missed(&again));
+        assert!(!news.has_missed(&again), "it goes on from what was shown");
         assert_eq!(news.take(again), ["10.1"]);
+        assert!(news.has_missed(&batch(true, &["70.0"])));
     }
 }

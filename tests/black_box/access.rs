@@ -9,6 +9,7 @@ use kelson_testkit::manifest::service;
 use crate::cluster::DEADLINE;
 use crate::founded::{Member, found};
 use crate::operate::Operator;
+use crate::scraper::Scraper;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_kelson");
 const PAGE: &str = include_str!("../../docs/operate/access.md");
@@ -48,13 +49,14 @@ fn only_a_reader_of_everything_plans(cli: &Cli, reader: &str, local: &str) {
 }
 
 #[test]
-fn each_command_wants_the_role_that_the_page_says() {
+fn each_command_wants_the_role_that_the_page_says_and_prometheus_scrapes_as_a_reader() {
     let folder = tempfile::tempdir().unwrap();
     let cli = Cli::new(PROGRAM, None, folder.path());
     let data_dir = found(&cli, folder.path());
     let credentials = data_dir.join("admin.credentials");
     cli.ok(&["init", "desired"]).unwrap();
     let member = Member::run_with(&cli, &data_dir, &["--repo", "desired"]);
+    let scraper = Scraper::start(&cli, &data_dir, &member.address);
     let admin = [
         "--addr",
         &member.address,
@@ -106,6 +108,10 @@ fn each_command_wants_the_role_that_the_page_says() {
             let is_denied = outcome.stderr.contains(Code::Denied.id());
             assert_eq!(is_denied, is_of_all, "{command:?} in default: {outcome}");
         }
+    }
+    if let Some(scraper) = scraper {
+        scraper.wait_for_turns();
+        scraper.check_the_page();
     }
 }
 

@@ -1,5 +1,6 @@
 //! A cluster is lost, and what it held and what it ran live on in a new one.
 
+use std::fs;
 use std::path::Path;
 
 use kelson_testkit::manifest::service;
@@ -8,6 +9,7 @@ use kelson_testkit::{Cli, Look, Members, TestRepo, wait_for};
 use serde_json::Value;
 
 use crate::cluster::{DEADLINE, file, pid, text};
+use crate::members::copy;
 
 /// The only task of an object, once it runs and is healthy.
 fn only(cli: &Cli, object: &str) -> Value {
@@ -46,6 +48,30 @@ fn number(task: &Value) -> u64 {
     number.parse().unwrap()
 }
 
+/// The doctor says how far a member has come that was killed, and finds one bit of a copy wrong.
+fn the_doctor_tells_whole_from_damaged(cli: &Cli, data_dir: &str) {
+    let doctor = ["doctor", "--data-dir", data_dir];
+    let (said, report) = (cli.ok(&doctor).unwrap(), cli.json(&doctor).unwrap());
+    let term = report["log"]["lastTerm"].as_u64().unwrap();
+    let last = format!("last entry: term {term}, index {}", report["log"]["last"]);
+    assert!(said.lines().any(|line| line == last), "{last}: {said}");
+
+    let twin = tempfile::tempdir().unwrap();
+    copy(&Path::new(data_dir).join("raft"), &twin.path().join("raft"));
+    let segments = fs::read_dir(twin.path().join("raft/log")).unwrap();
+    let segment = segments.map(|entry| entry.unwrap().path()).min().unwrap();
+    let mut bytes = fs::read(&segment).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    let doctor = ["doctor", "--data-dir", twin.path().to_str().unwrap()];
+    let found = cli.run(&doctor).unwrap();
+    assert_eq!(found.code, Some(1), "{found}");
+    let name = segment.file_name().unwrap().to_str().unwrap();
+    let names_it = |line: &str| line.starts_with("fault: ") && line.contains(name);
+    assert!(found.stdout.lines().any(names_it), "{found}");
+}
+
 #[test]
 fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
     let repo = TestRepo::init().unwrap();
@@ -78,6 +104,7 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
     assert!(old.ok(&save).is_err());
     assert!(!folder.path().join("survivor.part").exists());
     members.kill(0).unwrap();
+    the_doctor_tells_whole_from_damaged(&old, &data_dir);
     old.ok(&save).unwrap();
     let (before, after) = (inspect(&old, &saved), inspect(&old, &survivor));
     assert_eq!(before["cluster"], after["cluster"]);

@@ -6,7 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use kelson_model::code::Code;
-use kelson_testkit::Cli;
+use kelson_testkit::provider::{KEYS, TOKEN};
+use kelson_testkit::{Cli, Look, TestRepo, wait_for};
 use serde_json::Value;
 
 use crate::cluster::DEADLINE;
@@ -144,7 +145,7 @@ fn a_data_directory_is_founded_once() {
 }
 
 /// Runs `kelson ARGS` until the end of the test.
-pub(crate) struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -206,7 +207,9 @@ fn an_agent_joins_by_a_token_once_and_needs_its_data_directory_only_from_then_on
     assert!(outcome.stderr.contains("does not hold"), "{outcome}");
     assert!(!outcome.stderr.contains(token), "{outcome}");
     // The same one comes again as it was, with or without the token.
-    let again = start(&cli, &["agent", "--data-dir", home]);
+    // What clients on its machine are told is nothing to it.
+    let misled = Cli::new(PROGRAM, Some("127.0.0.1:1".to_owned()), folder.path());
+    let again = start(&misled, &["agent", "--data-dir", home]);
     assert_eq!(ready_agent(&cli, &admin), id);
     drop(again);
     let _again = start(&cli, &[&join[..], &["--data-dir", home]].concat());
@@ -214,6 +217,38 @@ fn an_agent_joins_by_a_token_once_and_needs_its_data_directory_only_from_then_on
     let list = [&admin[..], &["token", "list", "-o", "json"]].concat();
     let list: Value = serde_json::from_str(&cli.ok(&list).unwrap()).unwrap();
     assert_eq!(list["items"][0]["joined"][0], id.as_str(), "{list}");
+}
+
+/// Alice shows what a command of hers prints, and has what was granted to her name there.
+fn a_person_of_a_provider_logs_in_by_a_command(cli: &Cli, admin: &[&str], address: &str) {
+    let access = |words: &[&str]| {
+        let outcome = cli.run(&[admin, &["access"], words].concat()).unwrap();
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        outcome.stderr
+    };
+    std::fs::write(cli.folder().join("keys.json"), KEYS).unwrap();
+    let set = ["provider", "set", "i", "--audience", "kelson"];
+    access(&[&set[..], &["--name-claim", "sub", "--keys", "keys.json"]].concat());
+    access(&["grant", "oidc:alice", "reader", "-n", "shop"]);
+    let told = access(&["provider"]);
+    let mut words = told.split(' ').skip_while(|word| *word != "--authority");
+    let authority = words.nth(1).unwrap();
+
+    let token = cli.folder().join("token");
+    std::fs::write(&token, TOKEN).unwrap();
+    let alice = cli.clone().with_credentials(cli.folder().join("alice"));
+    let login = ["login", address, "--authority", authority];
+    let command = ["--command", "echo $(cat token)"];
+    alice.ok(&[&login[..], &command].concat()).unwrap();
+    let who = alice.json(&["access", "whoami"]).unwrap();
+    assert_eq!(who["who"], "oidc:alice", "{who}");
+    alice.ok(&["status", "-n", "shop"]).unwrap();
+    let outcome = alice.run(&["status", "-A"]).unwrap();
+    assert!(outcome.stderr.contains(Code::Denied.id()), "{outcome}");
+    // The command is kept, and not what it has printed once.
+    std::fs::write(&token, TOKEN.replace("DYLC", "DYLD")).unwrap();
+    let outcome = alice.run(&["status", "-n", "shop"]).unwrap();
+    assert!(outcome.stderr.contains(Code::NotKnown.id()), "{outcome}");
 }
 
 #[test]
@@ -255,4 +290,34 @@ fn a_person_logs_in_by_a_token_and_may_what_it_says() {
         .unwrap();
     assert_eq!(outcome.code, Some(5), "{outcome}");
     assert!(outcome.stderr.contains(Code::NotKnown.id()), "{outcome}");
+    a_person_of_a_provider_logs_in_by_a_command(&cli, &admin, &member.address);
+}
+
+#[test]
+fn a_leader_whose_repository_is_missing_says_so_and_follows_it_once_it_is_there() {
+    let folder = tempfile::tempdir().unwrap();
+    let cli = Cli::new(PROGRAM, None, folder.path());
+    let data_dir = found(&cli, folder.path());
+    let path = folder.path().join("repo");
+    let member = Member::run_with(&cli, &data_dir, &["--repo", path.to_str().unwrap()]);
+    let cli = Cli::new(PROGRAM, Some(member.address.clone()), folder.path())
+        .with_credentials(data_dir.join("admin.credentials"));
+    let until = |what: &str, holds: &dyn Fn(&Value) -> bool| {
+        wait_for(what, DEADLINE, || {
+            let status = cli.status()?;
+            Ok(match holds(&status) {
+                true => Look::Found(()),
+                false => Look::NotYet(status.to_string()),
+            })
+        })
+        .unwrap();
+    };
+    until("it is said", &|status| {
+        status["late"][0]["name"] == "reconciler" && status["late"][0]["state"] == "blocked"
+    });
+    let repo = TestRepo::init_at(path).unwrap();
+    let head = repo.commit_file("README", "nothing yet", "first").unwrap();
+    until("it is followed", &|status| {
+        status["source"]["applied"] == head.as_str() && status["late"].is_null()
+    });
 }

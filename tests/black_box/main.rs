@@ -31,6 +31,7 @@ mod priorities;
 mod releases;
 mod renewal;
 mod restarts;
+mod scraper;
 mod secrets;
 mod servers;
 mod simulate;

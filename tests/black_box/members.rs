@@ -30,6 +30,31 @@ pub(crate) fn id_of(cli: &Cli, name: &str) -> String {
         .to_owned()
 }
 
+/// Waits until `kelson status` shows people all three, who leads, and that none lags.
+fn wait_for_the_table(members: &Members, cli: &Cli) {
+    let shown = wait_for("the status shows the members", DEADLINE, || {
+        let leader = members.settle()?;
+        let mut table = "ID NAME ROLE STATE LAG ADDRESS".to_owned();
+        for (place, name) in ["mbr_1 a", "mbr_2 b", "mbr_3 c"].into_iter().enumerate() {
+            let state = if place == leader {
+                "leader"
+            } else {
+                "follower"
+            };
+            let address = members.address(place)?;
+            table.push_str(&format!(" {name} voter {state} 0 {address}"));
+        }
+        let text = cli.ok(&["status"])?;
+        let words: Vec<&str> = text.split_whitespace().collect();
+        Ok(if words.join(" ").contains(&table) {
+            Look::Found(())
+        } else {
+            Look::NotYet(text)
+        })
+    });
+    shown.unwrap();
+}
+
 #[test]
 fn members_join_by_tokens_vote_by_themselves_and_are_shown_by_each() {
     let members = Members::raise(3).unwrap();
@@ -43,6 +68,7 @@ fn members_join_by_tokens_vote_by_themselves_and_are_shown_by_each() {
         assert_eq!(shown, Some(3), "{status}");
         let is_leader = |row: &&Value| row["state"] == "leader";
         assert_eq!(rows.iter().filter(is_leader).count(), 1, "{rows:?}");
+        wait_for_the_table(&members, &cli);
     }
 }
 
@@ -155,7 +181,7 @@ fn members_are_added_promoted_and_removed_for_good_and_leadership_is_handed_over
 }
 
 /// Copies a folder with all that is in it.
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -1,13 +1,14 @@
 //! Certificates renew themselves, and one CA takes the place of another under a running cluster.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_model::quantity::Millis;
 use kelson_model::time::WallTime;
-use kelson_testkit::{Cli, Look, Members, wait_for};
+use kelson_testkit::{Cli, Look, Members, keys, wait_for};
 use kelson_trust::{Authority, Credentials, TrustFolder};
 
 use crate::cluster::DEADLINE;
@@ -98,6 +99,46 @@ fn wait_until_all_follow(cli: &Cli) {
     });
 }
 
+/// The files at or below a path that hold any of these.
+fn holding(path: &Path, traces: &[Vec<u8>]) -> Vec<PathBuf> {
+    if let Ok(entries) = fs::read_dir(path) {
+        let below = entries.flat_map(|entry| holding(&entry.unwrap().path(), traces));
+        return below.collect();
+    }
+    // A member that runs may have removed it since.
+    let bytes = fs::read(path).unwrap_or_default();
+    let is_held = traces.iter().any(|trace| {
+        let mut parts = bytes.windows(trace.len());
+        // The first look is quick, and spares the second a megabyte of zeros.
+        bytes.contains(&trace[0]) && parts.any(|part| part == trace.as_slice())
+    });
+    is_held.then(|| path.to_owned()).into_iter().collect()
+}
+
+/// What would give away the key of the CA that certifies now.
+fn key_traces(members: &Members) -> Vec<Vec<u8>> {
+    let data_dir = members.data_dir(0).unwrap();
+    let file = TrustFolder::of(data_dir).authority_file();
+    let traces = keys::traces(&file).unwrap();
+    assert!(holding(&data_dir.join("trust"), &traces).contains(&file));
+    traces
+}
+
+/// Logs, snapshots and archives are copied to where a key of a CA must not come.
+fn no_key_is_in_a_log_or_an_archive(members: &Members, traces: &[Vec<u8>]) {
+    let cli = members.cli();
+    cli.ok(&["snapshot", "save", "saved"]).unwrap();
+    let mut places = vec![cli.folder().join("saved")];
+    places.extend((0..4).map(|member| members.data_dir(member).unwrap().join("raft")));
+    let address = [members.address(1).unwrap().as_bytes().to_vec()];
+    for place in places {
+        // What is stored there is found as it is.
+        assert!(!holding(&place, &address).is_empty(), "{place:?}");
+        let found = holding(&place, traces);
+        assert!(found.is_empty(), "a key is in {found:?}");
+    }
+}
+
 #[test]
 fn a_ca_is_replaced_while_everybody_goes_on() {
     let mut members = Members::raise(3).unwrap();
@@ -109,6 +150,7 @@ fn a_ca_is_replaced_while_everybody_goes_on() {
     let agent = members.agent_dir(0).unwrap().to_owned();
     let old_ca = known(&agent).1.unwrap();
     let old = Credentials::load(&members.credentials()).unwrap();
+    let mut traces = key_traces(&members);
     members.kill(0).unwrap();
     members.settle().unwrap();
     cli.ok(&["access", "ca", "begin"]).unwrap();
@@ -143,6 +185,8 @@ fn a_ca_is_replaced_while_everybody_goes_on() {
     assert_eq!(ready_agent(&cli, &[]), id);
     members.join().unwrap();
     members.settle().unwrap();
+    traces.extend(key_traces(&members));
+    no_key_is_in_a_log_or_an_archive(&members, &traces);
     // Who has not renewed what lets them in is a stranger.
     old.save(&members.credentials()).unwrap();
     let outcome = cli.run(&["status"]).unwrap();

@@ -58,6 +58,12 @@ const SERVERS: &[Server] = &[
         program: "usr/sbin/sshd",
         check: "-V",
     },
+    Server {
+        name: "prometheus",
+        packages: &["prometheus"],
+        program: "usr/bin/prometheus",
+        check: "--version",
+    },
 ];
 
 /// Unpacks what is not there yet. What cannot be had is said; in CI it is an error.

@@ -3,9 +3,9 @@
 //! Before that, nothing goes wrong for half an hour of full load, and nobody is to be elected.
 //!
 //! Three `kelson kernel` processes on loopback, over TLS, each with a log of its own on the same
-//! disk, and agents that pretend in this process. At the moment of the kill, a member that goes on
-//! living is asked for a task more of one seat; the request waits there for the next leader. A
-//! watch at the same member tells when the task is placed. The killed member comes back before the
+//! disk, and agents that pretend in this process. Once the killed process is gone, a member that
+//! lives is asked for a task more of one seat; the request waits there for the next leader. A watch
+//! at the same member tells when the task is placed. The killed member comes back before the
 //! next round. The reference, in the same run: a change while everybody lives.
 
 use std::time::{Duration, Instant};
@@ -117,6 +117,7 @@ fn main() -> Result<()> {
     report.details = json!({
         "attachedInMs": attached.as_millis(),
         "tasksRunAfterMs": raised.as_millis(),
+        "attachesAfterEachKill": found.moved,
         "leasesThatLapsed": tally.lapsed,
         "leasesThatLapsedBeforeAnyKill": loaded.lapsed,
         "tasksThatStartedUnderFullLoad": replaced,
@@ -159,6 +160,7 @@ struct Found {
     placed: Series,
     attached: Series,
     agents: Series,
+    moved: Vec<usize>,
 }
 
 struct Cluster {
@@ -230,8 +232,7 @@ impl Cluster {
     }
 
     fn kill(&mut self, round: usize, found: &mut Found) -> Result<()> {
-        let leader = self.members.settle()?;
-        self.fleet.rest()?;
+        let leader = self.fleet.rest(&self.members)?;
         let other = self.members.address((leader + 1) % MEMBERS)?.to_owned();
         for weight in 1..=CHANGES {
             let namespace = "bench".parse()?;
@@ -268,6 +269,7 @@ impl Cluster {
             "placed after {placed:?}; {moved} attached again after {:?}",
             killed.elapsed()
         );
+        found.moved.push(moved);
         agents.for_each(|after| found.agents.push(after));
         self.members.run(leader)
     }

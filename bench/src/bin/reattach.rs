@@ -94,7 +94,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
     let joined = begun.elapsed();
     fleet.settle(Instant::now())?;
     let attached = begun.elapsed();
-    fleet.rest()?;
+    fleet.rest(&members)?;
     eprintln!("{all_agents} agents joined in {joined:?}, attached in {attached:?}");
     let full = held(&members);
 
@@ -117,10 +117,9 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
     let dials = Series::take(50, |_| way.dial(members.address(leader)?))?;
 
     let (mut kills, mut agents) = (Series::default(), Series::default());
-    let mut entries = Vec::new();
+    let (mut entries, mut moved) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        let leader = members.settle()?;
-        fleet.rest()?;
+        let leader = fleet.rest(&members)?;
         let other = members.address((leader + 1) % MEMBERS)?.to_owned();
         let index = way.applied(&other)?;
         let killed = Instant::now();
@@ -133,6 +132,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
             killed.elapsed(),
             back.len()
         );
+        moved.push(back.len());
         back.into_iter().for_each(|after| agents.push(after));
         entries.push(way.applied(&other)? - index);
         members.run(leader)?;
@@ -152,6 +152,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
             "percentOfACoreOfEachMemberInPeace": shares,
             "leaderInPeace": leader,
             "entriesForEachKill": entries,
+            "attachesAfterEachKill": moved,
             "leasesThatLapsed": tally.lapsed,
             "attachesThatWereRefused": tally.refused,
         }),

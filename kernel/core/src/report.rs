@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::agent::AgentState;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::declared::{self, declares, is_for_reconciler};
 use kelson_model::drift::{DriftItem, DriftState, Severity};
@@ -441,8 +442,17 @@ pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
             by: stop.by.clone(),
         }),
         isolation: said(task.isolation()),
-        message: said(task.message()).or_else(|| leaving(state, task)),
+        message: unheard(state, task)
+            .or_else(|| said(task.message()))
+            .or_else(|| leaving(state, task)),
     }
+}
+
+/// That nobody knows how a task does, where its agent cannot be reached.
+fn unheard(state: &State, task: TaskRef<'_>) -> Option<String> {
+    let agent = state.agents.get(&task.agent())?;
+    (agent.state == AgentState::Unreachable && !task.state().is_terminal())
+        .then(|| format!("{} cannot be reached: this is what it said last", agent.id))
 }
 
 /// To whom a task gives way, where it does, or that it moves.

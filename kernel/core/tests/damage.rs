@@ -103,35 +103,40 @@ fn damaged_goldens_are_refused_or_read_without_panic_and_within_bounds() {
         decode_reply(&good).unwrap();
         damage(&good, |bytes| drop(decode_reply(bytes)));
     }
-    let mut whole: Vec<Chunk> = Vec::new();
-    let numbers = TABLES.iter().map(|table| table.form().number);
-    for (table, line) in numbers.zip(include_str!("kernel/forms/golden/tables.hex").lines()) {
-        let (head, bytes) = line.rsplit_once(':').unwrap();
-        let parts: Vec<&str> = head.split(' ').collect();
-        whole.push(Chunk {
-            table,
-            version: parts[1].parse().unwrap(),
-            rows: parts[2].parse().unwrap(),
-            bytes: unhex(bytes),
-        });
-    }
-    for place in 0..whole.len() {
-        let before = &whole[..place];
+    let lines = include_str!("kernel/forms/golden/tables.hex").lines();
+    let all: Vec<Chunk> = lines.map(chunk).collect();
+    for whole in &all {
         // Only what a table refers to has to be there before it.
-        let needed: Vec<&Chunk> = before
-            .iter()
-            .filter(|chunk| matches!(chunk.table, 7 | 10))
-            .collect();
-        damage(&whole[place].bytes, |bytes| {
+        let newest = |table: u32| all.iter().rfind(|chunk| chunk.table == table);
+        let before = [7, 10].into_iter().filter(|table| *table < whole.table);
+        let needed: Vec<&Chunk> = before.filter_map(newest).collect();
+        let read = |bytes: &[u8]| {
             let mut state = Rebuild::default();
             for chunk in &needed {
                 state.add(chunk).unwrap();
             }
             let chunk = Chunk {
                 bytes: bytes.to_vec(),
-                ..whole[place].clone()
+                ..whole.clone()
             };
-            let _ = state.add(&chunk);
-        });
+            state.add(&chunk).map_err(|error| error.to_string())
+        };
+        let form = (whole.table, whole.version);
+        assert_eq!(read(&whole.bytes), Ok(()), "{form:?}");
+        damage(&whole.bytes, |bytes| drop(read(bytes)));
+    }
+}
+
+/// Reads `NAME VERSION ROWS:BYTES`.
+fn chunk(line: &str) -> Chunk {
+    let (head, bytes) = line.rsplit_once(':').unwrap();
+    let parts: Vec<&str> = head.split(' ').collect();
+    let mut forms = TABLES.iter().map(|table| table.form());
+    let form = forms.find(|form| form.name.replace(' ', "-") == parts[0]);
+    Chunk {
+        table: form.unwrap().number,
+        version: parts[1].parse().unwrap(),
+        rows: parts[2].parse().unwrap(),
+        bytes: unhex(bytes),
     }
 }

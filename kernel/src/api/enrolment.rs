@@ -144,13 +144,13 @@ pub(super) async fn enrol(
         Joining::Member(description) => host_of(&description.address).into_iter().collect(),
     };
     let role = asked.joining.role();
-    ensure_shown(&kernel, &token, peer.address.ip()).await?;
     let command = UseToken {
         token: token.id,
         hash: token.hash(),
         key,
         joining: asked.joining,
     };
+    ensure_shown(&kernel, &command, peer.address.ip()).await?;
     let who = Who::Known(Known {
         name: token.id.to_string(),
         proof: Proof::Token(token.id),
@@ -177,11 +177,11 @@ pub(super) async fn enrol(
     }
 }
 
-/// Lets through who shows a token that holds: the log is not written to by strangers. What it was
-/// used for is decided there.
-async fn ensure_shown(kernel: &Kernel, token: &Token, from: IpAddr) -> Result<(), Failure> {
+/// Lets through who shows a token that is of use to them: the log is not written to by strangers.
+/// It is decided there once more.
+async fn ensure_shown(kernel: &Kernel, asked: &UseToken, from: IpAddr) -> Result<(), Failure> {
     let is_shown = |state: &State| {
-        let shown = state.shown_token(token.id, &token.hash(), kernel.now(), kernel.wall());
+        let shown = asked.joined_as(state, kernel.now(), kernel.wall());
         shown.map(drop)
     };
     if is_shown(&kernel.state()).is_ok() {

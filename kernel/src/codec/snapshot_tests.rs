@@ -71,8 +71,10 @@ fn large(objects: u64) -> State {
 fn of_golden_tables() -> State {
     let tables = include_str!("../../core/tests/kernel/forms/golden/tables.hex");
     let mut state = Rebuild::default();
-    for (line, table) in tables.lines().zip(TABLES) {
-        let (head, bytes) = line.split_once(':').unwrap();
+    for table in TABLES {
+        let name = table.form().name.replace(' ', "-") + " ";
+        let newest = tables.lines().rfind(|line| line.starts_with(&name));
+        let (head, bytes) = newest.unwrap().split_once(':').unwrap();
         let mut head = head.split_whitespace().skip(1);
         let mut number = || head.next().unwrap().parse().unwrap();
         let chunk = Chunk {

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::compaction::Compaction;
 use super::log::LogWatch;
+use super::lull::Lull;
 use super::machine::{Encode, Machine, Position};
 use super::roster::Roster;
 use super::snapshot::SnapshotMeta;
@@ -71,6 +72,8 @@ pub(crate) struct Outlets {
     pub(crate) log: LogWatch,
     /// Who makes snapshots when enough was.
     pub(crate) compaction: Arc<Compaction>,
+    /// Hears of each entry before it is shown.
+    pub(crate) lull: Arc<Lull>,
 }
 
 impl Applier {
@@ -207,6 +210,7 @@ impl Worker {
     }
 
     fn apply_payload(&mut self, at: Position, payload: &[u8]) -> io::Result<Reply> {
+        self.outlets.lull.note_entry();
         let machine = &mut self.machine;
         // A panic would end the thread without a word and leave every proposer waiting.
         let applied = catch_unwind(AssertUnwindSafe(|| machine.apply(at, payload)));
@@ -265,6 +269,7 @@ impl Worker {
             })?
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
         self.applied = meta.last_log_id;
+        self.outlets.lull.note_entry();
         self.outlets
             .roster
             .send_modify(|roster| roster.take_over(meta.last_membership.clone(), departed));

@@ -257,4 +257,18 @@ mod tests {
         compaction.since().newest_took = Duration::from_secs(5);
         assert_eq!([10, 1].map(is_due_after), [false, true]);
     }
+
+    #[test]
+    fn a_large_snapshot_is_not_made_again_before_as_much_was_logged() {
+        let compaction = Compaction::new(100, Duration::MAX);
+        let is_due_at = |written| {
+            compaction.note_applied(written, Duration::ZERO);
+            compaction.due.notified().now_or_never().is_some()
+        };
+        // A small one brings none forward.
+        compaction.note_size(10);
+        assert_eq!([99, 100].map(is_due_at), [false, true]);
+        compaction.note_size(1_000);
+        assert_eq!([200, 1_099, 1_100].map(is_due_at), [false, false, true]);
+    }
 }

@@ -216,6 +216,12 @@ impl Member {
         *self.inner.progress.borrow()
     }
 
+    /// For how long somebody has led since the machine's last entry, at least.
+    #[must_use]
+    pub fn led_since_entry(&self) -> Duration {
+        self.inner.receiver.lull.unwritten()
+    }
+
     /// Watches what is applied and shown; changes once per batch.
     #[must_use]
     pub fn watch_applied(&self) -> watch::Receiver<Position> {

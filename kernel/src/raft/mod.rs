@@ -31,6 +31,7 @@ mod examine;
 mod identity;
 mod lock;
 mod log;
+mod lull;
 mod machine;
 mod member;
 mod membership;

@@ -144,6 +144,9 @@ impl Monitor {
                     peers.let_speak(speaks || has(Bug::NeverSilent));
                 }
                 let is_forsaken = needs_others && voice.1.is_forsaken();
+                if is_leader && !is_forsaken {
+                    self.receiver.lull.note_leader();
+                }
                 let found = Leadership {
                     term: now.current_term,
                     leader: now.current_leader.filter(|_| !is_forsaken),
@@ -235,13 +238,11 @@ async fn is_true(mut signal: watch::Receiver<bool>) {
 /// of no leader: whoever was removed while it was away, or has moved, is called by nobody any more.
 pub(crate) async fn run_greetings(receiver: Arc<Receiver>, mut stopping: watch::Receiver<bool>) {
     let work = async {
-        let mut heard = receiver.heard.subscribe();
         let mut pause = SILENCE;
         loop {
-            let last = *heard.borrow_and_update();
             let is_leader =
                 receiver.raft.server_metrics().borrow_watched().state == ServerState::Leader;
-            if is_leader || last.elapsed() < SILENCE {
+            if is_leader || receiver.lull.unheard() < SILENCE {
                 pause = SILENCE;
             } else {
                 greet(&receiver).await;

@@ -90,7 +90,8 @@ impl Member {
         }
     }
 
-    fn check_payload(&self, payload: &Bytes) -> Result<(), ProposeError> {
+    /// Refuses what this member cannot take, whoever leads.
+    pub(crate) fn check_payload(&self, payload: &Bytes) -> Result<(), ProposeError> {
         if self.inner.end.borrow().is_some() {
             return Err(self.inner.stopped(&"it has ended"));
         }

@@ -24,11 +24,11 @@ use openraft::raft::{
 use prost::Message as _;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
-use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::ClusterId;
 use super::error::ReadError;
+use super::lull::Lull;
 use super::message::{
     Nonsense, PROTOCOL, put_append_result, put_ballot, put_matched, put_vote_reply, take_append,
     take_ballot, take_last, take_vote_request,
@@ -78,8 +78,8 @@ pub(crate) struct Receiver {
     pub(crate) wall: WallClock,
     /// Set when this member turns out to have lost what it had.
     pub(crate) is_lost: watch::Sender<bool>,
-    /// When a leader was last heard of.
-    pub(crate) heard: watch::Sender<Instant>,
+    /// Hears of each sign of a leader.
+    pub(crate) lull: Arc<Lull>,
 }
 
 /// Wraps the service for a server, or for one connection that shows who speaks.
@@ -203,7 +203,7 @@ impl MemberService {
     ) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
         self.check(request.envelope.as_ref())?;
         let request = take_append(request).map_err(|error| nonsense(&error))?;
-        self.inner.heard.send_replace(Instant::now());
+        self.inner.lull.note_leader();
         Ok(request)
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use openraft::Raft;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
-use tokio::time::Instant;
 
 use super::applier::{Applier, Outlets};
 use super::candidacy::Candidacy;
@@ -16,6 +16,7 @@ use super::error::{RaftError, ReadError};
 use super::identity::{Identity, ensure_identity, sync_directory};
 use super::lock::DirectoryLock;
 use super::log::{LogOptions, LogStore};
+use super::lull::Lull;
 use super::machine::{Machine, Position};
 use super::member::{Inner, Leadership, Member, close};
 use super::membership::run_changes;
@@ -33,6 +34,9 @@ use super::snapshot::SnapshotDirectory;
 use super::transfer::Pace;
 use super::types::{LogId, Peer};
 use crate::blocking::blocking;
+
+/// A member that has heard of no leader for so long is not ready.
+const LEADERLESS: Duration = Duration::from_secs(5);
 
 /// What was found in the data directory.
 struct Opened {
@@ -148,7 +152,9 @@ async fn start(
     compaction.note_size(snapshots.newest_bytes());
     let (progress_sender, progress) = watch::channel(Position::default());
     let (roster_sender, roster) = watch::channel(Roster::default());
+    let lull = Arc::new(Lull::new());
     let outlets = Outlets {
+        lull: Arc::clone(&lull),
         progress: progress_sender,
         roster: roster_sender,
         log: watch_log.clone(),
@@ -208,7 +214,7 @@ async fn start(
         is_empty: AtomicBool::new(is_empty),
         wall: config.wall.clone(),
         is_lost: watch::Sender::new(false),
-        heard: watch::Sender::new(Instant::now()),
+        lull: Arc::clone(&lull),
     });
     let was_stuck = Arc::new(Notify::new());
     let monitor = Monitor {
@@ -242,6 +248,11 @@ async fn start(
     ));
     let asked = Arc::clone(&reserve);
     config.hearts.check("log", move || asked.fault());
+    let who_leads = leadership.clone();
+    config.hearts.check("member", move || {
+        let is_leaderless = !who_leads.borrow().is_mine && lull.unheard() > LEADERLESS;
+        is_leaderless.then(|| "it hears of no leader, and what it knows may be old".to_owned())
+    });
     let candidacy = Candidacy {
         raft: raft.clone(),
         reserve: Arc::clone(&reserve),

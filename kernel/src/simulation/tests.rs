@@ -104,7 +104,7 @@ fn whatever_the_dice_say_nothing_answered_is_lost_or_done_twice_and_all_come_to_
             let output = run_apart(seed, &always, false);
             assert!(
                 output.status.success(),
-                "again: KELSON_SEEDS={seed}-{seed}\n{}{}",
+                "again: KELSON_SEEDS={seed}-{seed} cargo test -p kelson-kernel --lib whatever_the_dice\n{}{}",
                 said(&output),
                 String::from_utf8_lossy(&output.stderr)
             );

@@ -173,9 +173,14 @@ pub(super) fn strike(
                 return Ok(None);
             };
             let _was_there = machines.unit(victim)?.signal(Signal::STOP);
-            // Now and then longer than the lease of an agent.
-            let longest = if dice.below(5) == 0 { 13_000 } else { 3_000 };
-            let cure = lasting(dice, 200, longest, Cure::Wake(victim));
+            let (least, most) = match (dice.below(5), fault) {
+                // Until its tasks have been replaced.
+                (0, Fault::AgentStopped) => (25_000, 35_000),
+                // Longer than the lease of an agent.
+                (0, _) | (1, Fault::AgentStopped) => (200, 13_000),
+                _ => (200, 3_000),
+            };
+            let cure = lasting(dice, least, most, Cure::Wake(victim));
             (format!("stop {}", machines.name(victim)), cure)
         }
         Fault::LeaderStruck | Fault::DiskSlow => {

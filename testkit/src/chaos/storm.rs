@@ -324,9 +324,14 @@ impl Storm {
 }
 
 /// Writes the manifest of a service whose tasks note their id before they become the example
-/// server.
+/// server. They are replaced as early as can be, and those of the first service are fenced.
 fn write(repo: &TestRepo, starts: &Path, name: &str, instances: u32, version: u32) -> Result<()> {
+    let is_fenced = WITH_TASKS.first() == Some(&name);
+    let tasks = if is_fenced { "fence" } else { "keep" };
     let manifest = service(name)
+        .spec_line(&format!(
+            "unreachable: {{replaceAfter: 10s, tasks: {tasks}}}"
+        ))
         .instances(instances)
         .text(&format!("{name} {version}"))
         .noting_starts_in(starts);

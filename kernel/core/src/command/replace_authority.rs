@@ -56,7 +56,7 @@ fn ensure_followed(state: &State, anyway: bool) -> Result<(), Refusal> {
     let count = text::number(count, "machine");
     Err(refuse(
         format!("{count} still to follow, first {first}"),
-        "`kelson access ca` shows whom; --anyway leaves agents behind, which join anew then",
+        "`kelson access ca` shows whom; start or remove a member; --anyway leaves agents behind, which join anew then",
     ))
 }
 

@@ -9,7 +9,7 @@ use kelson_model::enrol::Joining;
 use kelson_model::id::{AgentId, Digest, Index, TokenId};
 use kelson_model::request::Refusal;
 use kelson_model::resources::Resources;
-use kelson_model::time::ClusterTime;
+use kelson_model::time::{ClusterTime, WallTime};
 
 use super::member;
 use crate::context::Context;
@@ -34,35 +34,55 @@ pub struct UseToken {
     pub joining: Joining,
 }
 
+impl UseToken {
+    /// The id that this machine was given before; `None` where it may join now.
+    ///
+    /// # Errors
+    /// The token does not hold, is for another role, or is used up.
+    pub fn joined_as(
+        &self,
+        state: &State,
+        now: ClusterTime,
+        wall: WallTime,
+    ) -> Result<Option<u64>, Refusal> {
+        let token = state.shown_token(self.token, &self.hash, now, wall)?;
+        let role = self.joining.role();
+        if token.role != role {
+            let message = format!("this token is for an {}, not for an {role}", token.role);
+            return Err(refusal(Code::TokenRefused, message, "ask for another one"));
+        }
+        let is_same = |joined: &&Joined| match &self.joining {
+            Joining::Agent { directory, .. } => {
+                let agent = state.agents.get(&AgentId(joined.id));
+                agent.is_some_and(|agent| *agent.token == **directory)
+            }
+            Joining::Member(_) => true,
+        };
+        let mut of_key = token.joined.iter().filter(|one| one.key == self.key);
+        if let Some(again) = of_key.find(is_same) {
+            return Ok(Some(again.id));
+        }
+        let used = u32::try_from(token.joined.len()).unwrap_or(u32::MAX);
+        if used >= token.uses {
+            return Err(token_of_no_use());
+        }
+        Ok(None)
+    }
+}
+
 pub(super) fn apply(
     state: &mut State,
     context: &Context,
     command: &UseToken,
 ) -> Result<Reply, Refusal> {
     let (now, wall) = (context.now, context.wall);
+    if let Some(id) = command.joined_as(state, now, wall)? {
+        return Ok(Reply::Joined { id });
+    }
     let token = state.shown_token(command.token, &command.hash, now, wall)?;
     let mut token = (**token).clone();
-    let role = command.joining.role();
-    if token.role != role {
-        let message = format!("this token is for an {}, not for an {role}", token.role);
-        return Err(refusal(Code::TokenRefused, message, "ask for another one"));
-    }
-    let mut of_key = token.joined.iter().filter(|one| one.key == command.key);
-    let first = of_key.clone().next().map(|first| AgentId(first.id));
-    let is_same = |joined: &&Joined| match &command.joining {
-        Joining::Agent { directory, .. } => {
-            let agent = state.agents.get(&AgentId(joined.id));
-            agent.is_some_and(|agent| *agent.token == **directory)
-        }
-        Joining::Member(_) => true,
-    };
-    if let Some(again) = of_key.find(is_same) {
-        return Ok(Reply::Joined { id: again.id });
-    }
-    let used = u32::try_from(token.joined.len()).unwrap_or(u32::MAX);
-    if used >= token.uses {
-        return Err(token_of_no_use());
-    }
+    let first = token.joined.iter().find(|one| one.key == command.key);
+    let first = first.map(|first| AgentId(first.id));
     let id = match &command.joining {
         Joining::Agent { name, directory } => {
             admit_agent(state, context, command.token, name, directory, first)?.0

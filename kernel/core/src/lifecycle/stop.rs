@@ -28,7 +28,7 @@ pub(crate) fn order_stop(
     });
     draft.assign_again();
     let why = match reason {
-        StopReason::Replaced => "a newer generation replaces it",
+        StopReason::Replaced => "another task replaces it",
         StopReason::ScaledDown => "fewer are wanted",
         StopReason::Removed => "its workload was removed",
         StopReason::Unhealthy => "it is unhealthy, or has taken too long",

@@ -16,8 +16,9 @@ impl State {
     /// Indexes and ids go on behind `skipped` others, which the old cluster may have given since.
     /// Who spoke to the old one is a stranger to the new: members, tokens, and clients, whose
     /// requests are refused and never taken for new ones. It has a CA of its own, whose first
-    /// administrator is not locked out. Agents are waited for; each comes back by being told to,
-    /// and takes the orders of the new cluster for newer ones. `missing` blobs are forgotten.
+    /// administrator is not locked out, nor are members, which are counted anew. Agents are waited
+    /// for; each comes back by being told to, and takes the orders of the new cluster for newer
+    /// ones. `missing` blobs are forgotten.
     pub fn founded_anew(&self, cluster: &str, skipped: u64, missing: &[Digest]) -> Self {
         let mut records = Records::clone(&self.records);
         let skip = |number: &mut u64| *number = number.saturating_add(skipped);
@@ -32,6 +33,11 @@ impl State {
         records.last_member = MemberId::default();
         records.tokens = OrdMap::new();
         records.lockouts.remove(FIRST_ADMIN);
+        for name in self.lockouts.keys() {
+            if name.as_str().parse::<MemberId>().is_ok() {
+                records.lockouts.remove(name);
+            }
+        }
         records.authorities = None;
         records.followers = OrdMap::new();
         if let Some(upgrade) = records.upgrade.as_mut().map(Arc::make_mut) {

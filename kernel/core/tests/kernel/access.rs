@@ -309,13 +309,19 @@ fn who_is_locked_out_is_refused_whatever_they_show_until_they_are_let_in() {
 }
 
 #[test]
-fn a_restored_cluster_lets_its_first_administrator_in() {
+fn a_restored_cluster_lets_its_first_administrator_and_its_new_members_in() {
     let mut world = World::new();
     let who = "admin".parse().unwrap();
     world.done(Command::LockOut(LockOut { who }));
     let admin = certified("admin", Role::Admin);
     assert!(refused(&world, &admin, Role::Admin, &Place::Everywhere).is_some());
+    for name in ["mbr_2", "alice"] {
+        let who = name.parse().unwrap();
+        world.done(Command::LockOut(LockOut { who }));
+    }
     world.state = world.state.founded_anew("another", 1000, &[]);
+    let locked = world.state.lockouts.keys().map(|name| name.as_str());
+    assert_eq!(locked.collect::<Vec<_>>(), ["alice"]);
     assert!(refused(&world, &admin, Role::Admin, &Place::Everywhere).is_none());
 }
 

@@ -58,6 +58,7 @@ fn replica(directory: &Path, log: &LogStore) -> Replica {
         roster: watch::Sender::new(Roster::default()),
         log: log.watch(),
         compaction: Arc::clone(&compaction),
+        lull: Arc::new(crate::raft::lull::Lull::new()),
     };
     let applier = Applier::start(Box::new(Journal::default()), outlets).unwrap();
     Replica::new(applier, snapshots, reserve, compaction)

@@ -71,8 +71,10 @@ async fn a_member_that_was_cut_off_does_not_depose_the_leader_when_it_is_back() 
     // It has missed its leader for so long that it wants to be elected.
     let silence = Duration::from_secs(4);
     within(async {
-        let mut heard = cluster.member(away).inner.receiver.heard.subscribe();
-        while tokio::time::timeout(silence, heard.changed()).await.is_ok() {}
+        let lull = std::sync::Arc::clone(&cluster.member(away).inner.receiver.lull);
+        while let Some(left) = silence.checked_sub(lull.unheard()) {
+            tokio::time::sleep(left).await;
+        }
     })
     .await;
     cluster.write(&[leader], "meanwhile").await;
