@@ -36,6 +36,7 @@ pub mod raft;
 mod refusals;
 mod relay;
 mod removal;
+mod runtime;
 mod secrets;
 mod sessions;
 #[cfg(test)]

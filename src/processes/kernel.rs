@@ -275,6 +275,12 @@ async fn serve_as(
         Ok("what a leader does")
     });
     announce(&arguments.data_dir, address, is_secure)?;
+    // Only now: where it listens is the first line.
+    let own = member.clone();
+    parts.spawn(async move {
+        run_listening(own).await;
+        Ok("the listening to loops")
+    });
     let stopped = async || failed(member.stopped().await).context("the log has stopped");
     let cue = Cue::Member(member.config().place.member, member.watch());
     let ended = tokio::select! {
@@ -401,11 +407,6 @@ fn spawn_member(member: &Member, parts: &mut JoinSet<Result<&'static str>>) {
     });
     // It ends when it has said what this member is.
     tokio::spawn(run_record(member.clone()));
-    let own = member.clone();
-    parts.spawn(async move {
-        run_listening(own).await;
-        Ok("the listening to loops")
-    });
     let own = member.clone();
     parts.spawn(async move {
         api::run_dispatch(own).await;

@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kelson_kernel_core::round::RoundMemory;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -26,6 +27,7 @@ use crate::blobs::run_records;
 use crate::kernel::{Inner, Kernel};
 use crate::members::run_membership;
 use crate::raft::{Leadership, ReadError};
+use crate::runtime::OwnRuntime;
 
 /// Pause after a barrier that failed, and after a duty that has ended by itself.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -39,6 +41,8 @@ type Running = Pin<Box<dyn Future<Output = DutyEnd> + Send>>;
 #[derive(Clone)]
 pub struct Duty {
     name: &'static str,
+    /// Whether it has threads of its own.
+    is_apart: bool,
     begin: Arc<dyn Fn(Tenure) -> Running + Send + Sync>,
 }
 
@@ -51,6 +55,7 @@ impl Duty {
     ) -> Self {
         Self {
             name,
+            is_apart: false,
             begin: Arc::new(move |tenure| Box::pin(begin(tenure))),
         }
     }
@@ -64,10 +69,13 @@ impl Duty {
                 run_frameworks(tenure).await;
                 Ok(())
             }),
-            Self::new("rounds", |tenure| async {
-                run_rounds(tenure).await;
-                Ok(())
-            }),
+            Self {
+                is_apart: true,
+                ..Self::new("rounds", |tenure| async {
+                    run_rounds(tenure).await;
+                    Ok(())
+                })
+            },
             Self::new("leases", |tenure| async {
                 // The log has stopped, which ends the member.
                 drop(run_leases(tenure).await);
@@ -92,8 +100,11 @@ impl Duty {
 /// must not be begun again.
 ///
 /// # Errors
-/// What that duty says.
+/// What that duty says, or that no thread can be started.
 pub async fn run_leader(kernel: Kernel, duties: Vec<Duty>) -> Result<(), String> {
+    let apart = OwnRuntime::start("kelson-rounds");
+    let apart = apart.map_err(|error| format!("no threads for rounds: {error}"))?;
+    let here = Handle::current();
     let mut tenures = kernel.watch_tenure();
     loop {
         let Some(term) = *tenures.borrow_and_update() else {
@@ -106,7 +117,8 @@ pub async fn run_leader(kernel: Kernel, duties: Vec<Duty>) -> Result<(), String>
         let mut work: JoinSet<(&'static str, DutyEnd)> = JoinSet::new();
         for duty in &duties {
             let (name, running) = (duty.name, (duty.begin)(tenure.clone()));
-            work.spawn(async move { (name, running.await) });
+            let runtime = if duty.is_apart { apart.handle() } else { &here };
+            work.spawn_on(async move { (name, running.await) }, runtime);
         }
         info!(
             term,

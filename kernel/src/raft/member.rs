@@ -24,12 +24,12 @@ use super::reads::Reads;
 use super::replica::Replica;
 use super::reserve::Reserve;
 use super::roster::Roster;
-use super::runtime::OwnRuntime;
 use super::service::{MemberService, Receiver, server};
 use super::snapshot::SnapshotError;
 use super::types::TypeConfig;
 use crate::blocking::blocking;
 use crate::faults::{Bug, has};
+use crate::runtime::OwnRuntime;
 
 /// How long a call waits before it asks again who leads.
 pub(super) const RETRY: Duration = Duration::from_millis(2);

@@ -47,7 +47,6 @@ mod receive;
 mod replica;
 mod reserve;
 mod roster;
-mod runtime;
 #[cfg(test)]
 mod seeded;
 mod service;

@@ -28,12 +28,12 @@ use super::receive::Intake;
 use super::replica::Replica;
 use super::reserve::Reserve;
 use super::roster::Roster;
-use super::runtime::OwnRuntime;
 use super::service::Receiver;
 use super::snapshot::SnapshotDirectory;
 use super::transfer::Pace;
 use super::types::{LogId, Peer};
 use crate::blocking::blocking;
+use crate::runtime::OwnRuntime;
 
 /// A member that has heard of no leader for so long is not ready.
 const LEADERLESS: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ impl Member {
     /// When the directory is in use, belongs to another member or cluster, is damaged, or cannot be
     /// read or written.
     pub async fn start(config: MemberConfig, machine: impl Machine) -> Result<Self, RaftError> {
-        let runtime = OwnRuntime::start()
+        let runtime = OwnRuntime::start("kelson-raft")
             .map_err(|source| RaftError::io("starting threads for", &config.directory, source))?;
         let handle = runtime.handle().clone();
         handle
@@ -195,6 +195,8 @@ async fn start(
         }
     };
 
+    // Nobody could be heard during the replay, however long that took.
+    lull.note_leader();
     let (stop, stopping) = watch::channel(false);
     let (end_sender, end) = watch::channel(None);
     let (leadership_sender, leadership) = watch::channel(Leadership::default());

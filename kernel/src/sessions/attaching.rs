@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::sessions::Ending;
 
 /// At a time.
-const MOST: usize = 256;
+const MOST: usize = 64;
 
 /// Those that are being attached, and those that wait for it.
 ///

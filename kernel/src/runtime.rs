@@ -1,23 +1,23 @@
-//! The runtime on which openraft and the way to other members run: what the rest of the process
-//! does, for however long, never makes a heartbeat late.
+//! Runtimes beside that of the API, whose queue is long when thousands of agents attach. The log
+//! has one, so that no heartbeat is late, and rounds have one, so that no placement is.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Threads of the runtime: one for openraft's core, one for connections.
+/// Threads of each: one for its loop, one for what that has begun.
 const THREADS: usize = 2;
 
-/// The runtime of one member; it ends when this is dropped, wherever that is.
+/// A runtime; it ends when this is dropped, wherever that is.
 pub(crate) struct OwnRuntime {
     runtime: Mutex<Option<Runtime>>,
     handle: Handle,
 }
 
 impl OwnRuntime {
-    /// Starts it.
-    pub(crate) fn start() -> io::Result<Self> {
+    /// Starts it, with threads of this name.
+    pub(crate) fn start(name: &str) -> io::Result<Self> {
         #[cfg(test)]
         if crate::simulation::here::is_simulated() {
             return Ok(Self {
@@ -27,7 +27,7 @@ impl OwnRuntime {
         }
         let runtime = Builder::new_multi_thread()
             .worker_threads(THREADS)
-            .thread_name("kelson-raft")
+            .thread_name(name)
             .enable_all()
             .build()?;
         let handle = runtime.handle().clone();
