@@ -147,6 +147,7 @@ async fn standing(
     if is_standing(&kernel.state(), command).is_none() {
         return Ok(None);
     }
+    kernel.sessions().attaching.fall_in().await;
     catch_up(kernel).await?;
     Ok(is_standing(&kernel.state(), command))
 }

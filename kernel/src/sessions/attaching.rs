@@ -3,15 +3,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use kelson_model::id::AgentId;
 use kelson_model::session::SessionEnd;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep};
 
 use crate::sessions::Ending;
 
 /// At a time.
-const MOST: usize = 64;
+const MOST: usize = 128;
+/// So many at a time wait for nobody.
+const FEW: usize = 8;
+/// How often more than these go on together.
+const STEP: Duration = Duration::from_millis(30);
 
 /// Those that are being attached, and those that wait for it.
 ///
@@ -21,6 +27,7 @@ const MOST: usize = 64;
 pub(crate) struct Attaching {
     places: Semaphore,
     agents: Mutex<BTreeSet<AgentId>>,
+    first_step: Instant,
 }
 
 /// The place of one; it is free again when this is dropped.
@@ -36,6 +43,7 @@ impl Default for Attaching {
         Self {
             places: Semaphore::new(MOST),
             agents: Mutex::default(),
+            first_step: Instant::now(),
         }
     }
 }
@@ -62,6 +70,16 @@ impl Attaching {
         // Nobody closes it.
         place.permit = self.places.acquire().await.ok();
         Ok(place)
+    }
+
+    /// Where many attach, waits for the moment at which they go on together, so that they share a
+    /// read barrier: one costs all members as much as several attaches.
+    pub(crate) async fn fall_in(&self) {
+        if MOST - self.places.available_permits() > FEW {
+            let past = self.first_step.elapsed().as_nanos() % STEP.as_nanos();
+            let past = Duration::from_nanos(u64::try_from(past).unwrap_or_default());
+            sleep(STEP.saturating_sub(past)).await;
+        }
     }
 }
 
@@ -92,5 +110,19 @@ mod tests {
         places.clear();
         let new = [0, 0].map(|agent| ask(agent).unwrap());
         assert!(new.iter().all(Result::is_ok));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_few_wait_for_nobody_and_more_go_on_together() {
+        let (attaching, begun) = (Attaching::default(), Instant::now());
+        let one = async |agent: u64| {
+            let _place = attaching.place(AgentId(agent)).await.unwrap();
+            sleep(Duration::from_millis(agent)).await;
+            attaching.fall_in().await;
+            begun.elapsed()
+        };
+        let many = futures_util::future::join_all((1..=20).map(one)).await;
+        assert_eq!(many, [STEP; 20]);
+        assert_eq!(one(1).await, STEP + Duration::from_millis(1));
     }
 }
