@@ -409,6 +409,13 @@ mod tests {
         assert!(matches!(first, Reply::Done { .. }), "{first:?}");
         let again = kernel.carry_out_for(&Who::Local, revoke).await;
         assert_eq!(again.unwrap(), first);
+        // Whoever asks a member that was shut down is not left to wait for a leader.
+        kernel.member().shutdown().await;
+        let late = kernel.propose(Command::RevokeRole(RevokeRole {
+            who: "bob".parse().unwrap(),
+            namespace: None,
+        }));
+        assert!(late.await.unwrap_err().has_stopped());
     }
 
     #[test]

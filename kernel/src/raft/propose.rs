@@ -92,7 +92,7 @@ impl Member {
 
     /// Refuses what this member cannot take, whoever leads.
     pub(crate) fn check_payload(&self, payload: &Bytes) -> Result<(), ProposeError> {
-        if self.inner.end.borrow().is_some() {
+        if self.inner.end.borrow().is_some() || *self.inner.stop.borrow() {
             return Err(self.inner.stopped(&"it has ended"));
         }
         if payload.len() > MAX_PAYLOAD_BYTES {
