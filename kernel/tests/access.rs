@@ -282,7 +282,7 @@ async fn a_token_for_one_machine_lets_one_in_however_many_ask_at_once() {
     assert_eq!(own.certified().identity.name, again["id"].as_str().unwrap());
     // With a token that is spent, or for people, nobody writes the log or fills the audit.
     let (_, readers) = stage
-        .token(json!({"role": "reader", "ttl": "60s", "name": "ada"}))
+        .token(json!({"role": "reader", "ttl": "60s", "uses": 0, "name": "ada"}))
         .await;
     let audited = stage.kernel.state().audit.len();
     for token in [&token, &readers] {
