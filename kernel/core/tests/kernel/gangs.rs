@@ -19,7 +19,7 @@ use crate::priorities::{allow, ranked};
 use crate::world::{counted, demand, keeper, launch, seat, service_in, template};
 
 /// So many start together, and room may be held back for them until this time.
-fn gang(min: u32, until: u64) -> Option<Together> {
+pub(crate) fn gang(min: u32, until: u64) -> Option<Together> {
     Some(Together {
         min,
         until: ClusterTime(until),
@@ -27,7 +27,13 @@ fn gang(min: u32, until: u64) -> Option<Together> {
 }
 
 /// Gives a namespace a workload that wants this many tasks of so many cpus.
-fn want(leader: &mut Leader, namespace: &str, cpus: u64, count: u32, together: Option<Together>) {
+pub(crate) fn want(
+    leader: &mut Leader,
+    namespace: &str,
+    cpus: u64,
+    count: u32,
+    together: Option<Together>,
+) {
     want_such(
         leader,
         namespace,
@@ -38,7 +44,7 @@ fn want(leader: &mut Leader, namespace: &str, cpus: u64, count: u32, together: O
 }
 
 /// Gives a namespace a workload with this specification that wants this many tasks.
-fn want_such(
+pub(crate) fn want_such(
     leader: &mut Leader,
     namespace: &str,
     spec: Value,
@@ -59,12 +65,12 @@ fn want_such(
 }
 
 /// For how many tasks a turn is offered room.
-fn tasks(turn: &PlannedTurn) -> u32 {
+pub(crate) fn tasks(turn: &PlannedTurn) -> u32 {
     turn.request.offers.iter().map(|offer| offer.count).sum()
 }
 
 /// What one round offers, such as `a: 4`. No turn takes anything.
-fn offers(leader: &mut Leader) -> String {
+pub(crate) fn offers(leader: &mut Leader) -> String {
     let turns = leader.plan().turns;
     let mut offers = Vec::new();
     for turn in &turns {
@@ -78,7 +84,7 @@ fn offers(leader: &mut Leader) -> String {
 }
 
 /// Launches for all that a turn is offered, in one group.
-fn launches(leader: &Leader, turn: &PlannedTurn) -> Vec<Operation> {
+pub(crate) fn launches(leader: &Leader, turn: &PlannedTurn) -> Vec<Operation> {
     let first = u32::try_from(leader.world.state.last_task.0).unwrap();
     let offers = turn.request.offers.iter();
     let places = offers.flat_map(|offer| (0..offer.count).map(move |_| offer));

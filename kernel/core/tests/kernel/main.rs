@@ -33,6 +33,7 @@ mod repeats;
 mod reservations;
 mod rounds;
 mod standing;
+mod starving;
 mod under_way;
 mod upgrades;
 mod views;

@@ -205,6 +205,34 @@ fn tasks_of_one_cluster_go_where_there_is_room_for_all() {
 }
 
 #[test]
+fn a_cluster_goes_where_the_other_constraints_leave_room_for_all() {
+    let constraints = json!({"constraints": [
+        {"attribute": "zone", "cluster": true}, {"attribute": "machine", "unique": true},
+    ]});
+    let offers = offers_for(&["a", "b", "b", "b"], 3, constraints);
+    assert_eq!(offers, [(1, 1), (2, 1), (3, 1)]);
+}
+
+#[test]
+fn the_first_task_of_a_new_version_goes_where_all_of_its_cluster_can_follow() {
+    let mut leader = with_zones(&["a", "b", "b", "b", "c", "c"]);
+    let same = one(json!({"attribute": "zone", "cluster": true}));
+    let version = |command: &str| {
+        let (name, mut spec) = placed("web", command, same.clone());
+        spec["instances"] = json!(6);
+        (name, spec)
+    };
+    leader.world.serve(&service("web"), version("old").1);
+    for slot in 0..6 {
+        let agent = AgentId(2 + u64::from(slot) % 3);
+        leader.world.launch(&service("web"), slot, agent);
+    }
+    want(&mut leader, version("new"), some(1));
+    let agents: Vec<u64> = by_agent(&mut leader).into_keys().collect();
+    assert!(matches!(agents[..], [1..=3]), "{agents:?}");
+}
+
+#[test]
 fn tasks_are_even_over_the_values_and_one_without_room_holds_the_others() {
     let even = json!({"attribute": "zone", "groupBy": 1});
     let offers = offers_for(&["a", "a", "a", "b"], 6, one(even.clone()));

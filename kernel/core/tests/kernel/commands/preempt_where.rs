@@ -91,6 +91,19 @@ fn whoever_was_to_give_way_stays_where_a_constraint_has_come_to_rule_the_agent_o
 }
 
 #[test]
+fn a_zone_in_which_room_is_being_made_counts_among_those_that_are_to_be_even() {
+    let mut leader = urgent_shop();
+    let world = &mut leader.world;
+    full(world, "a", "rest", -1);
+    let free = empty(world, "b");
+    want_where(world, 3, json!({"attribute": "zone", "groupBy": 1}));
+    world.launch(&service_in("shop", "app"), 0, free);
+    assert_eq!(look(world), 1);
+    let turns = leader.plan().turns;
+    assert_eq!(turns.iter().flat_map(offered).count(), 0);
+}
+
+#[test]
 fn the_first_of_those_that_stay_together_has_room_made_on_any_value() {
     let mut world = urgent_shop().world;
     let agent = full(&mut world, "a", "rest", -1);
