@@ -17,12 +17,13 @@
 //! another order, the last may be refused. So may a task whose disk a volume has grown into since
 //! it was offered.
 //!
-//! `rooms.rs` knows what agents have left and for whom, `pools.rs` which of them suit a template,
-//! `domains.rs` what tasks must have in common or apart, `search.rs` finds the agents for one
-//! demand, `precedence.rs` says for which one room is held back, `together.rs` does that, and
-//! `victims.rs` says who gives way where there is none.
+//! `filling.rs` says whose turn it is, `rooms.rs` knows what agents have left and for whom,
+//! `pools.rs` which of them suit a template, `domains.rs` what tasks must have in common or apart,
+//! `search.rs` finds the agents for one demand, `precedence.rs` says for which one room is held
+//! back, `together.rs` does that, and `victims.rs` says who gives way where there is none.
 
 mod domains;
+mod filling;
 mod pools;
 mod precedence;
 mod rooms;
@@ -30,30 +31,27 @@ mod search;
 mod together;
 mod victims;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, WorkloadId};
 use kelson_model::object::Namespace;
-use kelson_model::priority::Priority;
 use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 
 use crate::demand::MOST_CHOICES;
-use crate::fairness::{Held, Queue};
-use crate::port::{Demand, Offer, SeatId};
+use crate::port::{Demand, Offer, Placement, SeatId};
 use crate::record::Agent;
 use crate::state::State;
 use crate::volumes::{awaited_for, with_volumes};
 
 use self::domains::is_apart;
 use self::pools::{PoolId, Pools};
-use self::precedence::MOST_OF_A_SEAT;
 use self::rooms::{Room, amount};
 use self::search::{Ground, Search};
 
 pub(crate) use self::domains::{Domains, still_suits};
+pub(crate) use self::filling::{cut_offers, rest_of};
 pub(crate) use self::pools::{Matcher, Matchers};
 pub(crate) use self::precedence::Precedence;
 pub(crate) use self::rooms::{Rooms, attribute, has_free_ports};
@@ -62,11 +60,6 @@ pub(crate) use self::victims::{Budgets, Claimant, Outlook, Spare, Victims, state
 
 /// Most tasks that one seat is offered in one round, but for those that start together.
 pub(crate) const MAX_TASKS_PER_SEAT: u32 = 2000;
-/// How much is looked at for one seat before the rest of what it wants waits for the next part,
-/// counted in agents: a hundred demands for which none of a thousand has room.
-const MOST_LOOKS: usize = 100_000;
-/// What a demand costs beside the agents that are looked at for it.
-const LOOKS_OF_A_DEMAND: usize = 20;
 
 /// How many of their demands were looked at so far, of the seats that have too many for one round.
 pub(crate) type Progress = BTreeMap<SeatId, usize>;
@@ -95,6 +88,7 @@ struct Wish<'a> {
     has_reserved: bool,
     template: Arc<TaskTemplate>,
     pool: PoolId,
+    placement: Placement,
     left: u32,
     /// How many must have a place at once; 0: they had.
     least: u32,
@@ -114,248 +108,6 @@ enum Skipped {
     Void,
     /// No agent has room.
     NoRoom,
-}
-
-/// Cuts offers for the demands of these seats from `rooms`, which have that much less then, and
-/// holds room back for the demand that has precedence. `held` is what turns under way may come to
-/// hold; `declined` gives what is not to be shown to a seat again.
-/// Without `progress` all demands are looked at, however many there are.
-pub(crate) fn cut_offers<'d>(
-    state: &State,
-    rooms: &mut Rooms,
-    precedence: &mut Precedence,
-    seats: &BTreeMap<SeatId, Arc<Vec<Demand>>>,
-    held: &Held,
-    mut progress: Option<&mut Progress>,
-    declined: impl Fn(&SeatId) -> Option<&'d dyn Declines>,
-) -> Offers {
-    let away = precedence.away(seats);
-    let mut queue = Queue::beside(state, seats.keys().chain(away.keys()), held);
-    let before = precedence.sizes();
-    let looked_at = |seat: &SeatId| {
-        let known = progress.as_deref().and_then(|progress| progress.get(seat));
-        known.copied().unwrap_or(0)
-    };
-    let mut lists: BTreeMap<&SeatId, Wishes<'_>> = seats
-        .iter()
-        .chain(&away)
-        .map(|(seat, demands)| {
-            let list = Wishes::of(state, seat, demands, precedence, looked_at(seat));
-            let declined = declined(seat);
-            (seat, Wishes { declined, ..list })
-        })
-        .collect();
-    let mut ranks = ranks_of(&lists);
-    if ranks.len() > 1 {
-        lists.keys().for_each(|seat| queue.remove(seat));
-    }
-    let mut cut = Cut::new(state, rooms, precedence);
-    cut.is_first_away = !away.is_empty();
-    if progress.is_some() {
-        cut.most_looks = MOST_LOOKS;
-    }
-    let mut offers = Offers::new();
-    while let Some((rank, members)) = ranks.pop_last() {
-        members.into_iter().for_each(|seat| queue.put_back(seat));
-        if let Some(seat) = cut.precedence.seat_of(state, rank) {
-            queue.set_awaited(seat, true);
-        }
-        while let Some(seat) = queue.first() {
-            let next = lists.get_mut(&seat).and_then(|list| {
-                let room = MAX_TASKS_PER_SEAT.saturating_sub(list.count);
-                let wish = list.first(&mut cut, &seat, rank)?;
-                (room > 0).then_some((wish, room))
-            });
-            let Some((wish, room)) = next else {
-                queue.set_awaited(&seat, false);
-                queue.remove(&seat);
-                continue;
-            };
-            let shape = &wish.template.resources;
-            if !queue.note_next(&seat, Some(shape)) {
-                continue;
-            }
-            // Room is held back for its first demand alone.
-            queue.set_awaited(&seat, false);
-            let wanted = match wish.least {
-                0 | 1 => queue.run(&seat, shape, wish.left.min(room)),
-                least => queue.run_at_once(&seat, shape, least),
-            };
-            let placed = cut.serve(wish, wanted);
-            if placed > 0 {
-                queue.charge(&seat, &wish.template.resources.times(placed.into()));
-            }
-            let is_over = wish.left == 0 || placed < wanted || wanted == 0;
-            let is_in_vain = placed < wanted && wish.demand.agent.is_none();
-            if let Some(list) = lists.get_mut(&seat) {
-                list.count += placed;
-                if is_in_vain {
-                    list.looks += cut.rooms.order().len();
-                }
-                if is_over {
-                    list.end(&seat, &mut cut, &mut offers);
-                    queue.note_next(&seat, None);
-                }
-            }
-        }
-    }
-    let mut choosing = Vec::new();
-    for (seat, mut list) in lists {
-        list.end(seat, &mut cut, &mut offers);
-        choosing.push((seat, list.count, list.choosing));
-        if away.contains_key(seat) {
-            continue;
-        }
-        if !list.goes_on {
-            cut.precedence.note(state, seat, list.passed, &before);
-        }
-        if let Some(progress) = progress.as_deref_mut() {
-            progress.remove(seat);
-            if list.put_off > 0 {
-                progress.insert(seat.clone(), list.total.saturating_sub(list.put_off));
-            }
-        }
-    }
-    // Nobody else wants what is left now.
-    for (seat, mut count, wishes) in choosing {
-        for mut wish in wishes {
-            let room = MAX_TASKS_PER_SEAT.saturating_sub(count);
-            count += cut.add_choices(&mut wish, room);
-            let offers = offers.entry(seat.clone()).or_default();
-            offers.extend(wish.offers());
-        }
-    }
-    cut.rooms.look_again(cut.held_back);
-    offers
-}
-
-/// The seats that have demands of each priority.
-fn ranks_of<'a>(
-    lists: &BTreeMap<&'a SeatId, Wishes<'_>>,
-) -> BTreeMap<Priority, BTreeSet<&'a SeatId>> {
-    let mut ranks: BTreeMap<Priority, BTreeSet<&SeatId>> = BTreeMap::new();
-    for (seat, list) in lists {
-        let alike = list.waiting.chunk_by(|one, next| one.0 == next.0);
-        for (rank, _) in alike.filter_map(|alike| alike.first()) {
-            ranks.entry(*rank).or_default().insert(*seat);
-        }
-    }
-    ranks
-}
-
-/// The demands of one seat with their priorities, those that come first last.
-struct Wishes<'a> {
-    waiting: Vec<(Priority, &'a Demand)>,
-    declined: Option<&'a dyn Declines>,
-    current: Option<Wish<'a>>,
-    /// Those that have room, and want to choose.
-    choosing: Vec<Wish<'a>>,
-    /// How many tasks it is offered.
-    count: u32,
-    /// The first that found too little room, each with how many tasks had been given some by then.
-    passed: Vec<(&'a Demand, u64)>,
-    /// How many demands there are.
-    total: usize,
-    /// Whether the first of them were looked at in an earlier round.
-    goes_on: bool,
-    /// How much was looked at for them.
-    looks: usize,
-    /// How many have to wait for the next part.
-    put_off: usize,
-}
-
-impl<'a> Wishes<'a> {
-    /// Lists demands, without the first `looked_at` of them.
-    fn of(
-        state: &State,
-        seat: &SeatId,
-        demands: &'a [Demand],
-        precedence: &Precedence,
-        looked_at: usize,
-    ) -> Self {
-        let open = demands.iter().filter(|demand| demand.count > 0);
-        let ranked = open.map(|demand| {
-            let rank = state.priority_of(demand.workload, demand.template);
-            (rank, demand)
-        });
-        let mut waiting: Vec<(Priority, &Demand)> = ranked.collect();
-        waiting.sort_by_key(|(rank, demand)| {
-            let is_first = precedence.is_of(seat, demand.key);
-            (*rank, is_first, demand.priority, Reverse(demand.key))
-        });
-        let total = waiting.len();
-        let known = waiting.split_off(total.saturating_sub(looked_at));
-        // Room is held back for it in each round.
-        let first = known.into_iter();
-        waiting.extend(first.filter(|(_, demand)| precedence.is_of(seat, demand.key)));
-        Self {
-            waiting,
-            declined: None,
-            current: None,
-            choosing: Vec::new(),
-            count: 0,
-            passed: Vec::new(),
-            total,
-            goes_on: looked_at > 0,
-            looks: 0,
-            put_off: 0,
-        }
-    }
-
-    /// The demand that is served now, of those that have this priority.
-    fn first(&mut self, cut: &mut Cut<'_>, seat: &SeatId, rank: Priority) -> Option<&mut Wish<'a>> {
-        while self.current.is_none() {
-            let (_, demand) = self.waiting.pop_if(|(next, _)| *next == rank)?;
-            if self.looks >= cut.most_looks {
-                self.put_off += 1;
-                if !cut.precedence.is_of(seat, demand.key) {
-                    continue;
-                }
-            }
-            self.looks += LOOKS_OF_A_DEMAND;
-            match cut.begin(seat, demand) {
-                Ok(wish) => {
-                    let declined = self.declined;
-                    self.current = Some(Wish { declined, ..wish });
-                }
-                Err(Skipped::NoRoom) => self.pass(demand, cut),
-                Err(Skipped::Void) => {}
-            }
-        }
-        self.current.as_mut()
-    }
-
-    /// Notes that a demand found too little room.
-    fn pass(&mut self, demand: &'a Demand, cut: &Cut<'_>) {
-        if self.passed.len() < MOST_OF_A_SEAT {
-            self.passed.push((demand, cut.precedence.given()));
-        }
-    }
-
-    /// Has done with the demand that was served.
-    fn end(&mut self, seat: &SeatId, cut: &mut Cut<'_>, offers: &mut Offers) {
-        let Some(wish) = self.current.take() else {
-            return;
-        };
-        if wish.is_passed {
-            self.pass(wish.demand, cut);
-        }
-        if wish.given.is_empty() {
-            return;
-        }
-        if is_apart(&wish.template) {
-            let row = (wish.demand.workload, wish.demand.template);
-            let known = cut.apart.entry(row).or_default();
-            for (agent, count) in &wish.given {
-                *known.entry(*agent).or_default() += count;
-            }
-        }
-        let offers = offers.entry(seat.clone()).or_default();
-        offers.extend(wish.offers());
-        if wish.may_choose() {
-            self.choosing.push(wish);
-        }
-    }
 }
 
 impl Wish<'_> {
@@ -399,8 +151,6 @@ struct Cut<'a> {
     /// wait for room cost no more than one.
     nowhere: Vec<(PoolId, Option<Namespace>, Resources)>,
     precedence: &'a mut Precedence,
-    /// How much may be looked at for one seat.
-    most_looks: usize,
     /// Whether the demand that has precedence cannot be offered anything now.
     is_first_away: bool,
     /// What agents had left before they were tried for tasks that start together.
@@ -423,7 +173,6 @@ impl<'a> Cut<'a> {
             pools: Pools::default(),
             nowhere: Vec::new(),
             precedence,
-            most_looks: usize::MAX,
             is_first_away: false,
             tried: BTreeMap::new(),
             held_back: BTreeSet::new(),
@@ -483,6 +232,7 @@ impl<'a> Cut<'a> {
             has_reserved,
             template,
             pool,
+            placement: demand.placement,
             left: demand.count,
             least,
             is_first,
@@ -499,12 +249,7 @@ impl<'a> Cut<'a> {
             return self.place_in_claimed(wish, wanted);
         }
         if let Some(agent) = wish.demand.agent {
-            let room = self
-                .rooms
-                .of(agent)
-                .filter(|room| self.pools.has(&wish.pool, room) && !wish.has_declined(room));
-            let namespace = &wish.namespace;
-            let count = room.map_or(0, |room| room.count_of(&wish.template, wanted, namespace));
+            let count = self.count_on(wish, agent, wanted);
             if count > 0 {
                 self.give(wish, agent, count);
             }
@@ -529,6 +274,25 @@ impl<'a> Cut<'a> {
         placed
     }
 
+    /// For how many tasks of a demand there is room on the one agent that will do, up to `most`.
+    fn count_on(&self, wish: &Wish<'_>, agent: AgentId, most: u32) -> u32 {
+        let will_do = |room: &&Room| self.pools.has(&wish.pool, room) && !wish.has_declined(room);
+        let room = self.rooms.of(agent).filter(will_do);
+        room.map_or(0, |room| {
+            room.count_of(&wish.template, most, &wish.namespace)
+        })
+    }
+
+    /// Whether a task of a demand would be given room that others may want, too.
+    fn competes(&self, wish: &Wish<'_>) -> bool {
+        let ground = self.ground(wish);
+        wish.claimed.is_empty()
+            && match wish.demand.agent {
+                Some(agent) => self.count_on(wish, agent, 1) > 0,
+                None => Search::new(&ground).next(&ground, 1).is_some(),
+            }
+    }
+
     /// What is looked at to find agents for a demand.
     fn ground<'g>(&'g self, wish: &'g Wish<'_>) -> Ground<'g> {
         let demand = wish.demand;
@@ -540,6 +304,7 @@ impl<'a> Cut<'a> {
             rooms: self.rooms,
             pools: &self.pools,
             pool: &wish.pool,
+            placement: wish.placement,
             declined: wish.declined,
             offered: self.apart.get(&(demand.workload, demand.template)),
         }

@@ -14,7 +14,7 @@ use kelson_model::namespace::NamespaceSpec;
 use kelson_model::object::Namespace;
 use kelson_model::resources::Resources;
 
-use crate::port::SeatId;
+use crate::port::{Demand, SeatId};
 use crate::state::State;
 
 /// The whole of a resource, as a share.
@@ -22,6 +22,9 @@ const WHOLE: u128 = 1_000_000_000_000;
 
 /// How large a part of its whole something is, where it has one.
 fn part((held, whole): (u64, u64)) -> Option<u128> {
+    if held == 0 {
+        return (whole > 0).then_some(0);
+    }
     (u128::from(held) * WHOLE).checked_div(whole.into())
 }
 
@@ -112,6 +115,8 @@ pub(crate) struct Held {
     paths: BTreeMap<String, [Resources; 2]>,
     /// All of it.
     pub(crate) all: Resources,
+    /// What their seats want beyond that.
+    pub(crate) rests: BTreeMap<SeatId, Arc<Vec<Demand>>>,
 }
 
 impl Held {
@@ -164,19 +169,30 @@ impl Queue {
             spaces: BTreeMap::new(),
         };
         for id in seats {
-            let namespace = queue.add_namespace(state, &id.namespace, held);
-            let seat = state.seats.get(id);
-            let used = seat.map(|seat| seat.used.clone()).unwrap_or_default();
-            let at = queue.add(Node {
-                seat: Some(id.clone()),
-                ..Node::new(Some(namespace), used)
-            });
-            queue.seats.insert(id.clone(), at);
+            queue.add_unplaced(state, id, held);
         }
         for at in (0..queue.nodes.len()).rev() {
             queue.place(at);
         }
         queue
+    }
+
+    /// Ranks one more seat.
+    pub(crate) fn add_seat(&mut self, state: &State, id: &SeatId, held: &Held) {
+        let at = self.add_unplaced(state, id, held);
+        self.add_used(at, &Resources::default());
+    }
+
+    fn add_unplaced(&mut self, state: &State, id: &SeatId, held: &Held) -> usize {
+        let namespace = self.add_namespace(state, &id.namespace, held);
+        let seat = state.seats.get(id);
+        let used = seat.map(|seat| seat.used.clone()).unwrap_or_default();
+        let at = self.add(Node {
+            seat: Some(id.clone()),
+            ..Node::new(Some(namespace), used)
+        });
+        self.seats.insert(id.clone(), at);
+        at
     }
 
     fn add(&mut self, node: Node) -> usize {

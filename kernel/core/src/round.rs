@@ -3,13 +3,14 @@
 //! *Flow:* the leader calls `plan_round` after every change, whenever a turn has ended, and at
 //! every wake-up; each planned turn runs in its sandbox, and what it wants is proposed when it
 //! ends. *Guarantees:* a seat that has unseen changes, demand with new room, or a due wake-up gets
-//! a turn; a seat whose turn is under way is left alone and the room that it was shown is kept for
-//! it; a round in which there is nothing to do plans nothing and costs what changed, not what there
-//! is; a new leader goes on where the cursors in the state say, so that a seat to which nothing is
-//! new gets no turn, unless it wants a task on each agent or a call waits. *Assumes:* one leader,
-//! which hands the same memory to every call and tells it once how each turn ended. *Caveats:* a
-//! demand for more than a part of what is free is offered nothing while other seats look at
-//! workloads that are new or have changed, and where that takes long its seat has no turn
+//! a turn; a seat whose turn is under way is left alone, and the room that it was shown is kept for
+//! it, as is its share of what is free; a round in which there is nothing to do plans nothing and
+//! costs what changed, not what there is; a new leader goes on where the cursors in the state say,
+//! so that a seat to which nothing is new gets no turn, unless it wants a task on each agent or a
+//! call waits. *Assumes:* one leader, which hands the same memory to every call and tells it once
+//! how each turn ended. *Caveats:* a demand for more than a part of what is free is offered nothing
+//! while other seats look at workloads that are new or have changed, and where that takes long its
+//! seat has no turn
 //! (`patience.rs`). A turn that says nothing writes no entry, so that no cursor moves before the
 //! next turn that counts, of whichever seat, moves the common one: what was shown in between is
 //! shown once more by the next leader. A seat whose turns are void, or whose component is still
@@ -34,7 +35,7 @@ use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 use kelson_model::time::ClusterTime;
 
-use crate::allocator::{Declines, Offers, Precedence, Progress, Rooms, cut_offers};
+use crate::allocator::{Declines, Offers, Precedence, Progress, Rooms, cut_offers, rest_of};
 use crate::command::{Command, CommitTurn};
 use crate::demand::demand_after;
 use crate::fairness::Queue;
@@ -232,7 +233,7 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
         match plan_turn(state, memory, &seat, offers, now) {
             Some(turn) => turns.push(turn),
             None => {
-                memory.rooms.release(&seat);
+                memory.end_flight(&seat);
                 memory.stir(&seat);
             }
         }
@@ -367,7 +368,8 @@ fn plan_turn(
         view: Arc::new(view),
         is_throw_away: false,
     };
-    memory.begin_flight(&request, held_of(&record.demand, &offers));
+    let rest = rest_of(&record.demand, &request.offers);
+    memory.begin_flight(&request, held_of(&record.demand, &offers), rest);
     if !changes.objects.is_empty() {
         memory.patience.begin(state, seat, now);
     }

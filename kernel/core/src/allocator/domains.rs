@@ -5,11 +5,11 @@
 //! update nor a drain is in its own way. A slot that has volumes and no such task counts where they
 //! are: its next one goes there.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::id::AgentId;
-use kelson_model::object::Namespace;
 use kelson_model::placement::{Constraint, Rule};
 use kelson_model::template::TaskTemplate;
 
@@ -17,6 +17,7 @@ use super::pools::Matchers;
 use super::rooms::{Room, attribute};
 use crate::port::Demand;
 use crate::record::Agent;
+use crate::report::desired_count;
 use crate::state::State;
 use crate::tasks::TaskRef;
 use crate::volumes::{homes, wanted_of};
@@ -46,6 +47,16 @@ enum Bound {
     One(Option<String>),
 }
 
+/// A value of an attribute on which all tasks might be.
+#[derive(Default)]
+struct Value<'a> {
+    /// Its agents, with how many tasks each could have.
+    places: Vec<(&'a Agent, u64)>,
+    has_room: bool,
+    /// Whether the workload has tasks there.
+    has_older: bool,
+}
+
 impl Domains {
     /// Counts the tasks of the version that a demand wants more of. `suiting` are the agents that
     /// meet its other constraints.
@@ -67,11 +78,9 @@ impl Domains {
         suiting: impl Iterator<Item = &'a Room> + Clone,
     ) -> Self {
         let mut all = Self::counted(state, demand, template, offered);
-        let key = state.workloads.get(&demand.workload);
-        let namespace = key.map(|key| &key.namespace);
         for domain in &mut all.domains {
             domain.settle_on(suiting.clone().map(|room| &*room.agent));
-            domain.choose(demand, template, namespace, suiting.clone());
+            domain.choose(state, demand, template, suiting.clone());
         }
         all
     }
@@ -305,30 +314,49 @@ impl Domain {
         }
     }
 
-    /// Where all are to have one value and none has one yet, takes the smallest that has room for
-    /// all, else the largest.
+    /// Where all are to have one value and none has one yet, takes one that has places for the whole
+    /// workload, with those of its older tasks, and room now: where these are, else the smallest.
+    /// Where there is none, the one with most.
     fn choose<'a>(
         &mut self,
+        state: &State,
         demand: &Demand,
         template: &TaskTemplate,
-        namespace: Option<&Namespace>,
         suiting: impl Iterator<Item = &'a Room>,
     ) {
         let Bound::One(chosen @ None) = &mut self.bound else {
             return;
         };
-        let mut sums: BTreeMap<&str, u32> = BTreeMap::new();
+        let Some(object) = state.object_of(demand.workload) else {
+            return;
+        };
+        let whole = desired_count(state, object).unwrap_or(0);
+        let whole = u32::try_from(whole).unwrap_or(u32::MAX).max(demand.count);
+        let mut values: BTreeMap<&str, Value<'_>> = BTreeMap::new();
         for room in suiting {
             if let Some(value) = room.attribute(&self.attribute) {
-                let count = namespace.map(|it| room.count_of(template, demand.count, it));
-                let sum = sums.entry(value).or_default();
-                *sum = sum.saturating_add(count.unwrap_or(0));
+                let free = u64::from(room.count_of(template, whole, &object.key.namespace));
+                let older = u64::from(state.live_at(demand.workload, room.agent.id));
+                let value = values.entry(value).or_default();
+                value.places.push((&room.agent, free + older));
+                value.has_room |= free > 0;
+                value.has_older |= older > 0;
             }
         }
-        let fitting = sums.iter().filter(|(_, room)| **room >= demand.count);
-        let smallest = fitting.min_by_key(|(_, room)| **room);
-        let best = smallest.or_else(|| sums.iter().max_by_key(|(_, room)| **room));
-        *chosen = best.map(|(value, _)| (*value).to_owned());
+        let best = values.iter().max_by_key(|(name, value)| {
+            let all: u64 = value.places.iter().map(|(_, count)| count).sum();
+            let rules = template.placement.constraints.iter();
+            let within = rules.filter_map(|rule| places_within(rule, &value.places));
+            let places = within.fold(all, u64::min).min(whole.into());
+            (
+                value.has_room,
+                places,
+                value.has_older,
+                Reverse(all),
+                Reverse(**name),
+            )
+        });
+        *chosen = best.map(|(name, _)| (*name).to_owned());
     }
 
     fn is_exceeded_at(&self, agent: &Agent) -> bool {

@@ -22,6 +22,8 @@ pub(super) struct Pools {
     /// By when they were made.
     pools: BTreeMap<Arc<u64>, Pool>,
     last: u64,
+    /// How many agents were looked at to make some.
+    looks: usize,
 }
 
 /// The agents that meet some constraints, by how many preferences they meet.
@@ -71,6 +73,7 @@ impl Pools {
         let there = machine.into_iter().flat_map(|name| rooms.on_machine(name));
         let all = machine.is_none().then(|| rooms.all());
         let suiting = there.chain(all.into_iter().flatten()).filter(|room| {
+            self.looks += 1;
             #[cfg(test)]
             crate::state::steps::count();
             matchers.suits(&room.agent)
@@ -99,6 +102,11 @@ impl Pools {
         let id = Arc::new(self.last);
         self.pools.insert(Arc::clone(&id), pool);
         PoolId::Some(id)
+    }
+
+    /// How many agents were looked at since this was asked last.
+    pub(super) fn take_looks(&mut self) -> usize {
+        std::mem::take(&mut self.looks)
     }
 
     /// The agents of a pool, the best last.

@@ -34,12 +34,15 @@ use crate::state::State;
 
 /// In how many rounds smaller tasks may be given room after a demand for which no agent has any.
 const PATIENCE: u32 = 10;
-/// How long a gang has precedence at the most.
+/// How long a demand has precedence at the most, and how long an agent is one on which tasks end by
+/// themselves after one did.
 const LONGEST: Millis = Millis(3_600_000);
-/// How long agents are emptied before others are tried; where that is for one task, it is all.
+/// How long agents are emptied while no task ends there, before others are tried; where that is for
+/// one task, it is all.
 const EMPTYING: Millis = Millis(600_000);
-/// Demands of one seat that can be ready at a time: the first that were passed over.
-pub(super) const MOST_OF_A_SEAT: usize = 8;
+/// Demands of one seat that can be ready at a time: the first that were passed over, and then the
+/// next in place of those that no agent could help.
+const MOST_OF_A_SEAT: usize = 8;
 /// Sizes of tasks that are remembered.
 const MOST_SIZES: usize = 16;
 
@@ -57,9 +60,11 @@ pub(crate) struct Precedence {
     sizes: Sizes,
     /// What was passed over when offers were cut for a seat last.
     passed: BTreeMap<SeatId, Vec<Passed>>,
+    /// The keys of those of them that no agent could have helped when it was their turn.
+    hopeless: BTreeMap<SeatId, BTreeSet<u64>>,
     /// Agents on which tasks have ended by themselves, with how many tasks had been given room when
-    /// one did last.
-    churning: BTreeMap<AgentId, u64>,
+    /// one did last, and when that was.
+    churning: BTreeMap<AgentId, (u64, ClusterTime)>,
     holder: Option<Holder>,
     /// Nobody has precedence before.
     rests_until: ClusterTime,
@@ -86,8 +91,9 @@ impl Passed {
         if self.patience == 0 || later.peek().is_none() {
             return self.patience;
         }
-        let was_overtaken = demanded_template(state, &self.demand)
-            .is_some_and(|template| later.any(|(size, _)| !size.fits(&template.resources)));
+        let was_overtaken = self.demand.least() > 1
+            || demanded_template(state, &self.demand)
+                .is_some_and(|template| later.any(|(size, _)| !size.fits(&template.resources)));
         self.patience - u32::from(was_overtaken)
     }
 }
@@ -100,7 +106,7 @@ struct Holder {
     /// The seat's demand when it was found there last.
     demand_version: u64,
     since: ClusterTime,
-    /// Agents that get no other tasks, and since when.
+    /// Agents that get no other tasks, and since when none has ended there.
     emptied: BTreeSet<AgentId>,
     emptied_since: ClusterTime,
 }
@@ -108,10 +114,11 @@ struct Holder {
 impl Holder {
     /// When it ends at the latest.
     fn ends(&self) -> ClusterTime {
-        match self.demand.together {
-            Some(together) => self.since.after(LONGEST).min(together.until),
-            None => self.since.after(EMPTYING),
-        }
+        let own = match self.demand.together {
+            Some(together) => together.until,
+            None => self.emptied_since.after(EMPTYING),
+        };
+        own.min(self.since.after(LONGEST))
     }
 
     /// Whether the seat still wants just this, and no agent makes room for it.
@@ -147,8 +154,16 @@ impl Precedence {
     }
 
     /// Notes that a task has ended by itself.
-    pub(crate) fn note_end(&mut self, agent: AgentId) {
-        self.churning.insert(agent, self.given);
+    pub(crate) fn note_end(&mut self, agent: AgentId, at: ClusterTime) {
+        let at = at.max(self.now);
+        self.churning.insert(agent, (self.given, at));
+        if let Some(holder) = self
+            .holder
+            .as_mut()
+            .filter(|it| it.emptied.contains(&agent))
+        {
+            holder.emptied_since = at;
+        }
     }
 
     /// When room comes free that is held back, though nothing changes.
@@ -197,10 +212,13 @@ impl Precedence {
         };
         let known = state.seats.get(seat);
         let wanting = known.filter(|known| known.demand.contains(&one.demand));
+        self.churning.retain(|_, (_, at)| now <= at.after(LONGEST));
         let churning = &self.churning;
         let wanting = wanting.filter(|_| could_have_places(state, &one.demand, churning));
         let Some(wanting) = wanting else {
             one.patience = PATIENCE;
+            let hopeless = self.hopeless.entry(seat.clone()).or_default();
+            hopeless.insert(one.demand.key);
             return;
         };
         self.has_ended |= held.is_some();
@@ -262,7 +280,8 @@ impl Precedence {
     /// The agents on which tasks end by themselves, the one where it happened last at the end.
     pub(super) fn churning(&self) -> Vec<AgentId> {
         let agents = self.churning.iter();
-        let mut agents: Vec<(u64, AgentId)> = agents.map(|(agent, at)| (*at, *agent)).collect();
+        let mut agents: Vec<(u64, AgentId)> =
+            agents.map(|(agent, (at, _))| (*at, *agent)).collect();
         agents.sort_unstable();
         agents.into_iter().map(|(_, agent)| agent).collect()
     }
@@ -307,10 +326,22 @@ impl Precedence {
         &mut self,
         state: &State,
         seat: &SeatId,
-        passed: Vec<(&Demand, u64)>,
+        mut passed: Vec<(&Demand, u64)>,
         before: &[(Resources, u64)],
     ) {
         let known = self.passed.remove(seat).unwrap_or_default();
+        if let Some(hopeless) = self.hopeless.remove(seat) {
+            let is_hopeless = |(demand, _): &(&Demand, u64)| hopeless.contains(&demand.key);
+            let (last, mut first): (Vec<_>, Vec<_>) = passed.iter().copied().partition(is_hopeless);
+            // Once all have had their turn, it begins anew.
+            if !first.is_empty() && !last.is_empty() {
+                let keys = last.iter().map(|(demand, _)| demand.key);
+                self.hopeless.insert(seat.clone(), keys.collect());
+                first.extend(last);
+                passed = first;
+            }
+        }
+        passed.truncate(MOST_OF_A_SEAT);
         if passed.is_empty() {
             return;
         }
@@ -337,12 +368,17 @@ impl Precedence {
     /// Forgets seats that are gone.
     pub(crate) fn retain(&mut self, is_there: impl Fn(&SeatId) -> bool) {
         self.passed.retain(|seat, _| is_there(seat));
+        self.hopeless.retain(|seat, _| is_there(seat));
     }
 }
 
 /// Whether agents would have as many places for the tasks of a demand as it must have at once, if
 /// they had no others. A single task is helped only where tasks end by themselves.
-fn could_have_places(state: &State, demand: &Demand, churning: &BTreeMap<AgentId, u64>) -> bool {
+fn could_have_places(
+    state: &State,
+    demand: &Demand,
+    churning: &BTreeMap<AgentId, (u64, ClusterTime)>,
+) -> bool {
     let key = state.workloads.get(&demand.workload);
     let Some((template, key)) = demanded_template(state, demand).zip(key) else {
         return false;

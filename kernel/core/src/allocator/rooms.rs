@@ -55,6 +55,8 @@ pub(crate) struct Rooms {
     stale: BTreeSet<AgentId>,
     /// How often a room has become another one while offers were cut.
     changes: u64,
+    /// Seats for which room was left that others would have got, until their turns have ended.
+    awaited: BTreeSet<SeatId>,
 }
 
 /// Room for so many tasks of a shape, for a seat.
@@ -187,6 +189,11 @@ impl Rooms {
         room.or_else(|| self.claimed.get(&agent))
     }
 
+    /// The rooms of agents that make room for somebody.
+    pub(super) fn claimed(&self) -> impl Iterator<Item = &Room> {
+        self.claimed.values()
+    }
+
     /// The rooms of agents that make room for a demand.
     pub(super) fn claimed_for<'a>(&'a self, demand: &'a Demand) -> impl Iterator<Item = &'a Room> {
         let will_do = move |room: &&Room| {
@@ -194,7 +201,7 @@ impl Rooms {
             claim.is_some_and(|claim| claim.is_for(demand))
                 && demand.agent.is_none_or(|only| only == room.agent.id)
         };
-        self.claimed.values().filter(will_do)
+        self.claimed().filter(will_do)
     }
 
     /// Changes what an agent has left; gives its places before and after, where it has one.
@@ -225,6 +232,23 @@ impl Rooms {
     /// Has room given back before the next look that was taken on agents and is kept for nobody.
     pub(crate) fn look_again(&mut self, agents: BTreeSet<AgentId>) {
         self.stale.extend(agents);
+    }
+
+    /// Notes that room was left for a seat whose turn is under way, or about to be.
+    pub(super) fn leave_for(&mut self, seat: &SeatId) {
+        if !self.awaited.contains(seat) {
+            self.awaited.insert(seat.clone());
+        }
+    }
+
+    /// Whether room was left for a seat whose turn has not ended.
+    pub(crate) fn awaits_any(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// Notes that the turn of a seat has ended; says whether room was left for it.
+    pub(crate) fn await_no_more(&mut self, seat: &SeatId) -> bool {
+        self.awaited.remove(seat)
     }
 
     /// Remembers for whom offered room is kept; it was taken when the offers were cut.

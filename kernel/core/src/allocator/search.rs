@@ -18,9 +18,9 @@ use kelson_model::object::Namespace;
 use kelson_model::template::TaskTemplate;
 
 use super::Declines;
-use super::domains::Domains;
-use super::pools::{PoolId, Pools};
-use super::rooms::{Place, Rooms, amount};
+use super::domains::{Domains, is_apart};
+use super::pools::{Matchers, PoolId, Pools};
+use super::rooms::{Place, Room, Rooms, amount};
 use crate::port::{Demand, Placement};
 use crate::state::State;
 
@@ -37,10 +37,42 @@ pub(super) struct Ground<'a> {
     pub(super) rooms: &'a Rooms,
     pub(super) pools: &'a Pools,
     pub(super) pool: &'a PoolId,
+    pub(super) placement: Placement,
     /// What is not to be shown to the seat again.
     pub(super) declined: Option<&'a dyn Declines>,
     /// Where other rows for the same template were given room in this round.
     pub(super) offered: Option<&'a BTreeMap<AgentId, u32>>,
+}
+
+impl<'a> Ground<'a> {
+    /// The rooms of the pool, the best first.
+    pub(super) fn suiting(&self) -> impl Iterator<Item = &'a Room> + Clone + use<'a> {
+        let rooms = self.rooms;
+        let order = self.pools.order(rooms, self.pool).into_iter();
+        let best_first = order.flat_map(|order| order.iter().rev());
+        best_first.filter_map(move |(.., agent)| rooms.of(agent.0))
+    }
+
+    /// What is said of all tasks together. An agent that makes room is in no pool, and counts.
+    pub(super) fn domains(&self) -> Domains {
+        if !is_apart(self.template) {
+            return Domains::default();
+        }
+        let mut claimed: Vec<&Room> = self.rooms.claimed().collect();
+        if !claimed.is_empty() {
+            let rules = &self.template.placement;
+            let matchers = Matchers::of(self.state, Some(self.namespace), rules);
+            claimed.retain(|room| matchers.suits(&room.agent));
+        }
+        let suiting = self.suiting().chain(claimed);
+        Domains::beside(
+            self.state,
+            self.demand,
+            self.template,
+            self.offered,
+            suiting,
+        )
+    }
 }
 
 /// Agents by how many tasks of the workload they have, and then by when they were met.
@@ -120,19 +152,16 @@ fn kept_on(ground: &Ground<'_>, agent: AgentId) -> u32 {
 impl Search {
     /// Begins in the pool of the demand.
     pub(super) fn new(ground: &Ground<'_>) -> Self {
-        let order = ground.pools.order(ground.rooms, ground.pool).into_iter();
-        let best_first = order.flat_map(|order| order.iter().rev());
-        let suiting = best_first.filter_map(|(.., agent)| ground.rooms.of(agent.0));
         let (state, demand, template) = (ground.state, ground.demand, ground.template);
         let keepers = ground.rooms.keepers(state, ground.namespace);
-        let mut domains = Domains::beside(state, demand, template, ground.offered, suiting.clone());
+        let mut domains = ground.domains();
         let lanes = domains.take_even().map(|(domain, skew)| {
             let mut lanes: BTreeMap<&str, Lane> = BTreeMap::new();
-            for (place, room) in (1..).zip(suiting) {
+            for (place, room) in (1..).zip(ground.suiting()) {
                 let Some(value) = room.attribute(&domain.attribute) else {
                     continue;
                 };
-                let (count, place) = match demand.placement {
+                let (count, place) = match ground.placement {
                     Placement::Spread => (state.live_at(demand.workload, room.agent.id), place),
                     Placement::Pack => (0, u32::MAX - place),
                 };
@@ -148,7 +177,7 @@ impl Search {
             let room = ground.rooms.of(agent)?;
             let place = u32::MAX - ground.pools.score(ground.pool, room)?;
             let count = state.live_at(demand.workload, agent);
-            let (first, then) = match demand.placement {
+            let (first, then) = match ground.placement {
                 Placement::Spread => (next_stop(count, share), place),
                 Placement::Pack => (place, room.left_for(ground.namespace)),
             };
@@ -176,7 +205,7 @@ impl Search {
 
     /// Finds an agent for one task, or for several: `most` at the most.
     pub(super) fn next(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
-        let found = match (&self.lanes, ground.demand.placement) {
+        let found = match (&self.lanes, ground.placement) {
             (Some(_), _) => self.next_of_lanes(ground),
             (None, Placement::Spread) => self.next_spread(ground, most),
             (None, Placement::Pack) => self.next_packed(ground, most),
@@ -396,7 +425,7 @@ impl Search {
             if is_keeper && kept_on(ground, agent) == 0 {
                 lane.others.insert((count, came, agent));
             } else if self.count_on(ground, agent, 1) > 0 {
-                let place = match ground.demand.placement {
+                let place = match ground.placement {
                     Placement::Spread => {
                         self.came = self.came.saturating_add(1);
                         (count.saturating_add(1), self.came, agent)

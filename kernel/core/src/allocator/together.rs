@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::id::AgentId;
 
+use super::domains::is_apart;
 use super::rooms::{Room, Rooms};
 use super::search::Search;
 use super::{Cut, Precedence, Wish};
@@ -55,10 +56,23 @@ impl Cut<'_> {
     /// Whether a demand of which no task has a place lacks nothing but room.
     fn lacks_room(&self, wish: &Wish<'_>) -> bool {
         let Some(agent) = wish.demand.agent else {
-            return wish.search.as_ref().is_some_and(Search::lacks_room);
+            return wish.search.as_ref().is_some_and(Search::lacks_room)
+                || self.is_kept_apart(wish);
         };
         let room = self.rooms.of(agent);
         room.is_some_and(|room| !room.has_resources(&wish.template.resources, &wish.namespace))
+    }
+
+    /// Whether the other tasks of a demand leave it an agent that would have room without others.
+    fn is_kept_apart(&self, wish: &Wish<'_>) -> bool {
+        if !is_apart(&wish.template) {
+            return false;
+        }
+        let ground = self.ground(wish);
+        let domains = ground.domains();
+        let wanted = &wish.template.resources;
+        let mut allowed = ground.suiting().filter(|room| domains.allow(&room.agent));
+        allowed.any(|room| room.could_have(wanted, 1, &wish.namespace) > 0)
     }
 
     /// Keeps everybody else off agents that are large enough for tasks without a place, beside
@@ -68,8 +82,11 @@ impl Cut<'_> {
     fn empty_agents(&mut self, wish: &Wish<'_>, found: &BTreeMap<AgentId, u32>, missing: u32) {
         let wanted = &wish.template.resources;
         let only = wish.demand.agent;
+        // Where the first of several tasks goes decides where the next one may.
+        let domains = (wish.least <= 1 && only.is_none()).then(|| self.ground(wish).domains());
         let could_have = |room: &Room| {
-            let will_do = only.is_none_or(|only| only == room.agent.id);
+            let will_do = only.is_none_or(|only| only == room.agent.id)
+                && domains.as_ref().is_none_or(|it| it.allow(&room.agent));
             if !will_do || !self.pools.has(&wish.pool, room) {
                 return 0;
             }

@@ -462,8 +462,16 @@ impl RoundMemory {
         self.stir(seat);
     }
 
-    /// Notes that a turn begins that may come to hold so much.
-    pub(super) fn begin_flight(&mut self, request: &TurnRequest, held: Resources) {
+    /// Notes that a turn begins that may come to hold so much, and whose seat wants a rest beyond.
+    pub(super) fn begin_flight(
+        &mut self,
+        request: &TurnRequest,
+        held: Resources,
+        rest: Vec<Demand>,
+    ) {
+        if !rest.is_empty() {
+            self.held.rests.insert(request.seat.clone(), Arc::new(rest));
+        }
         self.held
             .change(&request.seat.namespace, |sum| sum.plus(&held));
         self.seat(&request.seat).flight = Some(Flight {
@@ -495,8 +503,10 @@ impl RoundMemory {
     }
 
     /// Notes that the turn of a seat is over.
-    fn end_flight(&mut self, seat: &SeatId) {
+    pub(super) fn end_flight(&mut self, seat: &SeatId) {
         self.release(seat);
+        self.held.rests.remove(seat);
+        self.times_left += u64::from(self.rooms.await_no_more(seat));
         if let Some(flight) = self.seat(seat).flight.take() {
             self.patience.end(seat, flight.since);
         }
@@ -526,10 +536,15 @@ impl RoundMemory {
             *left.entry(offer.agent).or_default() += u64::from(offer.count);
         }
         if !left.is_empty() {
-            let first = TaskId(turn.last_task.0.saturating_add(1));
-            let launched = after.tasks.since(first);
+            // One entry has launched them, one after the other, and few have come after it.
+            let record = after.seats.get(seat);
+            let is_written = record.is_some_and(|it| it.turn_no >= turn.request.turn_no);
+            let last = after.last_task.0 * u64::from(is_written);
+            let newest_first = (turn.last_task.0.saturating_add(1)..=last).rev();
+            let newer = newest_first.filter_map(|id| after.tasks.get(TaskId(id)));
+            let launched = newer.skip_while(|task| task.seat() != seat);
             let mut has_launched = false;
-            for task in launched.filter(|task| task.seat() == seat) {
+            for task in launched.take_while(|task| task.seat() == seat) {
                 has_launched = true;
                 if let Some(left) = left.get_mut(&task.agent()) {
                     *left = left.saturating_sub(1);

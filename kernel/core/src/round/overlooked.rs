@@ -27,7 +27,8 @@ pub fn overlooked_seats(
     let mut overlooked = Vec::new();
     let unknown = SeatMemory::default();
     // Room that was held back and has just come free is for the next round, which is due at once.
-    let is_next_due = round.wake_at.is_some_and(|at| at <= now);
+    // So is the one after a turn for whose seat room is left.
+    let is_next_due = round.wake_at.is_some_and(|at| at <= now) || memory.rooms.awaits_any();
     for (id, seat) in &state.seats {
         let known = memory.seats.get(id).unwrap_or(&unknown);
         let stilled = memory.patience.stills(id, now);
