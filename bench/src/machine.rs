@@ -2,6 +2,10 @@
 
 use serde::Serialize;
 
+/// That of `kelson`, for all workloads: they hold parts of it, such as its simulated agents.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The machine, as its system describes it; what it does not say is absent.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]

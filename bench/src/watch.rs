@@ -98,8 +98,9 @@ impl Watch {
 
 fn read_batch(line: io::Result<String>) -> Result<Batch> {
     let at = Instant::now();
-    let value: Value = serde_json::from_str(&line?).context("a line of the watch is no JSON")?;
-    let rows = value.get("rows").and_then(Value::as_array);
+    let mut value: Value = serde_json::from_str(&line?).context("a line of the watch is no JSON")?;
+    let rows = value.get_mut("rows").and_then(Value::as_array_mut);
+    let rows = rows.map(std::mem::take);
     Ok(Batch {
         at,
         index: value
@@ -107,7 +108,7 @@ fn read_batch(line: io::Result<String>) -> Result<Batch> {
             .and_then(Value::as_u64)
             .context("a batch without an index")?,
         is_current: value.get("current").is_some_and(|current| current == true),
-        rows: rows.context("a batch without rows")?.clone(),
+        rows: rows.context("a batch without rows")?,
     })
 }
 

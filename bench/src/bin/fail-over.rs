@@ -35,10 +35,6 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// By how much the nice value of the agents is below that of the members.
 const AHEAD: i32 = 10;
 
-/// That of `kelson`, for the agents.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> Result<()> {
     let (options, [agents, connections, tasks, seats, seconds, kills]) = Options::with_sizes([
         ("agents", 40_000, 1_000),

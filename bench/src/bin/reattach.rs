@@ -35,10 +35,6 @@ struct Found {
     details: serde_json::Value,
 }
 
-/// That of `kelson`, for the agents.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let rounds = options.pick(5, 2);

@@ -38,10 +38,6 @@ const SOURCE: &str = "dev";
 const PER_FOLDER: usize = 100;
 const MEGABYTE: f64 = 1e6;
 
-/// That of `kelson`.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> Result<()> {
     let (options, [size]) = Options::with_sizes([("manifests", 10_000, 1_000)])?;
     let bench = Bench::prepare(options, size)?;

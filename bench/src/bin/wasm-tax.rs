@@ -25,10 +25,6 @@ use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_plugin_host::{HostConfig, WasmHost};
 
-/// As in a member.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// Tasks of one Service.
 const TASKS: u64 = 100;
 /// Agents that share a connection.

@@ -76,15 +76,14 @@ impl Recorder {
 
     async fn carry_all(&self) -> Ending {
         loop {
-            let up = self.session.inbox.take().await;
-            // It is large, and most sessions are at rest.
-            if let Err(ending) = Box::pin(self.carry(up)).await {
+            if let Err(ending) = self.carry(self.session.inbox.take().await).await {
                 return ending;
             }
         }
     }
 
-    /// Carries out one thing that it says.
+    /// Carries out one thing that it says. Each future has a box of its own: most sessions are at
+    /// rest, and that of statuses, which come by the thousand, is the smallest.
     async fn carry(&self, up: Up) -> Result<(), Ending> {
         match up {
             Up::Heartbeat(_) | Up::Log(_) => Ok(()),
@@ -92,12 +91,12 @@ impl Recorder {
                 SessionEnd::Misspoken,
                 "a session attaches once",
             )),
-            Up::Statuses(updates) => self.record(updates).await,
-            Up::Drift(drift) => self.record_drift(drift).await,
-            Up::Strangers(strangers) => self.record_strangers(strangers).await,
-            Up::Volumes(volumes) => self.record_volumes(volumes).await,
-            Up::Words(words) => self.record_words(words).await,
-            Up::Leaving(_) => self.carry_out(self.leaving()).await,
+            Up::Statuses(updates) => Box::pin(self.record(updates)).await,
+            Up::Drift(drift) => Box::pin(self.record_drift(drift)).await,
+            Up::Strangers(strangers) => Box::pin(self.record_strangers(strangers)).await,
+            Up::Volumes(volumes) => Box::pin(self.record_volumes(volumes)).await,
+            Up::Words(words) => Box::pin(self.record_words(words)).await,
+            Up::Leaving(_) => Box::pin(self.carry_out(self.leaving())).await,
         }
     }
 

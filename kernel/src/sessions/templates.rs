@@ -54,7 +54,7 @@ impl Templates {
     /// is stored for the first time.
     pub(super) fn text(&self, id: u64, template: &Arc<TaskTemplate>) -> Arc<str> {
         if let Some((known, text)) = self.written.lock().get(&id)
-            && Arc::ptr_eq(known, template)
+            && (Arc::ptr_eq(known, template) || known == template)
         {
             return Arc::clone(text);
         }
@@ -120,7 +120,8 @@ mod tests {
         assert!(!templates.are_light([id(&plain)].into_iter()));
         let text = templates.text(id(&plain), &plain);
         assert!(templates.are_light([id(&plain)].into_iter()));
-        assert!(Arc::ptr_eq(&text, &templates.text(id(&plain), &plain)));
+        let twin = Arc::new(TaskTemplate::clone(&plain));
+        assert!(Arc::ptr_eq(&text, &templates.text(id(&twin), &twin)));
 
         let patient = json!({"run": {"command": "true"}, "unreachable": {"replaceAfter": "never"}});
         let patient = of(patient);
