@@ -126,6 +126,25 @@ fn a_task_takes_less_where_its_launch_says_so_and_never_more_than_its_template_a
 }
 
 #[test]
+fn a_launch_that_leaves_its_task_less_than_a_page_of_memory_is_refused() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let workload = world.serve(&service("web"), spec("a", 1));
+    for (memory, refusals) in [(0, 1), (4095, 1), (4096, 0)] {
+        let launch = Op::Launch {
+            workload,
+            generation: 1,
+            template: 0,
+            slot: 0,
+            agent,
+            environment: BTreeMap::new(),
+            resources: [("memory".to_owned(), memory)].into(),
+        };
+        assert_eq!(world.operate("default", vec![launch]).len(), refusals);
+    }
+}
+
+#[test]
 fn a_secret_is_for_the_agent_of_a_task_that_names_it_and_while_that_has_to_run() {
     let mut world = World::new();
     let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));

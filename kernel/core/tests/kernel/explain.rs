@@ -9,6 +9,7 @@ use kelson_kernel_core::{explain_demand, explain_object};
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::object::{Health, RolloutState};
+use kelson_model::request::DrainAgent;
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
 use serde_json::json;
@@ -284,4 +285,37 @@ fn one_task_is_and_several_are_on_an_agent_that_is_away() {
         one.starts_with(&format!("api.0 is on {agent}, which")),
         "{one}"
     );
+}
+
+#[test]
+fn of_very_many_tasks_the_first_are_told_and_the_rest_counted() {
+    let mut leader = Leader::new();
+    let world = &mut leader.world;
+    let (agent, key) = (world.agent(4, 1024), service("web"));
+    world.serve(&key, spec("a", 25));
+    for slot in 0..25 {
+        let task = world.launch(&key, slot, agent);
+        world.say(task, TaskState::Failed);
+    }
+    let mut lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
+    lines.retain(|line| line.reason == "Task");
+    assert_eq!(lines.len(), 21);
+    assert_eq!(lines[20].message, "and 5 more tasks");
+}
+
+#[test]
+fn agents_that_are_drained_or_cannot_be_reached_are_counted_among_the_reasons() {
+    let mut world = World::new();
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+    let [_, agent, away] = [1, 4, 4].map(|cpus| world.agent(cpus, 1024));
+    world.done(Command::DrainAgent(DrainAgent {
+        agent,
+        reason: String::new(),
+        deadline: None,
+    }));
+    world.set_agent(away, AgentState::Unreachable);
+    let workload = world.serve(&service("web"), template("a", 2000, 1));
+    let why = explain_demand(&world.state, &demand(1, workload, 1, 1));
+    let counts = "(1 agent out of reach, 1 agent drained)";
+    assert!(why.message.contains(counts), "{}", why.message);
 }

@@ -297,6 +297,22 @@ fn why_says_how_many_of_a_gang_have_a_place_and_for_whom_room_is_held_back() {
     );
 }
 
+#[test]
+fn on_a_full_cluster_a_gang_is_not_told_what_would_let_one_task_start() {
+    let mut leader = Leader::new();
+    let agent = leader.world.agent(2, 1024);
+    let busy = service_in("busy", "web");
+    leader.world.serve(&busy, template("a", 2000, 1));
+    leader.world.launch(&busy, 0, agent);
+    want(&mut leader, "a", 1, 2, gang(2, 0));
+    let (world, key) = (&leader.world, service_in("a", "web"));
+    let lines = explain_object(&world.state, &leader.memory, &key, world.now).unwrap();
+    let (reason, told) = (&lines[0].reason, &lines[0].message);
+    assert_eq!(reason, "Gang");
+    assert!(told.contains("0 of 2 have a place; none of"), "{told}");
+    assert!(!told.contains("would start"), "{told}");
+}
+
 /// The longest time that a task of a scene runs, in steps.
 const LONGEST: usize = 8;
 

@@ -4,7 +4,7 @@ use kelson_kernel_core::access::Place;
 use kelson_kernel_core::command::{Command, SetClusterVersion};
 use kelson_kernel_core::report::object_status;
 use kelson_kernel_core::round::RoundMemory;
-use kelson_kernel_core::{explain_limits, explain_object};
+use kelson_kernel_core::{Reply, explain_limits, explain_object};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::id::AgentId;
@@ -179,6 +179,30 @@ fn what_is_set_by_hand_is_in_force_and_drift_and_what_says_nothing_is_refused() 
     assert_eq!(world.state.weight_of("data"), 7);
     world.commit(Vec::new(), vec![shop]);
     assert_eq!(world.state.weight_of("shop"), 1);
+}
+
+#[test]
+fn by_hand_no_more_is_guaranteed_than_there_is_to_give_and_what_is_too_much_may_be_lowered() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    let sure = |cpus: &str| json!({"guarantee": {"cpus": cpus}});
+    for (path, cpus) in [("shop", "10"), ("shop/a", "4"), ("shop/b", "6")] {
+        declare(&mut world, path, sure(cpus));
+    }
+    let set = |world: &mut World, path: &str, cpus: &str| {
+        world.set_by_hand(&declaring(path), "/spec/guarantee/cpus", json!(cpus))
+    };
+    let told = "namespace shop is guaranteed 10 cpus, and guarantees in it come to 11 cpus";
+    let refusal = refused(set(&mut world, "shop/a", "5"));
+    assert!(refusal.message.ends_with(told), "{refusal}");
+    assert_eq!(refusal.code, Code::UnsettableField);
+    refused(set(&mut world, "shop", "9"));
+    refused(world.set_by_hand(&declaring("shop"), "/spec/limit", json!({"cpus": "9"})));
+    // As another source may, which knows nothing of these.
+    declare(&mut world, "shop/c", sure("3"));
+    refused(set(&mut world, "shop/c", "4"));
+    let lowered = set(&mut world, "shop/c", "2");
+    assert!(matches!(lowered, Reply::Done { .. }), "{lowered:?}");
 }
 
 #[test]

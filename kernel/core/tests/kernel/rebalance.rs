@@ -12,6 +12,7 @@ use kelson_model::task::{StopReason, TaskState};
 use serde_json::{Value, json};
 
 use crate::leader::{Leader, offered};
+use crate::namespaces::{declare, upgrade};
 use crate::world::{World, keeper, service, spec, through_snapshot, with_volume};
 
 const USUAL: Wish = Wish {
@@ -146,6 +147,28 @@ fn of_a_service_no_more_move_at_a_time_than_its_update_allows() {
         run(&mut world, "web", web, &[agents[0]; 4]);
         assert_eq!(plan(&world, USUAL).len(), count);
     }
+}
+
+#[test]
+fn at_a_limit_a_task_moves_that_may_end_first_where_nobody_would_take_what_it_gives_back() {
+    let moves = |away: u32, limit: &str, is_wanted: bool| {
+        let mut leader = Leader::new();
+        let world = &mut leader.world;
+        upgrade(world);
+        let agents = machines(world, ["a"; 2]);
+        let mut api = moving(4, json!({}));
+        api["update"] = json!({"maxUnavailable": away, "maxSurge": 1 - away});
+        run(world, "api", api, &[agents[0]; 4]);
+        declare(world, "default", json!({"limit": {"cpus": limit}}));
+        if is_wanted {
+            leader.wanting("default", 1);
+        }
+        plan(&leader.world, USUAL).len()
+    };
+    assert_eq!(moves(1, "4", false), 1);
+    assert_eq!(moves(0, "4", false), 0, "its successor has to be beside it");
+    assert_eq!(moves(1, "3", false), 0, "no successor would start");
+    assert_eq!(moves(1, "4", true), 0, "another task would");
 }
 
 #[test]

@@ -17,7 +17,9 @@ use serde_json::{Value, json};
 
 use crate::leader::{Leader, offered};
 use crate::priorities::{allow, ranked, want};
-use crate::world::{World, counted, demand, seat, service_in, status, template, through_snapshot};
+use crate::world::{
+    World, counted, demand, seat, service_in, status, template, through_snapshot, with_volume,
+};
 
 /// Runs healthy tasks of one cpu on an agent.
 pub(super) fn fill(
@@ -595,4 +597,48 @@ fn whoever_was_to_give_way_stays_where_others_of_its_service_have_failed_meanwhi
     settle(&mut world, agent);
     assert_eq!(world.task(tasks[2]).stop, None);
     assert_eq!(world.the_agent(agent).claim, None);
+}
+
+#[test]
+fn what_has_volumes_spares_no_task_unless_it_says_how_many_or_is_revocable() {
+    for (spec, gone) in [
+        (ranked(2, 0), 0),
+        (sparing(2, 0, json!(1)), 1),
+        (ranked(2, -1), 2),
+    ] {
+        let mut world = urgent_shop().world;
+        let agent = world.agent(2, 4096);
+        fill(&mut world, "data", with_volume(spec, 1), agent, 2);
+        want(&mut world, "shop", 2, 100);
+        look(&mut world);
+        assert_eq!(leaving(&world, agent).len(), gone);
+    }
+}
+
+#[test]
+fn whoever_was_to_give_way_stays_where_what_was_free_beside_it_is_taken_meanwhile() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(3, 4096);
+    let tasks = fill(&mut world, "data", ranked(2, 0), agent, 2);
+    world.kill(tasks[0], StopReason::ScaledDown);
+    let mut large = ranked(1, 100);
+    large["resources"]["cpus"] = json!("3");
+    let workload = world.serve(&service_in("shop", "web"), large);
+    let turn = CommitTurn {
+        demand: Some(vec![demand(1, workload, 1, 1)]),
+        ..world.turn(&seat("shop"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+    let mut lookout = Lookout::default();
+    assert_eq!(look_with(&mut lookout, &mut world), 1);
+    settle(&mut world, agent);
+    assert_eq!(leaving(&world, agent), [tasks[1]], "what ends is room");
+    // A turn that was under way takes what it was offered.
+    let other = fill(&mut world, "other", ranked(1, 0), agent, 1)[0];
+    world.wait(10_000);
+    settle(&mut world, agent);
+    assert_eq!(world.task(tasks[1]).stop, None);
+    assert_eq!(world.the_agent(agent).claim, None);
+    assert_eq!(look_with(&mut lookout, &mut world), 1, "it may ask again");
+    assert_eq!(leaving(&world, agent), [tasks[1], other]);
 }
