@@ -6,7 +6,8 @@
 //! ports and devices, where its constraints hold; for tasks that start together there is room for
 //! all of them, or nobody goes. Nobody goes for tasks that the limit of a namespace keeps from
 //! starting, nor where the demand wants nobody to. Of a workload that says how many of its tasks
-//! may be away (`update.maxUnavailable`) no more than that go, unless they are revocable.
+//! may be away (`update.maxUnavailable`) no more than that go, and none of one with volumes that
+//! does not say, unless they are revocable.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -483,8 +484,8 @@ impl Budgets {
     }
 
     /// How many tasks of a workload serve and stay, and how many it keeps at the least; nothing
-    /// where it does not say. What never found room is not away, or whoever asks for more than fits
-    /// would have nothing to spare.
+    /// where it does not say and has no volumes. What never found room is not away, or whoever asks
+    /// for more than fits would have nothing to spare.
     fn read(&self, state: &State, workload: WorkloadId) -> Option<(u64, u64)> {
         let object = state.object_of(workload)?;
         let is_first_only = crate::report::counts_first_only(state, object);
@@ -493,7 +494,11 @@ impl Budgets {
         let had: BTreeSet<u32> = had.map(TaskRef::slot).collect();
         let had = u64::try_from(had.len()).unwrap_or(u64::MAX);
         let wanted = desired_count(state, object).unwrap_or(had).min(had);
-        let most = stated_part(object, "/update/maxUnavailable", wanted)?;
+        let least = match stated_part(object, "/update/maxUnavailable", wanted) {
+            Some(most) => wanted.saturating_sub(most),
+            // All, however many tasks a slot has: only its scheduler knows what its data survive.
+            None => has_volumes(object).then_some(u64::MAX)?,
+        };
         let stays = |task: &TaskRef<'_>| serves(state, *task) && !self.leaving.contains(&task.id());
         let live = || state.live_tasks_of(workload);
         // Any other task that gives way may take an instance along.
@@ -501,8 +506,15 @@ impl Budgets {
         let serving = live().filter(is_instance).filter(stays).count();
         let serving = serving.saturating_sub(along.count());
         let serving = u64::try_from(serving).unwrap_or(u64::MAX);
-        Some((serving, wanted.saturating_sub(most)))
+        Some((serving, least))
     }
+}
+
+/// Whether some tasks of an object are to have volumes.
+fn has_volumes(object: &Object) -> bool {
+    let newest = object.generation_of(object.generation);
+    let mut templates = newest.into_iter().flat_map(|newest| &newest.templates);
+    templates.any(|template| !template.volumes.is_empty())
 }
 
 /// Whether a task does its work, and nothing but a claim says that it is to end.

@@ -382,7 +382,7 @@ fn who_stays(state: &State, demand: &Demand, agents: &[&Arc<Agent>]) -> String {
     let preempts = namespace.is_some_and(|key| state.allowance(&key.namespace).preempts);
     if preempts {
         "; those of a lower priority there stay as long as their objects cannot spare one \
-         (update.maxUnavailable), or would not make enough room"
+         (update.maxUnavailable; with volumes and without that, none), or would not make enough room"
     } else {
         "; those of a lower priority there stay, since no Namespace says `preempts: true`"
     }
