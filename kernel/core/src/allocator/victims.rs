@@ -29,7 +29,7 @@ use crate::object::Object;
 use crate::port::{Demand, SeatId};
 use crate::record::Agent;
 use crate::report::desired_count;
-use crate::state::State;
+use crate::state::{Claim, State};
 use crate::tasks::TaskRef;
 use crate::volumes::awaited_for;
 
@@ -363,6 +363,28 @@ impl Spare {
             Some(Self(room))
         });
         all.collect()
+    }
+}
+
+impl Claim {
+    /// Whether an agent has the room for its tasks once those have ended that give way, or are
+    /// asked to end anyway. A turn that was under way when it began may have taken what was free.
+    pub(crate) fn finds_room(&self, state: &State, agent: &Agent) -> bool {
+        let object = self.workload.and_then(|workload| state.object_of(workload));
+        let seat = object.and_then(|object| state.seat_of(&object.key));
+        let Some(seat) = seat.and_then(|seat| state.seats.get(&seat)) else {
+            return false;
+        };
+        let goes = |task: &TaskRef<'_>| task.stop().is_some() || self.leaving.contains(&task.id());
+        let going = state.tasks_on(agent.id).filter(goes);
+        let going: Vec<TaskId> = going.map(|task| task.id()).collect();
+        let room = room_without(state, agent, &going);
+        let is_here = |row: &Demand| row.agent.is_none_or(|only| only == agent.id);
+        // Rows of one template differ by generation and by volumes: it may be for any of them.
+        let rows = seat.demand.iter();
+        rows.filter(|row| self.is_for(row) && row.count > 0 && is_here(row))
+            .filter_map(|row| demanded_template(state, row))
+            .any(|template| room.count_of(&template, self.count, &seat.id.namespace) >= self.count)
     }
 }
 

@@ -4,7 +4,7 @@
 //! others in their place before. What is left then is ended, and the room is kept for whoever asked
 //! for it. In the same way an agent lets tasks go that would stand better elsewhere: the room is
 //! for nobody then, so that none of them comes back. *Guarantees:* where it is not wanted any more,
-//! would not be enough for tasks that start together, or their workload cannot spare them any more,
+//! would not be enough for the tasks that it is for, or their workload cannot spare them any more,
 //! those that have not gone stay; and whoever might stay is never ended.
 
 use std::sync::Arc;

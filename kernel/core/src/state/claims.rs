@@ -110,8 +110,8 @@ impl State {
     }
 
     /// Whether nobody would take the room any more: no task may go there, or none is wanted, or a
-    /// limit or a constraint keeps it from starting, or others that must start with it have none;
-    /// or all have gone that were to.
+    /// limit or a constraint keeps it from starting, or others that must start with it have none,
+    /// or it would not be enough; or all have gone that were to.
     pub(crate) fn is_pointless(&self, agent: &Agent, claim: &Claim) -> bool {
         if claim.workload.is_none() {
             let known = claim.leaving.iter();
@@ -125,7 +125,7 @@ impl State {
             });
             !is_barred && self.has_claims_for_all(row)
         });
-        !agent.takes_tasks() || !may_start
+        !agent.takes_tasks() || !may_start || !claim.finds_room(self, agent)
     }
 
     /// Whether agents make room for all tasks of a demand that start together; any other is helped
