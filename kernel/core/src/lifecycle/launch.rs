@@ -21,6 +21,8 @@ use crate::tasks::{Draft, Shape, TaskRef};
 
 /// Since which cluster version a launch that no offer covers is refused as such.
 const OFFERS_SINCE: u32 = 2;
+/// A page, which a manifest asks for at least: a limit below it is 0 on the machine.
+const LEAST_MEMORY: u64 = 4096;
 
 /// A task that is to be started.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +81,10 @@ pub(crate) fn launch(
     let is_more = |(name, amount): &(&String, &u64)| **amount > spec.resources.amount_of(name);
     if let Some((name, _)) = resources.iter().find(is_more) {
         let reason = format!("the task would take more {name} than its template asks for");
+        return Err(RefusalCode::Beyond.because(reason));
+    }
+    if resources.get("memory").is_some_and(|it| *it < LEAST_MEMORY) {
+        let reason = format!("a task takes at least {LEAST_MEMORY} bytes of memory");
         return Err(RefusalCode::Beyond.because(reason));
     }
     let taken = spec.resources.at_most(resources);
