@@ -30,6 +30,7 @@ pub mod member;
 pub mod moves;
 pub mod namespace;
 pub mod object;
+pub mod overcommit;
 pub mod overrides;
 pub mod placement;
 pub mod pool;

@@ -140,6 +140,19 @@ fn no_more_is_reserved_than_the_limit_of_the_namespace_or_of_one_around_it() {
 }
 
 #[test]
+fn what_is_reserved_in_several_namespaces_counts_together_against_a_limit_around_them() {
+    let kept = "{reservations: [{name: db, resources: {cpus: 3}}]}";
+    let loaded = checked(&[
+        ("default", "shop", "{limit: {cpus: 5}}"),
+        ("shop", "db", kept),
+        ("shop", "web", kept),
+    ]);
+    let told: Vec<&str> = loaded.faults.iter().map(|it| it.message.as_str()).collect();
+    let each = "namespace shop is limited to 5 cpus, and reservations in it come to 6 cpus";
+    assert_eq!(told, [each; 2]);
+}
+
+#[test]
 fn ports_are_neither_limited_nor_guaranteed_nor_reserved() {
     for spec in [
         "{limit: {ports: 5}}",

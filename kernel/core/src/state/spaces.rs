@@ -4,7 +4,7 @@
 //! hold, and what the manifests that are in force say, is derived, so that no row is written for
 //! one that nobody has named.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use imbl::OrdMap;
 use kelson_model::code::Code;
 use kelson_model::namespace::{NAMESPACE, NamespaceSpec, amount_of, declared};
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::overcommit::{Excess, excesses};
 use kelson_model::request::Refusal;
 use kelson_model::resources::Resources;
 use kelson_model::spec::Spec;
@@ -204,21 +205,38 @@ impl State {
     }
 
     /// Refuses a specification of an object that declares a namespace, where it says nothing that
-    /// could be in force.
+    /// could be in force, or more would be guaranteed or reserved than there is to give. What is
+    /// too much already, as it may be by several sources, may stay so or become less.
     ///
     /// # Errors
-    /// It does not.
+    /// Says which it is.
     pub(crate) fn check_declared(&self, key: &ObjectKey, spec: &Spec) -> Result<(), Refusal> {
-        if declared(key).is_none() || self.cluster_version < KNOWN_SINCE {
+        let Some(own) = declared(key).filter(|_| self.cluster_version >= KNOWN_SINCE) else {
             return Ok(());
+        };
+        let refuse = |why: String| refusal(Code::UnsettableField, why, "nothing was changed");
+        let spec = NamespaceSpec::from_spec(spec).map_err(|wrong| {
+            refuse(format!(
+                "{key} would not declare a namespace any more: {wrong}"
+            ))
+        })?;
+        let mut tree: BTreeMap<&Namespace, &NamespaceSpec> = BTreeMap::new();
+        for (namespace, known) in self.spaces.declared.iter() {
+            if namespace.around().next() == own.around().next() {
+                tree.insert(namespace, known.as_ref());
+            }
         }
-        NamespaceSpec::from_spec(spec).map(drop).map_err(|wrong| {
-            refusal(
-                Code::UnsettableField,
-                format!("{key} would not declare a namespace any more: {wrong}"),
-                "nothing was changed",
-            )
-        })
+        let before = excesses(&tree);
+        tree.insert(&own, &spec);
+        let after = excesses(&tree);
+        let is_new = |excess: &&Excess<'_>| {
+            let known = before.iter().find(|known| known.bound == excess.bound);
+            known.is_none_or(|known| known.amount() < excess.amount())
+        };
+        match after.iter().find(is_new) {
+            Some(excess) => Err(refuse(format!("with this {key}, {excess}"))),
+            None => Ok(()),
+        }
     }
 
     /// Puts in force what an object says of its namespace: whoever waits for its limit may have

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
 use kelson_model::declared::declares;
-use kelson_model::namespace::{
-    Amounts, NAMESPACE, NamespaceSpec, ReservationWish, amount_of, declared,
-};
+use kelson_model::namespace::{Amounts, NAMESPACE, NamespaceSpec, ReservationWish, declared};
 use kelson_model::object::{Lifecycle, Namespace, PrunePolicy};
+use kelson_model::overcommit::{Excess, Fit, excesses};
 use kelson_model::priority::Priority;
-use kelson_model::resources::Resources;
 use kelson_model::source::{Fault, Related};
 use serde_json::{Value, json};
 
@@ -175,119 +173,37 @@ fn faults_of(loaded: &Loaded) -> Vec<Fault> {
             }
         }
     }
-    faults.extend(overcommitted(&all));
-    faults.extend(all.keys().filter_map(|own| overreserved(&all, own)));
-    faults
-}
-
-/// That a namespace has more reserved than a limit would ever let it use.
-fn overreserved(all: &Declared<'_>, own: &Namespace) -> Option<Fault> {
-    let (object, spec) = all.get(own)?;
-    let mut kept = Resources::default();
-    for wish in &spec.reservations {
-        kept = kept.plus(&wish.resources.to_resources().times(wish.agents.into()));
-    }
-    own.around().find_map(|namespace| {
-        let (_, around) = all.get(namespace)?;
-        let (resource, most) = around.limit.exceeded_by(&kept)?;
-        let has = amount_of(resource, most);
-        let sum = amount_of(resource, kept.amount_of(resource));
-        Some(fault_at(
-            object,
-            "/spec/reservations",
-            Code::Overcommitted,
-            format!(
-                "namespace {namespace} is limited to {has}, and reservations of {own} come to {sum}"
-            ),
-            format!("reserve less, or give {namespace} a larger limit"),
-        ))
-    })
-}
-
-/// What guarantees have to fit in.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Bound<'a> {
-    namespace: &'a str,
-    resource: &'a str,
-    /// Else it is a limit.
-    is_guarantee: bool,
-    most: u64,
-}
-
-/// What the guarantee of a namespace has to fit in: its own limit, and what stands around it up to
-/// the first guarantee, which fits the rest itself.
-fn bounds<'a>(all: &'a Declared<'_>, own: &'a Namespace, resource: &'a str) -> Vec<Bound<'a>> {
-    let mut bounds = Vec::new();
-    let around: Vec<&str> = own.around().collect();
-    for namespace in around.into_iter().rev() {
-        let Some((_, spec)) = all.get(namespace) else {
-            continue;
-        };
-        let bound = |is_guarantee, most| Bound {
-            namespace,
-            resource,
-            is_guarantee,
-            most,
-        };
-        let guaranteed = spec.guarantee.get(resource);
-        if let Some(most) = guaranteed.filter(|_| namespace != own.as_str()) {
-            bounds.push(bound(true, most));
-            break;
-        }
-        bounds.extend(spec.limit.get(resource).map(|most| bound(false, most)));
-    }
-    bounds
-}
-
-/// The guarantees that come to more than there is to give around them; all of them, since nobody
-/// here knows which one is new.
-fn overcommitted(all: &Declared<'_>) -> Vec<Fault> {
-    let mut claims: BTreeMap<Bound<'_>, Vec<(&LoadedObject, u64)>> = BTreeMap::new();
-    for (namespace, (object, spec)) in all {
-        for (resource, amount) in spec.guarantee.iter() {
-            for bound in bounds(all, namespace, resource) {
-                claims.entry(bound).or_default().push((*object, amount));
-            }
-        }
-    }
-    let mut faults = Vec::new();
-    for (bound, claims) in claims {
-        let Bound {
-            namespace,
-            resource,
-            is_guarantee,
-            most,
-        } = bound;
-        let amounts = claims.iter().map(|(_, amount)| *amount);
-        let sum = amounts.fold(0, u64::saturating_add);
-        if sum <= most {
-            continue;
-        }
-        let (is, field) = match is_guarantee {
-            true => ("is guaranteed", "guarantee"),
-            false => ("is limited to", "limit"),
-        };
-        let (has, sum) = (amount_of(resource, most), amount_of(resource, sum));
-        let there = all.get(namespace).map(|(object, _)| {
-            let place = object.origin_of(&format!("/spec/{field}/{resource}"));
-            Related {
-                file: place.file,
-                line: place.line,
-                column: place.column.unwrap_or(1),
-                message: format!("what {namespace} has stands here"),
-            }
-        });
-        for (object, _) in claims {
-            let mut fault = fault_at(
-                object,
-                &format!("/spec/guarantee/{resource}"),
-                Code::Overcommitted,
-                format!("namespace {namespace} {is} {has}, and guarantees in it come to {sum}"),
-                format!("guarantee less, or give {namespace} a larger {field}"),
-            );
-            fault.related.extend(there.clone());
-            faults.push(fault);
-        }
+    let specs = all.iter().map(|(namespace, (_, spec))| (namespace, spec));
+    for excess in excesses(&specs.collect()) {
+        faults.extend(faults_by(&all, &excess));
     }
     faults
+}
+
+/// A fault for each namespace that has a part in an excess: nobody here knows which one is new.
+fn faults_by(all: &Declared<'_>, excess: &Excess<'_>) -> Vec<Fault> {
+    let (namespace, resource) = (excess.bound.namespace, excess.bound.resource);
+    let guarantee = format!("/spec/guarantee/{resource}");
+    let (place, verb, field) = match excess.bound.fit {
+        Fit::GuaranteesInGuarantee => (guarantee.as_str(), "guarantee", "guarantee"),
+        Fit::GuaranteesInLimit => (guarantee.as_str(), "guarantee", "limit"),
+        Fit::ReservationsInLimit => ("/spec/reservations", "reserve", "limit"),
+    };
+    let there = all.get(namespace).map(|(object, _)| {
+        let place = object.origin_of(&format!("/spec/{field}/{resource}"));
+        Related {
+            file: place.file,
+            line: place.line,
+            column: place.column.unwrap_or(1),
+            message: format!("what {namespace} has stands here"),
+        }
+    });
+    let parts = excess.parts.iter().filter_map(|own| all.get(own.as_str()));
+    let faults = parts.map(|(object, _)| {
+        let hint = format!("{verb} less, or give {namespace} a larger {field}");
+        let mut fault = fault_at(object, place, Code::Overcommitted, excess.to_string(), hint);
+        fault.related.extend(there.clone());
+        fault
+    });
+    faults.collect()
 }
