@@ -4,6 +4,7 @@ mod agents;
 mod claims;
 mod cures;
 mod demand;
+mod glance;
 mod limits;
 mod promotion;
 mod reservations;
@@ -25,7 +26,9 @@ pub use kelson_model::view::Explanation;
 
 use self::agents::explain_agents;
 use self::claims::explain_leaving;
+use self::demand::explain_with;
 pub use self::demand::{explain_demand, explain_waiting};
+pub use self::glance::Glance;
 pub use self::limits::explain_limits;
 pub(crate) use self::promotion::explain_promotion;
 pub(crate) use self::reservations::explain_reservations;
@@ -42,6 +45,8 @@ use crate::tasks::TaskRef;
 
 /// Most demands of an object that are told one by one: each costs a look at the agents.
 const MAX_DEMANDS: usize = 10;
+/// Most lines of one sort, where each task or agent may have one.
+const MAX_ALIKE: usize = 20;
 
 fn line(reason: &str, message: impl Into<String>) -> Explanation {
     Explanation {
@@ -50,10 +55,30 @@ fn line(reason: &str, message: impl Into<String>) -> Explanation {
     }
 }
 
+/// The first of these lines, each of which is about one `noun`, and how many more there are.
+fn first_of(mut lines: Vec<Explanation>, noun: &str) -> Vec<Explanation> {
+    let rest = lines.split_off(lines.len().min(MAX_ALIKE));
+    let count = u64::try_from(rest.len()).unwrap_or(u64::MAX);
+    let more = number(count, &format!("more {noun}"));
+    let next = rest.first();
+    lines.extend(next.map(|next| line(&next.reason, format!("and {more}"))));
+    lines
+}
+
 /// Why an object is not as it should be; one line says that it is.
 pub fn explain_object(
     state: &State,
     memory: &RoundMemory,
+    key: &ObjectKey,
+    now: ClusterTime,
+) -> Option<Vec<Explanation>> {
+    explain_glanced(state, &Glance::of(state, memory, key, now), key, now)
+}
+
+/// The same, for whoever may not keep the memory of rounds for as long as that takes.
+pub fn explain_glanced(
+    state: &State,
+    glance: &Glance,
     key: &ObjectKey,
     now: ClusterTime,
 ) -> Option<Vec<Explanation>> {
@@ -163,7 +188,7 @@ pub fn explain_object(
             if state.is_skipped(&seat, object) {
                 lines.push(line(crate::report::SKIPPED, crate::report::WHY_SKIPPED));
             }
-            if let Some(pause) = memory.pauses().get(&seat) {
+            if let Some(pause) = &glance.pause {
                 lines.push(line(
                     "SchedulerPaused",
                     format!(
@@ -172,7 +197,7 @@ pub fn explain_object(
                     ),
                 ));
             }
-            if let Some(Pause { fault, .. }) = memory.deafness(state, &seat) {
+            if let Some(Pause { fault, .. }) = &glance.deafness {
                 let message = format!(
                     "a call or a message waits, since the scheduler of {seat} fails over it: {fault}"
                 );
@@ -188,13 +213,18 @@ pub fn explain_object(
                 .filter(|demand| Some(demand.workload) == object.workload && demand.count > 0);
             let told = lines.len();
             let first = own.by_ref().take(MAX_DEMANDS);
-            lines.extend(first.map(|demand| explain_waiting(state, memory, &seat, demand)));
+            let declined = glance.declined.as_ref();
+            lines.extend(first.map(|demand| {
+                explain_with(state, demand, |agent| {
+                    declined.is_some_and(|it| it.has(demand.key, agent))
+                })
+            }));
             if let more @ 1.. = own.count() {
                 let more = number(u64::try_from(more).unwrap_or(u64::MAX), "more demand");
                 lines.push(line("Waiting", format!("its scheduler has {more} for it")));
             }
             if lines.len() > told {
-                lines.extend(explain_held_back(state, memory, object, now));
+                lines.extend(explain_held_back(state, glance, object, now));
             }
             lines.extend(explain_volumes(state, object));
             let workload = object.workload;
@@ -206,7 +236,7 @@ pub fn explain_object(
             lines.extend(
                 workload
                     .into_iter()
-                    .flat_map(|it| explain_leaving(state, it, now)),
+                    .flat_map(|it| first_of(explain_leaving(state, it, now), "agent")),
             );
         }
     }
@@ -244,6 +274,7 @@ pub fn explain_object(
         let newest = state.newest_of_slot(task.workload(), task.slot());
         newest.is_some_and(|newest| newest.id() == task.id())
     };
+    let mut of_tasks = Vec::new();
     for task in waiting
         .filter(|task| !task.is_forgotten())
         .filter(is_newest)
@@ -261,7 +292,7 @@ pub fn explain_object(
             None if task.message().is_empty() => continue,
             None => task.message().to_owned(),
         };
-        lines.push(line(
+        of_tasks.push(line(
             if is_well && task.exit().is_some() {
                 "Past"
             } else {
@@ -270,15 +301,15 @@ pub fn explain_object(
             format!("{} ({}): {said}", task.name(), task.id()),
         ));
     }
+    lines.extend(first_of(of_tasks, "task"));
     if let Some(seat) = state.seat_of(key).filter(|_| !is_settled) {
-        let workload = object.workload;
-        if let Some(row) = workload.and_then(|it| memory.refused_launch(&seat, it, now)) {
+        if let Some(row) = &glance.refused {
             let (slot, reason) = (row.details.slot, &row.reason);
             let message =
                 format!("within the last minute a launch of slot {slot} was refused: {reason}");
             lines.push(line("LaunchRefused", message));
         }
-        lines.extend(explain_seat(state, memory, &seat, now));
+        lines.extend(explain_seat(glance, &seat, now));
     }
     if lines.is_empty() {
         lines.push(as_it_should_be());
@@ -289,14 +320,9 @@ pub fn explain_object(
 }
 
 /// What the seat of an object waits for that is not as it should be.
-fn explain_seat(
-    state: &State,
-    memory: &RoundMemory,
-    seat: &SeatId,
-    now: ClusterTime,
-) -> Option<Explanation> {
+fn explain_seat(glance: &Glance, seat: &SeatId, now: ClusterTime) -> Option<Explanation> {
     let seconds = |from: ClusterTime, to: ClusterTime| to.since(from).0.div_ceil(1000);
-    Some(match memory.standing(state, seat, now) {
+    Some(match glance.standing.clone()? {
         // The framework's own fault, or the pause, is told already.
         Standing::NoComponent | Standing::Paused { .. } => return None,
         Standing::Loading => line(

@@ -48,8 +48,8 @@ mod volumes;
 pub use apply::{Entry, apply, apply_form};
 pub use context::Context;
 pub use explain::{
-    Absent, Explanation, explain_absent, explain_demand, explain_limits, explain_object,
-    explain_waiting,
+    Absent, Explanation, Glance, explain_absent, explain_demand, explain_glanced, explain_limits,
+    explain_object, explain_waiting,
 };
 pub use invariant::broken_invariants;
 pub use reply::Reply;

@@ -18,6 +18,7 @@
 mod changes;
 mod declined;
 mod hearing;
+mod left;
 mod memory;
 mod overlooked;
 mod pace;

@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use kelson_kernel_core::access::Who;
 use kelson_kernel_core::object::Object;
 use kelson_kernel_core::rebalance::{Wish, plan_moves};
-use kelson_kernel_core::{Explanation, State, explain_absent, explain_object, report};
+use kelson_kernel_core::{Explanation, Glance, State, explain_absent, explain_glanced, report};
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::id::{AgentId, Index};
@@ -31,6 +31,7 @@ use crate::api::{
     archive, audit, authorities, clients, cluster, enrolment, frameworks, grants, members, secrets,
     tokens, views, watch,
 };
+use crate::blocking::blocking;
 use crate::kernel::Kernel;
 use crate::metrics::{MEDIA_TYPE, PLAIN_TYPE, as_plain_text};
 use crate::sessions::Fault;
@@ -468,13 +469,17 @@ async fn why(
         .namespace()?
         .unwrap_or_else(Namespace::default_namespace);
     let state = reads::as_seen_by(&kernel, &who, state, Some(&namespace));
-    let missing = match asked.object(&state) {
+    let found = asked.object(&state).map(|object| object.key.clone());
+    let missing = match found {
         Ok(object) => {
-            let key = object.key.clone();
-            let lines =
-                explain_object(&state, &kernel.memory(), &key, kernel.now()).unwrap_or_default();
+            let (key, now) = (object.clone(), kernel.now());
+            // Rounds wait for this, and not for the look at all agents and tasks.
+            let glance = Glance::of(&state, &kernel.memory(), &key, now);
+            let lines = blocking(move || explain_glanced(&state, &glance, &key, now)).await;
+            let lines = lines.map_err(|error| Failure::unavailable(error.to_string()))?;
+            let lines = lines.unwrap_or_default();
             return reply(WhyReport {
-                object: key,
+                object,
                 lines: blocked(&kernel).chain(lines).collect(),
             });
         }

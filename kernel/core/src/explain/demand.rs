@@ -91,7 +91,7 @@ fn explain_unknown(state: &State, demand: &Demand) -> Explanation {
 
 /// Why a demand is not met yet, as far as the state tells.
 pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
-    explain(state, demand, |_| false)
+    explain_with(state, demand, |_| false)
 }
 
 /// The same, by a leader that remembers which offers the scheduler of a seat has left.
@@ -101,12 +101,17 @@ pub fn explain_waiting(
     seat: &SeatId,
     demand: &Demand,
 ) -> Explanation {
-    explain(state, demand, |agent| {
+    explain_with(state, demand, |agent| {
         memory.has_left(state, seat, demand.key, agent)
     })
 }
 
-fn explain(state: &State, demand: &Demand, is_declined: impl Fn(&Agent) -> bool) -> Explanation {
+/// The same, where `is_declined` says whose room the scheduler has left.
+pub(super) fn explain_with(
+    state: &State,
+    demand: &Demand,
+    is_declined: impl Fn(&Agent) -> bool,
+) -> Explanation {
     let Some(template) = demanded_template(state, demand) else {
         return explain_unknown(state, demand);
     };

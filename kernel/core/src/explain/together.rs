@@ -4,11 +4,10 @@ use kelson_model::resources::Resources;
 use kelson_model::text::number;
 use kelson_model::time::ClusterTime;
 
-use super::{Explanation, line};
+use super::{Explanation, Glance, line};
 use crate::allocator::{MAX_TASKS_PER_SEAT, count_places};
 use crate::object::Object;
 use crate::port::Demand;
-use crate::round::RoundMemory;
 use crate::state::State;
 
 /// How many of the tasks that must have a place at once have one, or why that does not help;
@@ -40,11 +39,11 @@ pub(super) fn explain_gang(
 /// For whom room is held back while a demand of this object waits.
 pub(super) fn explain_held_back(
     state: &State,
-    memory: &RoundMemory,
+    glance: &Glance,
     object: &Object,
     now: ClusterTime,
 ) -> Option<Explanation> {
-    let (demand, until) = memory.held_back_for()?;
+    let (demand, until) = glance.held_back.as_ref()?;
     let whom = match state.object_of(demand.workload)? {
         other if other.key == object.key => "it".to_owned(),
         other => format!("{} first", other.key),
