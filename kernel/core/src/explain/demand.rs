@@ -128,12 +128,19 @@ pub(super) fn explain_with(
         return awaited;
     }
     let is_home = |agent: &Agent| demand.agent.is_none_or(|only| only == agent.id);
-    let ready: Vec<&Arc<Agent>> = state
-        .agents
-        .values()
-        .filter(|agent| agent.takes_tasks() && is_home(agent))
-        .collect();
-    if ready.is_empty() {
+    let there = state.agents.values();
+    let there = there.filter(|agent| agent.state != AgentState::Gone && is_home(agent));
+    let mut sieve = Sieve {
+        left: there.collect(),
+        ruled_out: Vec::new(),
+    };
+    let is_none_reached = sieve.is_empty_without(
+        |agents| format!("{agents} out of reach"),
+        |agent| agent.state == AgentState::Ready,
+    );
+    if is_none_reached
+        || sieve.is_empty_without(|agents| format!("{agents} drained"), Agent::takes_tasks)
+    {
         let mut agents = state.agents.values();
         let why = if agents.any(|agent| agent.state == AgentState::Ready) {
             "every agent that can be reached is drained"
@@ -145,10 +152,6 @@ pub(super) fn explain_with(
     if let Some(limit) = limit {
         return limit;
     }
-    let mut sieve = Sieve {
-        left: ready,
-        ruled_out: Vec::new(),
-    };
     let matchers = Matchers::of(state, namespace, &template.placement);
     for matcher in matchers.constraints() {
         let constraint = matcher.constraint;
@@ -192,9 +195,16 @@ pub(super) fn explain_with(
         let message = no_room(&suiting, &template);
         let kept = namespace.and_then(|it| partly_kept(&suiting, it, wanted));
         let kept = kept.unwrap_or_default();
+        let stay = who_stays(state, demand, &suiting);
+        // Room for one task would not let it start.
+        if demand.least() > 1
+            && let Some(mut gang) = explain_gang(state, demand, wanted)
+        {
+            gang.message = format!("{}; {message}{others}{kept}{stay}", gang.message);
+            return gang;
+        }
         let cure = namespace.map(|it| cures::of_room(&suiting, it, wanted));
         let cure = cure.unwrap_or_default();
-        let stay = who_stays(state, demand, &suiting);
         return line(
             "NoRoom",
             format!("{tasks} of {wanted} {wait}: {message}{others}{cure}{kept}{stay}"),
