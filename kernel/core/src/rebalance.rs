@@ -340,8 +340,9 @@ impl<'a> Plan<'a> {
             agent == task.agent() || steps.iter().any(|step| step.task.agent() == agent)
         };
         let will_not_do = |agent| is_left(agent) || is_out(agent);
+        let ended = ended_first(self.state, task, template);
         let offers = cut_offers(
-            self.state,
+            ended.as_ref().unwrap_or(self.state),
             &mut self.rooms,
             &mut Precedence::default(),
             &seats,
@@ -467,6 +468,29 @@ fn demand_for(
         together: None,
         spares_others: false,
     }
+}
+
+/// The state once a task has ended, where a limit lets no successor start beside it. Nothing where
+/// it may not end first, or where others want tasks below that limit: they might take what it gives
+/// back, for good.
+fn ended_first(state: &State, task: TaskRef<'_>, template: &TaskTemplate) -> Option<State> {
+    let namespace = &task.object().namespace;
+    state.limit_reached(namespace, &template.resources)?;
+    let object = state.object_of(task.workload())?;
+    let count = desired_count(state, object)?;
+    let fewer = stated_part(object, "/update/maxUnavailable", count)?;
+    let has_limit = |path: &str| state.declared(path).is_some_and(|it| !it.limit.is_empty());
+    let widest = namespace.around().find(|path| has_limit(path))?;
+    let is_wanted = state.seats.values().any(|seat| {
+        let is_within = seat.id.namespace.around().any(|path| path == widest);
+        is_within && seat.demand.iter().any(|row| row.count > 0)
+    });
+    if fewer == 0 || is_wanted {
+        return None;
+    }
+    let mut after = state.clone();
+    after.give_back(task);
+    Some(after)
 }
 
 /// How many tasks of a workload may move at a time: as many as may be on their way in a rollout,
