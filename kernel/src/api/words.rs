@@ -35,12 +35,8 @@ pub(super) async fn record_words(
         let message = format!("a message of a task is JSON of at most {MOST_MESSAGE_BYTES} bytes");
         return Err(Ending::new(SessionEnd::Misspoken, message));
     }
-    let (tasks, bytes) = {
-        let state = kernel.state();
-        let is_news = |words: &&TaskWords| state.is_news(session.agent, words);
-        cut(words.iter().filter(is_news))
-    };
-    if !tasks.is_empty() && kernel.sessions().allowance.take(bytes) {
+    let tasks = admitted(kernel, session.agent, &words);
+    if !tasks.is_empty() {
         let command = RecordWords {
             agent: session.agent,
             incarnation: session.incarnation,
@@ -74,8 +70,22 @@ fn is_message(body: &str) -> bool {
     body.len() <= MOST_MESSAGE_BYTES && serde_json::from_str::<IgnoredAny>(body).is_ok()
 }
 
-/// The first of these that fit an entry, and what they take there.
-fn cut<'a>(all: impl Iterator<Item = &'a TaskWords>) -> (Vec<TaskWords>, usize) {
+/// What of this goes into an entry now; it is taken from what its seats may say.
+fn admitted(kernel: &Kernel, agent: AgentId, all: &[TaskWords]) -> Vec<TaskWords> {
+    let (state, allowance) = (kernel.state(), &kernel.sessions().allowance);
+    let tasks = cut(all.iter().filter(|words| {
+        let task = state.tasks.get(words.task);
+        task.is_some_and(|task| allowance.admits(task.seat())) && state.is_news(agent, words)
+    }));
+    allowance.take(tasks.iter().filter_map(|words| {
+        let said: usize = words.said.iter().map(|body| HEAD_BYTES + body.len()).sum();
+        Some((state.tasks.get(words.task)?.seat(), HEAD_BYTES + said))
+    }));
+    tasks
+}
+
+/// The first of these that fit an entry.
+fn cut<'a>(all: impl Iterator<Item = &'a TaskWords>) -> Vec<TaskWords> {
     let mut bytes = 0;
     let mut fitting = Vec::new();
     for words in all {
@@ -96,7 +106,7 @@ fn cut<'a>(all: impl Iterator<Item = &'a TaskWords>) -> (Vec<TaskWords>, usize) 
             break;
         }
     }
-    (fitting, bytes)
+    fitting
 }
 
 /// Up to where what a task says is recorded.
@@ -136,7 +146,7 @@ mod tests {
             recorded: 0,
         };
         let all: Vec<TaskWords> = (0..9).map(words).collect();
-        let (fitting, _) = cut(all.iter());
+        let fitting = cut(all.iter());
         let counts: Vec<usize> = fitting.iter().map(|words| words.said.len()).collect();
         assert_eq!(counts, [20, 9]);
     }
