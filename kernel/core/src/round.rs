@@ -19,6 +19,7 @@
 mod changes;
 mod declined;
 mod hearing;
+mod left;
 mod memory;
 mod overlooked;
 mod pace;

@@ -91,7 +91,7 @@ fn explain_unknown(state: &State, demand: &Demand) -> Explanation {
 
 /// Why a demand is not met yet, as far as the state tells.
 pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
-    explain(state, demand, |_| false)
+    explain_with(state, demand, |_| false)
 }
 
 /// The same, by a leader that remembers which offers the scheduler of a seat has left.
@@ -101,12 +101,17 @@ pub fn explain_waiting(
     seat: &SeatId,
     demand: &Demand,
 ) -> Explanation {
-    explain(state, demand, |agent| {
+    explain_with(state, demand, |agent| {
         memory.has_left(state, seat, demand.key, agent)
     })
 }
 
-fn explain(state: &State, demand: &Demand, is_declined: impl Fn(&Agent) -> bool) -> Explanation {
+/// The same, where `is_declined` says whose room the scheduler has left.
+pub(super) fn explain_with(
+    state: &State,
+    demand: &Demand,
+    is_declined: impl Fn(&Agent) -> bool,
+) -> Explanation {
     let Some(template) = demanded_template(state, demand) else {
         return explain_unknown(state, demand);
     };
@@ -123,12 +128,19 @@ fn explain(state: &State, demand: &Demand, is_declined: impl Fn(&Agent) -> bool)
         return awaited;
     }
     let is_home = |agent: &Agent| demand.agent.is_none_or(|only| only == agent.id);
-    let ready: Vec<&Arc<Agent>> = state
-        .agents
-        .values()
-        .filter(|agent| agent.takes_tasks() && is_home(agent))
-        .collect();
-    if ready.is_empty() {
+    let there = state.agents.values();
+    let there = there.filter(|agent| agent.state != AgentState::Gone && is_home(agent));
+    let mut sieve = Sieve {
+        left: there.collect(),
+        ruled_out: Vec::new(),
+    };
+    let is_none_reached = sieve.is_empty_without(
+        |agents| format!("{agents} out of reach"),
+        |agent| agent.state == AgentState::Ready,
+    );
+    if is_none_reached
+        || sieve.is_empty_without(|agents| format!("{agents} drained"), Agent::takes_tasks)
+    {
         let mut agents = state.agents.values();
         let why = if agents.any(|agent| agent.state == AgentState::Ready) {
             "every agent that can be reached is drained"
@@ -140,10 +152,6 @@ fn explain(state: &State, demand: &Demand, is_declined: impl Fn(&Agent) -> bool)
     if let Some(limit) = limit {
         return limit;
     }
-    let mut sieve = Sieve {
-        left: ready,
-        ruled_out: Vec::new(),
-    };
     let matchers = Matchers::of(state, namespace, &template.placement);
     for matcher in matchers.constraints() {
         let constraint = matcher.constraint;
@@ -187,9 +195,16 @@ fn explain(state: &State, demand: &Demand, is_declined: impl Fn(&Agent) -> bool)
         let message = no_room(&suiting, &template);
         let kept = namespace.and_then(|it| partly_kept(&suiting, it, wanted));
         let kept = kept.unwrap_or_default();
+        let stay = who_stays(state, demand, &suiting);
+        // Room for one task would not let it start.
+        if demand.least() > 1
+            && let Some(mut gang) = explain_gang(state, demand, wanted)
+        {
+            gang.message = format!("{}; {message}{others}{kept}{stay}", gang.message);
+            return gang;
+        }
         let cure = namespace.map(|it| cures::of_room(&suiting, it, wanted));
         let cure = cure.unwrap_or_default();
-        let stay = who_stays(state, demand, &suiting);
         return line(
             "NoRoom",
             format!("{tasks} of {wanted} {wait}: {message}{others}{cure}{kept}{stay}"),
@@ -382,7 +397,7 @@ fn who_stays(state: &State, demand: &Demand, agents: &[&Arc<Agent>]) -> String {
     let preempts = namespace.is_some_and(|key| state.allowance(&key.namespace).preempts);
     if preempts {
         "; those of a lower priority there stay as long as their objects cannot spare one \
-         (update.maxUnavailable), or would not make enough room"
+         (update.maxUnavailable; with volumes and without that, none), or would not make enough room"
     } else {
         "; those of a lower priority there stay, since no Namespace says `preempts: true`"
     }
