@@ -12,6 +12,10 @@
 //! state alone. *Caveats:* it costs a look at each object and agent, at all agents for each object
 //! whose constraints are about all its tasks together, and at them again for each of [`TRIES`]
 //! tasks at most. What others wait for may take a place first.
+//!
+//! `ties.rs` keeps back the moves that would break a `with` or a `without`.
+
+mod ties;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +35,8 @@ use crate::record::Agent;
 use crate::report::desired_count;
 use crate::state::State;
 use crate::tasks::TaskRef;
+
+use self::ties::Ties;
 
 /// Tasks for which a place is looked for, at most.
 const TRIES: usize = 200;
@@ -66,6 +72,7 @@ pub fn plan_moves(state: &State, wish: Wish) -> Vec<Move> {
         most: wish.most,
         tries: TRIES,
         paces: BTreeMap::new(),
+        ties: Ties::of(state),
         steps: Vec::new(),
     };
     plan.rooms.follow(&state.agents);
@@ -88,6 +95,7 @@ struct Plan<'a> {
     tries: usize,
     /// How many more tasks of workloads may move.
     paces: BTreeMap<WorkloadId, u64>,
+    ties: Ties<'a>,
     steps: Vec<Step<'a>>,
 }
 
@@ -304,7 +312,9 @@ impl<'a> Plan<'a> {
         }
         let pace = self.paces.entry(task.workload());
         let pace = pace.or_insert_with(|| pace_of(state, task.workload()).unwrap_or(0));
-        *pace > 0 && self.steps.iter().all(|step| step.to != agent)
+        *pace > 0
+            && self.steps.iter().all(|step| step.to != agent)
+            && self.ties.let_go(task, &self.steps)
     }
 
     /// Proposes to move a task where the allocator has a better place for it: `why` says what is
@@ -328,7 +338,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Finds the place that a task would have if its scheduler asked for one now, but for agents
-    /// that tasks leave and those that are out.
+    /// that tasks leave and those that are out. It has none where others have to be without it.
     fn find(&mut self, task: TaskRef<'a>, is_out: impl Fn(AgentId) -> bool) -> Option<Place> {
         self.tries = self.tries.checked_sub(1)?;
         let (generation, template) = template_of(self.state, task)?;
@@ -351,6 +361,10 @@ impl<'a> Plan<'a> {
         );
         let (seat, offers) = offers.into_iter().next()?;
         let agent = offers.first()?.0.agent;
+        if !self.ties.let_come(task, self.state.agents.get(&agent)?) {
+            self.rooms.look_again(BTreeSet::from([agent]));
+            return None;
+        }
         Some(Place {
             agent,
             seat,

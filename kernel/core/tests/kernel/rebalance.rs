@@ -180,6 +180,47 @@ fn an_agent_is_emptied_where_all_that_it_runs_is_packed_and_has_a_place_on_other
     }
 }
 
+/// The placement of tasks that say `with` or `without` of a Service, by zones.
+fn tied(rule: &str, name: &str) -> Value {
+    let mut constraint = json!({"attribute": "zone"});
+    constraint[rule] = json!(format!("Service/{name}"));
+    json!({"constraints": [constraint]})
+}
+
+#[test]
+fn of_two_workloads_that_keep_apart_one_moves_in_a_plan() {
+    let mut world = World::new();
+    let [a, b, _] = machines(&mut world, ["a", "b", "c"]);
+    run(&mut world, "app", moving(1, tied("without", "db")), &[a]);
+    run(&mut world, "db", moving(1, tied("without", "app")), &[b]);
+    run(&mut world, "fill", spec("a", 6), &[a, a, a, b, b, b]);
+    assert_eq!(plan(&world, USUAL), ["app.0 agt_1 agt_3 Fuller"]);
+}
+
+#[test]
+fn no_task_moves_to_one_that_has_to_be_without_it() {
+    for (named, moves) in [("other", 1), ("db", 0)] {
+        let mut world = World::new();
+        let [a, b] = machines(&mut world, ["a", "b"]);
+        run(&mut world, "db", moving(1, json!({})), &[a]);
+        run(&mut world, "fill", spec("a", 3), &[a; 3]);
+        run(&mut world, "app", moving(1, tied("without", named)), &[b]);
+        assert_eq!(plan(&world, USUAL).len(), moves);
+    }
+}
+
+#[test]
+fn the_last_task_that_another_has_to_be_with_stays() {
+    let mut world = World::new();
+    let [a, ..] = machines(&mut world, ["a", "b", "c"]);
+    let mut app = moving(2, json!({}));
+    app["update"]["maxUnavailable"] = json!(1);
+    run(&mut world, "app", app, &[a; 2]);
+    run(&mut world, "cache", moving(1, tied("with", "app")), &[a]);
+    run(&mut world, "fill", spec("a", 1), &[a]);
+    assert_eq!(plan(&world, USUAL), ["app.1 agt_1 agt_2 Fuller"]);
+}
+
 /// A leader with one machine, and a task there that was asked to move.
 fn with_one_that_moves() -> (Leader, AgentId, TaskId) {
     let mut leader = Leader::new();
