@@ -5,8 +5,10 @@
 //! are attached; then tell how they do, until a signal comes or the time is over. *Guarantees*: a
 //! kernel of its own ends with it, and its data goes; in a cluster that goes on, the agents are
 //! declared gone, so that what ran there is placed elsewhere. *Caveats*: agents of a simulation
-//! that was killed cannot be reached, until the next one takes their names.
+//! that was killed cannot be reached, until the next one takes their names. Two that begin in the
+//! same moment choose the same names, and one takes over the agents of the other.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -19,11 +21,13 @@ use futures_util::{StreamExt as _, stream};
 use kelson_fleet::{Admission, Class, Fleet, FleetError, Plan, Script, Share, Span, Tally};
 use kelson_kernel_core::LEASE;
 use kelson_model::access::Role;
+use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::request::{DeclareGone, Request};
 use kelson_model::token::{TokenAnswer, TokenRequest};
+use kelson_model::view::{AgentView, List};
 use kelson_trust::Token;
 use rustix::process::Signal;
 use serde::Serialize;
@@ -43,6 +47,8 @@ use crate::output::{Tint, now};
 use crate::verbs::manifests::cache_dir;
 use crate::verbs::version::VERSION;
 
+/// Before the number in the name of each agent.
+const NAME: &str = "simulated";
 /// Agents that share a connection, as on a rack with a relay.
 const EACH: usize = 20;
 /// How long the tokens hold by which they join.
@@ -118,7 +124,7 @@ impl Simulate {
             memory: self.memory,
         };
         Ok(Plan {
-            name: "simulated".to_owned(),
+            name: NAME.to_owned(),
             // Later than any earlier simulation for the same cluster.
             incarnation: u64::try_from(now().as_second())?,
             classes: match self.classes.as_slice() {
@@ -178,7 +184,17 @@ async fn simulate(
             Some(own) => own.client(voice, &mut told).await?,
             None => Arc::new(context.client().await?),
         };
-        let fleet = raise(&client, arguments.plan()?).await?;
+        let mut plan = arguments.plan()?;
+        if arguments.repo.is_none() {
+            let agents: List<AgentView> = client.get_as("/v1/agents", &[]).await?;
+            let live = agents
+                .items
+                .iter()
+                .filter(|it| it.state == AgentState::Ready);
+            let names: Vec<&str> = live.map(|it| it.name.as_str()).collect();
+            plan.name = free_name(&names);
+        }
+        let fleet = raise(&client, plan).await?;
         anyhow::Ok((client, fleet))
     };
     let (client, mut fleet) = tokio::select! {
@@ -215,6 +231,18 @@ async fn simulate(
         left = leave(&client, &mut fleet) => left.map(|()| Exit::Done),
         _ = endings.next() => Ok(Exit::Interrupted),
     }
+}
+
+/// What a fleet is called beside agents of these names: it would take over those of its own.
+fn free_name(live: &[&str]) -> String {
+    let fleets = live.iter().filter_map(|name| name.rsplit_once('-'));
+    let taken: BTreeSet<&str> = fleets.map(|(fleet, _)| fleet).collect();
+    let (mut name, mut number) = (NAME.to_owned(), 1_u64);
+    while taken.contains(name.as_str()) {
+        number += 1;
+        name = format!("{NAME}{number}");
+    }
+    name
 }
 
 /// Lets the agents join.
@@ -474,6 +502,14 @@ mod tests {
             seed: 7,
         };
         assert_eq!(plan.script, script);
+    }
+
+    #[test]
+    fn a_simulation_takes_no_names_of_one_that_runs() {
+        assert_eq!(free_name(&["laptop", "web-1"]), "simulated");
+        assert_eq!(free_name(&["simulated-7"]), "simulated2");
+        assert_eq!(free_name(&["simulated-0", "simulated2-0"]), "simulated3");
+        assert_eq!(free_name(&["simulated2-0"]), "simulated");
     }
 
     #[test]
