@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::str::FromStr;
 
 use kelson_model::quantity::{Bytes, MilliCpus};
+use kelson_model::resources::GPUS;
 use kelson_model::volume::KEEPS_VOLUMES;
 use kelson_proto::v1;
 
@@ -67,6 +68,8 @@ pub struct Plan {
     pub incarnation: u64,
     /// What they give, in turns; at least one.
     pub classes: Vec<Class>,
+    /// How many gpus each has, as devices.
+    pub gpus: u8,
     /// Over how many zones each class is spread; 0: they have no attribute `zone`.
     pub zones: usize,
     /// What becomes of tasks on them.
@@ -90,6 +93,7 @@ impl Plan {
                 cpus: MilliCpus(8000),
                 memory: Bytes(30 << 30),
             }],
+            gpus: 0,
             zones: 0,
             script: Script::default(),
             keeps_volumes: false,
@@ -140,6 +144,8 @@ impl Plan {
         let zone = zone.map(|zone| ("zone".to_owned(), format!("zone-{}", zone + 1)));
         let volumes = self.keeps_volumes.then_some(KEEPS_VOLUMES);
         let volumes = volumes.map(|name| (name.to_owned(), "pretended".to_owned()));
+        let ids: Vec<String> = (0..self.gpus).map(|id| id.to_string()).collect();
+        let gpus = (self.gpus > 0).then(|| (GPUS.to_owned(), v1::Devices { ids }));
         v1::AgentDescription {
             name: self.name_of(place),
             address: "127.0.0.1".to_owned(),
@@ -149,6 +155,7 @@ impl Plan {
             first_port: PORTS.0,
             last_port: PORTS.1,
             attributes: named.into_iter().chain(zone).chain(volumes).collect(),
+            devices: gpus.into_iter().collect(),
             pid: std::process::id(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             ..v1::AgentDescription::default()
@@ -186,6 +193,15 @@ mod tests {
         }
         assert_eq!(counts.len(), 9);
         assert!(counts.values().all(|count| *count == 10), "{counts:?}");
+    }
+
+    #[test]
+    fn gpus_are_devices_where_there_are_some() {
+        let mut plan = Plan::new(1, 1);
+        assert!(plan.description(0).devices.is_empty());
+        plan.gpus = 2;
+        let description = plan.description(0);
+        assert_eq!(description.devices.get(GPUS).unwrap().ids, ["0", "1"]);
     }
 
     #[test]

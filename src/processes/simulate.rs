@@ -79,6 +79,9 @@ pub(crate) struct Simulate {
     /// The memory that each gives
     #[arg(long, default_value = "30Gi", value_name = "BYTES")]
     memory: Bytes,
+    /// How many gpus each has
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    gpus: u8,
     /// Kinds of agents, with commas between, such as small=8/30Gi,big=64/256Gi: agents are of them
     /// in turns, and have the attribute class=small
     #[arg(
@@ -131,6 +134,7 @@ impl Simulate {
                 [] => vec![one],
                 classes => classes.to_vec(),
             },
+            gpus: self.gpus,
             zones: self.zones,
             script: Script {
                 start: self.start,
@@ -490,9 +494,9 @@ mod tests {
 
     #[test]
     fn what_is_typed_is_the_fleet_that_comes() {
-        let typed = "--agents 5000 --classes small=8/30Gi,big=64/256Gi --zones 3 --start 50ms..200ms --fail 1% --run 10m --seed 7";
+        let typed = "--agents 5000 --classes small=8/30Gi,big=64/256Gi --zones 3 --gpus 2 --start 50ms..200ms --fail 1% --run 10m --seed 7";
         let plan = plan(typed).unwrap();
-        assert_eq!((plan.agents, plan.zones), (5000, 3));
+        assert_eq!((plan.agents, plan.zones, plan.gpus), (5000, 3, 2));
         let names: Vec<&str> = plan.classes.iter().map(|one| one.name.as_str()).collect();
         assert_eq!(names, ["small", "big"]);
         let script = Script {
