@@ -278,6 +278,12 @@ impl Task {
                 Stage::Failed => Some(1),
             },
             by_agent: self.stage == Stage::Killed,
+            reason: String::from(match self.stage {
+                Stage::Starting | Stage::Running => "",
+                Stage::Finished => "exited with status 0",
+                Stage::Failed => "exited with status 1",
+                Stage::Killed => "ended after it was asked to stop",
+            }),
             ..v1::Exit::default()
         });
         v1::TaskStatus {
@@ -357,6 +363,18 @@ mod tests {
         work.begin_list();
         work.end_list();
         assert!(work.tasks.is_empty());
+    }
+
+    #[test]
+    fn a_task_that_has_ended_says_how() {
+        let (mut work, now) = (Work::new(Script::default(), 1), Instant::now());
+        work.take(run(7), now);
+        work.take(order(7, Order::Stop(v1::StopOrder::default())), now);
+        let last = work.next().unwrap().statuses.pop().unwrap();
+        assert_eq!(
+            last.exit.unwrap().reason,
+            "ended after it was asked to stop"
+        );
     }
 
     #[test]
