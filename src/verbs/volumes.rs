@@ -3,12 +3,13 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_model::id::VolumeId;
+use kelson_model::report::ObjectStatus;
 use kelson_model::request::{DeleteVolume, Request};
 use kelson_model::view::{List, VolumeAnswer, VolumeView};
 use kelson_model::volume::VolumeState;
 
 use super::freshness::Freshness;
-use super::target::scope;
+use super::target::{scope, status};
 use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -53,8 +54,23 @@ pub(crate) async fn run(arguments: &Volumes, context: &Context) -> Result<Exit> 
             )),
             None => say("no volumes"),
         }
+    } else {
+        let report = status(&client, limit.as_ref()).await?;
+        for line in report.objects.iter().filter_map(too_small) {
+            say(&line);
+        }
     }
     Ok(Exit::Done)
+}
+
+/// That volumes of an object could not grow, where its status says so.
+fn too_small(object: &ObjectStatus) -> Option<String> {
+    let is_small = object.reason.as_deref() == Some("VolumeSmall");
+    let message = object.message.as_deref().filter(|_| is_small)?;
+    Some(plain(&format!(
+        "{message}; see `kelson why {}/{} -n {}`",
+        object.kind, object.name, object.namespace
+    )))
 }
 
 /// What an object has is shown before it is given up, and only `--yes` gives it up.
@@ -173,6 +189,19 @@ vol_1  data  db.1  shop       10Gi  agt_2  ready  0s   -
 vol_2  data  db.1  shop       10Gi  agt_2  ready  0s   0s
 "
         );
+    }
+
+    #[test]
+    fn a_volume_that_could_not_grow_is_told_with_where_to_ask() {
+        let told = |reason: &str| {
+            let row = json!({"kind": "Service", "namespace": "shop", "name": "db", "generation": 2,
+                "sync": "Synced", "health": "Healthy", "reason": reason, "message": "vol_1 has 5Gi",
+                "tasks": {"desired": 1, "running": 1, "healthy": 1}});
+            too_small(&serde_json::from_value(row).unwrap())
+        };
+        let line = "vol_1 has 5Gi; see `kelson why Service/db -n shop`";
+        assert_eq!(told("VolumeSmall").as_deref(), Some(line));
+        assert_eq!(told("RolledBack"), None);
     }
 
     #[test]

@@ -30,6 +30,7 @@ pub use self::limits::explain_limits;
 pub(crate) use self::promotion::explain_promotion;
 pub(crate) use self::reservations::explain_reservations;
 use self::together::explain_held_back;
+pub(crate) use self::volumes::explain_small;
 use self::volumes::explain_volumes;
 use crate::leaving::why_it_stays;
 use crate::lifecycle::goes_in_order;

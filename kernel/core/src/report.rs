@@ -22,7 +22,9 @@ use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::WallTime;
 
 use crate::command::place_objection;
-use crate::explain::{Explanation, explain_limits, explain_promotion, explain_reservations};
+use crate::explain::{
+    Explanation, explain_limits, explain_promotion, explain_reservations, explain_small,
+};
 use crate::leaving::why_it_stays;
 use crate::lifecycle::holding_up;
 use crate::object::Object;
@@ -201,6 +203,13 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
             Some(message),
             Some(RolloutState::Progressing),
         )
+    } else if object.status.health == Health::Healthy
+        && object.status.reason.is_empty()
+        && let Some(Explanation { reason, message }) = explain_small(state, object)
+    {
+        // Its tasks do their work, so nothing that waits for its health is held up.
+        let rollout = Some(object.status.rollout);
+        (Health::Healthy, Some(reason), Some(message), rollout)
     } else {
         (
             object.status.health,

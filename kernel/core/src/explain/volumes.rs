@@ -54,6 +54,24 @@ pub(super) fn explain_volumes(state: &State, object: &Object) -> Vec<Explanation
     told.chain(apart).take(MOST_VOLUMES).collect()
 }
 
+/// That volumes of an object have not grown to what is asked for, in one line.
+pub(crate) fn explain_small(state: &State, object: &Object) -> Option<Explanation> {
+    let newest = object.generation_of(object.generation)?;
+    let mut small = state.volumes_of(&object.key).filter_map(|volume| {
+        let mut wishes = newest.templates.iter().flat_map(|it| &it.volumes);
+        let wanted = wishes.find(|wish| wish.name == volume.name)?.size;
+        (volume.size < wanted && volume.orphaned.is_none()).then_some((volume, wanted))
+    });
+    let (volume, wanted) = small.next()?;
+    let more = match small.count() {
+        0 => String::new(),
+        count => format!(", and {count} more could not grow"),
+    };
+    let (which, has, wanted) = (named(volume), volume.size.for_people(), wanted.for_people());
+    let message = format!("{which} has {has} where {wanted} are asked for{more}");
+    Some(line("VolumeSmall", message))
+}
+
 /// One line for each slot that no task of a template can begin in, since what it asks for is on
 /// several agents.
 fn explain_apart(state: &State, object: &Object, template: &TaskTemplate) -> Vec<Explanation> {

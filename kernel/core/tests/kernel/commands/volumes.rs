@@ -5,13 +5,15 @@ use std::sync::Arc;
 use kelson_kernel_core::command::{
     Command, RecordVolumes, RegisterAgent, SetClusterVersion, SettleAgents,
 };
-use kelson_kernel_core::port::{Demand, SeatView};
+use kelson_kernel_core::port::{Demand, Op, SeatView};
 use kelson_kernel_core::record::Volume;
+use kelson_kernel_core::report::object_status;
 use kelson_kernel_core::round::RoundMemory;
 use kelson_kernel_core::{Reply, StateView, explain_demand, explain_object};
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, TaskId, VolumeId, WorkloadId};
+use kelson_model::object::{Health, RolloutState};
 use kelson_model::quantity::Bytes;
 use kelson_model::request::{DeclareGone, DeleteVolume};
 use kelson_model::task::{Exit, TaskState, TaskStatus};
@@ -438,6 +440,32 @@ fn a_volume_grows_under_its_task_as_far_as_there_is_room_and_never_shrinks() {
     let memory = kelson_kernel_core::round::RoundMemory::default();
     let lines = kelson_kernel_core::explain_object(&world.state, &memory, &key, world.now);
     assert!(lines.unwrap().iter().any(|it| it.reason == "VolumeLarge"));
+}
+
+#[test]
+fn the_status_of_a_healthy_object_names_a_volume_that_could_not_grow() {
+    let mut world = world();
+    let agent = world.agent(4, 1024);
+    let key = service("db");
+    let workload = world.serve(&key, with_volume(spec("a", 1), 256));
+    world.launch(&key, 0, agent);
+    let small = "vol_1 (data) of slot 0 has 512Mi where 4Gi are asked for";
+    for (mebibytes, said) in [(512, None), (4096, Some(small)), (128, None)] {
+        world.serve(&key, with_volume(spec("a", 1), mebibytes));
+        let healthy = Op::SetStatus {
+            workload,
+            generation: world.object(&key).generation,
+            health: Health::Healthy,
+            rollout: RolloutState::Complete,
+            reason: String::new(),
+            message: String::new(),
+        };
+        assert!(world.operate("default", vec![healthy]).is_empty());
+        let row = object_status(&world.state, &world.object(&key));
+        assert_eq!(row.health, Health::Healthy);
+        assert_eq!(row.message.as_deref(), said);
+        assert_eq!(row.reason.as_deref(), said.map(|_| "VolumeSmall"));
+    }
 }
 
 #[test]
