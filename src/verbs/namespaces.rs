@@ -2,13 +2,15 @@
 
 use anyhow::Result;
 use clap::Args;
+use kelson_model::namespace::Reservation;
 use kelson_model::resources::Resources;
-use kelson_model::view::{List, NamespaceView};
+use kelson_model::view::{AgentView, List, NamespaceView};
 
 use super::freshness::Freshness;
+use crate::client::Client;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, Tint, print, say};
+use crate::output::{Cell, Format, Palette, Table, Tint, plain, print, say};
 
 /// What may be typed behind `namespaces`.
 #[derive(Debug, Args)]
@@ -23,23 +25,47 @@ pub(crate) async fn run(arguments: &Namespaces, context: &Context) -> Result<Exi
     let within = within.as_ref().map(|namespace| namespace.as_str());
     let asked: Vec<(&str, &str)> = within.map(|it| ("namespace", it)).into_iter().collect();
     let list: List<NamespaceView> = client.get_as("/v1/namespaces", &asked).await?;
-    print(context.format(), &list, |_| table(&list, context.palette()))?;
+    let kept = match context.format() {
+        Format::Wide => reservations(&client).await,
+        Format::Table | Format::Json | Format::Yaml => Vec::new(),
+    };
+    print(context.format(), &list, |_| {
+        table(&list, &kept, context.palette())
+    })?;
     if list.items.is_empty() {
         say("no namespaces: there is one once something stands in it, or a manifest declares it");
     }
     Ok(Exit::Done)
 }
 
+/// All that agents keep. Whoever has a role in some namespaces only may not know that.
+async fn reservations(client: &Client) -> Vec<Reservation> {
+    match client.get_as::<List<AgentView>>("/v1/agents", &[]).await {
+        Ok(agents) => {
+            let agents = agents.items.into_iter();
+            agents.flat_map(|agent| agent.reservations).collect()
+        }
+        Err(failure) => {
+            say(&plain(&format!("what is reserved is not shown: {failure}")));
+            Vec::new()
+        }
+    }
+}
+
 /// The tree: each namespace below the one that it is in, by its last name.
-fn table(list: &List<NamespaceView>, palette: Palette) -> String {
-    let mut table = Table::new([
+fn table(list: &List<NamespaceView>, kept: &[Reservation], palette: Palette) -> String {
+    let mut heads = vec![
         "NAMESPACE",
         "WEIGHT",
         "USED",
         "GUARANTEE",
         "LIMIT",
         "PRIORITY",
-    ]);
+    ];
+    if !kept.is_empty() {
+        heads.push("RESERVED");
+    }
+    let mut table = Table::new(heads);
     for namespace in &list.items {
         let path = namespace.name.as_str();
         let (around, name) = path.rsplit_once('/').unwrap_or(("", path));
@@ -56,16 +82,30 @@ fn table(list: &List<NamespaceView>, palette: Palette) -> String {
             Some(_) => Tint::Bad,
             None => Tint::Plain,
         };
-        table.push([
+        let mut row: Vec<Cell> = vec![
             shown.into(),
             namespace.weight.to_string().into(),
             Cell::new(used, tint),
             namespace.guarantee.to_string().into(),
             namespace.limit.to_string().into(),
             priority(namespace).into(),
-        ]);
+        ];
+        if !kept.is_empty() {
+            row.push(reserved(namespace, kept).into());
+        }
+        table.push(row);
     }
     table.render(palette)
+}
+
+/// What all agents together keep for it.
+fn reserved(namespace: &NamespaceView, kept: &[Reservation]) -> String {
+    let own = kept.iter().filter(|one| one.namespace == namespace.name);
+    let sum: Resources = own.map(|one| &one.resources).sum();
+    if sum == Resources::default() {
+        return String::new();
+    }
+    sum.to_string()
 }
 
 /// How high a priority may be there, and whether others give way to it.
@@ -93,7 +133,7 @@ mod tests {
             {"name": "shop/checkout", "weight": 1, "guarantee": {}, "limit": {"gpus": "2"}, "used": some}]});
         let list = serde_json::from_value(answer).unwrap();
         assert_eq!(
-            table(&list, Palette::plain()),
+            table(&list, &[], Palette::plain()),
             "\
 NAMESPACE   WEIGHT  USED                        GUARANTEE  LIMIT                PRIORITY
 data        1       -                           -          -                    -
@@ -101,5 +141,11 @@ shop        3       3 cpus, 1Gi memory, 0 disk  10 cpus    50 cpus, 1Ti memory  
   checkout  1       3 cpus, 1Gi memory, 0 disk  -          2 gpus               -
 "
         );
+        let one = json!({"namespace": "data", "name": "db", "resources": some, "used": none});
+        let kept: Vec<Reservation> = serde_json::from_value(json!([one, one])).unwrap();
+        let wide = table(&list, &kept, Palette::plain());
+        let last = wide.lines().filter_map(|line| line.rsplit("  ").next());
+        let last: Vec<&str> = last.collect();
+        assert_eq!(last, ["RESERVED", "6 cpus, 2Gi memory, 0 disk", "-", "-"]);
     }
 }

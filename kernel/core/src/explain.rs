@@ -28,6 +28,7 @@ use self::claims::explain_leaving;
 pub use self::demand::{explain_demand, explain_waiting};
 pub use self::limits::explain_limits;
 pub(crate) use self::promotion::explain_promotion;
+use self::reservations::explain_keepers;
 pub(crate) use self::reservations::explain_reservations;
 use self::together::explain_held_back;
 pub(crate) use self::volumes::explain_small;
@@ -284,6 +285,7 @@ pub fn explain_object(
     if lines.is_empty() {
         lines.push(as_it_should_be());
     }
+    lines.extend(explain_keepers(state, key));
     let source = object.source.as_deref();
     lines.extend(source.and_then(|source| explain_promotion(state, source)));
     Some(lines)

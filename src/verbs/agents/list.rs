@@ -59,6 +59,10 @@ fn table(list: &List<AgentView>, is_wide: bool, palette: Palette) -> String {
     if has_others {
         heads.push("OTHERS");
     }
+    let has_reserved = list.items.iter().any(|it| !it.reservations.is_empty());
+    if has_reserved {
+        heads.push("RESERVED");
+    }
     heads.push("ADDRESS");
     let has_devices = is_wide && list.items.iter().any(|agent| !agent.devices.is_empty());
     if has_devices {
@@ -93,6 +97,9 @@ fn table(list: &List<AgentView>, is_wide: bool, palette: Palette) -> String {
         ];
         if has_others {
             row.push(others(agent).into());
+        }
+        if has_reserved {
+            row.push(reserved(agent).into());
         }
         row.push(agent.address.as_str().into());
         if has_devices {
@@ -137,6 +144,13 @@ fn table(list: &List<AgentView>, is_wide: bool, palette: Palette) -> String {
 fn others(agent: &AgentView) -> String {
     let all = agent.resources.others.iter();
     let all = all.map(|(name, amount)| format!("{}/{amount} {name}", agent.used.others.of(name)));
+    all.collect::<Vec<_>>().join(", ")
+}
+
+/// `shop (db), data (cache)`.
+fn reserved(agent: &AgentView) -> String {
+    let all = agent.reservations.iter();
+    let all = all.map(|one| format!("{} ({})", one.namespace, one.name));
     all.collect::<Vec<_>>().join(", ")
 }
 
@@ -222,15 +236,18 @@ agt_1  laptop  ready  3      0.5/8  256Mi/16Gi  127.0.0.1  20000-31999  9    0.1
         };
         let mut one = agent("agt_1", r#", "gpus": "2", "tapes": "4""#);
         one["used"]["gpus"] = json!("1.5");
+        let some = json!({"cpus": "2", "memory": "0", "disk": "0"});
+        one["reservations"] =
+            json!([{"namespace": "shop", "name": "db", "resources": some, "used": some}]);
         one["devices"] = json!({"gpus": [{"id": "a", "used": "1", "tasks": ["tsk_1"]}, {"id": "b", "used": "0.5", "tasks": ["tsk_2"]}]});
         let list = json!({"apiVersion": "kelson/v1", "kind": "AgentList", "items": [one, agent("agt_2", "")]});
         let list = serde_json::from_value(list).unwrap();
         assert_eq!(
             table(&list, false, Palette::plain()),
             "\
-ID     NAME  STATE  TASKS  CPUS  MEMORY  OTHERS                 ADDRESS
-agt_1  a     ready  0      0/8   0/16Gi  1.5/2 gpus, 0/4 tapes  10.0.0.1
-agt_2  a     ready  0      0/8   0/16Gi  -                      10.0.0.1
+ID     NAME  STATE  TASKS  CPUS  MEMORY  OTHERS                 RESERVED   ADDRESS
+agt_1  a     ready  0      0/8   0/16Gi  1.5/2 gpus, 0/4 tapes  shop (db)  10.0.0.1
+agt_2  a     ready  0      0/8   0/16Gi  -                      -          10.0.0.1
 "
         );
         let wide = table(&list, true, Palette::plain());

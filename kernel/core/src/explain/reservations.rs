@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_model::object::{Health, Namespace};
+use kelson_model::namespace::{ReservationWish, declared};
+use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::resources::Resources;
 use kelson_model::text::number;
 
 use super::claims::few;
 use super::{Explanation, line};
+use crate::allocator::{Matcher, attribute};
 use crate::record::Agent;
 use crate::state::{State, kept_from};
 
@@ -27,6 +29,66 @@ pub(super) fn explain_kept(agents: &[&Arc<Agent>], namespace: &Namespace) -> Str
     )
 }
 
+/// Which agents keep room for the namespace that an object declares, a line for each reservation.
+pub(super) fn explain_keepers(state: &State, object: &ObjectKey) -> Vec<Explanation> {
+    let Some(namespace) = declared(object) else {
+        return Vec::new();
+    };
+    let spec = state.declared(namespace.as_str());
+    let wishes = spec.into_iter().flat_map(|spec| &spec.reservations);
+    let lines = wishes.filter_map(|wish| {
+        let keepers = state.keepers_of(namespace.as_str());
+        let keepers = keepers.filter(|agent| agent.keeps(&namespace, &wish.name));
+        let keepers = keepers.map(|agent| format!("{} ({})", agent.id, agent.description.name));
+        let keepers: Vec<String> = keepers.collect();
+        let (name, amount, keepers) = (&wish.name, &wish.resources, few(&keepers)?);
+        let message = format!("reservation {name} has {amount} on {keepers}");
+        Some(line("Kept", message))
+    });
+    lines.collect()
+}
+
+/// That too few agents keep a reservation, and what the others lack.
+fn unmet(state: &State, namespace: &Namespace, wish: &ReservationWish) -> Option<String> {
+    let (name, amount) = (&wish.name, &wish.resources);
+    let keepers = state.keepers_of(namespace.as_str());
+    let count = keepers.filter(|it| it.keeps(namespace, name)).count();
+    if u32::try_from(count).unwrap_or(u32::MAX) >= wish.agents {
+        return None;
+    }
+    let wanted = number(wish.agents, "agent");
+    let other = if count == 0 { "" } else { " other" };
+    let lack = lack_of_others(state, namespace, wish);
+    Some(format!(
+        "{count} of {wanted} keep {amount} for it ({name}): no{other} agent {lack}"
+    ))
+}
+
+/// What none of the agents does that do not keep a reservation.
+fn lack_of_others(state: &State, namespace: &Namespace, wish: &ReservationWish) -> String {
+    let mut left: Vec<&Arc<Agent>> = state.agents.values().collect();
+    left.retain(|agent| agent.takes_tasks() && !agent.keeps(namespace, &wish.name));
+    if left.is_empty() {
+        return "takes tasks".to_owned();
+    }
+    let mut asked: Vec<String> = Vec::new();
+    for constraint in &wish.constraints {
+        if let Some(matcher) = Matcher::of(state, None, constraint) {
+            left.retain(|agent| matcher.suits(|name| attribute(agent, name)));
+        }
+        asked.push(format!("`{constraint}`"));
+        if left.is_empty() {
+            return format!("that takes tasks meets {}", asked.join(" and "));
+        }
+    }
+    let which = if asked.is_empty() {
+        "takes tasks"
+    } else {
+        "meets the constraints"
+    };
+    format!("that {which} is large enough, beside what it keeps already")
+}
+
 /// What a namespace has reserved and does not have: agents that would keep it, what one has not
 /// that does, or what others hold there.
 pub(crate) fn explain_reservations(
@@ -34,18 +96,12 @@ pub(crate) fn explain_reservations(
     namespace: &Namespace,
 ) -> Option<(Health, Explanation)> {
     let spec = state.declared(namespace.as_str())?;
-    for wish in &spec.reservations {
-        let keepers = state.keepers_of(namespace.as_str());
-        let keepers = keepers.filter(|agent| agent.keeps(namespace, &wish.name));
-        let count = u64::try_from(keepers.count()).unwrap_or(u64::MAX);
-        if count < u64::from(wish.agents) {
-            let (name, amount) = (&wish.name, &wish.resources);
-            let wanted = number(wish.agents, "agent");
-            let message = format!(
-                "{count} of {wanted} keep {amount} for it ({name}): no other that takes tasks will do and is large enough"
-            );
-            return Some((Health::Degraded, line("Reservation", message)));
-        }
+    let wishes = spec.reservations.iter();
+    let all: Vec<String> = wishes
+        .filter_map(|it| unmet(state, namespace, it))
+        .collect();
+    if !all.is_empty() {
+        return Some((Health::Degraded, line("Reservation", all.join("; "))));
     }
     let mut keepers = state.keepers_of(namespace.as_str());
     if let Some(small) = keepers.find(|agent| !agent.description.resources.fits(&agent.kept())) {

@@ -2,10 +2,11 @@
 
 use kelson_kernel_core::access::Place;
 use kelson_kernel_core::command::{Command, CommitTurn, RegisterAgent};
-use kelson_kernel_core::explain_demand;
 use kelson_kernel_core::port::{Demand, Op, Placement};
 use kelson_kernel_core::rebalance::{Wish, plan_moves};
 use kelson_kernel_core::report::object_status;
+use kelson_kernel_core::round::RoundMemory;
+use kelson_kernel_core::{explain_demand, explain_object};
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
@@ -214,6 +215,33 @@ fn where_too_few_agents_will_do_it_is_said_and_the_next_one_is_taken() {
     let fitting = world.agent(4, 4096);
     assert_eq!(keepers(&world), [first, fitting]);
     assert_eq!(health(&world).0, Health::Healthy);
+}
+
+#[test]
+fn why_names_the_agents_of_each_reservation_and_what_each_lacks() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    world.agent(4, 4096);
+    let ssd = json!([{"attribute": "disk", "is": "ssd"}]);
+    let wishes = json!({"reservations": [
+        {"name": "db", "agents": 2, "resources": {"cpus": "2"}},
+        {"name": "fast", "constraints": ssd, "resources": {"cpus": "2"}},
+        {"name": "large", "resources": {"cpus": "3"}},
+    ]});
+    declare(&mut world, "shop", wishes);
+    let (memory, key) = (RoundMemory::default(), declaring("shop"));
+    let lines = explain_object(&world.state, &memory, &key, world.now).unwrap();
+    let said = |reason: &str| {
+        let found = lines.iter().find(|line| line.reason == reason);
+        found.unwrap().message.clone()
+    };
+    let lacks = [
+        "1 of 2 agents keep 2 cpus for it (db): no other agent takes tasks",
+        "0 of 1 agent keep 2 cpus for it (fast): no agent that takes tasks meets `disk is ssd`",
+        "0 of 1 agent keep 3 cpus for it (large): no agent that takes tasks is large enough, beside what it keeps already",
+    ];
+    assert_eq!(said("Reservation"), lacks.join("; "));
+    assert_eq!(said("Kept"), "reservation db has 2 cpus on agt_1 (machine)");
 }
 
 #[test]
