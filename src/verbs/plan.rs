@@ -9,17 +9,19 @@ use clap::Args;
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::id::{Digest, Index, Revision};
+use kelson_model::namespace::NAMESPACE;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::preview::{PlanRequest, Preview, Step};
 use kelson_model::report::API_VERSION;
 use kelson_model::secret::Kept;
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::time::WallTime;
+use kelson_model::view::{List, NamespaceView};
 use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler::source::{GitSource, ManifestSource, Tip};
 use kelson_reconciler::{Desired, Foretold, Lineage, Mirror, plan_source, validation};
 use kelson_reconciler_core::manifest::FRAMEWORK;
-use kelson_reconciler_core::plan::{Plan as CorePlan, left_volumes};
+use kelson_reconciler_core::plan::{Plan as CorePlan, left_volumes, lowered_limits};
 use kelson_reconciler_core::render::{Mark, Texts, plan_lines, summary};
 use kelson_reconciler_core::review::Review;
 use serde::Serialize;
@@ -133,6 +135,11 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let mut checked = validation(&desired);
     let left = left_volumes(&plan, &desired.loaded, mirror.objects(), &kinds);
     checked.warnings.extend(left);
+    if plan.all_steps().any(|step| step.object.kind == NAMESPACE) {
+        let now: List<NamespaceView> = client.get_as("/v1/namespaces", &[]).await?;
+        let lowered = lowered_limits(&plan, &desired.loaded, &now.items);
+        checked.warnings.extend(lowered);
+    }
     if arguments.source.is_none() && reading_is_plain && !desired.loaded.overlays.is_empty() {
         // A change of a base or an overlay is no change of this source.
         let (all, _) = schedulers.check_all(source.as_ref())?;

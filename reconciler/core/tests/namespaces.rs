@@ -6,9 +6,11 @@ use crate::support::plans::{deletions, plan_in};
 use crate::support::*;
 use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
+use kelson_model::view::NamespaceView;
 use kelson_reconciler_core::manifest::{
     Kinds, Loaded, ParseCache, check_namespaces, check_priorities,
 };
+use kelson_reconciler_core::plan::lowered_limits;
 use serde_json::json;
 
 fn namespace(around: &str, name: &str, spec: &str) -> String {
@@ -106,6 +108,26 @@ fn a_namespace_that_has_something_reserved_goes_only_once_a_person_has_confirmed
         deletions(&plan),
         [("data", None), ("shop", Some("PruneConfirm"))]
     );
+}
+
+#[test]
+fn a_limit_that_is_lowered_below_what_is_held_is_warned_of() {
+    let limited = |cpus: u32| {
+        let spec = format!("{{limit: {{cpus: {cpus}}}}}");
+        checked(&[("default", "shop", &spec)])
+    };
+    let said = "namespace shop holds 3 cpus, and would be limited to 2 cpus";
+    for (before, after, expected) in [(5, 2, Some(said)), (5, 3, None), (1, 2, None)] {
+        let now = json!([{"name": "shop", "weight": 1, "guarantee": {},
+            "limit": {"cpus": format!("{before}")},
+            "used": {"cpus": "3", "memory": "0", "disk": "0"}}]);
+        let now: Vec<NamespaceView> = serde_json::from_value(now).unwrap();
+        let loaded = limited(after);
+        let plan = plan_in(&loaded, &accepted_all(&limited(before)), &[], false);
+        let told = lowered_limits(&plan, &loaded, &now);
+        assert_eq!(told.first().map(|it| it.message.as_str()), expected);
+        assert!(told.iter().all(|it| !it.keeps_back()));
+    }
 }
 
 #[test]

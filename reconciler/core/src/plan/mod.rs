@@ -11,6 +11,7 @@
 mod comparison;
 mod consent;
 mod holds;
+mod limits;
 mod make;
 mod moves;
 mod prune;
@@ -22,6 +23,7 @@ mod volumes;
 
 pub use comparison::Comparison;
 pub use consent::consent;
+pub use limits::lowered_limits;
 pub use make::plan;
 pub use release::{Stamps, release};
 pub use shape::{Context, FieldChange, Plan, ReportLine, Step, StepKind, Terms, Why, is_ours};

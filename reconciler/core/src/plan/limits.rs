@@ -1,0 +1,32 @@
+//! Limits that a plan lowers below what is held. Nothing ends for that, so no step shows it.
+
+use kelson_model::code::Code;
+use kelson_model::namespace::{NamespaceSpec, amount_of, declared};
+use kelson_model::source::Fault;
+use kelson_model::view::NamespaceView;
+
+use super::shape::Plan;
+use crate::manifest::{Loaded, fault_at, tidy};
+
+const HINT: &str = "what runs goes on, and no task starts there, not even for one that fails, \
+until enough has ended";
+
+/// Warns of each namespace that holds more now than the plan lowers its limit to.
+pub fn lowered_limits(plan: &Plan, loaded: &Loaded, namespaces: &[NamespaceView]) -> Vec<Fault> {
+    let warnings = plan.all_steps().filter_map(|step| {
+        let namespace = declared(&step.object)?;
+        let now = namespaces.iter().find(|it| it.name == namespace)?;
+        let object = loaded.object(&step.object)?;
+        let spec = NamespaceSpec::from_spec(&object.desired.spec).ok()?;
+        let (resource, most) = spec.limit.iter().find(|(resource, most)| {
+            let is_lower = now.limit.get(resource).is_none_or(|had| *most < had);
+            is_lower && *most < now.used.amount_of(resource)
+        })?;
+        let held = amount_of(resource, now.used.amount_of(resource));
+        let most = amount_of(resource, most);
+        let message = format!("namespace {namespace} holds {held}, and would be limited to {most}");
+        let (place, hint) = (format!("/spec/limit/{resource}"), HINT.to_owned());
+        Some(fault_at(object, &place, Code::Unlikely, message, hint))
+    });
+    tidy(warnings.collect())
+}
