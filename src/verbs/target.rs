@@ -31,21 +31,36 @@ impl FromStr for Target {
             Some((kind, name)) => (Some(kind), name),
             None => (None, text),
         };
+        let how = format!(
+            "write NAME or KIND/NAME{}",
+            with_namespace(text).unwrap_or_default()
+        );
         if !is_valid_name(name) {
             return Err(format!(
-                "'{name}' is no name: a-z, 0-9 and -, 1 to 63 characters; write NAME or KIND/NAME"
+                "'{name}' is no name: a-z, 0-9 and -, 1 to 63 characters; {how}"
             ));
         }
         if kind.is_some_and(|kind| {
             kind.is_empty() || !kind.bytes().all(|byte| byte.is_ascii_alphanumeric())
         }) {
-            return Err("a kind is a word, such as Service; write NAME or KIND/NAME".to_owned());
+            return Err(format!("a kind is a word, such as Service; {how}"));
         }
         Ok(Self {
             kind: kind.map(str::to_owned),
             name: name.to_owned(),
         })
     }
+}
+
+/// What to write for an object with its namespace before it, as answers print it.
+fn with_namespace(text: &str) -> Option<String> {
+    let (path, name) = text.rsplit_once('/')?;
+    let (kind, path) = match path.split_once(['/', ' ']) {
+        Some((kind, rest)) if !is_valid_name(kind) => (format!("{kind}/"), rest),
+        Some(_) | None => (String::new(), path),
+    };
+    (is_valid_name(name) && path.parse::<Namespace>().is_ok())
+        .then(|| format!(", and the namespace with -n: {kind}{name} -n {path}"))
 }
 
 impl Target {
@@ -341,6 +356,19 @@ mod tests {
                 text.parse::<Target>().unwrap_err().contains("KIND/NAME"),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn a_name_behind_its_namespace_says_how_to_write_both() {
+        for (text, meant) in [
+            ("shop/checkout/pay", ": pay -n shop/checkout"),
+            ("Service/shop/pay", ": Service/pay -n shop"),
+            ("Service shop/pay", ": Service/pay -n shop"),
+            ("my-shop/pay", ": pay -n my-shop"),
+        ] {
+            let error = text.parse::<Target>().unwrap_err();
+            assert!(error.ends_with(meant), "{error}");
         }
     }
 

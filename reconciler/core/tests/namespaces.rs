@@ -208,6 +208,13 @@ fn no_amount_gets_through_that_is_negative_or_more_than_there_can_be() {
 }
 
 #[test]
+fn a_path_as_a_name_says_what_to_write() {
+    let text = namespace("default", "shop/checkout", "{}");
+    let faults = load_commit(&[("a.yaml", text.as_bytes())]).faults;
+    assert_eq!(faults[0].hint, "write `name: checkout, namespace: shop`");
+}
+
+#[test]
 fn a_namespace_that_is_too_deep_is_none() {
     let loaded = checked(&[("a/b/c/d/e/f/g/h", "i", "{weight: 2}")]);
     assert_eq!(codes(&loaded.faults), [Code::BadName]);

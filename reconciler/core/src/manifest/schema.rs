@@ -365,7 +365,8 @@ impl View<'_> {
                 flaw(
                     Code::BadName,
                     format!("{name} is {}, and must be {hint}", self.found(path)),
-                    format!("write {hint}"),
+                    self.with_namespace(path)
+                        .unwrap_or_else(|| format!("write {hint}")),
                 );
             }
             Problem::PropertyNames { error: inner } => {
@@ -444,6 +445,15 @@ impl View<'_> {
                 );
             }
         }
+    }
+
+    /// What to write where the name of an object has its namespace before it.
+    fn with_namespace(&self, path: &str) -> Option<String> {
+        let is_name = self.base.is_empty() && path == "/metadata/name";
+        let text = self.nearest(path).as_text().filter(|_| is_name)?;
+        let (namespace, name) = text.rsplit_once('/')?;
+        (is_valid_name(name) && namespace.parse::<Namespace>().is_ok())
+            .then(|| format!("write `name: {name}, namespace: {namespace}`"))
     }
 
     /// How many items a written list has gained in its normal form: the constraints of its kind.
