@@ -179,6 +179,15 @@ fn ports_are_neither_limited_nor_guaranteed_nor_reserved() {
 }
 
 #[test]
+fn a_slip_in_the_name_of_a_resource_says_which_was_meant() {
+    for (name, meant) in [("gpu", "gpus"), ("mem", "memory")] {
+        let spec = format!("{{limit: {{{name}: 1}}}}");
+        let faults = checked(&[("default", "shop", &spec)]).faults;
+        assert_eq!(faults[0].hint, format!("did you mean `{meant}`?"));
+    }
+}
+
+#[test]
 fn no_amount_gets_through_that_is_negative_or_more_than_there_can_be() {
     for amount in [
         "cpus: -1",
@@ -270,6 +279,9 @@ fn a_priority_is_held_against_what_its_namespace_may_use() {
         loaded.faults[0].message,
         "priority 101 is more than namespace shop/in may use, which is 100"
     );
+    assert!(loaded.faults[0].hint.contains("raise spec.maxPriority"));
+    let add = "add a manifest of `kind: Namespace` with `metadata: {name: lake}`";
+    assert!(loaded.faults[1].hint.contains(add));
     // Where a file cannot be read, it may be what allows it.
     let mut broken = commit.clone();
     broken[0].1 = b"a: [";

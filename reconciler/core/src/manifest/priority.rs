@@ -50,6 +50,14 @@ fn faults_of(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
             let around = key.namespace.around().map(|path| manifests.get(path));
             let most = i32::from(Allowance::of(around).most);
             if asked > i64::from(most) {
+                let top = key.namespace.as_str().split('/').next().unwrap_or_default();
+                let cure = if manifests.contains_key(top) {
+                    "raise spec.maxPriority of the Namespace and of those around it".to_owned()
+                } else {
+                    format!(
+                        "add a manifest of `kind: Namespace` with `metadata: {{name: {top}}}` and `spec: {{maxPriority: {asked}}}`"
+                    )
+                };
                 faults.push(fault_at(
                     object,
                     &format!("/spec{place}"),
@@ -58,9 +66,7 @@ fn faults_of(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
                         "priority {asked} is more than namespace {} may use, which is {most}",
                         key.namespace
                     ),
-                    format!(
-                        "write {most} or less, or raise spec.maxPriority of the Namespace and of those around it"
-                    ),
+                    format!("write {most} or less, or {cure}"),
                 ));
             }
         }

@@ -37,7 +37,8 @@ pub fn check_resource(name: &str) -> Result<(), String> {
     }
 }
 
-fn meant(name: &str) -> Option<&'static str> {
+/// The known resource that a name stands for, or is a slip in.
+pub(super) fn meant(name: &str) -> Option<&'static str> {
     if let Some(Elsewhere::Named(place)) = of_word(name) {
         return place.strip_prefix("resources.");
     }

@@ -7,7 +7,7 @@ use super::flaw::{Flaw, Rewrite};
 use super::nearest::{Meant, nearest};
 use super::other_words::{Elsewhere, of_metadata, of_word};
 use super::pointer;
-use super::resource::{NO_PORTS, is_of_ports};
+use super::resource::{self, NO_PORTS, is_of_ports};
 use super::syntax;
 use super::tree::{Node, cut};
 use super::words;
@@ -59,6 +59,10 @@ impl UnknownField<'_> {
             format!("`{shown}` stands at {place}")
         } else if is_of_ports(field) && self.is_among_resources() {
             format!("leave it out; {NO_PORTS}")
+        } else if self.is_among_resources()
+            && let Some(meant) = resource::meant(field).filter(|meant| *meant != field)
+        {
+            format!("did you mean `{meant}`?")
         } else if known.is_empty() {
             "leave it out".to_owned()
         } else {
