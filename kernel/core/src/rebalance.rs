@@ -194,7 +194,7 @@ impl<'a> Plan<'a> {
         let misplaced = tasks.filter_map(|task| {
             let agent = state.agents.get(&task.agent())?;
             let constraint = what_fails(agent)?;
-            let message = format!("{constraint} does not hold with it on {}", agent.id);
+            let message = format!("`{constraint}` does not hold on {}", agent.id);
             Some((task, message))
         });
         let mut misplaced: Vec<(TaskRef<'a>, String)> = misplaced.collect();

@@ -26,7 +26,14 @@ pub(super) fn of_room(agents: &[&Arc<Agent>], namespace: &Namespace, wanted: &Re
         parts.fold(0_u64, u64::saturating_add)
     });
     let Some(agent) = nearest else {
-        return "; ask for less, or add an agent that has that much".to_owned();
+        let is_nowhere = |name: &str| {
+            let mut all = agents.iter().map(|agent| &agent.description.resources);
+            all.all(|has| has.amount_of(name) == 0)
+        };
+        return match wanted.others.iter().find(|(name, _)| is_nowhere(name)) {
+            Some((name, _)) => format!("; add an agent that has {name}, or ask for none"),
+            None => "; ask for less, or add an agent that has that much".to_owned(),
+        };
     };
     let scarce = agent.free_for(namespace).less_than(wanted);
     let missing: Vec<String> = scarce
@@ -55,12 +62,12 @@ pub(super) fn of_constraint(agents: &[&Arc<Agent>], constraint: &Constraint) -> 
         Some(Rule::Is(_) | Rule::Like(_) | Rule::Unlike(_)) => {
             let values = agents.iter().filter_map(|agent| attribute(agent, name));
             let values: BTreeSet<&str> = values.collect();
-            let values: Vec<String> = values.into_iter().map(str::to_owned).collect();
+            let values: Vec<String> = values.iter().map(|it| format!("{name}={it}")).collect();
             let there = match few(&values) {
-                Some(values) => format!("there is {name} {values}"),
+                Some(values) => format!("there are agents with {values}"),
                 None => format!("none says anything of {name}"),
             };
-            format!("; add an agent that has, or change the constraint: {there}")
+            format!("; add one that does, or change the constraint: {there}")
         }
         Some(Rule::MaxPer(_) | Rule::Cluster | Rule::GroupBy(_)) | None => String::new(),
     }

@@ -161,7 +161,8 @@ fn explain(state: &State, demand: &Demand, is_declined: impl Fn(&Agent) -> bool)
             };
             let absent = namespace.and_then(|it| absent_company(state, it, constraint));
             let cure = absent.unwrap_or_else(|| cures::of_constraint(&before, constraint));
-            let message = format!("{tasks} {wait}: no agent{which} has {constraint}{others}{cure}");
+            let message =
+                format!("{tasks} {wait}: no agent{which} meets `{constraint}`{others}{cure}");
             return line("Constraints", message);
         }
     }

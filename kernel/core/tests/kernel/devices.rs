@@ -100,7 +100,10 @@ fn why_names_what_is_missing() {
         assert!(told.message.contains(why), "{}", told.message);
     };
     world.attach(machine(8, 1024));
-    is_told(&world, "waits: no agent has gpus");
+    is_told(
+        &world,
+        "waits: no agent has gpus; add an agent that has gpus",
+    );
     let agent = world.attach(with_gpus(&["a", "b"]));
     world.launch(&service("one"), 0, agent);
     let mut large = spec("a", 1);

@@ -111,7 +111,7 @@ fn what_no_agent_could_ever_take_is_said_as_soon_as_it_is_wanted() {
             "/placement/constraints",
             constraint,
             "Constraints",
-            "no agent has disk is ssd",
+            "no agent meets `disk is ssd`",
         ),
         (
             "/placement/constraints",
@@ -181,7 +181,7 @@ fn what_would_let_a_task_start_is_said() {
         (
             placed(json!({"attribute": "machine", "is": "other"})),
             false,
-            "; add an agent that has, or change the constraint: there is machine machine",
+            "; add one that does, or change the constraint: there are agents with machine=machine",
         ),
         (
             placed(json!({"attribute": "rack", "unique": true})),

@@ -76,7 +76,7 @@ fn a_task_goes_where_its_constraint_holds_once_it_does_not_where_it_is() {
     assert!(matches!(reply, Reply::Attached { .. }), "{reply:?}");
     assert_eq!(plan(&world, USUAL), ["web.0 agt_1 agt_3 Constraints"]);
     let message = &plan_moves(&world.state, USUAL)[0].message;
-    assert_eq!(message, "zone is a does not hold with it on agt_1");
+    assert_eq!(message, "`zone is a` does not hold on agt_1");
     assert_eq!(plan(&world, Wish { most: 0, ..USUAL }), [""; 0]);
 }
 
