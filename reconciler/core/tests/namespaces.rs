@@ -6,9 +6,11 @@ use crate::support::plans::{deletions, plan_in};
 use crate::support::*;
 use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
+use kelson_model::view::NamespaceView;
 use kelson_reconciler_core::manifest::{
     Kinds, Loaded, ParseCache, check_namespaces, check_priorities,
 };
+use kelson_reconciler_core::plan::lowered_limits;
 use serde_json::json;
 
 fn namespace(around: &str, name: &str, spec: &str) -> String {
@@ -109,6 +111,26 @@ fn a_namespace_that_has_something_reserved_goes_only_once_a_person_has_confirmed
 }
 
 #[test]
+fn a_limit_that_is_lowered_below_what_is_held_is_warned_of() {
+    let limited = |cpus: u32| {
+        let spec = format!("{{limit: {{cpus: {cpus}}}}}");
+        checked(&[("default", "shop", &spec)])
+    };
+    let said = "namespace shop holds 3 cpus, and would be limited to 2 cpus";
+    for (before, after, expected) in [(5, 2, Some(said)), (5, 3, None), (1, 2, None)] {
+        let now = json!([{"name": "shop", "weight": 1, "guarantee": {},
+            "limit": {"cpus": format!("{before}")},
+            "used": {"cpus": "3", "memory": "0", "disk": "0"}}]);
+        let now: Vec<NamespaceView> = serde_json::from_value(now).unwrap();
+        let loaded = limited(after);
+        let plan = plan_in(&loaded, &accepted_all(&limited(before)), &[], false);
+        let told = lowered_limits(&plan, &loaded, &now);
+        assert_eq!(told.first().map(|it| it.message.as_str()), expected);
+        assert!(told.iter().all(|it| !it.keeps_back()));
+    }
+}
+
+#[test]
 fn a_reservation_that_could_not_be_kept_is_a_fault() {
     let codes_of = |reservations: &str| {
         let spec = format!("{{reservations: [{reservations}]}}");
@@ -170,6 +192,15 @@ fn ports_are_neither_limited_nor_guaranteed_nor_reserved() {
 }
 
 #[test]
+fn a_slip_in_the_name_of_a_resource_says_which_was_meant() {
+    for (name, meant) in [("gpu", "gpus"), ("mem", "memory")] {
+        let spec = format!("{{limit: {{{name}: 1}}}}");
+        let faults = checked(&[("default", "shop", &spec)]).faults;
+        assert_eq!(faults[0].hint, format!("did you mean `{meant}`?"));
+    }
+}
+
+#[test]
 fn no_amount_gets_through_that_is_negative_or_more_than_there_can_be() {
     for amount in [
         "cpus: -1",
@@ -196,6 +227,13 @@ fn no_amount_gets_through_that_is_negative_or_more_than_there_can_be() {
             );
         }
     }
+}
+
+#[test]
+fn a_path_as_a_name_says_what_to_write() {
+    let text = namespace("default", "shop/checkout", "{}");
+    let faults = load_commit(&[("a.yaml", text.as_bytes())]).faults;
+    assert_eq!(faults[0].hint, "write `name: checkout, namespace: shop`");
 }
 
 #[test]
@@ -254,6 +292,9 @@ fn a_priority_is_held_against_what_its_namespace_may_use() {
         loaded.faults[0].message,
         "priority 101 is more than namespace shop/in may use, which is 100"
     );
+    assert!(loaded.faults[0].hint.contains("raise spec.maxPriority"));
+    let add = "add a manifest of `kind: Namespace` with `metadata: {name: lake}`";
+    assert!(loaded.faults[1].hint.contains(add));
     // Where a file cannot be read, it may be what allows it.
     let mut broken = commit.clone();
     broken[0].1 = b"a: [";
