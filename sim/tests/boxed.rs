@@ -311,6 +311,16 @@ fn what_cannot_work_is_refused_at_its_place() {
         ("Job", json!({"retrys": 1}), "retrys"),
         ("Job", json!({"completions": 100_000}), "50000"),
         ("Job", json!({"parallelism": 4000}), "2000"),
+        (
+            "Job",
+            json!({"completions": 1001, "parallelism": 1001, "together": true}),
+            "/parallelism: no more than 1000",
+        ),
+        (
+            "Job",
+            json!({"together": true, "volumes": [{"name": "data", "size": "1Gi", "path": "data"}]}),
+            "/together",
+        ),
         ("Job", json!({"run": typo}), "/run/args/0"),
         (
             "Job",

@@ -274,6 +274,80 @@ fn people_suspend_resume_cancel_and_run_it() {
     });
 }
 
+#[test]
+fn tasks_that_start_together_wait_for_room_for_all_and_are_tried_again_together() {
+    each_way(1, |world| {
+        world.commit(&[("Job/b", &json!({"resources": {"cpus": 2}}))]);
+        let spec = json!({"completions": 5, "parallelism": 3, "together": true, "retries": 1,
+            "backoff": {"initial": "10s", "factor": 1}, "resources": {"cpus": 1}});
+        world.commit(&[(JOB, &spec)]);
+        assert_eq!(world.slots(JOB), NONE, "two have a place");
+        let demand = &world
+            .cluster
+            .state
+            .seats
+            .get(&seat("batch"))
+            .unwrap()
+            .demand;
+        let least = demand.iter().map(|row| row.together.map(|it| it.min));
+        assert_eq!(least.collect::<Vec<_>>(), [Some(3)]);
+        world.exit("Job/b", 0, 0);
+        assert_eq!(world.slots(JOB), [0, 1, 2]);
+        world.exit(JOB, 0, 0);
+        assert_eq!(world.slots(JOB), [1, 2], "the next ones wait for these");
+        // Who is ended for another's failure has its retry still.
+        for (failing, next) in [(1, "2"), (2, "3")] {
+            world.exit(JOB, failing, 1);
+            assert_eq!(world.slots(JOB), NONE);
+            world.says(JOB, "Progressing BackOff");
+            world.wait(10);
+            assert_eq!(world.slots(JOB), [1, 2]);
+            for slot in [1, 2] {
+                assert_eq!(world.variable(JOB, slot, "KELSON_TRY"), next);
+            }
+        }
+        world.exit(JOB, 1, 0);
+        world.exit(JOB, 2, 0);
+        assert_eq!(world.slots(JOB), [3, 4]);
+        world.exit(JOB, 3, 0);
+        world.exit(JOB, 4, 0);
+        world.says(JOB, "Healthy Complete: run 1 has succeeded: 5 of 5");
+    });
+}
+
+#[test]
+fn runs_of_a_cron_job_whose_tasks_start_together_get_their_room_one_after_the_other() {
+    each_way(1, |world| {
+        let spec = json!({"schedule": "@yearly", "concurrency": "allow", "completions": 3,
+            "parallelism": 3, "together": true, "resources": {"cpus": 1}});
+        let cron = "CronJob/a";
+        world.commit(&[(cron, &spec)]);
+        for _ in 0..3 {
+            world.call("run", json!({"name": "a"})).unwrap();
+        }
+        assert_eq!(world.slots(cron), [0, 1, 2]);
+        world.exit(cron, 0, 0);
+        assert_eq!(world.slots(cron), [1, 2]);
+        world.exit(cron, 1, 0);
+        assert_eq!(world.slots(cron), [2, 3, 4, 5]);
+    });
+}
+
+#[test]
+fn the_largest_gang_starts_in_one_turn_and_one_that_no_turn_holds_fails() {
+    let mut world = World::new(Way::Warm, 35);
+    let spec = json!({"schedule": "@yearly", "completions": 1000, "parallelism": 1000,
+        "together": true});
+    let cron = "CronJob/a";
+    world.commit(&[(cron, &spec)]);
+    let long = json!({"name": "a", "parameters": {"A": "x".repeat(100)}});
+    world.call("run", long).unwrap();
+    let said = "Degraded Failed: run 1 has failed: its parameters are too long for 1000 tasks";
+    world.says(cron, said);
+    world.call("run", json!({"name": "a"})).unwrap();
+    assert_eq!(world.slots(cron).len(), 1000);
+}
+
 fn after(name: &str, when: &str) -> Value {
     json!({"after": [{"workload": name, "when": when}]})
 }

@@ -141,8 +141,8 @@ impl Spec for CronJob {
         Ok(())
     }
 
-    fn problems(&self, _: &Value) -> Vec<Problem> {
-        let mut problems = self.policy.problems();
+    fn problems(&self, whole: &Value) -> Vec<Problem> {
+        let mut problems = self.policy.problems(whole);
         let mut wrong = |at: Field, message: &str| problems.push(Problem::new(at, message));
         match (&self.schedule, self.policy.after.is_empty()) {
             (None, true) => wrong(

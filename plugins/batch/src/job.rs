@@ -53,6 +53,7 @@ impl Spec for Job {
             run.pause(is_suspended, look.work.turn.now);
             if is_done {
                 run.width = self.policy.width();
+                run.is_together = self.policy.together;
             } else {
                 run.judge(&self.policy, look.work);
                 run.end(Outcome::Replaced, "the Job has changed");
@@ -80,8 +81,8 @@ impl Spec for Job {
         Ok(())
     }
 
-    fn problems(&self, _: &Value) -> Vec<Problem> {
-        self.policy.problems()
+    fn problems(&self, whole: &Value) -> Vec<Problem> {
+        self.policy.problems(whole)
     }
 
     fn variables(&self) -> Vec<&str> {

@@ -186,7 +186,7 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
     pub(crate) fn finish(&mut self, hold: Option<Hold>) -> Vec<Doing> {
         let runs = self.ledger.runs.iter_mut();
         let doing = runs.map(|run| run.act(tasks_of(&self.tasks, run), self.policy, self.work));
-        let doing = doing.collect();
+        let mut doing: Vec<Doing> = doing.collect();
         self.work.keep(LEDGER, &self.ledger);
         if let Some(history) = self.history.take() {
             history.write(self.policy.history, self.work);
@@ -205,6 +205,12 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
                 .collect(),
             last: self.ledger.last.clone(),
         });
+        // Last: a gang may take all that is left of the turn.
+        for (run, doing) in self.ledger.runs.iter().zip(&mut doing) {
+            if run.is_together && doing.waiting > 0 && run.start_gang(self.work) {
+                doing.waiting = 0;
+            }
+        }
         doing
     }
 

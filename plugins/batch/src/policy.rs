@@ -1,6 +1,7 @@
 //! What manifests of both kinds say of a run: how many tasks, how often each is tried, and when the
 //! run has succeeded.
 
+use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Backoff, Field, Problem, Span, field};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,8 @@ use crate::after::Parent;
 pub(crate) const MOST_COMPLETIONS: u32 = 50_000;
 /// Most tasks of one workload at a time, of all its runs together.
 pub(crate) const MOST_PARALLEL: u32 = 2000;
+/// Most tasks that start together: their launches, with the variables of each, are one turn.
+const MOST_TOGETHER: u32 = 1000;
 /// Most records of a history.
 pub(crate) const MOST_HISTORY: u32 = 50;
 /// Most parameters of one run.
@@ -26,6 +29,9 @@ pub(crate) struct Policy {
     /// How many tasks of a run there are at a time.
     #[schemars(range(min = 1, max = MOST_PARALLEL))]
     pub(crate) parallelism: u32,
+    /// Whether the tasks that there are at a time, 1000 at the most, start all or none. When one is
+    /// tried again, those that still run are ended and start again with it.
+    pub(crate) together: bool,
     /// How often an index is tried again after a failure.
     #[schemars(range(max = 100))]
     pub(crate) retries: u32,
@@ -58,6 +64,7 @@ impl Default for Policy {
         Self {
             completions: 1,
             parallelism: 1,
+            together: false,
             retries: 3,
             backoff: Backoff::default(),
             timeout: None,
@@ -185,12 +192,24 @@ impl Policy {
         own.into_iter().chain(outputs.map(String::as_str)).collect()
     }
 
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    /// `whole`: the specification, with its task.
+    pub(crate) fn problems(&self, whole: &Value) -> Vec<Problem> {
         let mut problems: Vec<Problem> =
             self.backoff.problem(&field!(backoff)).into_iter().collect();
         let mut wrong = |is_so: bool, at: Field, message: &str| {
             problems.extend(is_so.then(|| Problem::new(at, message)));
         };
+        wrong(
+            self.together && self.width() > MOST_TOGETHER,
+            field!(parallelism),
+            &format!("no more than {MOST_TOGETHER} tasks start together"),
+        );
+        let volumes = whole.get("volumes").and_then(Value::as_array);
+        wrong(
+            self.together && volumes.is_some_and(|it| !it.is_empty()),
+            field!(together),
+            "tasks with volumes each wait for their own agent: drop this, or the volumes",
+        );
         let (success, completions) = (&self.success, self.completions);
         wrong(
             success.at_least > Some(completions),

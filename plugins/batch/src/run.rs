@@ -85,6 +85,9 @@ pub(crate) struct Run {
     pub(crate) completions: u32,
     /// How many tasks it has at a time.
     pub(crate) width: u32,
+    /// Whether these start together.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_together: bool,
     /// Wall time.
     pub(crate) began: u64,
     /// Cluster time from which its deadline counts, and since which it is suspended.
@@ -138,6 +141,7 @@ impl Run {
             first_slot,
             completions: policy.completions,
             width: policy.width(),
+            is_together: policy.together,
             began: work.turn.wall(),
             since: work.turn.now,
             paused_at: None,
@@ -275,7 +279,8 @@ impl Run {
         }
     }
 
-    /// Ends and starts what is to be; `tasks`: those of its own that are not counted yet.
+    /// Ends and starts what is to be; `tasks`: those of its own that are not counted yet. A gang
+    /// is left waiting, for [`Self::start_gang`].
     pub(crate) fn act(
         &mut self,
         tasks: &[&Task],
@@ -283,6 +288,11 @@ impl Run {
         work: &mut Work<'_, '_>,
     ) -> Doing {
         let is_held = self.verdict.is_some() || self.paused_at.is_some();
+        let busy: BTreeSet<u32> = tasks.iter().map(|it| it.slot - self.first_slot).collect();
+        let gang = self.gang();
+        let lacks_one = gang
+            .iter()
+            .any(|it| !busy.contains(&(it - self.first_slot)));
         for task in tasks.iter().filter(|task| task.is_live()) {
             let is_running = task.state == TaskState::Running;
             let timeout = policy.timeout.filter(|_| is_running);
@@ -293,6 +303,8 @@ impl Run {
             } else if timeout.is_some_and(|it| work.has_passed(it, task.state_since)) {
                 // It is a failure of the task, and previews know an overdue one by this reason.
                 (KillReason::Unhealthy, Some(Asked::Timeout))
+            } else if lacks_one {
+                (KillReason::Replaced, None)
             } else {
                 continue;
             };
@@ -306,8 +318,10 @@ impl Run {
             return doing;
         }
         // An index that pauses keeps its place, so that no more are under way than `width`.
-        let busy: BTreeSet<u32> = tasks.iter().map(|it| it.slot - self.first_slot).collect();
-        let width = usize::try_from(self.width).unwrap_or(usize::MAX);
+        let width = match self.is_together {
+            true => gang.len(),
+            false => usize::try_from(self.width).unwrap_or(usize::MAX),
+        };
         let open = self.settled.missing(self.completions).take(width);
         let open = open.filter(|index| !busy.contains(index));
         let mut starts = Vec::new();
@@ -318,6 +332,9 @@ impl Run {
                 false => doing.pausing += 1,
             }
         }
+        if self.is_together && (doing.pausing > 0 || !busy.is_empty()) {
+            return doing;
+        }
         work.spend(starts.len());
         if self.generation != work.row.generation && !starts.is_empty() {
             work.spend(100);
@@ -327,25 +344,55 @@ impl Run {
                 return doing;
             }
         }
-        let planned = self.reason.planned.map(utc);
-        let variables = |slot: u32| {
-            let index = slot - self.first_slot;
-            let tries = self.tries.get(&index).map_or(0, |Tries(tries, ..)| *tries);
-            let mut all = vec![
-                ("KELSON_INDEX", index.to_string()),
-                ("KELSON_RUN", self.number.to_string()),
-                ("KELSON_TRY", (u64::from(tries) + 1).to_string()),
-            ];
-            all.extend(planned.clone().map(|at| ("KELSON_PLANNED", at)));
-            let parameters = self.reason.parameters.iter();
-            all.extend(parameters.map(|(name, value)| (name.as_str(), value.clone())));
-            all
-        };
-        doing.waiting = work
-            .start_with(self.generation, &starts, &variables)
-            .slots
-            .len();
+        let variables = |slot: u32| self.variables(slot);
+        if !self.is_together {
+            let unmet = work.start_with(self.generation, &starts, &variables);
+            doing.waiting = unmet.slots.len();
+        } else if work.fit_together(&gang, &variables) {
+            doing.waiting = gang.len();
+        } else {
+            let message =
+                format!("its parameters are too long for {width} tasks to start together");
+            self.end(Outcome::Failed, &message);
+            work.wake_at(work.turn.now);
+        }
         doing
+    }
+
+    /// The slots that are to have their tasks together, where any are. Indexes are taken `width` at
+    /// a time: these are the open ones of the first such part that has any.
+    fn gang(&self) -> Vec<u32> {
+        let first = self.settled.missing(self.completions).next();
+        let Some(first) = first.filter(|_| self.is_together) else {
+            return Vec::new();
+        };
+        let end = (first + 1).next_multiple_of(self.width.max(1));
+        let open = self.settled.missing(self.completions);
+        let open = open.take_while(|index| *index < end);
+        open.map(|index| self.first_slot + index).collect()
+    }
+
+    /// Starts the gang that waits, or asks for its room. Returns whether it has started.
+    pub(crate) fn start_gang(&self, work: &mut Work<'_, '_>) -> bool {
+        let (gang, variables) = (self.gang(), |slot: u32| self.variables(slot));
+        work.spend(3 * gang.len());
+        // Room is held back for as long as the kernel will.
+        work.start_together(self.generation, &gang, u64::MAX, &variables)
+    }
+
+    /// What the next task of a slot is given.
+    fn variables(&self, slot: u32) -> Vec<(&str, String)> {
+        let index = slot - self.first_slot;
+        let tries = self.tries.get(&index).map_or(0, |Tries(tries, ..)| *tries);
+        let mut all = vec![
+            ("KELSON_INDEX", index.to_string()),
+            ("KELSON_RUN", self.number.to_string()),
+            ("KELSON_TRY", (u64::from(tries) + 1).to_string()),
+        ];
+        all.extend(self.reason.planned.map(|at| ("KELSON_PLANNED", utc(at))));
+        let parameters = self.reason.parameters.iter();
+        all.extend(parameters.map(|(name, value)| (name.as_str(), value.clone())));
+        all
     }
 }
 

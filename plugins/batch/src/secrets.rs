@@ -7,7 +7,7 @@ use kelson_sdk::template::Listed;
 use serde::{Deserialize, Serialize};
 
 /// The fields of a Job or CronJob that are no part of its task.
-const HOW: [&str; 17] = [
+const HOW: [&str; 18] = [
     "after",
     "backoff",
     "completions",
@@ -24,6 +24,7 @@ const HOW: [&str; 17] = [
     "suspend",
     "timeZone",
     "timeout",
+    "together",
     "trigger",
 ];
 

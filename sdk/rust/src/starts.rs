@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use crate::place::place;
 use crate::rows::Offer;
 use crate::template::Template;
-use crate::turn::{Demand, Placement};
-use crate::work::{Work, room};
+use crate::tending::WORDS;
+use crate::turn::{Demand, Placement, Together};
+use crate::work::{OPERATIONS, Work, room};
 
 /// Bytes that the variables of one launch may count in a turn.
 pub(crate) const VARIABLES: u64 = 6 << 10;
@@ -92,6 +93,61 @@ impl Work<'_, '_> {
             may_have_volumes: template.has_volumes,
         };
         self.start_from(source, starts, variables)
+    }
+
+    /// Has tasks started in all these slots, in one group, or in none; returns whether they were.
+    /// Room is held back for them [until](Together::until) a cluster time.
+    ///
+    /// They may take all of the turn, so a look calls this after all that it keeps, and only for
+    /// what [fits](Self::fit_together). They wait behind other tasks of the generation for which
+    /// the look has asked. It is not for templates with volumes.
+    pub fn start_together(
+        &mut self,
+        generation: u64,
+        slots: &[u32],
+        until: u64,
+        variables: Variables<'_>,
+    ) -> bool {
+        if slots.is_empty() || self.memo.demand.contains_key(&(generation, 0, None)) {
+            return slots.is_empty();
+        }
+        let offers = self.offers_for(generation, 0, None);
+        let has_places = offers.flat_map(|it| 0..it.count).take(slots.len()).count() == slots.len();
+        if has_places {
+            let beside = self.bytes_beside(slots, variables);
+            self.is_cut |= room(self.turn, beside) < slots.len();
+        }
+        if !has_places || self.is_cut {
+            let row = self.demand(generation, 0, None, slots.len());
+            let min = row.count;
+            row.together = Some(Together { min, until });
+            return false;
+        }
+        let (group, words) = (self.turn.group, std::mem::replace(&mut self.words, WORDS));
+        if group == 0 {
+            self.turn.begin_group();
+        }
+        let starts: Vec<Start> = slots.iter().copied().map(Start::from).collect();
+        let unmet = self.start_with(generation, &starts, variables);
+        self.turn.set_group(group);
+        self.words = words;
+        unmet.slots.is_empty()
+    }
+
+    /// Whether the launches of these slots, with their variables, fit a turn that says little else.
+    /// Otherwise they never [start together](Self::start_together).
+    pub fn fit_together(&self, slots: &[u32], variables: Variables<'_>) -> bool {
+        let launches = self.turn.bytes_of_launches(slots.len());
+        let bytes = launches.saturating_add(self.bytes_beside(slots, variables));
+        let most = self.turn.read.limit("turn-bytes").unwrap_or(u64::MAX);
+        slots.len() <= OPERATIONS && bytes.saturating_add(WORDS) <= most
+    }
+
+    /// What a turn needs beside the launches of these slots: their variables, and what stays free.
+    fn bytes_beside(&self, slots: &[u32], variables: Variables<'_>) -> u64 {
+        let all = slots.iter().flat_map(|slot| variables(*slot));
+        let bytes = all.map(|(name, value)| self.turn.bytes_of_variable(name, &value));
+        bytes.fold(WORDS + VARIABLES, u64::saturating_add)
     }
 
     fn start_from(&mut self, source: Source, starts: &[Start], variables: Variables<'_>) -> Unmet {

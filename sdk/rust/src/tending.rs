@@ -23,7 +23,7 @@ const ROWS: usize = 12_000;
 const ROWS_OF_A_WORKLOAD: usize = 40;
 /// Bytes that are left for what one workload says beside the operations that can be cut: its
 /// status, notes, a little state.
-const WORDS: u64 = 4096;
+pub(crate) const WORDS: u64 = 4096;
 /// Where the seat's state has the workload that was looked at last, while there was no room for all
 /// that are due.
 const PLACE: &str = "place";

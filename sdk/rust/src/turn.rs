@@ -294,6 +294,11 @@ impl<'a> Turn<'a> {
         self.budget.price(Row::Launch, 0).saturating_mul(count)
     }
 
+    /// What a variable of a launch counts.
+    pub(crate) fn bytes_of_variable(&self, name: &str, value: &str) -> u64 {
+        self.budget.price(Row::Write, name.len() + value.len())
+    }
+
     /// How many operations were asked for so far.
     pub fn operations(&self) -> usize {
         self.launches.offer.len()
