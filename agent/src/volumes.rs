@@ -7,13 +7,14 @@
 //! nothing new takes the place of one that is gone. *Caveats*: nothing keeps a program from writing
 //! more than the size of its volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kelson_agent_core::{PlannedVolume, VolumeOrder};
 use kelson_model::id::VolumeId;
@@ -30,8 +31,10 @@ pub(crate) const LABEL: &str = "volume.json";
 const DATA: &str = "data";
 /// Before the name of what is being deleted.
 const GIVEN_UP: &str = ".deleted-";
-/// Most files and directories of a volume that are counted.
+/// Most files and directories of a volume that one look counts.
 const MOST_COUNTED: usize = 100_000;
+/// Most of its directories that are open at a time.
+const MOST_OPEN: usize = 8;
 
 /// `volume.json`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,6 +50,59 @@ pub(crate) struct Volumes {
     root: PathBuf,
     /// How often one was made or given up since the agent began.
     changes: AtomicU64,
+    /// How far each was counted.
+    counts: Mutex<BTreeMap<VolumeId, Count>>,
+}
+
+/// A walk through a volume, which may take several looks.
+#[derive(Debug, Default)]
+struct Count {
+    /// The directories that are read, the innermost last, and those that were too deep for that.
+    open: Vec<fs::ReadDir>,
+    later: Vec<PathBuf>,
+    /// The disk that this walk has found so far.
+    found: u64,
+    /// What the last whole one has found, or this one where that is more.
+    bytes: u64,
+}
+
+impl Count {
+    fn is_whole(&self) -> bool {
+        self.open.is_empty() && self.later.is_empty()
+    }
+
+    /// Goes on for so many steps; where it is whole, it begins anew at `data`.
+    fn go_on(&mut self, data: &Path, steps: usize) {
+        if self.is_whole() {
+            self.found = 0;
+            self.later.push(data.to_owned());
+        }
+        for _ in 0..steps {
+            let Some(directory) = self.open.last_mut() else {
+                let Some(path) = self.later.pop() else { break };
+                self.open.extend(fs::read_dir(path));
+                continue;
+            };
+            let Some(Ok(entry)) = directory.next() else {
+                self.open.pop();
+                continue;
+            };
+            // The program may have deleted it meanwhile.
+            let Ok(metadata) = entry.metadata() else {
+                continue;
+            };
+            let bytes = metadata.blocks().saturating_mul(512);
+            self.found = self.found.saturating_add(bytes);
+            if metadata.is_dir() && self.open.len() < MOST_OPEN {
+                self.open.extend(fs::read_dir(entry.path()));
+            } else if metadata.is_dir() {
+                self.later.push(entry.path());
+            }
+        }
+        if self.is_whole() || self.found > self.bytes {
+            self.bytes = self.found;
+        }
+    }
 }
 
 /// The volumes that were there at one moment.
@@ -61,6 +117,7 @@ impl Volumes {
         Self {
             root,
             changes: AtomicU64::new(0),
+            counts: Mutex::default(),
         }
     }
 
@@ -144,7 +201,9 @@ impl Volumes {
                 object, slot, name, ..
             })) => {
                 let size = Bytes(self.measure(id)).for_people();
-                format!("{id} ({name} of slot {slot} of {object}, {size})")
+                let is_whole = self.counts().get(&id).is_some_and(Count::is_whole);
+                let more = if is_whole { "" } else { " at the least" };
+                format!("{id} ({name} of slot {slot} of {object}, {size}{more})")
             }
             // There may be data in it all the same.
             Ok(None) | Err(_) => id.to_string(),
@@ -179,6 +238,7 @@ impl Volumes {
             return Ok(false);
         }
         fs::rename(self.place(id), self.root.join(format!("{GIVEN_UP}{id}")))?;
+        self.counts().remove(&id);
         self.changes.fetch_add(1, Ordering::SeqCst);
         Ok(true)
     }
@@ -193,28 +253,23 @@ impl Volumes {
         }
     }
 
-    /// The disk that a volume takes; of a very large number of files, that of some.
+    /// The disk that a volume takes. One of very many files takes several calls to count: until
+    /// then it is what it took before, or what was found so far where that is more.
     pub(crate) fn measure(&self, id: VolumeId) -> u64 {
-        let mut directories = vec![self.place(id).join(DATA)];
-        let (mut bytes, mut counted) = (0_u64, 0);
-        while let Some(directory) = directories.pop() {
-            let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
-            for entry in entries {
-                counted += 1;
-                if counted > MOST_COUNTED {
-                    return bytes;
-                }
-                // The program may have deleted it meanwhile.
-                let Ok(metadata) = entry.metadata() else {
-                    continue;
-                };
-                bytes = bytes.saturating_add(metadata.blocks().saturating_mul(512));
-                if metadata.is_dir() {
-                    directories.push(entry.path());
-                }
-            }
-        }
+        self.measure_by(id, MOST_COUNTED)
+    }
+
+    fn measure_by(&self, id: VolumeId, steps: usize) -> u64 {
+        // Nobody waits for the lock while the disk hangs.
+        let mut count = self.counts().remove(&id).unwrap_or_default();
+        count.go_on(&self.place(id).join(DATA), steps);
+        let bytes = count.bytes;
+        self.counts().insert(id, count);
         bytes
+    }
+
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Count>> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn place(&self, id: VolumeId) -> PathBuf {
@@ -344,6 +399,29 @@ mod tests {
         fs::remove_dir(&label).unwrap();
         fs::write(&label, written).unwrap();
         assert_eq!(volumes.held().unwrap().labels, [planned.order.label]);
+    }
+
+    #[test]
+    fn a_volume_of_more_files_than_one_look_counts_is_counted_whole_by_several() {
+        let root = tempfile::tempdir().unwrap();
+        let (volumes, id) = (Volumes::new(root.path().to_owned()), VolumeId(4));
+        let data = volumes.place(id).join(DATA);
+        let mut directory = data.clone();
+        for _ in 0..2 * MOST_OPEN {
+            directory.push("deeper");
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("file"), [1; 5000]).unwrap();
+        }
+        let all = Volumes::new(root.path().to_owned()).measure(id);
+        assert!(all >= 5000 * u64::try_from(2 * MOST_OPEN).unwrap());
+        // They are enough for several walks, and a new one takes nothing back.
+        let looks: Vec<u64> = (0..50).map(|_| volumes.measure_by(id, 5)).collect();
+        assert!(looks.first() < Some(&all) && looks.is_sorted(), "{looks:?}");
+        assert_eq!(looks.last(), Some(&all));
+        fs::remove_dir_all(data.join("deeper")).unwrap();
+        // The first ends the walk that is under way.
+        volumes.measure(id);
+        assert_eq!(volumes.measure(id), 0);
     }
 
     #[test]
