@@ -86,7 +86,9 @@ impl Board {
         }
     }
 
-    pub(crate) fn begun(&self) -> Instant {
+    /// When it was made.
+    #[must_use]
+    pub fn begun(&self) -> Instant {
         self.begun
     }
 

@@ -7,7 +7,7 @@
 //! and the benches use it.
 //!
 //! Read `plan.rs` first (how many agents, and of what kind), then `script.rs` (what becomes of
-//! tasks), then `fleet.rs`: `enrol.rs` lets racks of agents join, `rack.rs` holds the one
+//! them and tasks), then `fleet.rs`: `enrol.rs` lets racks of agents join, `rack.rs` holds the one
 //! connection of a rack, `wire.rs` carries messages over it,
 //! `session.rs` is one agent's end of its session, `work.rs` what it makes of
 //! its assignments, and `board.rs` is where all of them write down how they do.

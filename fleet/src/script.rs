@@ -1,5 +1,5 @@
 //! What becomes of tasks on agents that pretend: how long they take to start, whether they fail,
-//! and when they end.
+//! and when they end. And of these agents: how far away they are, and when they die.
 
 use std::fmt;
 use std::str::FromStr;
@@ -122,6 +122,13 @@ pub struct Script {
     pub run: Option<Span>,
     /// How many fail instead of beginning to run.
     pub failures: Share,
+    /// How much later an agent hears all that the kernel says: the way there and back. Each agent
+    /// keeps its own.
+    pub latency: Span,
+    /// How long an agent lives until it dies, and its tasks with it; absent: for ever.
+    pub up: Option<Span>,
+    /// How long it is dead then until it comes back; a second at the least.
+    pub down: Span,
     /// Another one draws otherwise.
     pub seed: u64,
 }
@@ -136,7 +143,31 @@ pub(crate) struct Fate {
     pub(crate) run: Option<Duration>,
 }
 
+/// What is in store for one agent, from a start of its machine to the next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Life {
+    pub(crate) latency: Duration,
+    /// Until it dies, where it does.
+    pub(crate) up: Option<Duration>,
+    /// From then until it comes back.
+    pub(crate) down: Duration,
+}
+
+/// Incarnations grow no faster than seconds, by which a later fleet of the same names counts.
+const LEAST_DOWN: Duration = Duration::from_secs(1);
+
 impl Script {
+    /// What is in store for the agent at a place that has died so often.
+    pub(crate) fn life(&self, place: usize, deaths: u64) -> Life {
+        let own = mixed(!self.seed ^ mixed(u64::try_from(place).unwrap_or_default()));
+        let draw = |which: u64| mixed(own ^ mixed(deaths.wrapping_mul(2).wrapping_add(which)));
+        Life {
+            latency: self.latency.at(own),
+            up: self.up.map(|up| up.at(draw(0))),
+            down: self.down.at(draw(1)).max(LEAST_DOWN),
+        }
+    }
+
     /// What is in store for a task.
     pub(crate) fn fate(&self, task: u64) -> Fate {
         let draw = |which: u64| mixed(self.seed ^ mixed(task.wrapping_mul(4).wrapping_add(which)));
@@ -192,6 +223,7 @@ mod tests {
             run: Some("1s..3s".parse().unwrap()),
             failures: "10%".parse().unwrap(),
             seed,
+            ..Script::default()
         };
         let fates = |seed| -> Vec<Fate> { (1..=10_000).map(|id| script(seed).fate(id)).collect() };
         let all = fates(7);
@@ -205,6 +237,22 @@ mod tests {
         assert!((1.95..2.05).contains(&mean), "{mean}");
         let failures = all.iter().filter(|fate| fate.fails).count();
         assert!((900..1100).contains(&failures), "{failures}");
+    }
+
+    #[test]
+    fn each_agent_keeps_its_latency_and_each_of_its_lives_has_a_length_of_its_own() {
+        let script = Script {
+            latency: "1ms..1s".parse().unwrap(),
+            up: Some("1m..1h".parse().unwrap()),
+            ..Script::default()
+        };
+        let (first, next, other) = (script.life(0, 0), script.life(0, 1), script.life(1, 0));
+        assert_eq!(first.latency, next.latency);
+        assert_ne!(first.latency, other.latency);
+        assert!(first.up != next.up && first.up != other.up);
+        assert_eq!(first.down, LEAST_DOWN);
+        let plain = Script::default().life(0, 0);
+        assert_eq!((plain.latency, plain.up), (Duration::ZERO, None));
     }
 
     #[test]

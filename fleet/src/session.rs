@@ -1,7 +1,6 @@
 //! One agent's end of its session.
 
 use std::collections::VecDeque;
-use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,13 +12,15 @@ use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_proto::{session_end, v1};
 use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc, watch};
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::WatchStream;
 
 use crate::board::Board;
 use crate::plan::Plan;
 use crate::rack::{Complaint, Line};
+use crate::script::{Life, Script};
+use crate::wire::{Delay, until};
 use crate::work::Work;
 
 /// How long the kernel may take to answer an Attach.
@@ -45,6 +46,9 @@ pub(crate) struct Pretender {
     description: v1::AgentDescription,
     incarnation: u64,
     restarts: u64,
+    script: Script,
+    /// How often it has died.
+    deaths: u64,
     /// How many sessions there were since it was started.
     sessions: u64,
     /// Up to where it was told of its assignments.
@@ -63,6 +67,8 @@ enum End {
     Session,
     /// The agent has started again.
     Restart,
+    /// Its machine has died.
+    Death,
     /// This process must not speak for the agent any more.
     Dismissal,
 }
@@ -87,6 +93,8 @@ impl Pretender {
             description: plan.description(place),
             incarnation: plan.incarnation,
             restarts: 0,
+            script: plan.script,
+            deaths: 0,
             sessions: 0,
             complete: 0,
             cluster: String::new(),
@@ -104,6 +112,7 @@ impl Pretender {
         attaching: Arc<Semaphore>,
     ) {
         let mut useless = None;
+        let mut dies = self.next_death();
         while let Some(line) = self.next_line(&mut lines, useless).await {
             let number = line.number;
             let is_given_up =
@@ -116,6 +125,7 @@ impl Pretender {
                 biased;
                 end = self.session(line, &attaching, &complain) => end,
                 () = given_up => Err(End::Member),
+                () = until(dies) => Err(End::Death),
             };
             if self.wishes.borrow().leaves {
                 return;
@@ -129,9 +139,38 @@ impl Pretender {
                 }
                 Err(End::Session) => sleep(PAUSE).await,
                 Err(End::Restart) => {}
+                Err(End::Death) => {
+                    if !self.die().await {
+                        return;
+                    }
+                    dies = self.next_death();
+                }
                 Err(End::Dismissal) => return,
             }
         }
+    }
+
+    fn life(&self) -> Life {
+        self.script.life(self.place, self.deaths)
+    }
+
+    /// When it dies, where its life begins now.
+    fn next_death(&self) -> Option<tokio::time::Instant> {
+        tokio::time::Instant::now().checked_add(self.life().up?)
+    }
+
+    /// Is dead for a while, and starts again without its tasks; `false`: it is to leave instead.
+    async fn die(&mut self) -> bool {
+        self.work.die();
+        self.board.count(self.work.take_counts());
+        let down = self.life().down;
+        let leaves = async {
+            drop(self.wishes.wait_for(|wish| wish.leaves).await);
+        };
+        let is_back = timeout(down, leaves).await.is_err();
+        self.deaths += 1;
+        self.restart(self.restarts);
+        is_back
     }
 
     /// Waits for a line that is not the useless one; `None`: none is wanted any more.
@@ -189,9 +228,10 @@ impl Pretender {
         let place = attaching.acquire().await;
         self.sessions += 1;
         let attach = self.attach();
+        let mut delay = Delay::new(self.life().latency);
         let begin = async {
             let mut wire = line.way.attach(attach).await?;
-            let first = wire.listen().await;
+            let first = delay.listen(&mut wire).await;
             Ok::<_, tonic::Status>((wire, first))
         };
         let (mut wire, first) = timeout(ATTACHING, begin).await??;
@@ -231,17 +271,11 @@ impl Pretender {
                 wire.say(Up::Statuses(statuses));
             }
             self.board.count(self.work.take_counts());
-            let due = self.work.next_due();
-            let something_happens = async {
-                match due {
-                    Some(due) => sleep_until(due.into()).await,
-                    None => pending().await,
-                }
-            };
+            let due = self.work.next_due().map(tokio::time::Instant::from_std);
             let received = tokio::select! {
                 // Where this process is late, answers that have come are no fault of the member.
                 biased;
-                received = wire.listen() => received,
+                received = delay.listen(&mut wire) => received,
                 () = &mut beat => {
                     if !open.is_empty() && confirmed.elapsed() > lease / 2 {
                         return Err(End::Member);
@@ -252,7 +286,7 @@ impl Pretender {
                     wire.say(Up::Heartbeat(v1::Heartbeat { number }));
                     continue;
                 }
-                () = something_happens => {
+                () = until(due) => {
                     self.work.pass(Instant::now());
                     continue;
                 }

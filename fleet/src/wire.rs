@@ -1,13 +1,15 @@
 //! How the messages of a session travel: on a stream of its own, as those of a real agent do, or
 //! on one that a rack shares.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::{MAX_MESSAGE, v1};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
@@ -148,6 +150,79 @@ impl Drop for Wire {
         if let Self::Shared(shared, tag, _) = self {
             shared.tags().open.remove(tag);
             shared.send(*tag, None);
+        }
+    }
+}
+
+/// A network that takes time: what the kernel says is heard so much later, in its order.
+pub(crate) struct Delay {
+    latency: Duration,
+    /// What is under way, and when it is there; `None`: the end.
+    coming: VecDeque<(Instant, Option<v1::KernelMessage>)>,
+}
+
+impl Delay {
+    pub(crate) fn new(latency: Duration) -> Self {
+        Self {
+            latency,
+            coming: VecDeque::new(),
+        }
+    }
+
+    /// As [`Wire::listen`]. Nothing is lost where it is given up.
+    pub(crate) async fn listen(&mut self, wire: &mut Wire) -> Option<v1::KernelMessage> {
+        if self.latency.is_zero() {
+            return wire.listen().await;
+        }
+        loop {
+            let due = self.coming.front().map(|(at, _)| *at);
+            let is_open = self.coming.back().is_none_or(|(_, said)| said.is_some());
+            tokio::select! {
+                biased;
+                () = until(due) => return self.coming.pop_front()?.1,
+                said = wire.listen(), if is_open => {
+                    self.coming.push_back((Instant::now() + self.latency, said));
+                }
+            }
+        }
+    }
+}
+
+/// Waits until then; without a moment, for ever.
+pub(crate) async fn until(moment: Option<Instant>) {
+    match moment {
+        Some(moment) => sleep_until(moment).await,
+        None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_proto::v1::kernel_message::Message as Down;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_said_at_once_is_heard_one_latency_later_in_its_order_and_then_the_end() {
+        let (up, _outgoing) = mpsc::unbounded_channel();
+        let tags = Mutex::default();
+        let (kernel, down) = mpsc::channel(INCOMING);
+        let mut wire = Wire::Shared(Arc::new(Shared { up, tags }), 1, down);
+        let said = [1, 2].map(|number| v1::KernelMessage {
+            message: Some(Down::Renewed(v1::Renewed {
+                number,
+                ..v1::Renewed::default()
+            })),
+        });
+        for one in &said {
+            kernel.try_send(one.clone()).unwrap();
+        }
+        drop(kernel);
+        let (mut delay, begun) = (Delay::new(Duration::from_secs(3)), Instant::now());
+        for one in said.map(Some).into_iter().chain([None]) {
+            assert_eq!(delay.listen(&mut wire).await, one);
+            assert_eq!(begun.elapsed().as_secs(), 3);
         }
     }
 }

@@ -40,6 +40,7 @@ enum Stage {
     Finished,
     Failed,
     Killed,
+    Lost,
 }
 
 /// What became of tasks since this was taken last.
@@ -82,6 +83,13 @@ impl Work {
             task.is_acknowledged = false;
         }
         self.repeat();
+    }
+
+    /// The machine dies, and all that has not ended with it.
+    pub(crate) fn die(&mut self) {
+        let live = self.tasks.iter().filter(|(_, task)| !task.stage.is_over());
+        let live: Vec<u64> = live.map(|(id, _)| *id).collect();
+        live.into_iter().for_each(|id| self.say(id, Stage::Lost));
     }
 
     /// A list begins.
@@ -150,7 +158,7 @@ impl Work {
                 }
             }
             Stage::Running => self.say(id, Stage::Finished),
-            Stage::Finished | Stage::Failed | Stage::Killed => {}
+            Stage::Finished | Stage::Failed | Stage::Killed | Stage::Lost => {}
         }
     }
 
@@ -179,7 +187,7 @@ impl Work {
         let counts = &mut self.counts;
         counts.left += u64::from(task.stage == Stage::Running);
         match stage {
-            Stage::Starting => {}
+            Stage::Starting | Stage::Lost => {}
             Stage::Running => counts.started += 1,
             Stage::Finished => counts.finished += 1,
             Stage::Failed => counts.failed += 1,
@@ -251,7 +259,7 @@ impl Stage {
     fn is_over(self) -> bool {
         match self {
             Self::Starting | Self::Running => false,
-            Self::Finished | Self::Failed | Self::Killed => true,
+            Self::Finished | Self::Failed | Self::Killed | Self::Lost => true,
         }
     }
 }
@@ -265,6 +273,15 @@ impl Task {
             Stage::Finished => v1::TaskState::Finished,
             Stage::Failed => v1::TaskState::Failed,
             Stage::Killed => v1::TaskState::Killed,
+            Stage::Lost => v1::TaskState::Lost,
+        };
+        let (cause, reason) = if self.stage == Stage::Lost {
+            (
+                v1::ExitCause::MachineRestarted,
+                "the machine was started again",
+            )
+        } else {
+            (v1::ExitCause::Unspecified, "")
         };
         let health = if runs {
             v1::CheckState::Healthy
@@ -273,11 +290,13 @@ impl Task {
         };
         let exit = self.stage.is_over().then(|| v1::Exit {
             code: match self.stage {
-                Stage::Starting | Stage::Running | Stage::Killed => None,
+                Stage::Starting | Stage::Running | Stage::Killed | Stage::Lost => None,
                 Stage::Finished => Some(0),
                 Stage::Failed => Some(1),
             },
             by_agent: self.stage == Stage::Killed,
+            cause: cause.into(),
+            reason: reason.to_owned(),
             ..v1::Exit::default()
         });
         v1::TaskStatus {
@@ -365,7 +384,7 @@ mod tests {
             start: "100ms".parse().unwrap(),
             run: Some("1s".parse().unwrap()),
             failures: failures.parse().unwrap(),
-            seed: 0,
+            ..Script::default()
         };
         let now = Instant::now();
         let (start, end) = (Duration::from_millis(100), Duration::from_millis(1100));
@@ -405,6 +424,25 @@ mod tests {
         work.pass(now + Duration::from_secs(1));
         assert_eq!(said(&mut work), [(v1::TaskState::Killed, 2)]);
         assert_eq!(work.take_counts().started, 0);
+    }
+
+    #[test]
+    fn an_agent_that_has_died_tells_that_what_ran_there_is_lost() {
+        let (mut work, now) = (Work::new(Script::default(), 1), Instant::now());
+        work.take(run(1), now);
+        work.take(order(2, Order::Stop(v1::StopOrder::default())), now);
+        work.die();
+        assert_eq!(work.take_counts().left, 1);
+        work.restart(2);
+        work.take(run(1), now);
+        let statuses = work.next().unwrap().statuses;
+        let ends = statuses.iter();
+        let ends = ends.map(|it| (it.state(), it.exit.as_ref().unwrap().cause()));
+        let expected = [
+            (v1::TaskState::Lost, v1::ExitCause::MachineRestarted),
+            (v1::TaskState::Killed, v1::ExitCause::Unspecified),
+        ];
+        assert_eq!(ends.collect::<Vec<_>>(), expected);
     }
 
     #[test]

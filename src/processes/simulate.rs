@@ -94,7 +94,16 @@ pub(crate) struct Simulate {
     /// How many tasks fail instead of beginning to run, such as 1%
     #[arg(long, default_value = "0%", value_name = "SHARE")]
     fail: Share,
-    /// Another one draws otherwise which tasks fail, and how long each takes
+    /// How long the way from an agent to the kernel and back takes: a duration, or any between two
+    #[arg(long, default_value = "0s", value_name = "DURATION")]
+    latency: Span,
+    /// How long an agent lives until it dies with its tasks, likewise [default: for ever]
+    #[arg(long, value_name = "DURATION")]
+    up: Option<Span>,
+    /// How long it is dead then until it comes back, likewise; 1s at the least
+    #[arg(long, default_value = "2m", requires = "up", value_name = "DURATION")]
+    down: Span,
+    /// Another one draws otherwise which tasks fail, and how long everything takes
     #[arg(long, default_value_t = 0)]
     seed: u64,
     /// End this long after all agents are attached [default: at a signal]
@@ -130,6 +139,9 @@ impl Simulate {
                 start: self.start,
                 run: self.run,
                 failures: self.fail,
+                latency: self.latency,
+                up: self.up,
+                down: self.down,
                 seed: self.seed,
             },
             // In a cluster that goes on, a real agent may have the data.
@@ -268,7 +280,9 @@ async fn tell(fleet: &Fleet, voice: &Voice, ready: &Ready, span: Option<Millis>)
     loop {
         looks.tick().await;
         let (now, tally) = (Instant::now(), tally(fleet));
-        if ready_since.is_none() && tally.renewed == tally.agents {
+        // Where agents die, there may be no moment at which all are there.
+        let board = fleet.board();
+        if ready_since.is_none() && board.tally(board.begun()).renewed == tally.agents {
             ready_since = Some(now);
             voice.ready(ready)?;
             let what = format!("all agents are attached to {}", ready.address);
@@ -462,7 +476,7 @@ mod tests {
 
     #[test]
     fn what_is_typed_is_the_fleet_that_comes() {
-        let typed = "--agents 5000 --classes small=8/30Gi,big=64/256Gi --zones 3 --start 50ms..200ms --fail 1% --run 10m --seed 7";
+        let typed = "--agents 5000 --classes small=8/30Gi,big=64/256Gi --zones 3 --start 50ms..200ms --fail 1% --run 10m --latency 20ms --up 1h..2h --down 30s --seed 7";
         let plan = plan(typed).unwrap();
         assert_eq!((plan.agents, plan.zones), (5000, 3));
         let names: Vec<&str> = plan.classes.iter().map(|one| one.name.as_str()).collect();
@@ -471,6 +485,9 @@ mod tests {
             start: "50ms..200ms".parse().unwrap(),
             run: Some("10m".parse().unwrap()),
             failures: "1%".parse().unwrap(),
+            latency: "20ms".parse().unwrap(),
+            up: Some("1h..2h".parse().unwrap()),
+            down: "30s".parse().unwrap(),
             seed: 7,
         };
         assert_eq!(plan.script, script);
@@ -490,6 +507,7 @@ mod tests {
             "--cpus 4 --classes small=8/30Gi",
             "--fail 200%",
             "--start soon",
+            "--down 1m",
             "--listen 127.0.0.1:0",
         ] {
             assert!(plan(nonsense).is_err(), "{nonsense}");

@@ -95,7 +95,8 @@ fn a_cluster_of_its_own_places_the_tasks_of_a_repository_on_fifty_agents_that_pr
     let program = programs::kelson().unwrap();
     let here = Cli::new(&program, None, repo.path());
     let typed = ["simulate", ".", "--agents", "50", "--cpus", "0.1"];
-    let typed = [&typed[..], &["--start", "10ms..50ms", "-o", "json"]].concat();
+    let script = ["--start", "10ms..50ms", "--latency", "1ms..20ms"];
+    let typed = [&typed[..], &script[..], &["-o", "json"]].concat();
     let mut simulation = Simulation::start(here.command(&typed));
     let ready = simulation.ready();
     assert_eq!(ready["agents"], 50);
@@ -127,7 +128,7 @@ fn a_cluster_of_its_own_places_the_tasks_of_a_repository_on_fifty_agents_that_pr
 }
 
 #[test]
-fn agents_that_pretend_join_a_running_dev_and_are_gone_when_they_leave() {
+fn agents_that_pretend_join_a_running_dev_are_gone_when_they_leave_and_may_die() {
     let repo = TestRepo::init().unwrap();
     // Its own agent has room for no task.
     let dev = Dev::builder()
@@ -146,6 +147,21 @@ fn agents_that_pretend_join_a_running_dev_and_are_gone_when_they_leave() {
     assert_eq!(simulation.end(), Some(0), "{}", simulation.said("stdout"));
     assert_eq!((agents(&dev, "gone"), agents(&dev, "ready")), (50, 1));
     assert!(dev.running("Service/web").unwrap().is_empty());
+
+    // One of them again, which dies: it comes back without its tasks, and gets others.
+    let typed = ["simulate", "--agents", "1", "--up", "2s", "--down", "1s"];
+    let _mortal = Simulation::start(dev.command(&typed));
+    let mut seen = BTreeSet::new();
+    wait_for("more tasks have run than are wanted", DEADLINE, || {
+        let running = dev.running("Service/web")?;
+        seen.extend(running.iter().map(|task| text(task, "/id").to_owned()));
+        Ok(if seen.len() > 5 {
+            Look::Found(())
+        } else {
+            Look::NotYet(format!("{seen:?}"))
+        })
+    })
+    .unwrap();
 }
 
 #[test]
