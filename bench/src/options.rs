@@ -136,13 +136,14 @@ impl Options {
     }
 
     /// A folder on the disk of the build for what a workload writes; on many machines the temporary
-    /// folder is in memory.
+    /// folder is in memory. The results say what a durable write takes there.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// When it cannot be made, or is in memory too.
     pub fn scratch(self) -> Result<PathBuf> {
         let folder = programs::workspace()?.join("target/bench");
         std::fs::create_dir_all(&folder)?;
+        crate::disk::examine(&folder)?;
         Ok(folder)
     }
 }
@@ -169,6 +170,9 @@ mod tests {
         assert_eq!(sizes, [9, 2]);
         let (tenth, sizes) = parse(&["--scale", "0.1", "--kills", "7"]).unwrap();
         assert_eq!((tenth.is_quick, sizes), (true, [40, 7]));
+        let (kept, sizes) = parse(&["--kills", "7", "--keep", "seven"]).unwrap();
+        assert_eq!((kept.is_quick, kept.kept_as), (false, Some("seven")));
+        assert_eq!(sizes, [400, 7]);
         assert_eq!(parse(&["--scale", "0.001"]).unwrap().1, [1, 1]);
     }
 

@@ -10,6 +10,7 @@ use kelson_testkit::programs;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::disk;
 use crate::machine::Machine;
 use crate::measure::{Measure, rounded};
 use crate::options::Options;
@@ -83,7 +84,7 @@ impl Report {
     }
 
     /// Writes both files, and prints the figures. A run that is quick, or not optimised, leaves the
-    /// results of real ones alone.
+    /// results of real ones alone. Where it has used a disk, that is its last reference.
     ///
     /// # Errors
     /// When they cannot be written.
@@ -96,7 +97,9 @@ impl Report {
             (true, true) => format!("{}.quick", self.workload),
             (false, _) => format!("{}.dev", self.workload),
         };
-        let json = format!("{:#}\n", serde_json::to_value(self)?);
+        let mut whole = self.clone();
+        whole.reference.extend(disk::measured());
+        let json = format!("{:#}\n", serde_json::to_value(&whole)?);
         let files: [(PathBuf, String); 2] = [
             (folder.join(format!("{name}.json")), json),
             (folder.join(format!("{name}.svg")), plot.to_svg()),
@@ -105,7 +108,7 @@ impl Report {
         for measure in self.measures.iter().chain(&self.breakdown) {
             println!("{}", line(measure));
         }
-        for measure in &self.reference {
+        for measure in &whole.reference {
             println!("{} (reference)", line(measure));
         }
         if let Some(peak) = self.peak_memory {
@@ -127,7 +130,8 @@ impl Report {
         let of_time = |measure: &&Measure| measure.unit == "ms";
         let own = self.measures.iter().chain(&self.breakdown);
         let own = own.filter(of_time).map(Bar::from);
-        let reference = self.reference.iter().filter(of_time);
+        let disk = disk::measured();
+        let reference = self.reference.iter().chain(&disk).filter(of_time);
         let reference = reference.map(|measure| Bar {
             is_reference: true,
             ..Bar::from(measure)

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use crate::clock::peak_memory;
 use crate::cluster::Cluster;
-use crate::disk::syncs;
 use crate::measure::Measure;
 use crate::mesos::{Amounts, Launched};
 use crate::options::Options;
@@ -14,9 +13,6 @@ use crate::placed::Placed;
 use crate::report::Report;
 use crate::series::Series;
 use crate::tenant::Tenant;
-
-/// Durable writes by which the disk is judged.
-const SYNCS: usize = 100;
 
 /// What came of the tasks of some tenants.
 #[derive(Debug)]
@@ -117,10 +113,6 @@ impl Trial {
             report.breakdown.extend(measures);
             report.reference.push(yardstick);
         }
-        let folder = tempfile::tempdir_in(options.scratch()?)?;
-        let disk = syncs(folder.path(), SYNCS)?;
-        let disk = Measure::of("write of 4 KiB and fdatasync", &disk);
-        report.reference.push(disk);
         report.peak_memory = trials.iter().filter_map(|trial| trial.peak_memory).max();
         report.details = trials.iter().map(Trial::details).collect();
         report.note("a task runs when the kernel has acknowledged to its agent that it does");

@@ -65,7 +65,7 @@ fn main() -> Result<()> {
 
     let calm = Measure::of("one task more, while nothing else happens", &calm);
     let what = format!(
-        "{all} tasks on {agents} agents that pretend, each of which runs for {run} and is replaced; {samples} times one task more is asked for; {options}, over TLS; peak memory is the member's"
+        "{all} tasks on {agents} agents that pretend, {EACH} on a connection; each task runs for {run} and is replaced; {samples} times one task more is asked for; {options}, over TLS; peak memory is the member's"
     );
     let mut report = Report::new("churn", what, options);
     report.measures = vec![

@@ -108,7 +108,7 @@ fn main() -> Result<()> {
     report.reference = vec![
         reference,
         Measure::of("fork and exec of the program", &spawn),
-        Measure::of("write of 4 KiB and fdatasync", &sync),
+        Measure::of("the durable write, afterwards", &sync),
     ];
     report.peak_memory = Some(peak_memory);
     let entries = |of: fn(&Leg) -> u64| {

@@ -29,7 +29,7 @@ fn main() -> Result<()> {
     let sizes = [("seats", 1_000, 50), ("components", 10, 2)];
     let (options, [seats, components]) = Options::with_sizes(sizes)?;
     let what = format!(
-        "{seats} seats of {components} components, with {WORKLOADS} workloads of {TASKS} tasks each, on as many agents that pretend; {options}, over TLS"
+        "{seats} seats of {components} components, with {WORKLOADS} workloads of {TASKS} tasks each, on as many agents that pretend, {EACH} on a connection; {options}, over TLS"
     );
     let mut report = Report::new("density", what, options);
     for language in LANGUAGES {

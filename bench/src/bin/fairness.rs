@@ -106,7 +106,7 @@ fn main() -> Result<()> {
     let tasks = running.iter().map(|(_, tasks)| tasks).sum();
     let placed = Placed::new(&running, tasks, used);
     let what = format!(
-        "{wanting} namespaces that want more than their share of {agents} agents that pretend, and one of them everything; {tasks} tasks fit; {options}, over TLS; peak memory is the member's"
+        "{wanting} namespaces that want more than their share of {agents} agents that pretend, with a connection each, and one of them everything; {tasks} tasks fit; {options}, over TLS; peak memory is the member's"
     );
     let mut report = Report::new("fairness", what, options);
     report.measures = vec![

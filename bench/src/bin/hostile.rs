@@ -91,7 +91,7 @@ fn main() -> Result<()> {
 
     let calm = Measure::of("one task more, beside good neighbours alone", &calm);
     let what = format!(
-        "{samples} times one task more is asked for beside {seats} namespaces of {tasks} tasks on {agents} agents that pretend, each of which runs for {run} and is replaced, and as often when {} schedulers that misbehave have come; {options}, over TLS; peak memory is the member's",
+        "{samples} times one task more is asked for beside {seats} namespaces of {tasks} tasks on {agents} agents that pretend ({EACH} on a connection), each of which runs for {run} and is replaced, and as often when {} schedulers that misbehave have come; {options}, over TLS; peak memory is the member's",
         HOSTILE.len()
     );
     let mut report = Report::new("hostile", what, options);

@@ -56,7 +56,7 @@ fn main() -> Result<()> {
     let offered = Measure::of("the same where all agents are offered and refused", &cycles);
 
     let what = format!(
-        "{agents} agents that pretend, {seats} seats without demand, {changes} changes that concern none of them; {options}, over TLS; peak memory is the member's. Then as many seats that want room and leave it, in this process and on virtual time"
+        "{agents} agents that pretend, {EACH} on a connection, {seats} seats without demand, {changes} changes that concern none of them; {options}, over TLS; peak memory is the member's. Then as many seats that want room and leave it, in this process and on virtual time"
     );
     let mut report = Report::new("idle-round", what, options);
     report.measures = vec![

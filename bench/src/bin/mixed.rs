@@ -58,7 +58,7 @@ fn main() -> Result<()> {
     let each = (agents, [cpus.0, memory.0 >> 20]);
     let trial = Trial::place("all", &mut cluster, &tenants, each)?;
     let what = format!(
-        "{wanted} tasks of {} namespaces on {agents} agents that pretend; {options}, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's",
+        "{wanted} tasks of {} namespaces on {agents} agents that pretend, with a connection each; {options}, over TLS; from the moment at which the revision's acceptance is asked for; peak memory is the member's",
         tenants.len()
     );
     Trial::publish("mixed", what, options, &[trial], GOAL)

@@ -47,7 +47,11 @@ fn main() -> Result<()> {
         first + seeds - 1
     );
     let mut report = Report::new("packing", what, options);
-    let idle_of = |name: &str, idle: &Series| Measure::of_unit(name, "%", idle);
+    // Goal and published figures are of means.
+    let idle_of = |name: &str, idle: &Series| {
+        let name = format!("{name}, mean of the seeds");
+        Measure::of_unit(name, "%", &Series::from_iter([mean(idle)]))
+    };
     for (rule, idle) in &rivals {
         let measure = idle_of(&format!("gpus idle, {}", rule.name()), idle);
         report.reference.push(measure);
@@ -64,14 +68,17 @@ fn main() -> Result<()> {
         own = own.against(best);
     }
     report.measures = vec![own, Measure::of("a run", &times).p50_at_most(10_000.0)];
+    report.breakdown = vec![Measure::of_unit("gpus idle, each seed", "%", &idle)];
     report.peak_memory = peak_memory(std::process::id());
     let held = rivals
         .iter()
         .map(|(rule, idle)| (rule.name(), 100.0 - mean(idle)));
     let held: BTreeMap<&str, f64> = held.collect();
+    let published = BTreeMap::from(Packer::ALL.map(|rule| (rule.name(), rule.published())));
     report.details = json!({
         "heldPercent": 100.0 - mean(&idle),
         "heldPercentByPublishedRules": held,
+        "heldPercentAsPublished": published,
     });
     let idle = report.measures.iter().take(1).map(Bar::from);
     let reference = report.reference.iter().map(|measure| Bar {

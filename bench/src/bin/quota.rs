@@ -104,7 +104,7 @@ fn main() -> Result<()> {
     let empty = Measure::of("an empty one", &empty);
 
     let what = format!(
-        "{agents} agents that pretend, {seats} namespaces that want twice their limits, {changes} changes that concern none of them; {options}, over TLS; peak memory is the member's"
+        "{agents} agents that pretend, {EACH} on a connection, {seats} namespaces that want twice their limits, {changes} changes that concern none of them; {options}, over TLS; peak memory is the member's"
     );
     let mut report = Report::new("quota", what, options);
     report.measures = vec![

@@ -148,7 +148,7 @@ fn main() -> Result<()> {
         turns.push(*locked(&host.turns));
     }
     let what = format!(
-        "{services} Services of {TASKS} tasks on {agents} agents that pretend, until all run; {pairs} pairs of runs; one process, a log on disk, loopback without TLS"
+        "{services} Services of {TASKS} tasks on {agents} agents that pretend, {EACH} on a connection, until all run; {pairs} pairs of runs; one process, a log on disk, loopback without TLS"
     );
     let mut report = Report::new("wasm-tax", what, options);
     let ([whole, _], [natively, _]) = (&sandboxed, &native);
