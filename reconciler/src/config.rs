@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::guard;
+use kelson_model::id::Revision;
 use kelson_model::quantity::Millis;
 
 use crate::source::{GitSource, Limits, RefWatcher, SourceError};
@@ -67,6 +68,9 @@ impl Config {
 /// Hears what the loop does or waits for, and for how long it may be silent from then on.
 pub type OnBeat = Arc<dyn Fn(&str, Duration) + Send + Sync>;
 
+/// Says whether a source has applied a revision, as far as the kernel's history goes back.
+pub type HasApplied = Arc<dyn Fn(&Revision) -> bool + Send + Sync>;
+
 /// What the wiring puts in.
 #[derive(Clone)]
 pub struct Hooks {
@@ -76,6 +80,8 @@ pub struct Hooks {
     pub on_note: Arc<dyn Fn(String) + Send + Sync>,
     /// Is told what the loop does or waits for, and for how long it may be silent from then on.
     pub on_beat: OnBeat,
+    /// Is asked where a mirror lacks the applied commit, so that git cannot say what came before.
+    pub has_applied: HasApplied,
 }
 
 impl Default for Hooks {
@@ -84,6 +90,7 @@ impl Default for Hooks {
             validator: Arc::new(SchemaOnly),
             on_note: Arc::new(|_| {}),
             on_beat: Arc::new(|_, _| {}),
+            has_applied: Arc::new(|_| false),
         }
     }
 }

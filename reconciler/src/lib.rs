@@ -61,7 +61,7 @@ mod verdict;
 #[cfg(test)]
 mod tests;
 
-pub use config::{Config, Hooks, OnBeat};
+pub use config::{Config, HasApplied, Hooks, OnBeat};
 pub use desired::{Desired, Loader, Reading};
 pub use fetching::FetchEnd;
 pub use foretold::{Components, Foretold, check_source};

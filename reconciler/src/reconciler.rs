@@ -17,7 +17,7 @@ use crate::apply;
 use crate::authors::Authors;
 use crate::bound;
 use crate::client::KernelPort;
-use crate::config::Config;
+use crate::config::{Config, Hooks};
 use crate::desired::Desired;
 use crate::drifting::Drifting;
 use crate::fate::{Branch, Fates, Progress};
@@ -31,7 +31,6 @@ use crate::source::{GitSource, SourceError};
 use crate::submit::Submitter;
 use crate::tip::{Beats, Look, Lookout};
 use crate::trouble::Trouble;
-use crate::validator::Validator;
 use crate::verdict::{Makers, Verdict, Voice, source_fault, told_of};
 
 /// Everything that the sync loop knows.
@@ -68,6 +67,8 @@ pub(crate) struct Reconciler {
     is_at_rest: bool,
     /// Whether the kernel was asked for all files of a revision that is applied.
     has_restocked: bool,
+    /// The applied revision, once the mirror keeps it.
+    kept: Option<Revision>,
 }
 
 impl Reconciler {
@@ -75,7 +76,7 @@ impl Reconciler {
         config: &Config,
         (git, upstream): (Arc<GitSource>, Option<Upstream>),
         port: Arc<dyn KernelPort>,
-        validator: Arc<dyn Validator>,
+        hooks: &Hooks,
         beats: Beats,
     ) -> Self {
         Self {
@@ -87,7 +88,7 @@ impl Reconciler {
             is_releasing: None,
             stands_by: false,
             others: Others::default(),
-            revisions: Revisions::new(Arc::clone(&git), validator),
+            revisions: Revisions::new(Arc::clone(&git), hooks),
             mirror: Mirror::default(),
             watch: 0,
             compared: Comparison::default(),
@@ -101,6 +102,7 @@ impl Reconciler {
             is_stirred: true,
             is_at_rest: false,
             has_restocked: false,
+            kept: None,
         }
     }
 
@@ -154,6 +156,8 @@ impl Reconciler {
     /// Something is known of the repository elsewhere that was not.
     pub(crate) fn try_again(&mut self) {
         self.aiming.forget_failures();
+        // Its mirror may be a new one.
+        self.kept = None;
         self.stir();
     }
 
@@ -178,6 +182,7 @@ impl Reconciler {
         if self.is_behind() {
             return Ok(());
         }
+        self.keep_applied().await?;
         let (source, submitter) = (&self.voice.source, &mut self.submitter);
         let branch = Branch {
             revisions: &mut self.revisions,
@@ -187,6 +192,20 @@ impl Reconciler {
         self.fates
             .record(source, &self.mirror, branch, submitter, now)
             .await
+    }
+
+    /// Has the mirror keep the applied commit, whichever leader has applied it.
+    async fn keep_applied(&mut self) -> Result<(), Trouble> {
+        let record = self.mirror.source(&self.voice.source);
+        if let Some(applied) = record.and_then(|it| it.applied.clone())
+            && self.aiming.upstream.is_some()
+            && self.kept.as_ref() != Some(&applied)
+            && self.aiming.has(&applied).await?
+        {
+            self.aiming.keep(&applied).await;
+            self.kept = Some(applied);
+        }
+        Ok(())
     }
 
     async fn decide(&mut self, look: &Look, now: WallTime) -> Result<(), Trouble> {
@@ -212,14 +231,8 @@ impl Reconciler {
         }
         match self.aiming.label() {
             Some(label) => {
-                if !self
-                    .aiming
-                    .upstream
-                    .as_ref()
-                    .is_some_and(Upstream::is_signed)
-                {
-                    self.revisions.note_branch(record, &label);
-                }
+                let upstream = self.aiming.upstream.as_ref();
+                self.revisions.note_branch(record, &label, upstream);
                 self.voice.branch = label;
             }
             None => self.voice.branch.clone_from(&record.branch),
@@ -298,15 +311,15 @@ impl Reconciler {
         self.is_unsure = desired.is_unsure;
         self.look_for_drift(record, now).await?;
         let upstream = self.aiming.upstream.as_ref();
-        let lineage =
-            match target.is_chosen || upstream.is_some_and(|it| !it.is_branch && !it.is_signed()) {
-                true => Lineage::GoesOn,
-                false => {
-                    self.revisions
-                        .lineage(revision, record, upstream.is_some())
-                        .await?
-                }
-            };
+        let tip = (revision, self.voice.branch.as_str());
+        let lineage = match target.is_chosen {
+            true => Lineage::GoesOn,
+            false => self.revisions.lineage(tip, record, upstream).await?,
+        };
+        // By the tag that has gone, a later pass tells a range that was changed from one that lags.
+        if lineage == Lineage::Behind && upstream.is_some_and(|it| !it.is_branch) {
+            self.voice.branch.clone_from(&record.branch);
+        }
         let (mut plan, waits) = self.plan(revision, &desired, record, lineage, now).await?;
         self.awaits_health = plan.waits_for_others();
         let is_applied = record.applied.as_ref() == Some(revision);
@@ -567,7 +580,6 @@ impl Reconciler {
                     self.aiming.note_preemption();
                 }
                 self.stands_by = plan.stands_by;
-                self.aiming.keep(revision).await;
             }
             Ok(()) => {}
         }

@@ -7,8 +7,10 @@ use kelson_model::id::Revision;
 use kelson_model::object::ObjectKey;
 use kelson_model::secret::KeyView;
 use kelson_model::source::SourceRecord;
-use kelson_reconciler_core::manifest::Loaded;
+use kelson_reconciler_core::manifest::{Loaded, Selector};
 
+use crate::aim::Upstream;
+use crate::config::{HasApplied, Hooks};
 use crate::desired::{Desired, Loader, Reading};
 use crate::observed::{Frameworks, Mirror};
 use crate::planning::Lineage;
@@ -20,6 +22,7 @@ use crate::validator::Validator;
 pub(crate) struct Revisions {
     git: Arc<GitSource>,
     validator: Arc<dyn Validator>,
+    has_applied: HasApplied,
     loader: Option<Loader>,
     /// The frameworks that what is remembered was read with.
     frameworks: Frameworks,
@@ -39,10 +42,11 @@ pub(crate) struct Revisions {
 }
 
 impl Revisions {
-    pub(crate) fn new(git: Arc<GitSource>, validator: Arc<dyn Validator>) -> Self {
+    pub(crate) fn new(git: Arc<GitSource>, hooks: &Hooks) -> Self {
         Self {
             git,
-            validator,
+            validator: Arc::clone(&hooks.validator),
+            has_applied: Arc::clone(&hooks.has_applied),
             loader: None,
             frameworks: Frameworks::default(),
             desired: None,
@@ -178,32 +182,61 @@ impl Revisions {
         Ok(loaded)
     }
 
-    /// Notes from which branch what is applied came, the first time that this is known.
-    pub(crate) fn note_branch(&mut self, record: &SourceRecord, branch: &str) {
-        if self.switched_from.is_none() {
-            let is_other = !record.branch.is_empty() && record.branch != branch;
+    /// Notes from which branch what is applied came, the first time that this is known. All tags of
+    /// a range are one branch, and a signed source never goes back by itself.
+    pub(crate) fn note_branch(
+        &mut self,
+        record: &SourceRecord,
+        branch: &str,
+        upstream: Option<&Upstream>,
+    ) {
+        if self.switched_from.is_none() && !upstream.is_some_and(Upstream::is_signed) {
+            let is_in_range = matches!(upstream.and_then(selector), Some(Selector::Semver(range))
+                if range.highest(std::iter::once(record.branch.as_str())).is_some());
+            let is_other = !record.branch.is_empty() && record.branch != branch && !is_in_range;
             self.switched_from = Some(record.applied.clone().filter(|_| is_other));
         }
     }
 
-    /// How a revision stands to the applied one; going on from another branch is no rewriting of
-    /// history. `may_lag`: the repository may be a replica.
+    /// How the commit of a branch or tag stands to the applied one. Going on from another branch is
+    /// no rewriting of history, and a tag that need not be signed may lead anywhere but back.
     pub(crate) async fn lineage(
         &mut self,
-        revision: &Revision,
+        (revision, label): (&Revision, &str),
         record: &SourceRecord,
-        may_lag: bool,
+        upstream: Option<&Upstream>,
     ) -> Result<Lineage, Trouble> {
         let Some(applied) = &record.applied else {
             return Ok(Lineage::GoesOn);
         };
-        let is_other_branch = self.switched_from.as_ref() == Some(&record.applied);
-        if is_other_branch {
+        if applied == revision {
+            // It is of this branch now.
+            self.switched_from = Some(None);
+        }
+        if self.switched_from.as_ref() == Some(&record.applied) {
             return Ok(Lineage::GoesOn);
         }
-        Ok(match self.between(applied, revision).await? {
-            Some(Lineage::Behind) if !may_lag => Lineage::Rewritten,
-            lineage => lineage.unwrap_or(Lineage::Rewritten),
+        let lineage = self.between(applied, revision).await?;
+        if lineage == Some(Lineage::GoesOn) {
+            return Ok(Lineage::GoesOn);
+        }
+        // Only a repository elsewhere may be a replica.
+        let Some(upstream) = upstream else {
+            return Ok(Lineage::Rewritten);
+        };
+        // The mirror of a new leader has only what that replica has.
+        let (git, old) = (Arc::clone(&self.git), applied.clone());
+        let lacks_applied = blocking(move || git.commit(&old).is_err()).await?;
+        let is_before =
+            lineage == Some(Lineage::Behind) || lacks_applied && (self.has_applied)(revision);
+        let is_free = !upstream.is_branch && !upstream.is_signed();
+        let is_lower = matches!(selector(upstream), Some(Selector::Semver(range))
+            if range.highest([label, record.branch.as_str()].into_iter()) != Some(label));
+        Ok(match selector(upstream) {
+            Some(Selector::Commit(_)) if is_free => Lineage::GoesOn,
+            Some(_) | None if is_before || is_free && is_lower => Lineage::Behind,
+            Some(_) | None if is_free => Lineage::GoesOn,
+            Some(_) | None => Lineage::Rewritten,
         })
     }
 
@@ -247,6 +280,12 @@ impl Revisions {
             }
         }
     }
+}
+
+/// Which commit of a repository elsewhere is meant.
+fn selector(upstream: &Upstream) -> Option<Selector> {
+    let remote = upstream.news.borrow().remote.clone()?;
+    Some(remote.selector().clone())
 }
 
 /// The manifests of a revision that was read, for places.

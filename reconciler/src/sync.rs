@@ -74,13 +74,8 @@ pub(crate) async fn run_loop(
             (Some(refs), beats)
         }
     };
-    let mut reconciler = Reconciler::new(
-        &config,
-        (Arc::clone(&git), upstream),
-        port,
-        Arc::clone(&hooks.validator),
-        beats,
-    );
+    let mut reconciler =
+        Reconciler::new(&config, (Arc::clone(&git), upstream), port, &hooks, beats);
     let mut timer = tokio::time::interval(config.interval);
     let mut notes = Notes::default();
     let mut is_due = true;

@@ -473,6 +473,7 @@ pub(super) fn hooks(member: &Member, heart: Heart) -> Hooks {
         }),
         on_note: Arc::new(tell),
         on_beat: Arc::new(move |doing, limit| heart.works(doing, limit)),
+        ..Hooks::default()
     }
 }
 

@@ -10,7 +10,7 @@ use kelson_kernel::Kernel as Member;
 use kelson_kernel::leader::DutyEnd;
 use kelson_kernel_core::State;
 use kelson_model::declared::{self, ENVIRONMENT, Git, SOURCE, SourceSpec};
-use kelson_model::id::Digest;
+use kelson_model::id::{Digest, Revision};
 use kelson_model::principal::Principal;
 use kelson_model::request::{AskFetch, Request};
 use kelson_model::secret::SecretName;
@@ -115,7 +115,11 @@ fn hooks_of(member: &Member, source: &str) -> Hooks {
     let heart = member
         .hearts()
         .start_for_a_while(&format!("source {source}"));
-    hooks(member, heart)
+    let (asked, source) = (member.clone(), source.to_owned());
+    Hooks {
+        has_applied: Arc::new(move |it: &Revision| asked.state().has_applied(&source, it)),
+        ..hooks(member, heart)
+    }
 }
 
 fn declarations(state: &State) -> Declarations {

@@ -158,6 +158,11 @@ impl Remote {
         self.mirror.path()
     }
 
+    /// Which of its commits is meant.
+    pub(crate) fn selector(&self) -> &Selector {
+        &self.selector
+    }
+
     /// Asks which commit is meant, brings it with all of its history unless it is here, and moves
     /// [`FOLLOWED`](super::FOLLOWED) there, wherever that was.
     ///

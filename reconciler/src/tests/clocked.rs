@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::stand::{Stand, service};
 use crate::client::{BatchStream, KernelPort as _};
-use crate::config::Config;
+use crate::config::{Config, Hooks};
 use crate::observed::{MIRRORED, Mirror};
 use crate::reconciler::Reconciler;
 use crate::source::RefWatcher;
@@ -47,11 +47,15 @@ impl Clocked {
         };
         let git = Arc::new(config.open().unwrap());
         let refs = RefWatcher::spawn(git.watch_paths(), config.poll).unwrap();
+        let hooks = Hooks {
+            validator: Arc::clone(&stand.validator),
+            ..Hooks::default()
+        };
         let reconciler = Reconciler::new(
             &config,
             (git, None),
             Arc::new(stand.kernel.clone()),
-            Arc::clone(&stand.validator),
+            &hooks,
             Beats::Refs(refs.subscribe()),
         );
         let mut clocked = Self {

@@ -17,6 +17,7 @@ mod frameworks;
 mod guarding;
 mod incremental;
 mod kernel;
+mod lagging;
 mod loops;
 mod others;
 mod promotions;

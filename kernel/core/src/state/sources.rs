@@ -70,7 +70,7 @@ impl State {
     }
 
     /// Whether a source has applied a revision, as far as the history goes back.
-    pub(crate) fn has_applied(&self, source: &str, revision: &Revision) -> bool {
+    pub fn has_applied(&self, source: &str, revision: &Revision) -> bool {
         self.history.iter().any(|it| {
             it.outcome == Outcome::Applied
                 && it.source == source

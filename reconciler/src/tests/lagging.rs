@@ -1,0 +1,154 @@
+//! A repository elsewhere that shows less than is applied, also to a leader that is new.
+
+use std::sync::Arc;
+
+use kelson_model::declared::{Git, Verify};
+use kelson_model::id::Revision;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+use super::clocked::Clocked;
+use super::stand::service;
+use crate::aim::Upstream;
+use crate::config::{Config, Hooks};
+use crate::fetching::News;
+use crate::reconciler::Reconciler;
+use crate::remote::{FOLLOWED, Home, Remote};
+use crate::source::tests::Repository;
+use crate::tip::Beats;
+
+/// What a leader has of the repository.
+struct Leader {
+    remote: Arc<Remote>,
+    news: watch::Sender<News>,
+    _folder: TempDir,
+}
+
+impl Leader {
+    /// Takes the loop over with an empty mirror, and fetches by these fields of `spec.git`.
+    async fn new(it: &mut Clocked, fields: Value) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let home = Home {
+            mirrors: folder.path().join("sources"),
+            credentials: folder.path().join("credentials"),
+            secrets: None,
+        };
+        let mut git: Git = serde_json::from_value(fields).unwrap();
+        git.url = format!("file://{}", it.stand.repository.path.display());
+        let remote = Arc::new(Remote::open(&home, "dev", &git).await.unwrap());
+        let (news, heard) = watch::channel(News {
+            remote: Some(Arc::clone(&remote)),
+            fetched: None,
+        });
+        let upstream = Upstream {
+            news: heard.clone(),
+            verify: Verify::default(),
+            is_branch: git.branch.is_some(),
+        };
+        let config = Config {
+            branch: Some(FOLLOWED.to_owned()),
+            ..Config::dev(remote.path().to_owned())
+        };
+        let kernel = it.stand.kernel.clone();
+        let hooks = Hooks {
+            has_applied: Arc::new(move |revision: &Revision| {
+                kernel.look(|state| state.accepted.contains(revision))
+            }),
+            ..Hooks::default()
+        };
+        it.reconciler = Reconciler::new(
+            &config,
+            (Arc::new(config.open().unwrap()), Some(upstream)),
+            Arc::new(it.stand.kernel.clone()),
+            &hooks,
+            Beats::Fetches(heard),
+        );
+        let leader = Self {
+            remote,
+            news,
+            _folder: folder,
+        };
+        leader.fetch(it).await;
+        leader
+    }
+
+    async fn fetch(&self, it: &mut Clocked) {
+        let fetched = Some(Ok(self.remote.fetch().await.unwrap()));
+        self.news.send_modify(|news| news.fetched = fetched);
+        it.reconciler.try_again();
+        it.after(0).await;
+    }
+}
+
+fn git(it: &Clocked, line: &str) {
+    it.stand.repository.git(line.split(' '));
+}
+
+fn assert_at(it: &Clocked, applied: &Revision, held: Option<&str>) {
+    let source = it.stand.kernel.look(|state| state.source.clone());
+    let reason = source.held.as_ref().map(|held| held.reason.word());
+    assert_eq!((source.applied.as_ref(), reason), (Some(applied), held));
+}
+
+#[tokio::test]
+async fn a_range_goes_back_when_it_is_changed_and_not_when_its_highest_tag_goes() {
+    let mut it = Clocked::new().await;
+    git(&it, "tag v1.2.0");
+    let leader = Leader::new(&mut it, json!({"semver": "^1"})).await;
+    let newer = it.stand.commit(&[("new.yaml", service("new", 1))]);
+    git(&it, "tag v1.3.0");
+    leader.fetch(&mut it).await;
+    assert_at(&it, &newer, None);
+    git(&it, "tag -d v1.3.0");
+    leader.fetch(&mut it).await;
+    assert_at(&it, &newer, Some("Behind"));
+    // A lower version on a branch of its own, which was never applied.
+    git(&it, "checkout --quiet v1.2.0");
+    let mend = it.stand.commit(&[("web.yaml", service("web", 2))]);
+    git(&it, "tag v1.2.1");
+    Leader::new(&mut it, json!({"semver": "^1"})).await;
+    assert_at(&it, &newer, Some("Behind"));
+    Leader::new(&mut it, json!({"semver": "~1.2"})).await;
+    assert_at(&it, &mend, None);
+}
+
+#[tokio::test]
+async fn a_tag_that_is_moved_back_waits_for_a_person_and_one_that_is_moved_aside_does_not() {
+    let mut it = Clocked::new().await;
+    let first = it.stand.repository.head();
+    git(&it, "tag prod");
+    let leader = Leader::new(&mut it, json!({"tag": "prod"})).await;
+    it.stand.commit(&[("web.yaml", service("web", 2))]);
+    git(&it, "tag -f prod");
+    leader.fetch(&mut it).await;
+    git(&it, "checkout --quiet HEAD~1");
+    let aside = it.stand.commit(&[("web.yaml", service("web", 3))]);
+    git(&it, "tag -f prod");
+    leader.fetch(&mut it).await;
+    assert_at(&it, &aside, None);
+    git(&it, "tag -f prod HEAD~1");
+    leader.fetch(&mut it).await;
+    assert_at(&it, &aside, Some("Behind"));
+    it.stand.kernel.confirm("Behind");
+    it.after(0).await;
+    assert_at(&it, &first, None);
+}
+
+#[tokio::test]
+async fn a_new_leader_keeps_the_applied_commit_and_without_it_knows_a_replica_that_lags() {
+    let mut it = Clocked::new().await;
+    let second = it.stand.commit(&[("web.yaml", service("web", 2))]);
+    it.after(0).await;
+    let leader = Leader::new(&mut it, json!({"branch": "main"})).await;
+    let mirror = Repository::at(leader.remote.path().to_owned());
+    let kept = mirror.git(["for-each-ref", "--format=%(objectname)", "refs/keep"]);
+    assert_eq!(kept, second.as_str());
+
+    git(&it, "reset --quiet --hard HEAD~1");
+    let leader = Leader::new(&mut it, json!({"branch": "main"})).await;
+    assert_at(&it, &second, Some("Behind"));
+    it.stand.commit(&[("web.yaml", service("web", 3))]);
+    leader.fetch(&mut it).await;
+    assert_at(&it, &second, Some("ForcePush"));
+}
