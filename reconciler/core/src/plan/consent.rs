@@ -115,7 +115,8 @@ fn content(objects: &Sum, loaded: &Loaded) -> Digest {
 
 /// What a plan changes, from what to what, and what it puts off: a line for each
 /// object, with a tab behind its name. Which commit asks for it, where it stands there and what
-/// else has changed meanwhile is not in it: a squash merge comes to the same.
+/// else has changed meanwhile is not in it: a squash merge comes to the same. What only may go over
+/// to another source counts as removed, which it may yet be.
 fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, source: &str) -> String {
     let steps = plan.steps.iter().filter(|step| is_asked_for(step));
     // Consent is for a new object too that has no step for now.
@@ -129,8 +130,14 @@ fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, source: &str) -> S
         .filter(is_put_off)
         .map(|line| &line.object);
     let keys: BTreeSet<&ObjectKey> = steps.map(|step| &step.object).chain(put_off).collect();
+    let transfers = plan.steps.iter().filter(|it| it.kind == StepKind::Transfer);
+    let going_over: BTreeSet<&ObjectKey> = transfers.map(|step| &step.object).collect();
     let mut lines = String::new();
     for key in keys {
+        let how = match going_over.contains(key) {
+            true => " goes over",
+            false => "",
+        };
         let live = observed.get(key).filter(|live| is_ours(live, source));
         let before = live.map(ObservedObject::as_accepted);
         let after = loaded.object(key).map(|it| &it.desired);
@@ -145,7 +152,7 @@ fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, source: &str) -> S
             ))
         });
         let sides = serde_json::to_string(&sides).unwrap_or_default();
-        let _ = writeln!(lines, "{key}\t{sides}");
+        let _ = writeln!(lines, "{key}\t{sides}{how}");
     }
     lines
 }

@@ -1,12 +1,12 @@
 //! What a source lets go of stays while another one may be about to want it.
 
 use kelson_model::object::{Namespace, ObjectKey, Sync};
-use kelson_model::reason::HoldReason;
-use kelson_model::source::{Held, SourceRecord};
-use kelson_reconciler_core::plan::{Context, Terms, Why};
+use kelson_model::reason::{HoldReason, KeptReason};
+use kelson_model::source::{Held, Kept, SourceRecord};
+use kelson_reconciler_core::plan::{Comparison, Context, Plan, StepKind, Terms, Why, consent};
 use serde_json::json;
 
-use crate::support::plans::{deletions, plan, revision, services};
+use crate::support::plans::{change_all, deletions, plan, revision, services};
 use crate::support::{accepted_all, key};
 
 /// Where the other source reads, seen from this one.
@@ -84,4 +84,55 @@ fn nothing_goes_before_a_source_of_the_same_branch_has_read_the_revision() {
 fn nothing_goes_before_a_source_with_errors_has_told_them() {
     assert!(stays(Reads::AnotherAddress, 'b', Sync::Unknown, None));
     assert!(!stays(Reads::AnotherAddress, 'b', Sync::OutOfSync, None));
+}
+
+/// The plan of `Source/shop`, which has this namespace and waits for approval, for a revision that
+/// adds `a` and lacks `moved`. `is_wanted`: `dev` asks for that one.
+fn without_moved(namespace: &str, is_wanted: bool) -> Plan {
+    let mut observed = accepted_all(&services(&["b", "c", "moved"]));
+    let mut declaring = observed[&key("b")].clone();
+    change_all(&mut observed, |it| {
+        it.source = Some("Source/shop".to_owned())
+    });
+    declaring.key = ObjectKey::new("Source", Namespace::default_namespace(), "shop");
+    declaring.spec = json!({"may": {"namespaces": [namespace]}}).into();
+    observed.insert(declaring.key.clone(), declaring);
+    let claim = Kept {
+        object: key("moved"),
+        reason: KeptReason::OtherSource,
+        message: String::new(),
+    };
+    let other = SourceRecord {
+        name: "dev".to_owned(),
+        sync: Sync::OutOfSync,
+        kept: Vec::from_iter(is_wanted.then_some(claim)),
+        ..SourceRecord::default()
+    };
+    let context = Context {
+        source: "Source/shop",
+        revision: Some(&revision('b')),
+        terms: Terms {
+            others: &[&other],
+            is_gated: true,
+            is_manual: true,
+            ..Terms::default()
+        },
+        ..Context::default()
+    };
+    let loaded = services(&["a", "b", "c"]);
+    let compared = Comparison::of(&loaded, &observed, context);
+    let plan = plan(&loaded, &observed, context);
+    consent(plan, &loaded, &compared, context)
+}
+
+fn goes_over(plan: &Plan) -> bool {
+    plan.steps.iter().any(|it| it.kind == StepKind::Transfer)
+}
+
+#[test]
+fn the_approval_of_a_transfer_is_none_of_a_removal() {
+    let (transfer, removal) = (without_moved("shop", true), without_moved("shop", false));
+    assert!(goes_over(&transfer));
+    assert_eq!(deletions(&removal), [("moved", None)]);
+    assert_ne!(transfer.held.unwrap().digest, removal.held.unwrap().digest);
 }
