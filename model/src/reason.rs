@@ -136,6 +136,8 @@ words! {
         Suspended,
         /// Another source may be about to take it over.
         Transferring,
+        /// No manifest wants it, and its source may not touch it any more.
+        BeyondRights,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{Approving, declares};
+use kelson_model::declared::{Approving, Tenancy, declares};
 use kelson_model::drift;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Digest;
@@ -99,7 +99,7 @@ pub(super) fn apply(
         ));
     }
     let going = || staged.prune.iter().chain(&command.prune);
-    check_rights(state, command, &staged)?;
+    let tenancy = check_rights(state, command, &staged)?;
     check_overrides(state, context, command, &source, &staged)?;
     let set = staged.objects.iter().map(|desired| &desired.key);
     let seen = command.hands.as_ref();
@@ -141,6 +141,8 @@ pub(super) fn apply(
     for key in going() {
         if let Some(heir) = heirs.get(key) {
             changes.extend(hand_over(state, context, key, heir));
+        } else if let Some(objection) = tenancy.objection_to_key(key) {
+            return Err(beyond_rights(objection));
         } else if let Some((policy, change)) = remove_object(state, context, key) {
             unasked += u32::from(policy == PrunePolicy::Auto);
             changes.push(change);
@@ -215,8 +217,14 @@ fn stale(message: String) -> Refusal {
     refusal(Code::StalePlan, message, "plan again")
 }
 
-/// A source touches what it was given, and nothing that another one has.
-fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<(), Refusal> {
+fn beyond_rights(objection: String) -> Refusal {
+    let hint = "give the source more in `spec.may`, where it is declared";
+    refusal(Code::BeyondRights, objection, hint)
+}
+
+/// A source sets what it was given, and touches nothing that another one has. Gives its rights:
+/// what it lets go of needs them only where it is removed.
+fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<Tenancy, Refusal> {
     let source = &command.source;
     let Some(tenancy) = state.tenancy(source) else {
         return Err(stale(format!("the source {source} is declared no more")));
@@ -230,8 +238,7 @@ fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<(), 
         if let Some(objection) =
             tenancy.objection(&desired.key, kept.as_ref().unwrap_or(&desired.spec))
         {
-            let hint = "give the source more in `spec.may`, where it is declared";
-            return Err(refusal(Code::BeyondRights, objection, hint));
+            return Err(beyond_rights(objection));
         }
     }
     let others = |key: &ObjectKey| {
@@ -247,7 +254,7 @@ fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<(), 
             format!("{} belongs to another source", object.key),
             "only the owner of an object sets or removes it",
         )),
-        None => Ok(()),
+        None => Ok(tenancy),
     }
 }
 

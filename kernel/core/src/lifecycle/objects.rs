@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared::{
-    self, ENVIRONMENT, MAX_SOURCES, OnRemove, SOURCE, SourceSpec, declares,
+    self, ENVIRONMENT, MAX_SOURCES, OnRemove, Rights, SOURCE, SourceSpec, declares,
 };
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::{Index, Revision};
@@ -199,12 +199,18 @@ pub(crate) fn remove_object(
 }
 
 /// The source that an object has declared is no more. Its objects stay unless it said otherwise,
-/// and so do those that were suspended.
+/// and so do those that were suspended, or that it may not touch any more.
 fn end_source(state: &mut State, context: &Context, declaring: &Object) {
     let name = declared::name_of(&declaring.key);
     let spec = SourceSpec::from_spec(&declaring.spec).unwrap_or_default();
     let record = state.sources.get(&name).cloned().unwrap_or_default();
     state.drop_source(&name);
+    let rights = Rights::of(&declaring.key, &declaring.spec);
+    // Where the source above has just gone, it has let this one go only within its own rights.
+    let above = declaring.source.as_deref().and_then(|it| state.tenancy(it));
+    let above = above
+        .filter(|it| it.orphaned().is_none())
+        .unwrap_or_default();
     let own = state.objects.values();
     let own = own.filter(|it| it.source.as_ref() == Some(&name) && !it.is_removed);
     let (going, staying): (Vec<_>, Vec<_>) = own.cloned().partition(|it| {
@@ -213,6 +219,8 @@ fn end_source(state: &mut State, context: &Context, declaring: &Object) {
             && it.lifecycle.prune == PrunePolicy::Auto
             && !is_suspended(None)
             && !is_suspended(Some(&it.key))
+            && rights.lack(&it.key, &it.spec).is_none()
+            && above.objection(&it.key, &it.spec).is_none()
     });
     let heirs = state.heirs(&name);
     let gone = going.iter().filter_map(|it| match heirs.get(&it.key) {

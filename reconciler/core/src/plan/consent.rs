@@ -31,7 +31,8 @@ pub fn consent(
     context: Context<'_>,
 ) -> Plan {
     let terms = context.terms;
-    let content = compared.for_consent.as_ref().map(|it| content(it, loaded));
+    let objects = compared.for_consent.as_ref();
+    let content = objects.map(|it| content(it, loaded, &plan.report));
     let is_asking = content.is_some() && content.as_ref() != terms.consent && {
         // A hook may be due where nothing else is.
         let ordered = || release(plan.clone(), loaded, compared, context);
@@ -104,12 +105,16 @@ pub(super) fn part(object: &DesiredObject) -> Option<Digest> {
 }
 
 /// Names all that is asked for.
-fn content(objects: &Sum, loaded: &Loaded) -> Digest {
+fn content(objects: &Sum, loaded: &Loaded, report: &[ReportLine]) -> Digest {
     let mut digester = Digester::default();
     digester.update(&objects.digest().to_bytes());
     // Nothing goes while there is a fault, and what waits for a framework is not taken away.
     let waiting: Vec<&ObjectKey> = loaded.waiting.iter().map(|it| &it.key).collect();
     digester.update(&serde_json::to_vec(&(loaded.faults.is_empty(), waiting)).unwrap_or_default());
+    // Nor is what the source may not touch; with the right, that is asked for anew.
+    for line in report.iter().filter(|it| it.why == Why::BeyondRights) {
+        digester.update(format!("{}\n", line.object).as_bytes());
+    }
     digester.finish()
 }
 

@@ -37,7 +37,7 @@ pub fn plan(loaded: &Loaded, compared: &Comparison, context: Context<'_>) -> Pla
     let is_history_held = context.is_rewritten
         && holds.is_held(
             history_reason(context),
-            &leaving(loaded, compared),
+            &leaving(loaded, compared, context.source),
             rewritten(context),
         );
     plan.is_blocked |= is_history_held;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::declared::Tenancy;
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::reason::HoldReason;
 
@@ -11,18 +12,33 @@ use super::moves::{doubts, follow_moves, put_off};
 use super::shape::{Context, Plan, Step, StepKind, Why, line};
 use super::transfer::hand_over;
 use crate::manifest::{FRAMEWORK, Kinds, Loaded};
-use crate::observed::ObservedObject;
+use crate::observed::{Observed, ObservedObject};
 use kelson_model::guard::{self, Toll};
 
 /// The objects that the revision takes away, whatever else they wait for: what a person is shown
 /// who is asked about the revision as a whole. None while any file of the source has a fault.
-pub(super) fn leaving<'a>(loaded: &Loaded, compared: &'a Comparison) -> Vec<&'a ObservedObject> {
+pub(super) fn leaving<'a>(
+    loaded: &Loaded,
+    compared: &'a Comparison,
+    source: &str,
+) -> Vec<&'a ObservedObject> {
     if !loaded.faults.is_empty() {
         return Vec::new();
     }
     let mut leaving = unwanted(loaded, compared);
     leaving.retain(|live| live.lifecycle.prune != PrunePolicy::Never);
+    let rights = rights_of(source, &compared.observed);
+    leaving.retain(|live| rights.objection_to_key(&live.key).is_none());
     leaving
+}
+
+/// What a source may touch now, which may be less than it has.
+fn rights_of(source: &str, observed: &Observed) -> Tenancy {
+    let rights = Tenancy::of(source, |key| {
+        let live = observed.get(key)?;
+        Some((&live.spec, live.source.as_deref()))
+    });
+    rights.unwrap_or_default()
 }
 
 /// What the source has, and no manifest wants.
@@ -60,7 +76,17 @@ pub(super) fn prune(
     put_off(&in_doubt, Why::WaitsForOthers, plan);
     let mut going: Vec<&ObservedObject> = Vec::new();
     let mut asking: Vec<&ObservedObject> = Vec::new();
+    let (rights, mut free) = (rights_of(context.source, observed), compared.free);
     for live in &unwanted {
+        if let Some(objection) = rights.objection_to_key(&live.key) {
+            let message = format!(
+                "no manifest wants it, and {objection}: it stays until that is given back, or another source asks for it"
+            );
+            plan.report
+                .push(line(&live.key, Why::BeyondRights, message));
+            free = free.saturating_sub(usize::from(live.lifecycle.prune == PrunePolicy::Auto));
+            continue;
+        }
         match live.lifecycle.prune {
             PrunePolicy::Never => plan.report.push(line(
                 &live.key,
@@ -90,7 +116,7 @@ pub(super) fn prune(
     let toll = Toll {
         existing: compared.ours,
         wanted: compared.ours - unwanted.len(),
-        free: compared.free,
+        free,
         going: going.iter().filter(is_lost).count(),
         recent: context.recently_pruned,
     };

@@ -170,6 +170,8 @@ pub enum Why {
     Suspended,
     /// Another source, named in the message, takes objects over, and may want this one.
     Transferring,
+    /// No manifest wants it, and its source may not touch it any more.
+    BeyondRights,
 }
 
 impl Why {
@@ -189,6 +191,7 @@ impl Why {
             Self::WaitsForOthers => KeptReason::WaitsForOthers,
             Self::Suspended => KeptReason::Suspended,
             Self::Transferring => KeptReason::Transferring,
+            Self::BeyondRights => KeptReason::BeyondRights,
         }
     }
 }
@@ -308,7 +311,9 @@ impl Plan {
     /// What to say about the source while this plan is not carried out: whether what is accepted is
     /// what git asks for.
     pub fn sync(&self, loaded: &Loaded) -> Sync {
-        let waits = self.report.iter().any(|line| line.why != Why::PruneNever);
+        let is_settled =
+            |line: &ReportLine| matches!(line.why, Why::PruneNever | Why::BeyondRights);
+        let waits = !self.report.iter().all(is_settled);
         if self.has_changes() || self.held.is_some() || waits || !loaded.faults.is_empty() {
             Sync::OutOfSync
         } else {

@@ -136,3 +136,18 @@ fn the_approval_of_a_transfer_is_none_of_a_removal() {
     assert_eq!(deletions(&removal), [("moved", None)]);
     assert_ne!(transfer.held.unwrap().digest, removal.held.unwrap().digest);
 }
+
+#[test]
+fn what_a_source_may_not_touch_any_more_is_not_removed_and_still_goes_over() {
+    let kept = without_moved("bank", false);
+    assert!(deletions(&kept).is_empty());
+    let whys: Vec<Why> = kept.report.iter().map(|it| it.why).collect();
+    assert_eq!(whys, [Why::BeyondRights]);
+    assert_ne!(kept.consent, without_moved("shop", false).consent);
+    let rest = Plan {
+        report: kept.report,
+        ..Plan::default()
+    };
+    assert_eq!(rest.sync(&services(&[])), Sync::Synced);
+    assert!(goes_over(&without_moved("bank", true)));
+}

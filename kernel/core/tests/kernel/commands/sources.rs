@@ -91,6 +91,35 @@ fn a_source_sets_what_it_was_given_and_nothing_else() {
 }
 
 #[test]
+fn a_source_removes_nothing_where_it_has_lost_its_rights_and_may_hand_it_over() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    accept(&mut world, SHOP, vec![web("a")]);
+    let narrow = json!({"may": {"namespaces": ["bank"]}});
+    world.commit(vec![declaring(KIND, "shop", narrow)], Vec::new());
+    let letting_go = world.stage(SHOP, Vec::new(), vec![key.clone()]);
+    assert_eq!(world.refused(letting_go.clone()).code, Code::BeyondRights);
+    claim(&mut world, SOURCE, &key);
+    world.done(letting_go);
+    assert_eq!(world.object(&key).source.as_deref(), Some(SOURCE));
+}
+
+#[test]
+fn nor_does_it_remove_that_by_a_source_which_it_has_declared() {
+    let may = |namespaces: Value| json!({"may": {"namespaces": namespaces, "kinds": ["*", KIND]}});
+    let mut world = with_shop(may(json!(["bank", "shop"])));
+    let below = ObjectKey::new(KIND, ns("bank"), "below");
+    let deleting = json!({"may": {"namespaces": ["shop"]}, "onRemove": "delete"});
+    accept(&mut world, SHOP, vec![desired(&below, deleting)]);
+    accept(&mut world, "Source/bank/below", vec![web("a")]);
+    let narrow = declaring(KIND, "shop", may(json!(["bank"])));
+    world.commit(vec![narrow], Vec::new());
+    let removal = world.stage(SHOP, Vec::new(), vec![below]);
+    world.done(removal);
+    assert!(world.state.is_orphan(&world.object(&web("a").key)));
+}
+
+#[test]
 fn no_source_takes_what_another_has_and_it_goes_over_with_its_tasks_once_that_lets_go() {
     let mut world = with_shop(json!({}));
     let (key, agent) = (web("a").key, world.agent(4, 1024));

@@ -273,7 +273,12 @@ pub(super) fn is_change(step: &Step) -> bool {
 pub(super) fn is_left(why: Why) -> bool {
     !matches!(
         why,
-        Why::PruneNever | Why::DriftReported | Why::OtherSource | Why::RolledBack | Why::InUse
+        Why::PruneNever
+            | Why::BeyondRights
+            | Why::DriftReported
+            | Why::OtherSource
+            | Why::RolledBack
+            | Why::InUse
     )
 }
 
