@@ -9,7 +9,8 @@ use kelson_model::id::{Digest, Index, TaskId};
 use kelson_model::lifecycle::Hook;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey};
-use kelson_model::source::SourceRecord;
+use kelson_model::reason::KeptReason;
+use kelson_model::source::{Kept, SourceRecord};
 use kelson_model::task::is_ended_by_hand;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
@@ -21,6 +22,7 @@ use crate::client::{Batch, Row, RowKind};
 use crate::desired::Reading;
 use crate::kinds;
 use crate::rows::{self, RowError};
+use crate::source::Limits;
 
 /// The rows that the mirror needs.
 pub const MIRRORED: [RowKind; 5] = [
@@ -374,7 +376,7 @@ impl Mirror {
     }
 
     /// The source whose repository one reads.
-    pub(crate) fn repository(&self, source: &str) -> String {
+    pub fn repository(&self, source: &str) -> String {
         let (at, _) = declared::repository_of(source, |name| {
             let object = self.objects.get(&declared::key_of(name)?)?;
             Some((
@@ -388,6 +390,14 @@ impl Mirror {
     /// The folder of the manifests of a declared source, where its repository names one.
     pub fn folder(&self, source: &str) -> Option<String> {
         self.declaration(&self.repository(source)).git?.path
+    }
+
+    /// How much of a commit is read for a source.
+    pub fn limits(&self, source: &str) -> Limits {
+        match self.declaration(&self.repository(source)).git {
+            Some(_) => Limits::elsewhere(),
+            None => Limits::default(),
+        }
     }
 
     /// What a source may ask for; `None`: it is declared no more.
@@ -434,6 +444,22 @@ impl Mirror {
     /// What the kernel keeps of a source.
     pub fn source(&self, name: &str) -> Option<&SourceRecord> {
         self.sources.get(name).map(Arc::as_ref)
+    }
+
+    /// Takes a source to want just these objects of others, as it will say once it has read a
+    /// commit.
+    pub fn foresee_claims(&mut self, source: &str, wanted: Vec<ObjectKey>) {
+        let Some(mut record) = self.source(source).cloned() else {
+            return;
+        };
+        let claim = |object: ObjectKey| Kept {
+            object,
+            reason: KeptReason::OtherSource,
+            message: String::new(),
+        };
+        record.kept = wanted.into_iter().map(claim).collect();
+        record.waiting_more = 0;
+        replace(&mut self.sources, source.to_owned(), Some(record));
     }
 
     /// What the kernel keeps of all sources.

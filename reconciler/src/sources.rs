@@ -24,15 +24,12 @@ use crate::fetching::{News, OnFetch, run_fetches};
 use crate::hold::{self, held};
 use crate::mirroring::Mirroring;
 use crate::remote::{Home, Reach, Remote, RemoteError, sweep};
+use crate::source::Limits;
 use crate::sync::run_loop;
 use crate::verdict::Verdict;
 
 /// How often it is looked whether all loops go on, and how long after its end one begins again.
 const AGAIN: Duration = Duration::from_secs(5);
-
-/// All manifests of a commit of a repository elsewhere. Read, they may take fifty times as much of
-/// the member's memory, and whoever can push there is not always trusted with that.
-const MANIFEST_BYTES: u64 = 16 << 20;
 
 /// What the kernel has of a declared source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -351,7 +348,7 @@ async fn open(
     let mut config = Config::dev(mirror);
     config.branch = Some(Remote::FOLLOWED.to_owned());
     config.subpath.clone_from(&git.path);
-    config.limits.total_bytes = MANIFEST_BYTES;
+    config.limits = Limits::elsewhere();
     if let Some(local) = &means.local {
         config.prune_window = local.prune_window;
     }

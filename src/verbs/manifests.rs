@@ -15,7 +15,7 @@ use kelson_model::report::Validation;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
 use kelson_plugin_host::{HostConfig, WasmHost};
-use kelson_reconciler::source::{GitSource, ManifestSource, SourceError, WorkTree};
+use kelson_reconciler::source::{self, GitSource, ManifestSource, SourceError, WorkTree};
 use kelson_reconciler::{
     Components, Foretold, Mirror, Problem, Reading, check_source, check_tree, of_rows,
 };
@@ -48,11 +48,19 @@ impl Where {
     /// # Errors
     /// When there is no such folder, repository or commit.
     pub(crate) fn open(&self) -> Result<Arc<dyn ManifestSource>> {
+        self.open_with(source::Limits::default())
+    }
+
+    /// The same within other limits.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open).
+    pub(crate) fn open_with(&self, limits: source::Limits) -> Result<Arc<dyn ManifestSource>> {
         let path = self.path.as_deref();
         match &self.reference {
-            None => Ok(Arc::new(WorkTree::open(&self.repo, path)?)),
+            None => Ok(Arc::new(WorkTree::open_with(&self.repo, path, limits)?)),
             Some(reference) => {
-                let source = Arc::new(open_repository(&self.repo, path)?);
+                let source = Arc::new(open_within(&self.repo, path, limits)?);
                 let revision = source.resolve(reference)?;
                 Ok(Arc::new(source.at(revision)))
             }
@@ -76,9 +84,19 @@ pub(crate) fn open_repository(
     repo: &std::path::Path,
     path: Option<&str>,
 ) -> Result<GitSource, SourceError> {
-    match GitSource::open(repo, None, path) {
+    open_within(repo, path, source::Limits::default())
+}
+
+fn open_within(
+    repo: &std::path::Path,
+    path: Option<&str>,
+    limits: source::Limits,
+) -> Result<GitSource, SourceError> {
+    match GitSource::open_with(repo, None, path, limits) {
         // Which branch it would follow does not matter here.
-        Err(SourceError::DetachedHead { .. }) => GitSource::open(repo, Some("main"), path),
+        Err(SourceError::DetachedHead { .. }) => {
+            GitSource::open_with(repo, Some("main"), path, limits)
+        }
         other => other,
     }
 }

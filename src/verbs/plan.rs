@@ -7,8 +7,9 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::code::Code;
-use kelson_model::declared;
+use kelson_model::declared::{self, VerifyMode};
 use kelson_model::id::{Digest, Index, Revision};
+use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::preview::{PlanRequest, Preview, Step};
 use kelson_model::report::API_VERSION;
@@ -19,7 +20,7 @@ use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler::source::{GitSource, ManifestSource, Tip};
 use kelson_reconciler::{Desired, Foretold, Lineage, Mirror, plan_source, validation};
 use kelson_reconciler_core::manifest::FRAMEWORK;
-use kelson_reconciler_core::plan::{Plan as CorePlan, left_volumes};
+use kelson_reconciler_core::plan::{Plan as CorePlan, StepKind, left_volumes};
 use kelson_reconciler_core::render::{Mark, Texts, plan_lines, summary};
 use kelson_reconciler_core::review::Review;
 use serde::Serialize;
@@ -88,41 +89,36 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             .or_else(|| mirror.folder(&record.name)),
         ..arguments.place.clone()
     };
-    let source = place.open()?;
+    let source = place.open_with(mirror.limits(&record.name))?;
     let Foretold { desired, kinds } = schedulers.check(source.as_ref(), &mirror, reading)?;
     let lineage = match is_rewritten(place, &desired, &record) {
         true => Lineage::Rewritten,
         false => Lineage::GoesOn,
     };
-    let plan = plan_source(
-        &desired,
-        &mirror,
-        &record,
-        Some(&kinds),
-        lineage,
-        now_wall(),
-    );
+    let plan_by =
+        |rows: &Mirror| plan_source(&desired, rows, &record, Some(&kinds), lineage, now_wall());
+    let mut plan = plan_by(&mirror);
+    if let Some(rows) = with_claims(&plan, &record, &mirror, place, &schedulers) {
+        plan = plan_by(&rows);
+    }
     if let Some(file) = &arguments.out {
         super::apply::save(file, &plan, &record, &mirror)?;
     }
     // Who is to approve a plan wants to see what comes of it.
     let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
     let preview = if plan.has_changes() && is_coming {
-        let (going, coming): (Vec<_>, Vec<_>) = plan.later.iter().partition(|it| it.kind.lets_go());
-        let coming = coming
-            .iter()
-            .filter_map(|step| desired.loaded.object(&step.object));
+        let coming = plan.later.iter();
+        let coming = coming.filter_map(|step| desired.loaded.object(&step.object));
+        // What goes over to another source runs on.
+        let going = plan.all_steps();
+        let going = going.filter(|it| it.kind == StepKind::Delete && it.held.is_none());
         let objects = plan
             .to_stage(&desired.loaded)
             .chain(coming.map(|it| &it.desired));
         let request = PlanRequest {
             source: record.name.clone(),
             objects: objects.cloned().collect(),
-            prune: plan
-                .to_prune()
-                .chain(going.iter().map(|it| &it.object))
-                .cloned()
-                .collect(),
+            prune: going.map(|it| it.object.clone()).collect(),
         };
         store_components(&client, &request, &desired, source.as_ref()).await;
         Some(client.post_as("/v1/plan", &request).await?)
@@ -155,6 +151,13 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             by.to_string(),
             "no newer revision is applied before that ends",
         );
+        let warning = Fault::of_file(Code::Unlikely, "", message, hint);
+        checked.warnings.push(warning);
+    }
+    let verify = mirror.declaration(&mirror.repository(&record.name)).verify;
+    if plan.has_changes() && matches!(verify.mode, VerifyMode::Head | VerifyMode::Strict) {
+        let message = format!("{} takes only signed commits", record.name);
+        let hint = "a plan does not look at signatures: one that fails is held as `Unverified`";
         let warning = Fault::of_file(Code::Unlikely, "", message, hint);
         checked.warnings.push(warning);
     }
@@ -215,6 +218,50 @@ fn record_of(arguments: &Plan, mirror: &Mirror) -> Result<SourceRecord> {
         name: name.to_owned(),
         ..SourceRecord::default()
     }))
+}
+
+/// The rows once the other sources of the same branch have read these files too, and said which of
+/// the objects they want that the plan lets go of; `None` where there are none of either.
+fn with_claims(
+    plan: &CorePlan,
+    record: &SourceRecord,
+    mirror: &Mirror,
+    place: &Where,
+    schedulers: &Schedulers,
+) -> Option<Mirror> {
+    let going = plan.all_steps().filter(|step| step.kind.lets_go());
+    let going: Vec<ObjectKey> = going.map(|step| step.object.clone()).collect();
+    if going.is_empty() {
+        return None;
+    }
+    let git = open_repository(&place.repo, None).ok()?;
+    let is_beside = |it: &&SourceRecord| {
+        let is_here = it
+            .observed
+            .as_ref()
+            .is_some_and(|at| git.commit(at).is_ok());
+        let follows = it.branch == record.branch && it.pin(now_wall()).is_none();
+        it.name != record.name && is_here && follows
+    };
+    let claims_of = |name: &str| {
+        let mut theirs = place.clone();
+        if mirror.repository(name) != mirror.repository(&record.name) {
+            theirs.path = mirror.folder(name);
+        }
+        let (files, reading) = (theirs.open().ok()?, mirror.reading(name)?);
+        let read = schedulers.check(files.as_ref(), mirror, reading).ok()?;
+        let mut wanted = going.clone();
+        wanted.retain(|key| read.desired.loaded.object(key).is_some());
+        Some(wanted)
+    };
+    let mut rows: Option<Mirror> = None;
+    for other in mirror.sources().filter(is_beside) {
+        if let Some(wanted) = claims_of(&other.name) {
+            let rows = rows.get_or_insert_with(|| mirror.clone());
+            rows.foresee_claims(&other.name, wanted);
+        }
+    }
+    rows
 }
 
 /// Gives the kernel the components that would be new, so that they decide in the preview. Where it

@@ -286,6 +286,8 @@ fn what_a_commit_moves_to_a_source_that_cannot_fetch_stays_until_it_can() {
     }
     std::fs::remove_file(&way).unwrap();
     repo.rename("kelson/moved.yaml", "shop/moved.yaml").unwrap();
+    let plan = cli.json(&["plan", "--source", "dev"]).unwrap();
+    assert_eq!(plan["plan"]["steps"][0]["kind"], "transfer", "{plan}");
     repo.commit("it is the shop's").unwrap();
     let stays = |status: &Value| status["source"]["kept"][0]["reason"] == "Transferring";
     cluster.dev.wait_until("it stays", DEADLINE, stays).unwrap();
@@ -543,6 +545,11 @@ fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
     two.push("not signed");
     let shop = two.held("Unverified");
     assert_eq!(shop["applied"], signed);
+    let plan = two.ok(&format!(
+        "plan {} --source shop",
+        two.remote.path().display()
+    ));
+    assert!(plan.contains("takes only signed commits"), "{plan}");
     let repo = &two.cluster.repo;
     repo.commit_edit(&file("shop"), "strict", "warn", "only warn")
         .unwrap();
@@ -648,8 +655,14 @@ fn more_manifests_than_a_source_may_have_are_told_with_the_limit() {
     }
     two.push("one");
     let shop = two.until("it is refused", |it| it["errors"][0].is_object());
-    assert!(
-        shop["errors"].to_string().contains("16777216 bytes"),
-        "{shop}"
-    );
+    let there = two.remote.path().to_str().unwrap();
+    let plan = two
+        .cluster
+        .dev
+        .cli()
+        .json(&["plan", there, "--source", "shop"]);
+    for told in [shop, plan.unwrap()] {
+        let errors = told["errors"].to_string();
+        assert!(errors.contains("16777216 bytes"), "{told}");
+    }
 }

@@ -29,6 +29,18 @@ pub struct Limits {
 /// The patterns of one `.kelsonignore`.
 pub(super) const IGNORE_PATTERNS: usize = 1_000;
 
+impl Limits {
+    /// Those of a repository elsewhere, whose manifests have 16 MiB together. Read, they may take
+    /// fifty times as much of the member's memory, and whoever can push there is not always trusted
+    /// with that.
+    pub(crate) fn elsewhere() -> Self {
+        Self {
+            total_bytes: 16 << 20,
+            ..Self::default()
+        }
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {
