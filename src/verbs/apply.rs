@@ -171,3 +171,69 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
     };
     submit(&client, context, set, follows).await
 }
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_model::id::Index;
+    use kelson_model::source::Held;
+    use kelson_model::time::WallTime;
+    use kelson_reconciler::client::{Batch, Row, RowKind};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn key(name: &str) -> ObjectKey {
+        ObjectKey::new("Service", "shop".parse().unwrap(), name)
+    }
+
+    /// Services with their generations, and the component of their framework.
+    fn rows(services: &[(&str, u64)], component: &str) -> Mirror {
+        let row = |kind: RowKind, name: &str, json: Value| Row {
+            kind,
+            key: name.to_owned(),
+            json: Some(json.to_string()),
+        };
+        let component = Digest::of(component.as_bytes());
+        let framework = json!({"name": "service", "namespace": "default", "component": component});
+        let mut rows = vec![row(RowKind::Framework, "service", framework)];
+        for &(name, generation) in services {
+            let object = json!({"key": key(name), "spec": {}, "generation": generation});
+            rows.push(row(RowKind::Object, name, object));
+        }
+        let batch = Batch {
+            index: Index(1),
+            is_restart: true,
+            is_current: true,
+            rows,
+        };
+        let mut mirror = Mirror::default();
+        mirror.take_in(batch, WallTime::default());
+        mirror
+    }
+
+    #[test]
+    fn a_saved_plan_is_stale_by_what_it_touches_and_by_components_and_by_no_other_object() {
+        let plan = Plan {
+            holds: vec![Held {
+                reason: HoldReason::Approval,
+                objects: vec![key("new"), key("web")],
+                ..Held::default()
+            }],
+            ..Plan::default()
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let (file, then) = (folder.path().join("plan.json"), rows(&[("web", 1)], "one"));
+        save(&file, &plan, &SourceRecord::default(), &then).unwrap();
+        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let why = |services: &[(&str, u64)], component: &str| {
+            let stale = saved.staleness(&rows(services, component));
+            stale.unwrap_or_default()
+        };
+        assert_eq!(why(&[("web", 1), ("api", 7)], "one"), "");
+        assert!(why(&[("web", 2)], "one").contains("shop/web was changed"));
+        assert!(why(&[], "one").contains("shop/web was changed"));
+        assert!(why(&[("web", 1), ("new", 1)], "one").contains("shop/new was changed"));
+        assert!(why(&[("web", 1)], "two").contains("other frameworks"));
+    }
+}

@@ -26,6 +26,7 @@ mod machine;
 mod members;
 mod namespaces;
 mod operate;
+mod pipelines;
 mod placement;
 mod priorities;
 mod releases;

@@ -10,7 +10,7 @@ use kelson_model::reason::HoldReason;
 use kelson_model::secret::SecretName;
 use kelson_reconciler::remote::{Bounds, Fetched, Opener, Remote, RemoteError};
 use kelson_trust::Plaintext;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::forge::{Forge, TOKEN, ssh_key, sshd};
@@ -230,6 +230,41 @@ async fn a_tenant_gets_nothing_of_the_members_own_and_only_credentials_that_name
     assert!(told(&mut tenant(&named)).await.contains("`sources`"));
     origin.hold("forge/sources", "Source/shop");
     assert_eq!(told(&mut tenant(&named)).await, "Ok(Off)");
+}
+
+#[tokio::test]
+async fn the_proxy_and_the_ca_of_the_members_environment_serve_it_and_its_tenants() {
+    let origin = Origin::new();
+    let forge = Forge::start(&origin, "https").await;
+    std::fs::write(origin.path("ca.pem"), &forge.authority).unwrap();
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://{}", proxy.local_addr().unwrap());
+    let behind = forge.origin.replace("https://localhost", "127.0.0.1");
+    tokio::spawn(async move {
+        loop {
+            let (mut client, _) = proxy.accept().await.unwrap();
+            let mut head: Vec<u8> = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(client.read_u8().await.unwrap());
+            }
+            assert!(head.starts_with(b"CONNECT localhost:1 "));
+            let mut server = TcpStream::connect(behind.as_str()).await.unwrap();
+            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    // Only the proxy knows a way there.
+    let git = of_url("https://localhost:1/open/shop");
+    let mut member = origin.member(&git, &Verify::default());
+    member.env("https_proxy", address);
+    member.env_remove("no_proxy").env_remove("NO_PROXY");
+    member.env("GIT_SSL_CAINFO", origin.path("ca.pem"));
+    for content in ["as the member", "as a tenant"] {
+        origin.commit(content);
+        assert_eq!(told(&mut member).await, "Ok(Off)", "{content}");
+        assert!(forge.requests().contains("want "), "{content}");
+        member.env("KELSON_TEST_TENANT", "1");
+    }
 }
 
 #[tokio::test]
