@@ -27,8 +27,10 @@ const PASS: Duration = Duration::from_secs(120);
 ///
 /// *Flow*: it wakes when a reference or a row of the kernel has moved, and then holds the tip of
 /// the branch against what the kernel has, at the cost of what has changed in either. What differs
-/// is staged and accepted; what is wrong, held or drifted is reported. While all is as git says,
-/// time alone has it look at the reference and at nothing else.
+/// is staged and accepted; what is wrong, held or drifted is reported. A pass that has applied
+/// something is followed by one that plans again, and says what came of it. While all is as git
+/// says, time alone has it look at the reference; and, where the repository has a work tree, at
+/// what is not committed there, for at most a fiftieth of the time.
 ///
 /// *Guarantees*: level-based, so that a lost wake-up costs time and nothing else; a pass that finds
 /// nothing to do writes nothing. The newest revision wins, also while an older one is being staged.

@@ -89,7 +89,8 @@ struct Add {
     /// A public key, SSH or OpenPGP, by which the newest commit has to be signed; may be repeated
     #[arg(long, value_name = "FILE")]
     signer: Vec<PathBuf>,
-    /// It may also have Sources, Environments, Policies, Frameworks, Namespaces and the Cluster
+    /// It may also have Sources, Environments, Policies, Frameworks, Namespaces, AgentPools and the
+    /// Cluster
     #[arg(long)]
     all_kinds: bool,
     /// Any other fields of a Source, such as '{approve: manual, may: {namespaces: [shop]}}'

@@ -121,7 +121,7 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                     "items": {"type": "string", "minLength": 1, "maxLength": 1024},
                 },
                 "kinds": {
-                    "description": "* stands for all but Source, Environment, Policy, Framework, Namespace and Cluster, which have to be named. Without it: *.",
+                    "description": "* stands for all but Source, Environment, Policy, Framework, Namespace, Cluster and AgentPool, which have to be named. Without it: *.",
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "pattern": "^(\\*|[A-Z][A-Za-z0-9]{0,62})$"},
                 },
