@@ -28,8 +28,11 @@ use crate::verdict::{Verdict, unreadable};
 
 /// After so many revisions that have each cut a release short, the one under way ends first.
 const MOST_PREEMPTED: u32 = 3;
-/// It has this long for that.
-const FINISHING: Millis = Millis(5 * 60_000);
+/// It has this long for each of its steps: a wave that is slow looks like one that never ends, and
+/// the newer revision may be what mends it.
+const PATIENCE: Millis = Millis(5 * 60_000);
+/// That doubles each time it was not enough, up to this.
+const MOST_PATIENCE: Millis = Millis(60 * 60_000);
 
 /// The repository elsewhere that a source reads.
 #[derive(Clone)]
@@ -69,6 +72,14 @@ pub(crate) struct Target {
     pub(crate) warning: Option<Fault>,
 }
 
+/// The last step that a release has taken.
+struct Advance {
+    revision: Option<Revision>,
+    /// How many objects have waited since.
+    left: usize,
+    at: WallTime,
+}
+
 /// Finds the aim, and remembers what was dear to find out.
 pub(crate) struct Aiming {
     git: Arc<GitSource>,
@@ -82,8 +93,9 @@ pub(crate) struct Aiming {
     verified: Option<(Revision, Option<Revision>, Verified)>,
     /// How many releases in a row were cut short.
     preempted: u32,
-    /// Until when the release under way goes before newer revisions.
-    finishing: Option<WallTime>,
+    /// For how long after its last step the release under way then goes before newer revisions.
+    patience: Millis,
+    advance: Option<Advance>,
     /// Why the revision that soaks in the environment before will not be promoted by itself.
     pub(crate) passed_over: Option<Fault>,
     /// When the aim may be another although nothing has changed.
@@ -99,7 +111,8 @@ impl Aiming {
             absent: BTreeSet::new(),
             verified: None,
             preempted: 0,
-            finishing: None,
+            patience: PATIENCE,
+            advance: None,
             passed_over: None,
             wake: None,
         }
@@ -130,7 +143,7 @@ impl Aiming {
 
     /// All of the applied revision is released.
     pub(crate) fn note_release(&mut self) {
-        (self.preempted, self.finishing) = (0, None);
+        (self.preempted, self.patience) = (0, PATIENCE);
     }
 
     /// What people call the followed branch or tag; absent while that is not known.
@@ -276,6 +289,7 @@ impl Aiming {
     ) -> Result<Aim, Trouble> {
         let ends = record.in_force(now).filter_map(|it| it.until());
         ends.for_each(|until| self.wake_at(until));
+        self.note_advance(record, now);
         let fetched = self
             .upstream
             .as_ref()
@@ -322,8 +336,13 @@ impl Aiming {
             warning: None,
         };
         // A pin needs no network where the mirror has its commit.
-        if let Some((pinned, _)) = record.pin(now) {
-            return self.vouch(chosen(pinned, missing.or(away)), record).await;
+        if let Some((pinned, by)) = record.pin(now) {
+            let first = match matches!(by.order, Order::Promote(_)) {
+                true => self.finishing(pinned, record, now),
+                false => None,
+            };
+            let target = first.unwrap_or_else(|| chosen(pinned, missing.or(away)));
+            return self.vouch(target, record).await;
         }
         if let Some(before) = before {
             let message = format!("no revision has been healthy in {before} for long enough");
@@ -343,41 +362,58 @@ impl Aiming {
             (_, Some(away)) => return Ok(stand(record.observed.clone(), Sync::Unknown, away)),
             (None, None) => return Ok(self.without_tip(look, record)),
         };
-        let applied = record
-            .applied
-            .as_ref()
-            .filter(|applied| **applied != revision);
-        if let Some(applied) = applied.filter(|_| self.finishes(record, now)) {
-            let message = format!(
-                "{} waits for the release of {}: {MOST_PREEMPTED} releases in a row were cut short",
-                revision.short(),
-                applied.short()
-            );
-            let held = Some(held(HoldReason::Finishing, message));
-            return self.vouch(chosen(applied, held), record).await;
-        }
-        let target = Target {
+        let first = self.finishing(&revision, record, now);
+        let target = first.unwrap_or_else(|| Target {
             is_chosen: false,
             ..chosen(&revision, None)
-        };
+        });
         self.vouch(target, record).await
     }
 
-    /// Whether the release under way ends first, so that steady commits do not starve its last
-    /// waves. A mend of what has failed never waits.
-    fn finishes(&mut self, record: &SourceRecord, now: WallTime) -> bool {
+    /// Notes when a release has begun, or has fewer objects that wait than ever.
+    fn note_advance(&mut self, record: &SourceRecord, now: WallTime) {
+        let listed = record.kept.iter().filter(|it| it.reason.waits()).count();
+        let left = listed.saturating_add(usize::try_from(record.waiting_more).unwrap_or(0));
+        let has_advanced = |last: &Advance| last.revision != record.applied || left < last.left;
+        if self.advance.as_ref().is_none_or(has_advanced) {
+            self.advance = Some(Advance {
+                revision: record.applied.clone(),
+                left,
+                at: now,
+            });
+        }
+    }
+
+    /// The applied revision, where its release ends before that of `next` begins, so that steady
+    /// commits do not starve its last waves. A mend of what has failed never waits.
+    fn finishing(
+        &mut self,
+        next: &Revision,
+        record: &SourceRecord,
+        now: WallTime,
+    ) -> Option<Target> {
+        let applied = record.applied.as_ref().filter(|applied| *applied != next)?;
         if self.preempted < MOST_PREEMPTED || record.health() == Health::Degraded {
-            return false;
+            return None;
         }
-        let until = *self
-            .finishing
-            .get_or_insert(WallTime(now.0.saturating_add(FINISHING.0)));
-        if now < until {
-            self.wake_at(until);
-        } else {
-            self.note_release();
+        let until = WallTime(self.advance.as_ref()?.at.0.saturating_add(self.patience.0));
+        if until <= now {
+            self.preempted = 0;
+            self.patience = Millis(self.patience.0.saturating_mul(2).min(MOST_PATIENCE.0));
+            return None;
         }
-        now < until
+        self.wake_at(until);
+        let message = format!(
+            "{} waits for the release of {}: {MOST_PREEMPTED} releases in a row were cut short",
+            next.short(),
+            applied.short()
+        );
+        Some(Target {
+            revision: applied.clone(),
+            is_chosen: true,
+            held: Some(held(HoldReason::Finishing, message)),
+            warning: None,
+        })
     }
 
     fn without_tip(&self, look: &Look, record: &SourceRecord) -> Aim {

@@ -1,11 +1,20 @@
 //! What the loop adds to a release: when it plans again, and for which revision.
 
 use kelson_model::code::Code;
+use kelson_model::declared::SourceSpec;
 use kelson_model::object::Health;
+use kelson_model::overrides::{Order, Override};
+use kelson_model::principal::Principal;
+use kelson_model::source::SourceRecord;
+use kelson_model::time::WallTime;
 
 use super::clocked::Clocked;
 use super::kernel::{Mishap, framework, service_key};
 use super::stand::{manifest, service};
+use crate::aim::{Aim, Aiming};
+use crate::observed::Mirror;
+use crate::source::tests::Repository;
+use crate::tip::Look;
 
 /// With the hook for failures `alarm` in the revision that is applied.
 async fn with_alarm() -> Clocked {
@@ -176,6 +185,70 @@ async fn steady_commits_let_a_release_reach_its_last_wave_and_wait_five_minutes_
             it.after(1).await;
         }
         assert!(it.has("api", 6));
+    }
+}
+
+/// Commits each of these numbers of instances for `api`, `web` and `cache`, a wave each.
+async fn commit_in_waves(it: &mut Clocked, numbers: std::ops::RangeInclusive<u32>) {
+    for instances in numbers {
+        let in_wave = |name: &str, wave: u32| {
+            manifest(name, instances, &format!(", lifecycle: {{wave: {wave}}}"))
+        };
+        it.stand.commit(&[
+            ("api.yaml", in_wave("api", 0)),
+            ("web.yaml", in_wave("web", 1)),
+            ("cache.yaml", in_wave("cache", 2)),
+        ]);
+        it.after(0).await;
+    }
+}
+
+#[tokio::test]
+async fn a_wave_for_which_the_time_was_too_short_has_twice_as_long_and_so_has_the_next_wave() {
+    const MINUTE: u64 = 60_000;
+    let mut it = Clocked::new().await;
+    it.stand.kernel.set_health("api", Health::Progressing);
+    it.stand.kernel.set_health("web", Health::Progressing);
+    commit_in_waves(&mut it, 2..=6).await;
+    it.after(5 * MINUTE).await;
+    commit_in_waves(&mut it, 7..=9).await;
+    it.after(9 * MINUTE).await;
+    assert!(it.has("api", 8) && it.has("web", 1));
+    it.stand.kernel.set_health("api", Health::Healthy);
+    it.after(0).await;
+    it.after(10 * MINUTE - 1).await;
+    assert!(it.has("api", 8) && it.has("web", 8));
+    // That one never gets well, and the newest commit may be what mends it.
+    it.after(1).await;
+    assert!(it.has("api", 9));
+}
+
+#[tokio::test]
+async fn a_promotion_waits_for_a_release_as_a_commit_does_and_a_pin_does_not() {
+    let repository = Repository::new();
+    let (applied, next) = (repository.commit(&[]), repository.commit(&[]));
+    let (look, now) = (Look::Commit(next.clone()), WallTime(1));
+    let (spec, mirror) = (SourceSpec::default(), Mirror::default());
+    for (order, followed) in [
+        (Order::Promote(next.clone()), &applied),
+        (Order::Pin(next.clone()), &next),
+    ] {
+        let mut aiming = Aiming::new(repository.open(), None);
+        (0..3).for_each(|_| aiming.note_preemption());
+        let record = SourceRecord {
+            name: "dev".to_owned(),
+            applied: Some(applied.clone()),
+            overrides: vec![Override {
+                order,
+                by: Principal::reconciler(),
+                reason: String::new(),
+                at: now,
+                lasts: None,
+            }],
+            ..SourceRecord::default()
+        };
+        let aim = aiming.aim(&look, &record, (&spec, &mirror), now).await;
+        assert!(matches!(aim, Ok(Aim::Follow(target)) if target.revision == *followed));
     }
 }
 
