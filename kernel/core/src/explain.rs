@@ -89,6 +89,9 @@ pub fn explain_object(
             kept.filter(|kept| kept.reason != KeptReason::RolledBack)
                 .map(|kept| line(kept.reason.word(), kept.message.clone())),
         );
+        if object.revision != record.observed {
+            lines.extend(explain_unlisted(record, |it| it == key));
+        }
     }
     if state.is_orphan(object) {
         let message = "its source is declared no more; one that has a manifest of it takes it over";
@@ -385,6 +388,7 @@ pub fn explain_absent(
             is_named = true;
             lines.push(line(kept.reason.word(), kept.message.clone()));
         }
+        lines.extend(explain_unlisted(record, is_meant));
         let Some(observed) = &record.observed else {
             // There is no revision yet that could bring it.
             continue;
@@ -413,6 +417,22 @@ pub fn explain_absent(
         lines.insert(0, line("NotKnown", message));
     }
     (!lines.is_empty()).then_some(Absent { key, lines })
+}
+
+/// That an object may wait, where its source lists only some of those that do, and not this one.
+fn explain_unlisted(
+    record: &SourceRecord,
+    is_meant: impl Fn(&ObjectKey) -> bool,
+) -> Option<Explanation> {
+    let is_listed = record.kept.iter().any(|kept| is_meant(&kept.object));
+    (record.waiting_more > 0 && !is_listed).then(|| {
+        let (source, more) = (&record.name, record.waiting_more);
+        let message = format!(
+            "more objects of {source} wait than it lists ({more} more), and this may be one of \
+             them; `kelson plan --source {source}` says which, and why"
+        );
+        line("MayWait", message)
+    })
 }
 
 fn explain_holds(record: &SourceRecord) -> impl Iterator<Item = Explanation> + '_ {

@@ -145,3 +145,32 @@ fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
         "{lines:?}"
     );
 }
+
+#[test]
+fn where_more_objects_wait_than_are_listed_that_is_said_of_each_that_may_be_among_them() {
+    let mut world = World::new();
+    let web = service("web");
+    world.serve(&web, spec("a", 1));
+    let listed = Kept {
+        object: web.clone(),
+        reason: KeptReason::WaitsForOthers,
+        message: "waits for api".to_owned(),
+    };
+    for (observed, kept, is_said) in [
+        (Some(revision(9)), Vec::new(), true),
+        (Some(revision(9)), vec![listed], false),
+        (world.applied(SOURCE), Vec::new(), false),
+    ] {
+        world.done(Command::ReportSource(SourceReport {
+            observed,
+            kept,
+            waiting_more: 3,
+            ..report(9)
+        }));
+        let (memory, now) = (RoundMemory::default(), world.state.time);
+        let lines = explain_object(&world.state, &memory, &web, now).unwrap();
+        assert_eq!(lines.iter().any(|it| it.reason == "MayWait"), is_said);
+        let new = explain_absent(&world.state, None, &web.namespace, "wren").unwrap();
+        assert!(new.lines.iter().any(|it| it.reason == "MayWait"));
+    }
+}
