@@ -3,6 +3,7 @@
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::history::Outcome;
+use kelson_model::object::Health;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, SourceRecord};
 
@@ -91,7 +92,9 @@ pub(super) fn apply(
             .collect()
     };
     let errors = keeping(&after);
-    if let Some(first) = errors.first().filter(|_| errors != keeping(&before)) {
+    let is_another = before.observed != after.observed;
+    let is_news = is_another || errors != keeping(&before);
+    if let Some(first) = errors.first().filter(|_| is_news) {
         let count = errors.len();
         let noun = if count == 1 { "error" } else { "errors" };
         let message = format!("{revision}has {count} {noun}; what was running goes on");
@@ -99,13 +102,17 @@ pub(super) fn apply(
         state.push_history(context.happening(source, observed, Outcome::Refused, &told));
         state.push_event(context.event("RevisionRefused", None, of_source(source, message)));
     }
+    // A revision that has turned out waits for nothing: the hold is of its source. A forge would
+    // show the commit as pending, and no later row would take that back.
+    let has_turned_out = after.fate.is_some_and(|it| it.settled != Health::Unknown);
+    let waiting = observed.filter(|_| !has_turned_out || after.observed != after.applied);
     for held in after
         .holds
         .iter()
-        .filter(|held| !before.holds.contains(held))
+        .filter(|held| is_another || !before.holds.contains(held))
     {
         let message = format!("{revision}is held ({}): {}", held.reason, held.message);
-        state.push_history(context.happening(source, observed, Outcome::Held, &message));
+        state.push_history(context.happening(source, waiting, Outcome::Held, &message));
         state.push_event(context.event("RevisionHeld", None, of_source(source, message)));
     }
     state.put_source(after);

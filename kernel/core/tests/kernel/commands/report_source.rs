@@ -1,13 +1,15 @@
-use kelson_kernel_core::command::Command;
+use kelson_kernel_core::command::{Command, SetClusterVersion};
 use kelson_kernel_core::round::RoundMemory;
 use kelson_kernel_core::{Absent, explain_absent, explain_object};
 use kelson_model::code::Code;
-use kelson_model::object::{ObjectKey, Sync};
+use kelson_model::history::Outcome;
+use kelson_model::id::Revision;
+use kelson_model::object::{Health, ObjectKey, Sync};
 use kelson_model::reason::{HoldReason, KeptReason};
-use kelson_model::request::SourceReport;
+use kelson_model::request::{RecordFate, SourceReport};
 use kelson_model::source::{Fault, Held, Kept};
 
-use crate::world::{SOURCE, World, is_unchanged, revision, service, spec};
+use crate::world::{SOURCE, World, desired, is_unchanged, revision, service, spec};
 
 fn report(number: u32) -> SourceReport {
     SourceReport {
@@ -76,6 +78,66 @@ fn faults_and_holds_are_told_once() {
         let told = world.state.events.iter().filter(|e| e.reason == reason);
         assert_eq!(told.count(), 1, "{reason}");
     }
+}
+
+fn with_history() -> World {
+    let mut world = World::new();
+    for version in [1, 2] {
+        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    }
+    world
+}
+
+/// The revisions of the rows of the history that have this outcome.
+fn rows(world: &World, outcome: Outcome) -> Vec<Option<Revision>> {
+    let rows = world.state.history.iter();
+    let rows = rows.filter(|row| row.outcome == outcome);
+    rows.map(|row| row.revision.clone()).collect()
+}
+
+fn held_for(reason: HoldReason, observed: Option<Revision>) -> SourceReport {
+    SourceReport {
+        observed,
+        holds: vec![Held {
+            reason,
+            ..Held::default()
+        }],
+        ..report(0)
+    }
+}
+
+#[test]
+fn a_revision_with_the_faults_and_holds_of_the_one_before_has_rows_of_its_own() {
+    let mut world = with_history();
+    let both = [Some(revision(8)), Some(revision(9))];
+    for observed in both.clone() {
+        world.done(Command::ReportSource(SourceReport {
+            errors: vec![fault(3)],
+            ..held_for(HoldReason::Atomic, observed)
+        }));
+    }
+    assert_eq!(rows(&world, Outcome::Refused), both);
+    assert_eq!(rows(&world, Outcome::Held), both);
+}
+
+#[test]
+fn a_hold_is_not_of_a_revision_that_is_applied_and_has_turned_out() {
+    let mut world = with_history();
+    world.commit(vec![desired(&service("web"), spec("a", 1))], Vec::new());
+    let (applied, newer) = (world.applied(SOURCE), Some(revision(9)));
+    let hold = |world: &mut World, reason: HoldReason, observed: &Option<Revision>| {
+        world.done(Command::ReportSource(held_for(reason, observed.clone())));
+    };
+    hold(&mut world, HoldReason::Window, &applied);
+    world.done(Command::RecordFate(RecordFate {
+        source: SOURCE.to_owned(),
+        revision: applied.clone().unwrap(),
+        health: Health::Healthy,
+        message: String::new(),
+    }));
+    hold(&mut world, HoldReason::Suspended, &applied);
+    hold(&mut world, HoldReason::Suspended, &newer);
+    assert_eq!(rows(&world, Outcome::Held), [applied, None, newer]);
 }
 
 #[test]
