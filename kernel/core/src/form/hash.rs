@@ -314,8 +314,28 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
     of_ring(Table::Events, (&before.events, events), at, see);
     let at = |deed: &Deed| (deed.index.0, 0);
     of_ring(Table::Audit, (&before.audit, audit), at, see);
-    let at = |row: &Happening| (row.number, 0);
-    of_ring(Table::History, (&before.history, history), at, see);
+    if !before.history.ptr_eq(history) {
+        of_history(&before.history, history, see);
+    }
+}
+
+/// Tells the rows that one of two histories of the same log has and the other has not: they go
+/// anywhere, and never change.
+fn of_history(before: &Vector<Arc<Happening>>, after: &Vector<Arc<Happening>>, see: &mut See<'_>) {
+    for (these, others, is_new) in [(before, after, false), (after, before, true)] {
+        let mut others = others.iter().map(|row| row.number).peekable();
+        for row in these {
+            while others.next_if(|it| *it < row.number).is_some() {}
+            if others.peek() != Some(&row.number) {
+                see(Change {
+                    table: Table::History,
+                    name: &format_args!("{}.0", row.number),
+                    is_new,
+                    put: &|to| row.put(to),
+                });
+            }
+        }
+    }
 }
 
 /// Tells the rows that one of two versions of a seat has and the other has not, of a part of it

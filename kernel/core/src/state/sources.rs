@@ -1,6 +1,6 @@
 //! Sources: what each may touch, whose an object is, and the history of all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kelson_model::declared::{self, SourceSpec, Tenancy};
@@ -97,22 +97,74 @@ impl State {
         }
     }
 
-    /// Adds a row to the history; the oldest go where there is no room.
+    /// Adds a row to the history, and makes room for it.
     pub(crate) fn push_history(&mut self, mut row: Happening) {
         if self.cluster_version < KNOWN_SINCE {
             return;
         }
-        let history = &mut self.records.history;
-        row.number = history.back().map_or(0, |last| last.number) + 1;
+        row.number = self.history.back().map_or(0, |last| last.number) + 1;
         let surplus = row.changes.len().saturating_sub(Happening::MAX_CHANGES);
         row.more = u64::try_from(surplus).unwrap_or(u64::MAX);
         row.changes.truncate(Happening::MAX_CHANGES);
         row.changes.shrink_to_fit();
-        history.push_back(Arc::new(row));
-        let mut changes: usize = history.iter().map(|row| row.changes.len()).sum();
-        while history.len() > Happening::KEPT || changes > Happening::KEPT_CHANGES {
-            changes -= history.pop_front().map_or(changes, |row| row.changes.len());
+        let going = self.in_the_way_of(&row);
+        let history = &mut self.records.history;
+        if !going.is_empty() {
+            let staying = history.iter().filter(|it| !going.contains(&it.number));
+            *history = staying.cloned().collect();
         }
+        history.push_back(Arc::new(row));
+    }
+
+    /// The numbers of the rows that go for a new one: the oldest of whichever source has most of
+    /// what there is too much of, so that none takes the way back of another. All sources that are
+    /// gone count as one.
+    fn in_the_way_of(&self, new: &Happening) -> BTreeSet<u64> {
+        let named: usize = self.history.iter().map(|row| row.changes.len()).sum();
+        let (mut rows, mut changes) = (self.history.len() + 1, named + new.changes.len());
+        let is_over = |rows: usize, changes: usize| {
+            rows > Happening::KEPT || changes > Happening::KEPT_CHANGES
+        };
+        let mut going = BTreeSet::new();
+        if !is_over(rows, changes) {
+            return going;
+        }
+        let mut shares: BTreeMap<Option<&str>, Share<'_>> = BTreeMap::new();
+        for row in &self.history {
+            let source = Some(row.source.as_str()).filter(|it| self.sources.contains_key(*it));
+            let share = shares.entry(source).or_default();
+            share.rows.push_back(row.as_ref());
+            share.changes += row.changes.len();
+        }
+        while is_over(rows, changes) {
+            let most = match rows > Happening::KEPT {
+                true => shares.values_mut().max_by_key(|it| it.rows.len()),
+                false => shares.values_mut().max_by_key(|it| it.changes),
+            };
+            let Some(oldest) = most.and_then(|it| it.take_oldest()) else {
+                break;
+            };
+            (rows, changes) = (rows - 1, changes - oldest.changes.len());
+            going.insert(oldest.number);
+        }
+        going
+    }
+}
+
+/// What one source has of the history.
+#[derive(Default)]
+struct Share<'a> {
+    /// The oldest first.
+    rows: VecDeque<&'a Happening>,
+    /// How many they name together.
+    changes: usize,
+}
+
+impl<'a> Share<'a> {
+    fn take_oldest(&mut self) -> Option<&'a Happening> {
+        let oldest = self.rows.pop_front()?;
+        self.changes -= oldest.changes.len();
+        Some(oldest)
     }
 }
 

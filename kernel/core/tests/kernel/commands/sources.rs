@@ -370,12 +370,15 @@ fn who_owns_one_item_of_a_list_and_takes_it_away_doubles_no_other() {
 }
 
 #[test]
-fn the_history_is_bounded_in_rows_and_in_changes() {
+fn the_history_is_bounded_in_rows_and_in_changes_at_the_cost_of_the_source_that_has_most() {
     let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("a")]);
     for _ in 0..Happening::KEPT + 10 {
         world.done(Command::SetOverride(order(SOURCE, Order::Pin(revision(1)))));
     }
     assert_eq!(world.state.history.len(), Happening::KEPT);
+    assert_eq!(world.state.history[0].source, SHOP);
+    let earlier = world.state.hashed();
     let many =
         (0..2 * Happening::MAX_CHANGES).map(|n| declaring("Note", &format!("n{n}"), json!({})));
     accept(&mut world, SHOP, many.collect());
@@ -384,6 +387,8 @@ fn the_history_is_bounded_in_rows_and_in_changes() {
         (last.changes.len(), last.more),
         (Happening::MAX_CHANGES, 1000)
     );
+    // A row has gone from the middle.
+    assert_eq!(world.state.hashed_from(&earlier).hash(), world.state.hash());
 }
 
 #[test]
