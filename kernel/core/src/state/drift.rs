@@ -1,5 +1,7 @@
 //! What the drift ledger keeps: it travels as one row, so that the whole of it fits one message.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
@@ -37,21 +39,23 @@ pub(crate) fn brief_healed(item: &mut Arc<DriftItem>) {
     item.fields.truncate(kept);
 }
 
-/// Keeps, of open items of the agent plane, the first ones that fit; they are in the order in
-/// which they were seen. Those of other planes all stay.
+/// Keeps, of open items of the agent plane, the most severe ones that fit, and of those alike the
+/// first; they are in the order in which they were seen. Those of other planes all stay.
 pub(super) fn keep_fitting(open: &mut Vec<Arc<DriftItem>>) {
-    let mut bytes = 0_usize;
-    open.retain(|item| {
-        if item.plane != Plane::Agent {
-            return true;
-        }
+    let all = open.iter().enumerate();
+    let mut of_agents: Vec<_> = all.filter(|(_, it)| it.plane == Plane::Agent).collect();
+    of_agents.sort_by_key(|(_, item)| Reverse(item.severity()));
+    let (mut bytes, mut dropped) = (0_usize, BTreeSet::new());
+    for (place, item) in of_agents {
         let with_it = bytes.saturating_add(size::<DriftItem>(item));
-        let is_fitting = with_it <= AGENT_ITEMS;
-        if is_fitting {
+        if with_it <= AGENT_ITEMS {
             bytes = with_it;
+        } else {
+            dropped.insert(place);
         }
-        is_fitting
-    });
+    }
+    let mut places = 0_usize..;
+    open.retain(|_| places.next().is_some_and(|it| !dropped.contains(&it)));
 }
 
 /// How many bytes open items have together that are not of the agent plane.

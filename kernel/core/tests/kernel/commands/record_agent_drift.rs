@@ -1,5 +1,5 @@
 use kelson_kernel_core::command::{Command, RecordAgentDrift};
-use kelson_model::drift::{DriftState, Plane};
+use kelson_model::drift::{DriftItem, DriftState, Plane, Severity};
 use kelson_model::id::TaskId;
 use kelson_model::session::SessionEnd;
 use kelson_model::task::TaskState;
@@ -103,6 +103,37 @@ fn what_agents_see_is_kept_up_to_a_number_of_bytes_and_the_rest_is_said() {
     let again = about(&world, last, false);
     world.done(again);
     assert!(has(&world, last) && !has(&world, 0));
+    // What matters more takes the place of the newest.
+    let replaced = RecordAgentDrift {
+        field: "run/files/bin/web".to_owned(),
+        live: json!("x".repeat(ONE)),
+        ..seen(&world, task, 1, false)
+    };
+    world.done(Command::RecordAgentDrift(replaced));
+    assert!(!is_said(&world) && has(&world, 1) && !has(&world, last));
+}
+
+#[test]
+fn what_runs_and_what_git_may_do_is_severe_and_a_task_that_was_ended_is_not() {
+    use Severity::{High, Low, Medium};
+    let (mut world, task) = with_task();
+    world.done(Command::RecordAgentDrift(seen(&world, task, 1, false)));
+    for (plane, kind, path, severity) in [
+        (Plane::Agent, "Service", "run/files/bin/web", High),
+        (Plane::Agent, "Service", "cgroup/cpu.shares", Medium),
+        (Plane::Agent, "AgentPool", "agents/run/zone", Medium),
+        (Plane::Placement, "Service", "/tasks/run", Low),
+        (Plane::Specification, "Service", "/spec/run/args/0", High),
+        (Plane::Specification, "Job", "/spec/a/command", High),
+        (Plane::Specification, "Source", "/spec/git/url", High),
+        (Plane::Specification, "Service", "/spec/instances", Medium),
+        (Plane::Specification, "Job", "/spec/runs", Medium),
+    ] {
+        let mut item = DriftItem::clone(&world.state.drift[0]);
+        (item.plane, item.object.kind) = (plane, kind.to_owned());
+        item.fields[0].path = path.to_owned();
+        assert_eq!(item.severity(), severity, "{kind} {path}");
+    }
 }
 
 #[test]
