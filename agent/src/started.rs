@@ -23,8 +23,12 @@ const TOLD: usize = 8;
 /// Most bytes of a program that are read: more than a file of a task has.
 const MAX_PROGRAM: u64 = 512 << 20;
 
-/// When a file was changed last, in any way.
-type Stamp = (i64, i64);
+/// Which file is at a path, and when it was changed last, in any way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    inode: (u64, u64),
+    changed: (i64, i64),
+}
 
 /// What is known of how one task was started.
 #[derive(Debug, Default)]
@@ -58,7 +62,8 @@ impl Started {
         }
     }
 
-    /// What differs now. The program is read only where it was touched after it was laid.
+    /// What differs now. The program is read only where it, or a folder that it is in, was touched
+    /// after it was laid; and not again until its file changes.
     pub(crate) fn differences(&self) -> impl Iterator<Item = Difference> {
         self.otherwise.iter().cloned().chain(self.other_program())
     }
@@ -68,10 +73,15 @@ impl Started {
         let file = directory.join(WORK).join(path);
         // The specification is written last.
         let (laid, now) = (stamp(&directory.join(SPEC))?, stamp(&file));
+        // A folder that is moved into place brings files that are older.
+        let is_as_laid = |it: &Path| stamp(it).is_some_and(|it| it.changed <= laid.changed);
+        let mut way = file.ancestors().take_while(|it| *it != directory.as_path());
+        if way.all(is_as_laid) {
+            return None;
+        }
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let live = match (now, &*read) {
             (None, _) => None,
-            (Some(now), _) if now <= laid => return None,
             (Some(now), Some((then, digest))) if now == *then => digest.clone(),
             (Some(now), _) => read.insert((now, digest_of(&file))).1.clone(),
         };
@@ -106,7 +116,10 @@ fn otherwise(plan: &LaunchPlan, launch: &ShimLaunch) -> Vec<Difference> {
 
 fn stamp(path: &Path) -> Option<Stamp> {
     let file = fs::symlink_metadata(path).ok()?;
-    Some((file.ctime(), file.ctime_nsec()))
+    Some(Stamp {
+        inode: (file.dev(), file.ino()),
+        changed: (file.ctime(), file.ctime_nsec()),
+    })
 }
 
 /// `None`: it is no file that can be read.
@@ -121,6 +134,42 @@ fn digest_of(path: &Path) -> Option<Digest> {
         match file.read(&mut piece).ok()? {
             0 => return Some(digester.finish()),
             count => digester.update(piece.get(..count)?),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_program_is_another_where_its_folder_is_swapped_for_an_older_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |path: &str| folder.path().join(path);
+        for (name, content) in [("old", "other"), ("work/bin", "laid")] {
+            fs::create_dir_all(at(name)).unwrap();
+            fs::write(at(name).join("run"), content).unwrap();
+        }
+        fs::write(at(SPEC), "").unwrap();
+        let started = Started {
+            program: Some((
+                folder.path().to_owned(),
+                "bin/run".to_owned(),
+                Digest::of(b"laid"),
+            )),
+            ..Started::default()
+        };
+        assert_eq!(started.differences().count(), 0);
+        // The clock of files moves in ticks.
+        let changed = |path: &str| stamp(&at(path)).map(|it| it.changed);
+        while changed("tick") <= changed(SPEC) {
+            fs::write(at("tick"), "x").unwrap();
+        }
+        for (away, back, count) in [("laid", "old", 1), ("old", "laid", 0)] {
+            fs::rename(at("work/bin"), at(away)).unwrap();
+            fs::rename(at(back), at("work/bin")).unwrap();
+            assert_eq!(started.differences().count(), count, "{back}");
         }
     }
 }
