@@ -505,10 +505,10 @@ fn what_git_asks_is_accepted_anew_where_the_kernel_does_not_know_it() {
     assert_eq!(steps(&world.observed), [StepKind::Update]);
 }
 
-/// A Service whose memory is the scaler's.
-fn scaled(memory: u32, version: u32, drift: &str) -> Loaded {
+/// A Service whose memory is the scaler's, and whose instances are git's.
+fn scaled(memory: u32, instances: u32, drift: &str) -> Loaded {
     let text = format!(
-        "apiVersion: kelson/v1\nkind: Service\nmetadata:\n  name: web\n  namespace: shop\n  lifecycle: {{drift: {drift}, ignore: [{{path: /spec/resources/memory, owner: scaler}}]}}\nspec:\n  resources: {{memory: {memory}Gi}}\n  run: {{command: v{version}}}\n"
+        "apiVersion: kelson/v1\nkind: Service\nmetadata:\n  name: web\n  namespace: shop\n  lifecycle: {{drift: {drift}, ignore: [{{path: /spec/resources/memory, owner: scaler}}]}}\nspec:\n  instances: {instances}\n  resources: {{memory: {memory}Gi}}\n  run: {{command: web}}\n"
     );
     load_commit(&[("web.yaml", text.as_bytes())])
 }
@@ -556,16 +556,21 @@ proptest! {
 
     #[test]
     fn over_any_history_just_what_others_than_owners_have_set_is_drift(
-        history in prop::collection::vec((0..6_u8, 1..4_u32), 1..16),
+        history in prop::collection::vec((0..6_u8, 1..4_u32, 1..4_u32), 1..16),
     ) {
         let mut world = World::new();
         world.loaded = Some(scaled(1, 1, "enforce"));
         world.observed = accepted_all(world.loaded.as_ref().unwrap());
         // Memory in Gi and instances: what should be, and what is.
         let (mut wanted, mut there) = ((1, 1), (1, 1));
-        for (id, (event, n)) in (1..).zip(history) {
+        // The instances of the newest commit: they should be once that is accepted.
+        let mut committed = 1;
+        for (id, (event, n, memory)) in (1..).zip(history) {
             match event {
-                0 => world.loaded = Some(scaled(n, n / 2, "enforce")),
+                0 => {
+                    world.loaded = Some(scaled(memory, n, "enforce"));
+                    committed = n;
+                }
                 1 => {
                     world.set_as_owner(&format!("{}Mi", n * 1024));
                     (wanted.0, there.0) = (n, n);
@@ -582,12 +587,14 @@ proptest! {
                 _ => {
                     world.sync();
                     prop_assert!(world.sync().is_empty(), "a step without end");
+                    wanted.1 = committed;
                     there = wanted;
                 }
             }
             let memory = world.live().spec.pointer("/resources/memory").unwrap();
             let memory: Bytes = serde_json::from_value(memory).unwrap();
             prop_assert_eq!(memory.0 >> 30, u64::from(there.0));
+            prop_assert_eq!(world.live().spec.pointer("/instances"), Some(json!(there.1)));
             let open = world.scan().items.into_iter().filter(|it| it.state == DriftState::Open);
             let found: Vec<String> = open.flat_map(|it| it.fields).map(|it| it.path).collect();
             let expected = [
