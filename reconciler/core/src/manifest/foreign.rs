@@ -224,5 +224,18 @@ fn unversioned(name: &str, document: &Node, has: impl Fn(&str) -> bool) -> Optio
     if has("jobs") && has("on") && !has("kind") {
         return Some("a workflow of GitHub Actions");
     }
+    // What nobody can tell may be a manifest that lacks its head, and keeps its own faults.
+    if ["kind", "metadata", "spec"].into_iter().any(&has) {
+        return None;
+    }
+    if has("version") && (has("tasks") || has("includes")) {
+        return Some("a Taskfile");
+    }
+    if name.starts_with("helmfile") && has("releases") {
+        return Some("a helmfile");
+    }
+    if name.starts_with('.') {
+        return Some("a file of settings for some tool");
+    }
     None
 }
