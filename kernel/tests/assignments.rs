@@ -7,14 +7,20 @@ use std::time::Duration;
 
 use kelson_kernel_core::State;
 use kelson_kernel_core::port::Op;
+use kelson_model::access::Role;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::assignment::Order;
 use kelson_proto::v1::kernel_message::Message as Down;
+use kelson_proto::v1::secrets_client::SecretsClient;
 use kelson_proto::{PAGE, v1};
+use kelson_trust::Protocol;
 use prost::Message as _;
 use serde_json::json;
+use tonic::Code;
+use tonic::transport::Endpoint;
 
+use crate::access::Stage;
 use crate::sessions::{Listener, commit, launch, serve, tasks, template, with_task};
 use crate::support::{self, session};
 
@@ -137,4 +143,33 @@ async fn updates_that_an_agent_says_one_by_one_do_not_wait_for_an_entry_each() {
     assert!(acknowledged.into_iter().eq(1..=SAID));
     let entries = kernel.state().index.0 - before.0;
     assert!(entries < SAID / 2, "{entries}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secret_is_opened_for_no_agent_but_the_one_whose_assignment_names_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    let mut agent = Listener::attach(&serve(&stage.kernel).await, 0, 1, "").await;
+    let own = AgentId(agent.attached().await.agent);
+    let file = stage.kernel.put_blob(b"damaged".to_vec()).await.unwrap();
+    let named = json!({"env": {"A": {"secretRef": "db", "digest": file}}});
+    launch(&stage.kernel, template(named), own, 1).await;
+    for (agent, name, code) in [
+        (AgentId(own.0 + 1), "db", Code::PermissionDenied),
+        (own, "bank", Code::PermissionDenied),
+        // It gets as far as the file.
+        (own, "db", Code::FailedPrecondition),
+    ] {
+        let called = agent.to_string();
+        let dialer = stage.dialer(Some((Role::Agent, called.as_str())), Protocol::Http2);
+        let endpoint = Endpoint::from_static("http://members.kelson.internal");
+        let mut client = SecretsClient::new(endpoint.connect_with_connector_lazy(dialer));
+        let request = v1::SecretRequest {
+            task: 1,
+            name: name.to_owned(),
+            recipient: String::new(),
+        };
+        let refused = client.get(request).await.unwrap_err();
+        assert_eq!(refused.code(), code, "{agent} {name}: {refused}");
+    }
 }
