@@ -221,8 +221,8 @@ pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<
     submit(&client, context, set, &pinned(&source)).await
 }
 
-/// The newest revision that was healthy before the last change. `rows`: the newest first. Going
-/// back is no change, so that a second rollback goes further.
+/// The newest revision that was healthy before the last change, and has not failed since. `rows`:
+/// the newest first. Going back is no change, so that a second rollback goes further.
 fn last_good(rows: &[Happening]) -> Option<&Revision> {
     let is_applied = |row: &Happening| row.outcome == Outcome::Applied;
     let came = |revision: &Option<Revision>| {
@@ -236,9 +236,24 @@ fn last_good(rows: &[Happening]) -> Option<&Revision> {
             && came(&row.revision) >= Some(current.max(*place))
     };
     let changed = came(&rows.iter().enumerate().find(has_changed)?.1.revision)?;
-    let is_good =
-        |row: &&Happening| row.outcome == Outcome::Healthy && came(&row.revision) > Some(changed);
-    rows.iter().skip(changed).find(is_good)?.revision.as_ref()
+    let is_good = |(place, row): &(usize, &Happening)| {
+        row.outcome == Outcome::Healthy
+            && came(&row.revision) > Some(changed)
+            && !has_failed(row, rows.iter().take(*place).rev())
+    };
+    let (_, good) = rows.iter().enumerate().skip(changed).find(is_good)?;
+    good.revision.as_ref()
+}
+
+/// Whether the revision of a row is degraded in the rows after it, the oldest first: itself, or one
+/// that has taken its place and changed nothing.
+fn has_failed<'a>(row: &Happening, mut later: impl Iterator<Item = &'a Happening>) -> bool {
+    let mut still_runs = true;
+    later.any(|it| {
+        let is_same = it.revision == row.revision;
+        still_runs &= is_same || it.outcome != Outcome::Applied || it.changes.is_empty();
+        it.outcome == Outcome::Degraded && (is_same || still_runs)
+    })
 }
 
 pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Exit> {
@@ -352,16 +367,21 @@ mod tests {
     use super::*;
 
     /// The revision to go back to after a story, oldest first: `1+` is applied with changes, `1=`
-    /// without, `1h` is healthy.
+    /// without, `1h` is healthy, `1d` degraded.
     fn back_from(story: &str) -> Option<String> {
         let row = |word: &str| {
             let (digit, what) = word.split_at(1);
+            let outcome = match what {
+                "h" => "healthy",
+                "d" => "degraded",
+                _ => "applied",
+            };
             let object = json!({"kind": "Service", "namespace": "a", "name": "b"});
             let change = json!({"object": object, "operation": "changed", "generation": 1});
             serde_json::from_value(json!({
                 "number": 1, "index": 1, "at": "2020-01-01T00:00:00Z", "source": "dev", "more": 0,
                 "by": {"actor": "a", "via": "git"}, "revision": digit.repeat(40), "message": "",
-                "outcome": if what == "h" { "healthy" } else { "applied" },
+                "outcome": outcome,
                 "changes": if what == "+" { vec![change] } else { vec![] },
             }))
             .unwrap()
@@ -383,6 +403,12 @@ mod tests {
             // A second rollback goes further.
             ("1+ 1h 2+ 2h 3+ 2+ 2h", Some("1")),
             ("1+ 1h", None),
+            // What has failed since is no way back, unless it has got well again.
+            ("1+ 1h 2+ 2h 2d 3+", Some("1")),
+            ("1+ 1h 2+ 2h 2d 2h 3+ 3d", Some("2")),
+            ("1+ 1h 2+ 2h 3= 3d 4+", Some("1")),
+            ("1+ 1h 2+ 2h 3+ 2+ 2d 4+", Some("1")),
+            ("1+ 1h 1d 2+", None),
         ] {
             assert_eq!(back_from(story).as_deref(), back, "{story}");
         }
