@@ -8,6 +8,7 @@ use anyhow::Result;
 use clap::Args;
 use kelson_model::code::Code;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::id::Revision;
 use kelson_model::object::{ObjectKey, Origin};
 use kelson_model::view::{List, ObjectView};
 use serde::Serialize;
@@ -220,10 +221,30 @@ struct Traced {
     origin: Option<Origin>,
     /// Absent where the generation was made by hand, or nobody knows any more.
     revision: Option<String>,
+    /// The commit that has changed its file, where the repository here tells; else the revision.
+    commit: Option<String>,
     by: Option<String>,
     at: Option<String>,
     /// The first line of the commit's message, where the repository here has it.
     summary: Option<String>,
+}
+
+/// Picks, of rows that come the newest first, the one in which git has asked for a generation, and
+/// those in which it has set the object before. What was put back was asked for earlier.
+fn setting(mut called: ObjectKey, generation: u64) -> impl FnMut(&Happening) -> bool {
+    let mut is_reached = false;
+    move |row: &Happening| {
+        let is_it = |it: &&Change| it.object == called && it.operation.sets();
+        let set = row.changes.iter().find(is_it).map(|it| it.generation);
+        is_reached |= set == Some(generation);
+        // Generations go on through a rename; before and after it, the other name is somebody
+        // else's.
+        let renamed = renames(&row.changes).find(|(new, _)| **new == called);
+        if let Some((_, old)) = renamed {
+            called = old.clone();
+        }
+        is_reached && set.is_some() && row.outcome != Outcome::Restored
+    }
 }
 
 pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> {
@@ -239,23 +260,13 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
     let generation = task
         .as_ref()
         .map_or(view.status.generation, |it| it.generation);
-    // Generations go on through a rename; before and after it, the other name is somebody else's.
-    let mut called = key.clone();
-    let has_made = |row: &Happening| {
-        let is_it =
-            |it: &Change| it.object == called && it.generation == generation && it.operation.sets();
-        let has_made = row.changes.iter().any(is_it);
-        let renamed = renames(&row.changes).find(|(new, _)| **new == called);
-        if let Some((_, old)) = renamed {
-            called = old.clone();
-        }
-        has_made
-    };
-    let row = match read(&client, None, 1, has_made).await {
+    let rows = match read(&client, None, 2, setting(key.clone(), generation)).await {
         // The history is of the whole cluster.
-        Err(failure) if failure.code == Some(Code::Denied.into()) => None,
-        rows => rows?.pop(),
+        Err(failure) if failure.code == Some(Code::Denied.into()) => Vec::new(),
+        rows => rows?,
     };
+    let mut rows = rows.into_iter();
+    let (row, before) = (rows.next(), rows.next().and_then(|it| it.revision));
     let (revision, by, at) = match row {
         Some(row) => (
             row.revision.map(|it| it.to_string()),
@@ -271,18 +282,28 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
         }
         None => (None, None, None),
     };
+    let origin = view.status.origin;
     let commit = revision.as_ref().and_then(|revision| {
-        open_repository(Path::new("."), None)
-            .ok()?
-            .commit(&revision.parse().ok()?)
-            .ok()
+        let git = open_repository(Path::new("."), None).ok()?;
+        let revision: Revision = revision.parse().ok()?;
+        // A push may bring many commits. Where the file is as before, an overlay or a file that it
+        // names has changed, and only the revision is known.
+        let changed = origin.as_ref().and_then(|it| {
+            let last = git.last_change(&it.file, &revision, before.as_ref());
+            last.ok().flatten()
+        });
+        git.commit(&changed.unwrap_or(revision)).ok()
     });
     let traced = Traced {
         task: task.map(|task| format!("{} ({})", task.name, task.id)),
         object: key,
         generation,
         source: view.status.source,
-        origin: view.status.origin,
+        origin,
+        commit: commit
+            .as_ref()
+            .map(|it| it.revision.to_string())
+            .or(revision.clone()),
         revision,
         by: commit
             .as_ref()
@@ -296,7 +317,9 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
 }
 
 fn page(traced: &Traced) -> String {
-    let commit = match (&traced.revision, &traced.summary, &traced.by) {
+    let revision = traced.revision.as_deref();
+    let revision = revision.filter(|_| traced.revision != traced.commit);
+    let commit = match (&traced.commit, &traced.summary, &traced.by) {
         (Some(revision), Some(summary), _) => format!("{} {summary}", short(revision)),
         (Some(revision), None, _) => short(revision).to_owned(),
         (None, _, Some(_)) => "none: it was set by hand".to_owned(),
@@ -323,9 +346,50 @@ fn page(traced: &Traced) -> String {
         ),
         ("commit", Some(commit)),
         ("by", traced.by.clone()),
+        ("revision", revision.map(|it| short(it).to_owned())),
         ("accepted", traced.at.clone()),
     ];
     let line =
         |(name, value): (&str, Option<String>)| Some(format!("{name:<9} {}\n", plain(&value?)));
     lines.into_iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use serde_json::json;
+
+    use super::*;
+
+    fn web() -> ObjectKey {
+        ObjectKey::new("Service", "shop".parse().unwrap(), "web")
+    }
+
+    /// A row in which Ada has made a generation of `web`; that is its number too.
+    fn row(generation: u64, outcome: Outcome) -> Happening {
+        serde_json::from_value(json!({
+            "number": generation, "index": 1, "at": "2020-01-01T00:00:00Z", "source": "dev",
+            "by": {"actor": "Ada Byron", "via": "git"}, "revision": null, "message": "",
+            "outcome": outcome, "more": 0,
+            "changes": [{"object": web(), "operation": "changed", "generation": generation}],
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn what_was_put_back_is_traced_to_the_revision_that_has_asked_for_it() {
+        // The third generation was set by hand.
+        let rows = [
+            row(5, Outcome::Applied),
+            row(4, Outcome::Restored),
+            row(2, Outcome::Applied),
+            row(1, Outcome::Applied),
+        ];
+        for (generation, numbers) in [(5, vec![5, 2, 1]), (4, vec![2, 1]), (3, vec![])] {
+            let mut is_picked = setting(web(), generation);
+            let picked = rows.iter().filter(|row| is_picked(row));
+            let picked: Vec<u64> = picked.map(|row| row.number).collect();
+            assert_eq!(picked, numbers, "{generation}");
+        }
+    }
 }

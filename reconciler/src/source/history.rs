@@ -1,6 +1,8 @@
 //! Commits: how they stand to each other, who made them, and what people call them.
 
-use git2::{BranchType, ErrorCode, ObjectType};
+use std::path::Path;
+
+use git2::{BranchType, Commit, ErrorCode, ObjectType};
 use kelson_model::id::Revision;
 
 use super::commits::{SPEC_BYTES, find_commit, revision_of, shortened};
@@ -108,6 +110,43 @@ impl GitSource {
                     .map(revision_of)
                     .collect::<Result<_, _>>()?,
             })
+        })
+    }
+
+    /// Finds the commit that has given a file the content which it has in `revision`, also behind a
+    /// merge. `None`: the file is not there, it has the same content in `before`, or the history of
+    /// a shallow clone ends first.
+    ///
+    /// # Errors
+    /// `NoSuchRevision`, `Damaged`, `Gone`.
+    pub fn last_change(
+        &self,
+        path: &str,
+        revision: &Revision,
+        before: Option<&Revision>,
+    ) -> Result<Option<Revision>, SourceError> {
+        let content = |commit: &Commit<'_>| {
+            let tree = commit.tree().ok()?;
+            let entry = tree.get_path(Path::new(path)).ok()?;
+            Some(entry.id())
+        };
+        self.read(|repository| {
+            let mut commit = find_commit(repository, revision)?;
+            let wanted = content(&commit);
+            let before = before.and_then(|it| find_commit(repository, it).ok());
+            if wanted.is_none() || before.is_some_and(|it| content(&it) == wanted) {
+                return Ok(None);
+            }
+            loop {
+                let same = commit.parents().find(|it| content(it) == wanted);
+                match same {
+                    Some(parent) => commit = parent,
+                    None if commit.parent_count() == 0 && repository.is_shallow() => {
+                        return Ok(None);
+                    }
+                    None => return revision_of(commit.id()).map(Some),
+                }
+            }
         })
     }
 

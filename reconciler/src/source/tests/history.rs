@@ -42,6 +42,26 @@ fn a_merge_has_both_sides_before_it() {
 }
 
 #[test]
+fn the_last_change_of_a_file_is_found_behind_a_merge_and_the_commits_of_others() {
+    let repository = Repository::with(&[("a.yaml", "1"), ("b.yaml", "1")]);
+    let (source, first) = (repository.open(), repository.head());
+    repository.git(["checkout", "--quiet", "-b", "side"]);
+    let side = repository.commit(&[("a.yaml", "2")]);
+    repository.git(["checkout", "--quiet", "main"]);
+    repository.git(["merge", "--quiet", "--no-ff", "--message", "merge", "side"]);
+    let tip = repository.commit(&[("c.yaml", "1")]);
+    for (path, before, found) in [
+        ("a.yaml", Some(&first), Some(&side)),
+        ("b.yaml", None, Some(&first)),
+        ("b.yaml", Some(&first), None),
+        ("d.yaml", None, None),
+    ] {
+        let last = source.last_change(path, &tip, before).unwrap();
+        assert_eq!(last.as_ref(), found, "{path}");
+    }
+}
+
+#[test]
 fn a_commit_says_who_and_what() {
     let repository = Repository::new();
     repository.write("a.yaml", "1");
