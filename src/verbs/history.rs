@@ -6,10 +6,12 @@ use std::path::Path;
 
 use anyhow::Result;
 use clap::Args;
+use jiff::Timestamp;
 use kelson_model::code::Code;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::Revision;
 use kelson_model::object::{ObjectKey, Origin};
+use kelson_model::quantity::Millis;
 use kelson_model::view::{List, ObjectView};
 use serde::Serialize;
 
@@ -36,9 +38,46 @@ pub(crate) struct History {
     /// Only of the revision that begins so
     #[arg(long, value_name = "DIGITS")]
     revision: Option<String>,
+    /// Only since so long ago (2h), or since a time (2030-01-31T09:00:00Z)
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    since: Option<u64>,
+    /// Only by somebody whose name has this in it
+    #[arg(long, value_name = "NAME")]
+    by: Option<String>,
+    /// Only with one of these outcomes (refused,held)
+    #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = outcome_of)]
+    outcome: Vec<Outcome>,
     /// How many of the newest rows; 0 for all that are kept
     #[arg(long, default_value_t = 50, value_name = "ROWS")]
     last: usize,
+}
+
+/// Milliseconds since 1970.
+fn moment(text: &str) -> Result<u64, String> {
+    let millis = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
+    let ago = |span: Millis| millis(now()).saturating_sub(span.0);
+    let time = text.parse::<Timestamp>().ok().map(millis);
+    time.or_else(|| text.parse::<Millis>().ok().map(ago))
+        .ok_or_else(|| "write a length of time (2h), or a time (2030-01-31T09:00:00Z)".to_owned())
+}
+
+fn outcome_of(word: &str) -> Result<Outcome, String> {
+    serde_json::from_value(word.into()).map_err(|error| error.to_string())
+}
+
+impl History {
+    /// Whether a row is asked for, whatever it has touched.
+    fn asks_for(&self, row: &Happening) -> bool {
+        let begins = |digits: &String| {
+            let revision = row.revision.as_ref();
+            revision.is_some_and(|it| it.as_str().starts_with(digits))
+        };
+        let is_by = |name: &String| row.by.actor.to_lowercase().contains(&name.to_lowercase());
+        self.revision.as_ref().is_none_or(begins)
+            && self.since.is_none_or(|since| since <= row.at.0)
+            && self.by.as_ref().is_none_or(is_by)
+            && (self.outcome.is_empty() || self.outcome.contains(&row.outcome))
+    }
 }
 
 /// What may be typed behind `trace`.
@@ -132,13 +171,7 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
     let is_wanted = |row: &Happening| {
         formers.learn(row, is_named);
         let is_meant = |it: &Change| is_named(&it.object) || formers.has(&it.object, row.number);
-        let begins = |digits: &String| {
-            row.revision
-                .as_ref()
-                .is_some_and(|it| it.as_str().starts_with(digits))
-        };
-        arguments.revision.as_ref().is_none_or(begins)
-            && (arguments.object.is_none() || row.changes.iter().any(is_meant))
+        arguments.asks_for(row) && (arguments.object.is_none() || row.changes.iter().any(is_meant))
     };
     let most = Some(arguments.last)
         .filter(|last| *last > 0)
@@ -357,6 +390,7 @@ fn page(traced: &Traced) -> String {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use clap::Parser;
     use serde_json::json;
 
     use super::*;
@@ -374,6 +408,31 @@ mod tests {
             "changes": [{"object": web(), "operation": "changed", "generation": generation}],
         }))
         .unwrap()
+    }
+
+    #[derive(Parser)]
+    struct Typed {
+        #[command(flatten)]
+        history: History,
+    }
+
+    #[test]
+    fn rows_are_asked_for_by_time_author_and_outcome() {
+        let row = row(1, Outcome::Held);
+        for (line, is_asked_for) in [
+            ("history --since 2020-01-01T00:00:00Z", Some(true)),
+            ("history --since 2h", Some(false)),
+            ("history --since soon", None),
+            ("history --by ada", Some(true)),
+            ("history --by bob", Some(false)),
+            ("history --outcome refused,held", Some(true)),
+            ("history --outcome healthy", Some(false)),
+            ("history --outcome good", None),
+        ] {
+            let typed = Typed::try_parse_from(line.split(' ')).ok();
+            let asks = typed.map(|it| it.history.asks_for(&row));
+            assert_eq!(asks, is_asked_for, "{line}");
+        }
     }
 
     #[test]
