@@ -6,9 +6,12 @@ use std::path::Path;
 
 use anyhow::Result;
 use clap::Args;
+use jiff::Timestamp;
 use kelson_model::code::Code;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::id::Revision;
 use kelson_model::object::{ObjectKey, Origin};
+use kelson_model::quantity::Millis;
 use kelson_model::view::{List, ObjectView};
 use serde::Serialize;
 
@@ -35,9 +38,46 @@ pub(crate) struct History {
     /// Only of the revision that begins so
     #[arg(long, value_name = "DIGITS")]
     revision: Option<String>,
+    /// Only since so long ago (2h), or since a time (2030-01-31T09:00:00Z)
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    since: Option<u64>,
+    /// Only by somebody whose name has this in it
+    #[arg(long, value_name = "NAME")]
+    by: Option<String>,
+    /// Only with one of these outcomes (refused,held)
+    #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = outcome_of)]
+    outcome: Vec<Outcome>,
     /// How many of the newest rows; 0 for all that are kept
     #[arg(long, default_value_t = 50, value_name = "ROWS")]
     last: usize,
+}
+
+/// Milliseconds since 1970.
+fn moment(text: &str) -> Result<u64, String> {
+    let millis = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
+    let ago = |span: Millis| millis(now()).saturating_sub(span.0);
+    let time = text.parse::<Timestamp>().ok().map(millis);
+    time.or_else(|| text.parse::<Millis>().ok().map(ago))
+        .ok_or_else(|| "write a length of time (2h), or a time (2030-01-31T09:00:00Z)".to_owned())
+}
+
+fn outcome_of(word: &str) -> Result<Outcome, String> {
+    serde_json::from_value(word.into()).map_err(|error| error.to_string())
+}
+
+impl History {
+    /// Whether a row is asked for, whatever it has touched.
+    fn asks_for(&self, row: &Happening) -> bool {
+        let begins = |digits: &String| {
+            let revision = row.revision.as_ref();
+            revision.is_some_and(|it| it.as_str().starts_with(digits))
+        };
+        let is_by = |name: &String| row.by.actor.to_lowercase().contains(&name.to_lowercase());
+        self.revision.as_ref().is_none_or(begins)
+            && self.since.is_none_or(|since| since <= row.at.0)
+            && self.by.as_ref().is_none_or(is_by)
+            && (self.outcome.is_empty() || self.outcome.contains(&row.outcome))
+    }
 }
 
 /// What may be typed behind `trace`.
@@ -131,13 +171,7 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
     let is_wanted = |row: &Happening| {
         formers.learn(row, is_named);
         let is_meant = |it: &Change| is_named(&it.object) || formers.has(&it.object, row.number);
-        let begins = |digits: &String| {
-            row.revision
-                .as_ref()
-                .is_some_and(|it| it.as_str().starts_with(digits))
-        };
-        arguments.revision.as_ref().is_none_or(begins)
-            && (arguments.object.is_none() || row.changes.iter().any(is_meant))
+        arguments.asks_for(row) && (arguments.object.is_none() || row.changes.iter().any(is_meant))
     };
     let most = Some(arguments.last)
         .filter(|last| *last > 0)
@@ -220,10 +254,30 @@ struct Traced {
     origin: Option<Origin>,
     /// Absent where the generation was made by hand, or nobody knows any more.
     revision: Option<String>,
+    /// The commit that has changed its file, where the repository here tells; else the revision.
+    commit: Option<String>,
     by: Option<String>,
     at: Option<String>,
     /// The first line of the commit's message, where the repository here has it.
     summary: Option<String>,
+}
+
+/// Picks, of rows that come the newest first, the one in which git has asked for a generation, and
+/// those in which it has set the object before. What was put back was asked for earlier.
+fn setting(mut called: ObjectKey, generation: u64) -> impl FnMut(&Happening) -> bool {
+    let mut is_reached = false;
+    move |row: &Happening| {
+        let is_it = |it: &&Change| it.object == called && it.operation.sets();
+        let set = row.changes.iter().find(is_it).map(|it| it.generation);
+        is_reached |= set == Some(generation);
+        // Generations go on through a rename; before and after it, the other name is somebody
+        // else's.
+        let renamed = renames(&row.changes).find(|(new, _)| **new == called);
+        if let Some((_, old)) = renamed {
+            called = old.clone();
+        }
+        is_reached && set.is_some() && row.outcome != Outcome::Restored
+    }
 }
 
 pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> {
@@ -239,23 +293,13 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
     let generation = task
         .as_ref()
         .map_or(view.status.generation, |it| it.generation);
-    // Generations go on through a rename; before and after it, the other name is somebody else's.
-    let mut called = key.clone();
-    let has_made = |row: &Happening| {
-        let is_it =
-            |it: &Change| it.object == called && it.generation == generation && it.operation.sets();
-        let has_made = row.changes.iter().any(is_it);
-        let renamed = renames(&row.changes).find(|(new, _)| **new == called);
-        if let Some((_, old)) = renamed {
-            called = old.clone();
-        }
-        has_made
-    };
-    let row = match read(&client, None, 1, has_made).await {
+    let rows = match read(&client, None, 2, setting(key.clone(), generation)).await {
         // The history is of the whole cluster.
-        Err(failure) if failure.code == Some(Code::Denied.into()) => None,
-        rows => rows?.pop(),
+        Err(failure) if failure.code == Some(Code::Denied.into()) => Vec::new(),
+        rows => rows?,
     };
+    let mut rows = rows.into_iter();
+    let (row, before) = (rows.next(), rows.next().and_then(|it| it.revision));
     let (revision, by, at) = match row {
         Some(row) => (
             row.revision.map(|it| it.to_string()),
@@ -271,18 +315,28 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
         }
         None => (None, None, None),
     };
+    let origin = view.status.origin;
     let commit = revision.as_ref().and_then(|revision| {
-        open_repository(Path::new("."), None)
-            .ok()?
-            .commit(&revision.parse().ok()?)
-            .ok()
+        let git = open_repository(Path::new("."), None).ok()?;
+        let revision: Revision = revision.parse().ok()?;
+        // A push may bring many commits. Where the file is as before, an overlay or a file that it
+        // names has changed, and only the revision is known.
+        let changed = origin.as_ref().and_then(|it| {
+            let last = git.last_change(&it.file, &revision, before.as_ref());
+            last.ok().flatten()
+        });
+        git.commit(&changed.unwrap_or(revision)).ok()
     });
     let traced = Traced {
         task: task.map(|task| format!("{} ({})", task.name, task.id)),
         object: key,
         generation,
         source: view.status.source,
-        origin: view.status.origin,
+        origin,
+        commit: commit
+            .as_ref()
+            .map(|it| it.revision.to_string())
+            .or(revision.clone()),
         revision,
         by: commit
             .as_ref()
@@ -296,7 +350,9 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
 }
 
 fn page(traced: &Traced) -> String {
-    let commit = match (&traced.revision, &traced.summary, &traced.by) {
+    let revision = traced.revision.as_deref();
+    let revision = revision.filter(|_| traced.revision != traced.commit);
+    let commit = match (&traced.commit, &traced.summary, &traced.by) {
         (Some(revision), Some(summary), _) => format!("{} {summary}", short(revision)),
         (Some(revision), None, _) => short(revision).to_owned(),
         (None, _, Some(_)) => "none: it was set by hand".to_owned(),
@@ -323,9 +379,76 @@ fn page(traced: &Traced) -> String {
         ),
         ("commit", Some(commit)),
         ("by", traced.by.clone()),
+        ("revision", revision.map(|it| short(it).to_owned())),
         ("accepted", traced.at.clone()),
     ];
     let line =
         |(name, value): (&str, Option<String>)| Some(format!("{name:<9} {}\n", plain(&value?)));
     lines.into_iter().filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    fn web() -> ObjectKey {
+        ObjectKey::new("Service", "shop".parse().unwrap(), "web")
+    }
+
+    /// A row in which Ada has made a generation of `web`; that is its number too.
+    fn row(generation: u64, outcome: Outcome) -> Happening {
+        serde_json::from_value(json!({
+            "number": generation, "index": 1, "at": "2020-01-01T00:00:00Z", "source": "dev",
+            "by": {"actor": "Ada Byron", "via": "git"}, "revision": null, "message": "",
+            "outcome": outcome, "more": 0,
+            "changes": [{"object": web(), "operation": "changed", "generation": generation}],
+        }))
+        .unwrap()
+    }
+
+    #[derive(Parser)]
+    struct Typed {
+        #[command(flatten)]
+        history: History,
+    }
+
+    #[test]
+    fn rows_are_asked_for_by_time_author_and_outcome() {
+        let row = row(1, Outcome::Held);
+        for (line, is_asked_for) in [
+            ("history --since 2020-01-01T00:00:00Z", Some(true)),
+            ("history --since 2h", Some(false)),
+            ("history --since soon", None),
+            ("history --by ada", Some(true)),
+            ("history --by bob", Some(false)),
+            ("history --outcome refused,held", Some(true)),
+            ("history --outcome healthy", Some(false)),
+            ("history --outcome good", None),
+        ] {
+            let typed = Typed::try_parse_from(line.split(' ')).ok();
+            let asks = typed.map(|it| it.history.asks_for(&row));
+            assert_eq!(asks, is_asked_for, "{line}");
+        }
+    }
+
+    #[test]
+    fn what_was_put_back_is_traced_to_the_revision_that_has_asked_for_it() {
+        // The third generation was set by hand.
+        let rows = [
+            row(5, Outcome::Applied),
+            row(4, Outcome::Restored),
+            row(2, Outcome::Applied),
+            row(1, Outcome::Applied),
+        ];
+        for (generation, numbers) in [(5, vec![5, 2, 1]), (4, vec![2, 1]), (3, vec![])] {
+            let mut is_picked = setting(web(), generation);
+            let picked = rows.iter().filter(|row| is_picked(row));
+            let picked: Vec<u64> = picked.map(|row| row.number).collect();
+            assert_eq!(picked, numbers, "{generation}");
+        }
+    }
 }
