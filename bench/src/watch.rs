@@ -98,7 +98,8 @@ impl Watch {
 
 fn read_batch(line: io::Result<String>) -> Result<Batch> {
     let at = Instant::now();
-    let mut value: Value = serde_json::from_str(&line?).context("a line of the watch is no JSON")?;
+    let mut value: Value =
+        serde_json::from_str(&line?).context("a line of the watch is no JSON")?;
     let rows = value.get_mut("rows").and_then(Value::as_array_mut);
     let rows = rows.map(std::mem::take);
     Ok(Batch {

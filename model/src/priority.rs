@@ -6,6 +6,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::namespace::NamespaceSpec;
+use crate::quantity::Millis;
+
+/// The longest grace of a task that gives way, whatever its template says: others wait for its end.
+pub const LONGEST_GRACE: Millis = Millis(60_000);
 
 /// A number from -1000 to 1000: who has the higher one comes first. Below 0, a task gives way to
 /// whoever has 0 or more.

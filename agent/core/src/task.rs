@@ -2,6 +2,7 @@
 //! out.
 
 use kelson_model::id::TaskId;
+use kelson_model::priority::LONGEST_GRACE;
 use kelson_model::quantity::Millis;
 use kelson_model::task::{CheckState, Exit, ExitCause, StopReason, TaskState, TaskStatus};
 use kelson_model::time::WallTime;
@@ -365,7 +366,7 @@ impl Task {
         match self.phase {
             Phase::Running => {
                 self.phase = Phase::Stopping {
-                    kill_at: now.after(self.settings.stop_grace),
+                    kill_at: now.after(self.grace()),
                 };
                 // First the note: whoever comes next must not ask again.
                 self.keep_note(effects);
@@ -378,6 +379,14 @@ impl Task {
             | Phase::Launching { .. }
             | Phase::Stopping { .. }
             | Phase::Over { .. } => {}
+        }
+    }
+
+    /// After which it is killed, once it is asked to end.
+    fn grace(&self) -> Millis {
+        match self.stop.as_deref() == Some(StopReason::Preempted.word()) {
+            true => self.settings.stop_grace.min(LONGEST_GRACE),
+            false => self.settings.stop_grace,
         }
     }
 
@@ -571,10 +580,7 @@ impl Task {
                 .unwrap_or_else(|| self.remark.clone()),
             Phase::Stopping { .. } => {
                 let reason = self.stop.as_deref().unwrap_or("asked to");
-                format!(
-                    "stopping ({reason}), killed after {}",
-                    self.settings.stop_grace
-                )
+                format!("stopping ({reason}), killed after {}", self.grace())
             }
             Phase::Over { exit, .. } => exit.reason.clone(),
         }

@@ -83,6 +83,19 @@ fn stop() -> Input {
 }
 
 #[test]
+fn a_task_that_gives_way_has_a_minute_at_the_most() {
+    for (reason, grace) in [("preempted", 60_000), ("drained", 3_600_000)] {
+        let mut task = running(TaskSettings {
+            stop_grace: Millis(3_600_000),
+            ..settings()
+        });
+        let reason = reason.to_owned();
+        task.apply(Moment(10), Input::Stop { reason });
+        assert_eq!(task.next_wake(), Some(Moment(10 + grace)));
+    }
+}
+
+#[test]
 fn a_stop_signals_once_then_kills_after_the_grace_and_again_until_it_is_gone() {
     let mut task = running(settings());
     let effects = task.apply(Moment(10), stop());

@@ -53,13 +53,18 @@ use self::search::{Ground, Search};
 pub(crate) use self::domains::{Domains, still_suits};
 pub(crate) use self::filling::{cut_offers, rest_of};
 pub(crate) use self::pools::{Matcher, Matchers};
-pub(crate) use self::precedence::Precedence;
+pub(crate) use self::precedence::{Precedence, places_when_empty};
 pub(crate) use self::rooms::{Rooms, attribute, has_free_ports};
 pub(crate) use self::together::count_places;
-pub(crate) use self::victims::{Budgets, Claimant, Outlook, Spare, Victims, stated_part};
+pub(crate) use self::victims::{
+    Budgets, Claimant, Outlook, Spare, Victims, gives_way, stated_part,
+};
 
 /// Most tasks that one seat is offered in one round, but for those that start together.
 pub(crate) const MAX_TASKS_PER_SEAT: u32 = 2000;
+
+/// Agents that make room for others which are tried for one demand in one round.
+const MOST_PASSING: usize = 16;
 
 /// How many of their demands were looked at so far, of the seats that have too many for one round.
 pub(crate) type Progress = BTreeMap<SeatId, usize>;
@@ -98,6 +103,8 @@ struct Wish<'a> {
     is_passed: bool,
     /// Agents that have made room for it: in this round it goes there and nowhere else.
     claimed: Vec<AgentId>,
+    /// Agents that make room for others and let it pass: it goes there where it finds no other.
+    passing: Vec<AgentId>,
     search: Option<Search>,
     given: BTreeMap<AgentId, u32>,
 }
@@ -203,9 +210,19 @@ impl<'a> Cut<'a> {
         if places.iter().sum::<u32>() < least {
             claimed.clear();
         }
+        let passing = self.rooms.claimed().filter(|room| {
+            let claim = room.agent.claim.as_ref();
+            let may_pass = || claim.is_some_and(|it| it.lets_pass(self.state, demand));
+            least <= 1
+                && demand.agent.is_none_or(|only| only == room.agent.id)
+                && room.count_of(&template, 1, namespace) > 0
+                && (room.keeps_for(namespace) || may_pass())
+        });
+        let passing = passing.take(MOST_PASSING).filter(suits);
+        let passing: Vec<AgentId> = passing.map(|room| room.agent.id).collect();
         let is_first = self.precedence.is_of(seat, demand.key);
         // For whoever has precedence agents may have to be emptied.
-        let is_usual = claimed.is_empty() && !is_first;
+        let is_usual = claimed.is_empty() && passing.is_empty() && !is_first;
         let has_reserved = self.state.has_keepers(namespace);
         let reserved = has_reserved.then_some(namespace);
         // Where not even the agent with most room will do, none is looked for.
@@ -238,6 +255,7 @@ impl<'a> Cut<'a> {
             is_first,
             is_passed: false,
             claimed,
+            passing,
             search: None,
             given: BTreeMap::new(),
         })
@@ -245,9 +263,18 @@ impl<'a> Cut<'a> {
 
     /// Gives tasks of a demand places, `wanted` at the most; returns how many have one.
     fn place(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
-        if !wish.claimed.is_empty() {
-            return self.place_in_claimed(wish, wanted);
+        let mut placed = 0;
+        if wish.claimed.is_empty() {
+            placed = self.place_in_free(wish, wanted);
+            if placed < wanted {
+                wish.claimed = std::mem::take(&mut wish.passing);
+            }
         }
+        placed + self.place_in_claimed(wish, wanted - placed)
+    }
+
+    /// The same on agents that make room for nobody.
+    fn place_in_free(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
         if let Some(agent) = wish.demand.agent {
             let count = self.count_on(wish, agent, wanted);
             if count > 0 {
@@ -337,7 +364,7 @@ impl<'a> Cut<'a> {
         given
     }
 
-    /// Gives tasks of a demand the room that was made for them.
+    /// Gives tasks of a demand room on the agents that have made it for them, or let them pass.
     fn place_in_claimed(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
         // Where one task goes decides where the next one may, however much room was made.
         let wanted = if is_apart(&wish.template) && wish.demand.agent.is_none() {
@@ -347,11 +374,9 @@ impl<'a> Cut<'a> {
         };
         let mut placed = 0;
         for agent in wish.claimed.clone() {
-            let is_meant = |room: &&Room| room.agent.id == agent && !wish.has_declined(room);
-            let count = self
-                .rooms
-                .claimed_for(wish.demand)
-                .find(is_meant)
+            let room = self.rooms.as_it_is(agent);
+            let count = room
+                .filter(|room| !wish.has_declined(room))
                 .map_or(0, |room| {
                     room.count_of(&wish.template, wanted - placed, &wish.namespace)
                 });

@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use kelson_model::agent::Devices;
 use kelson_model::id::TaskId;
+use kelson_model::object::Namespace;
 use kelson_model::resources::{Amount, Others, Resources};
 
 use crate::record::{Agent, HeldDevice};
+use crate::state::kept_from;
 
 /// What is free of each of an agent's devices, by resource and id.
 #[derive(Debug, Clone)]
@@ -28,6 +30,26 @@ impl<'a> FreeDevices<'a> {
             free.take(held);
         }
         free
+    }
+
+    /// What of that is not reserved for others than a namespace.
+    pub(crate) fn open_to(agent: &'a Agent, namespace: Option<&Namespace>) -> Self {
+        let mut free = Self::of(agent);
+        if !free.0.is_empty() {
+            free.keep(&kept_from(&agent.reservations, &agent.free(), namespace));
+        }
+        free
+    }
+
+    /// Leaves out as many devices that are wholly free as are kept for others, the last ones:
+    /// shares on each would leave none for them.
+    pub(crate) fn keep(&mut self, kept: &Resources) {
+        for (resource, ids) in &mut self.0 {
+            let count = kept.others.of(resource).0 / Amount::ONE.0;
+            let whole = ids.values_mut().rev().filter(|left| **left == Amount::ONE);
+            let count = usize::try_from(count).unwrap_or(usize::MAX);
+            whole.take(count).for_each(|left| *left = Amount(0));
+        }
     }
 
     /// What is free of each device of a resource.

@@ -173,7 +173,7 @@ impl<'a> Plan<'a> {
             suiting.extend(agents.filter(|agent| matchers.suits(agent)));
         }
         let suiting = suiting.iter();
-        let suiting = suiting.filter_map(|agent| self.rooms.of(agent.id));
+        let suiting = suiting.filter_map(|agent| self.rooms.as_it_is(agent.id));
         let domains = Domains::of(state, demand, template, suiting);
         // A task is not in its own way.
         let own = format!("{}/{}", object.key.kind, object.key.name);
@@ -349,7 +349,9 @@ impl<'a> Plan<'a> {
         let is_left = |agent: AgentId| {
             agent == task.agent() || steps.iter().any(|step| step.task.agent() == agent)
         };
-        let will_not_do = |agent| is_left(agent) || is_out(agent);
+        let agents = &self.state.agents;
+        let makes_room = |agent| agents.get(&agent).is_some_and(|it| it.claim.is_some());
+        let will_not_do = |agent| is_left(agent) || is_out(agent) || makes_room(agent);
         let ended = ended_first(self.state, task, template);
         let offers = cut_offers(
             ended.as_ref().unwrap_or(self.state),

@@ -28,9 +28,11 @@ use kelson_model::time::ClusterTime;
 use super::demanded_template;
 use super::domains::places_within;
 use super::pools::Matchers;
+use super::rooms::Room;
 use crate::port::{Demand, SeatId, Together};
 use crate::record::Agent;
 use crate::state::State;
+use crate::tasks::TaskRef;
 
 /// In how many rounds smaller tasks may be given room after a demand for which no agent has any.
 const PATIENCE: u32 = 10;
@@ -43,6 +45,8 @@ const EMPTYING: Millis = Millis(600_000);
 /// Demands of one seat that can be ready at a time: the first that were passed over, and then the
 /// next in place of those that no agent could help.
 const MOST_OF_A_SEAT: usize = 8;
+/// Agents that are looked at in one round, task by task, for whether they could be emptied.
+pub(super) const MOST_TRIED: usize = 256;
 /// Sizes of tasks that are remembered.
 const MOST_SIZES: usize = 16;
 
@@ -65,6 +69,8 @@ pub(crate) struct Precedence {
     /// Agents on which tasks have ended by themselves, with how many tasks had been given room when
     /// one did last, and when that was.
     churning: BTreeMap<AgentId, (u64, ClusterTime)>,
+    /// Seats of which tasks have ended by themselves; those of all others are taken to stay.
+    ending: BTreeSet<SeatId>,
     holder: Option<Holder>,
     /// Nobody has precedence before.
     rests_until: ClusterTime,
@@ -154,8 +160,11 @@ impl Precedence {
     }
 
     /// Notes that a task has ended by itself.
-    pub(crate) fn note_end(&mut self, agent: AgentId, at: ClusterTime) {
-        let at = at.max(self.now);
+    pub(crate) fn note_end(&mut self, task: TaskRef<'_>, at: ClusterTime) {
+        let (agent, at) = (task.agent(), at.max(self.now));
+        if !self.ending.contains(task.seat()) {
+            self.ending.insert(task.seat().clone());
+        }
         self.churning.insert(agent, (self.given, at));
         if let Some(holder) = self
             .holder
@@ -191,8 +200,8 @@ impl Precedence {
             return;
         }
         let now = self.now;
-        let all = self.passed.iter_mut().flat_map(|(seat, passed)| {
-            let of_seat = passed.iter_mut();
+        let all = self.passed.iter().flat_map(|(seat, passed)| {
+            let of_seat = passed.iter();
             of_seat.map(move |one| (seat, one))
         });
         let ready = all.filter(|(seat, one)| {
@@ -210,26 +219,54 @@ impl Precedence {
         let Some((seat, one)) = first else {
             return;
         };
-        let known = state.seats.get(seat);
-        let wanting = known.filter(|known| known.demand.contains(&one.demand));
+        let (seat, demand) = (seat.clone(), one.demand.clone());
+        let known = state.seats.get(&seat);
+        let wanting = known.filter(|known| known.demand.contains(&demand));
         self.churning.retain(|_, (_, at)| now <= at.after(LONGEST));
-        let churning = &self.churning;
-        let wanting = wanting.filter(|_| could_have_places(state, &one.demand, churning));
-        let Some(wanting) = wanting else {
-            one.patience = PATIENCE;
-            let hopeless = self.hopeless.entry(seat.clone()).or_default();
-            hopeless.insert(one.demand.key);
+        let Some(wanting) = wanting.filter(|_| self.could_help(state, &seat, &demand)) else {
+            let known = self.passed.get_mut(&seat).into_iter().flatten();
+            for one in known.filter(|one| one.demand == demand) {
+                one.patience = PATIENCE;
+            }
+            self.hopeless.entry(seat).or_default().insert(demand.key);
             return;
         };
         self.has_ended |= held.is_some();
         self.holder = Some(Holder {
-            seat: seat.clone(),
-            demand: one.demand.clone(),
+            seat,
+            demand,
             demand_version: wanting.demand_version,
             since: now,
             emptied: BTreeSet::new(),
             emptied_since: now,
         });
+    }
+
+    /// Whether agents would have the places that a demand must have at once, if they had no other
+    /// tasks. A single task is helped only where enough of those end by themselves.
+    fn could_help(&self, state: &State, seat: &SeatId, demand: &Demand) -> bool {
+        if demand.together.is_some() {
+            let places = places_when_empty(state, demand, state.agents.values());
+            return places >= demand.least().into();
+        }
+        let Some(template) = demanded_template(state, demand) else {
+            return false;
+        };
+        let churning = self.churning().into_iter().rev();
+        let churning = churning.filter_map(|id| state.agents.get(&id));
+        let large = churning.filter(|it| places_when_empty(state, demand, [*it].into_iter()) > 0);
+        large.take(MOST_TRIED).any(|agent| {
+            let all = agent.most_for(&seat.namespace);
+            let beside = all.minus(&self.stays_on(state, agent.id));
+            beside.fits(&template.resources)
+        })
+    }
+
+    /// What those tasks hold on an agent that do not end by themselves, as far as that is known.
+    pub(super) fn stays_on(&self, state: &State, agent: AgentId) -> Resources {
+        let live = state.tasks_on(agent).filter(|it| !it.state().is_terminal());
+        let staying = live.filter(|it| it.stop().is_none() && !self.ending.contains(it.seat()));
+        staying.map(TaskRef::resources).sum()
     }
 
     /// Ends the precedence of the demand that has it.
@@ -369,30 +406,29 @@ impl Precedence {
     pub(crate) fn retain(&mut self, is_there: impl Fn(&SeatId) -> bool) {
         self.passed.retain(|seat, _| is_there(seat));
         self.hopeless.retain(|seat, _| is_there(seat));
+        self.ending.retain(is_there);
     }
 }
 
-/// Whether agents would have as many places for the tasks of a demand as it must have at once, if
-/// they had no others. A single task is helped only where tasks end by themselves.
-fn could_have_places(
+/// How many of the tasks of a demand that must have a place at once would have one on these agents,
+/// if those had no others, with its constraints, ports and devices.
+pub(crate) fn places_when_empty<'a>(
     state: &State,
     demand: &Demand,
-    churning: &BTreeMap<AgentId, (u64, ClusterTime)>,
-) -> bool {
+    agents: impl Iterator<Item = &'a Arc<Agent>>,
+) -> u64 {
     let key = state.workloads.get(&demand.workload);
     let Some((template, key)) = demanded_template(state, demand).zip(key) else {
-        return false;
+        return 0;
     };
-    let least = u64::from(demand.least());
     let matchers = Matchers::of(state, Some(&key.namespace), &template.placement);
-    let agents = state.agents.values().filter(|agent| {
+    let agents = agents.filter(|agent| {
         let will_do = demand.agent.is_none_or(|only| only == agent.id);
-        let is_helped = demand.together.is_some() || churning.contains_key(&agent.id);
-        will_do && is_helped && agent.takes_tasks() && matchers.suits(agent)
+        will_do && agent.takes_tasks() && matchers.suits(agent)
     });
     let places = agents.map(|agent| {
-        let all = agent.most_for(&key.namespace);
-        (&**agent, all.count_of(&template.resources, least))
+        let count = Room::of_empty(agent).count_of(&template, demand.least(), &key.namespace);
+        (&**agent, u64::from(count))
     });
     let places: Vec<(&Agent, u64)> = places.collect();
     // Where one agent alone will do, nothing is said of all tasks together.
@@ -400,5 +436,5 @@ fn could_have_places(
     let within = rules.filter(|_| demand.agent.is_none());
     let within = within.filter_map(|rule| places_within(rule, &places));
     let all: u64 = places.iter().map(|(_, count)| count).sum();
-    within.fold(all, u64::min) >= least
+    within.fold(all, u64::min)
 }

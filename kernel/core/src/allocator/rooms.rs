@@ -42,7 +42,7 @@ pub(crate) struct Rooms {
     /// As of the last look.
     agents: OrdMap<AgentId, Arc<Agent>>,
     rooms: BTreeMap<AgentId, Room>,
-    /// Those of agents that make room for somebody: nobody else goes there.
+    /// Those of agents that make room for somebody: no search finds them.
     claimed: BTreeMap<AgentId, Room>,
     order: BTreeSet<Place>,
     /// Agents that have a room, by their machine.
@@ -184,7 +184,7 @@ impl Rooms {
     }
 
     /// What an agent has left, whether it makes room for somebody or not.
-    pub(super) fn as_it_is(&self, agent: AgentId) -> Option<&Room> {
+    pub(crate) fn as_it_is(&self, agent: AgentId) -> Option<&Room> {
         let room = self.rooms.get(&agent);
         room.or_else(|| self.claimed.get(&agent))
     }
@@ -293,6 +293,20 @@ impl Room {
         }
     }
 
+    /// What an agent would have without any tasks.
+    pub(super) fn of_empty(agent: &Agent) -> Self {
+        let mut empty = Agent {
+            used: Resources::default(),
+            used_ports: Default::default(),
+            used_devices: Default::default(),
+            ..agent.clone()
+        };
+        for one in &mut empty.reservations {
+            one.used = Resources::default();
+        }
+        Self::of(Arc::new(empty))
+    }
+
     pub(super) fn place(&self) -> Place {
         (0, amount(&self.open_to(None)), Reverse(self.agent.id))
     }
@@ -337,13 +351,19 @@ impl Room {
         self.open_to(Some(namespace)).fits(wanted)
     }
 
-    /// For how many tasks of this size in a namespace there would be room without any others, up to
+    /// For how many tasks of this size in a namespace there would be room beside what `stays`, up to
     /// `most`; none where there is room for one as it is.
-    pub(super) fn could_have(&self, wanted: &Resources, most: u32, namespace: &Namespace) -> u32 {
+    pub(super) fn could_have(
+        &self,
+        wanted: &Resources,
+        most: u32,
+        namespace: &Namespace,
+        stays: &Resources,
+    ) -> u32 {
         if self.has_resources(wanted, namespace) {
             return 0;
         }
-        let all = self.agent.most_for(namespace);
+        let all = self.agent.most_for(namespace).minus(stays);
         u32::try_from(all.count_of(wanted, most.into())).unwrap_or(most)
     }
 
@@ -370,7 +390,7 @@ impl Room {
         let open = self.open_to(Some(namespace));
         let by_amount = open.count_of(&template.resources, most.into());
         let most = u32::try_from(by_amount).unwrap_or(most);
-        let given = self.pick_devices(&template.resources, most);
+        let given = self.pick_devices(&template.resources, most, namespace);
         let most = most.min(given.map_or(u32::MAX, |(count, _)| count));
         if most == 0 || template.ports.is_empty() {
             return most;
@@ -415,13 +435,19 @@ impl Room {
 
     /// The devices that tasks of this shape would be given, and for how many of `most` there are
     /// some; nothing where they need none.
-    fn pick_devices(&self, wanted: &Resources, most: u32) -> Option<(u32, Vec<HeldDevice>)> {
+    fn pick_devices(
+        &self,
+        wanted: &Resources,
+        most: u32,
+        namespace: &Namespace,
+    ) -> Option<(u32, Vec<HeldDevice>)> {
         // In this order: few tasks need devices, and the agent's record lies elsewhere.
         if wanted.others.is_empty() || self.agent.description.devices.is_empty() {
             return None;
         }
         let mut free = FreeDevices::of(&self.agent);
         free.take(&self.kept_devices);
+        free.keep(&kept_from(&self.reservations, &self.free, Some(namespace)));
         let mut given = Vec::new();
         for count in 0..most {
             let Ok(picked) = free.pick(wanted) else {
@@ -435,7 +461,7 @@ impl Room {
 
     /// Takes what so many tasks of this shape in a namespace take.
     pub(super) fn take(&mut self, template: &TaskTemplate, count: u32, namespace: &Namespace) {
-        let given = self.pick_devices(&template.resources, count);
+        let given = self.pick_devices(&template.resources, count, namespace);
         self.kept_devices
             .extend(given.into_iter().flat_map(|(_, given)| given));
         let taken = template.resources.times(count.into());

@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::id::AgentId;
+use kelson_model::resources::Resources;
 
 use super::domains::is_apart;
+use super::precedence::MOST_TRIED;
 use super::rooms::{Room, Rooms};
 use super::search::Search;
 use super::{Cut, Precedence, Wish};
@@ -72,13 +74,13 @@ impl Cut<'_> {
         let domains = ground.domains();
         let wanted = &wish.template.resources;
         let mut allowed = ground.suiting().filter(|room| domains.allow(&room.agent));
-        allowed.any(|room| room.could_have(wanted, 1, &wish.namespace) > 0)
+        allowed.any(|room| room.could_have(wanted, 1, &wish.namespace, &Resources::default()) > 0)
     }
 
     /// Keeps everybody else off agents that are large enough for tasks without a place, beside
     /// those that have `found` one there: what comes free stays free until it is enough. Only
-    /// agents will do on which tasks end by themselves, those first where one did last, and never
-    /// more than half of all, so that whatever else must start finds a place.
+    /// agents will do on which enough tasks end by themselves, those first where one did last, and
+    /// never more than half of all, so that whatever else must start finds a place.
     fn empty_agents(&mut self, wish: &Wish<'_>, found: &BTreeMap<AgentId, u32>, missing: u32) {
         let wanted = &wish.template.resources;
         let only = wish.demand.agent;
@@ -91,7 +93,8 @@ impl Cut<'_> {
                 return 0;
             }
             let has = found.get(&room.agent.id).copied().unwrap_or(0);
-            let all = room.could_have(wanted, missing.saturating_add(has), &wish.namespace);
+            let stays = self.precedence.stays_on(self.state, room.agent.id);
+            let all = room.could_have(wanted, missing.saturating_add(has), &wish.namespace, &stays);
             all.saturating_sub(has)
         };
         let mut agents = BTreeSet::new();
@@ -109,6 +112,7 @@ impl Cut<'_> {
             let most = self.rooms.all().count() / 2;
             let mut others = self.precedence.churning();
             others.retain(|agent| !agents.contains(agent));
+            others.drain(..others.len().saturating_sub(MOST_TRIED));
             while places < missing
                 && agents.len() < most
                 && let Some(agent) = others.pop()

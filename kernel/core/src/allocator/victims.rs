@@ -116,7 +116,8 @@ impl Claimant {
         if self.demand.agent.is_some() {
             return Domains::default();
         }
-        let suiting = rooms.all().filter(|room| matchers.suits(&room.agent));
+        let all = rooms.all().chain(rooms.claimed());
+        let suiting = all.filter(|room| matchers.suits(&room.agent));
         Domains::of(state, &self.demand, &self.template, suiting).with_any_first()
     }
 
@@ -332,9 +333,10 @@ impl Claimant {
     ) -> Vec<(Priority, TaskRef<'a>)> {
         let tasks = tasks.into_iter();
         let ranked = tasks.map(|task| (state.priority_of(task.workload(), task.template()), task));
-        let gives_way = |rank: Priority| rank < self.rank && (rank.is_revocable() || self.preempts);
         let others = ranked.filter(|(_, task)| !self.needs(*task));
-        let mut lower: Vec<_> = others.filter(|(rank, _)| gives_way(*rank)).collect();
+        let mut lower: Vec<_> = others
+            .filter(|(rank, _)| gives_way(*rank, self.rank, self.preempts))
+            .collect();
         lower.sort_by_key(|(rank, task)| (*rank, Reverse(task.id())));
         let mut taken: BTreeMap<WorkloadId, u64> = BTreeMap::new();
         lower.retain(|(rank, task)| {
@@ -346,6 +348,12 @@ impl Claimant {
         });
         lower
     }
+}
+
+/// Whether a task of this priority gives way to one of another, in a namespace that `preempts` or
+/// does not.
+pub(crate) fn gives_way(own: Priority, other: Priority, preempts: bool) -> bool {
+    own < other && !other.is_revocable() && (own.is_revocable() || preempts)
 }
 
 /// What an agent that makes room will have beyond what that is for.

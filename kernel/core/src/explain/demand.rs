@@ -234,7 +234,7 @@ pub(super) fn explain_with(
         let message = format!("{tasks} of {wanted} {wait}: {kept}{others}{stay}");
         return line("Reserved", message);
     }
-    let lacks = |agent: &Agent| FreeDevices::of(agent).pick(wanted).err();
+    let lacks = |agent: &Agent| FreeDevices::open_to(agent, namespace).pick(wanted).err();
     let first = sieve.left.first().and_then(|agent| lacks(agent));
     if sieve.is_empty_without(
         |agents| format!("{agents} without such devices"),
@@ -430,7 +430,7 @@ fn domains_of(
     }
     let mut rooms = Rooms::default();
     rooms.follow(&state.agents);
-    let suiting = suiting.iter().filter_map(|agent| rooms.of(agent.id));
+    let suiting = suiting.iter().filter_map(|agent| rooms.as_it_is(agent.id));
     Domains::of(state, demand, template, suiting)
 }
 

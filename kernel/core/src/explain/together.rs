@@ -5,7 +5,7 @@ use kelson_model::text::number;
 use kelson_model::time::ClusterTime;
 
 use super::{Explanation, Glance, line};
-use crate::allocator::{MAX_TASKS_PER_SEAT, count_places};
+use crate::allocator::{MAX_TASKS_PER_SEAT, count_places, places_when_empty};
 use crate::object::Object;
 use crate::port::Demand;
 use crate::state::State;
@@ -25,7 +25,13 @@ pub(super) fn explain_gang(
     let why = if least > MAX_TASKS_PER_SEAT {
         format!("no more than {MAX_TASKS_PER_SEAT} ever do")
     } else if places < least {
-        format!("{places} of {least} have a place")
+        match places_when_empty(state, demand, state.agents.values()) {
+            most if most < least.into() => format!(
+                "{places} of {least} have a place, and {most} would on empty agents: ask for \
+                 fewer or smaller ones, or add agents"
+            ),
+            _ => format!("{places} of {least} have a place"),
+        }
     } else if state.limit_reached(&key.namespace, &at_once).is_some() {
         "the limit of a namespace around them leaves room for fewer".to_owned()
     } else {

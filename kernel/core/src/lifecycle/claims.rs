@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, TaskId};
+use kelson_model::priority::LONGEST_GRACE;
 use kelson_model::quantity::Millis;
 use kelson_model::task::StopReason;
 use kelson_model::text::number;
@@ -33,7 +34,7 @@ pub(crate) fn claim_room(
     let all = victims.iter().flat_map(|victims| &victims.tasks);
     let known = all.filter_map(|task| state.tasks.get(*task));
     let grace = known.filter_map(|task| Some(template_of(state, task)?.stop.grace));
-    let grace = grace.max().unwrap_or(Millis(0));
+    let grace = grace.max().unwrap_or(Millis(0)).min(LONGEST_GRACE);
     for victims in victims {
         claim_one(state, context, demand, victims, grace);
     }

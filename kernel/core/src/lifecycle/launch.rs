@@ -123,7 +123,7 @@ pub(crate) fn launch(
         return Err(RefusalCode::NamespaceLimit.because(reached.to_string()));
     }
     let (ports, last_port) = give_ports(host, &spec, context.now).map_err(no_place)?;
-    let devices = FreeDevices::of(host).pick(&taken);
+    let devices = FreeDevices::open_to(host, Some(&object.key.namespace)).pick(&taken);
     let devices = devices.map_err(no_place)?;
     let template_id = *template_id;
     let (attempts, refusals) = next_try(state, workload, slot, template_id);

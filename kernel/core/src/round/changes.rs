@@ -81,7 +81,7 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
                 if let Some(task) = state.tasks.get(*id) {
                     tasks.entry(task.seat()).or_default().push(*id);
                     if task.state() == TaskState::Finished {
-                        memory.precedence.note_end(task.agent(), state.time);
+                        memory.precedence.note_end(task, state.time);
                     }
                 }
             }

@@ -8,7 +8,7 @@ use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
 
 use super::State;
-use crate::allocator::{demanded_template, still_suits};
+use crate::allocator::{demanded_template, gives_way, still_suits};
 use crate::port::Demand;
 use crate::record::Agent;
 use crate::tasks::TaskRef;
@@ -22,7 +22,8 @@ pub(crate) const KEPT: Millis = Millis(60_000);
 /// How long tasks have that might stay and are to go elsewhere; then they stay.
 pub(crate) const MOVING: Millis = Millis(600_000);
 
-/// Room that an agent makes. Nobody else's tasks go there until it is taken or given up.
+/// Room that an agent makes. Until it is taken or given up, only those go there that find no other
+/// place and [may pass](Claim::lets_pass).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     /// Whose tasks it is for; absent: nobody's, and those that leave only stand better elsewhere.
@@ -44,6 +45,17 @@ impl Claim {
     pub(crate) fn is_for(&self, demand: &Demand) -> bool {
         let is_its = (self.workload, self.template) == (Some(demand.workload), demand.template);
         is_its && !demand.spares_others
+    }
+
+    /// Whether the tasks of another demand may take what is free meanwhile: they have a higher
+    /// priority than those that it is for, or it is for none and they are not those that leave.
+    pub(crate) fn lets_pass(&self, state: &State, demand: &Demand) -> bool {
+        let Some(workload) = self.workload else {
+            let mut leaving = self.leaving.iter().filter_map(|id| state.tasks.get(*id));
+            return leaving.all(|task| task.workload() != demand.workload);
+        };
+        let own = state.priority_of(workload, self.template);
+        own < state.priority_of(demand.workload, demand.template)
     }
 }
 
@@ -111,7 +123,8 @@ impl State {
 
     /// Whether nobody would take the room any more: no task may go there, or none is wanted, or a
     /// limit or a constraint keeps it from starting, or others that must start with it have none,
-    /// or it would not be enough; or all have gone that were to.
+    /// or it would not be enough; or somebody is left who need not give way any more, or all have
+    /// gone that were to.
     pub(crate) fn is_pointless(&self, agent: &Agent, claim: &Claim) -> bool {
         if claim.workload.is_none() {
             let known = claim.leaving.iter();
@@ -120,10 +133,18 @@ impl State {
         }
         let may_start = self.demand_of(claim).is_some_and(|(namespace, row)| {
             let is_barred = demanded_template(self, row).is_some_and(|template| {
-                self.limit_reached(namespace, &template.resources).is_some()
+                let at_once = template.resources.times(row.least().into());
+                self.limit_reached(namespace, &at_once).is_some()
                     || !still_suits(self, row, &template, agent, None)
             });
-            !is_barred && self.has_claims_for_all(row)
+            let rank = self.priority_of(row.workload, row.template);
+            let preempts = self.allowance(namespace).preempts;
+            let known = claim.leaving.iter().filter_map(|id| self.tasks.get(*id));
+            let left = known.filter(|task| !task.state().is_terminal() && task.stop().is_none());
+            let mut ranks = left.map(|task| self.priority_of(task.workload(), task.template()));
+            !is_barred
+                && ranks.all(|own| gives_way(own, rank, preempts))
+                && self.has_claims_for_all(row)
         });
         !agent.takes_tasks() || !may_start || !claim.finds_room(self, agent)
     }

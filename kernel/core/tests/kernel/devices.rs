@@ -11,7 +11,12 @@ use kelson_model::task::TaskState;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::world::{World, demand, launch, machine, seat, service, spec, through_snapshot};
+use crate::gangs::{offers, want_such};
+use crate::leader::Leader;
+use crate::priorities::allow;
+use crate::world::{
+    World, demand, launch, machine, seat, service, service_in, spec, through_snapshot,
+};
 
 /// A machine with these gpus.
 fn with_gpus(ids: &[&str]) -> AgentDescription {
@@ -45,6 +50,23 @@ fn refusal(world: &mut World, name: &str, agent: AgentId) -> String {
     let object = world.object(&service(name));
     let op = launch(object.workload.unwrap(), object.generation, 9, agent);
     world.operate("default", vec![op])[0].reason.clone()
+}
+
+#[test]
+fn shares_of_others_leave_a_device_that_is_reserved_whole() {
+    let mut leader = Leader::new();
+    let agent = leader.world.attach(with_gpus(&["a", "b", "c"]));
+    let reserved = json!({"name": "gpu", "agents": 1, "resources": {"gpus": "1"}});
+    allow(&mut leader.world, "ml", json!({"reservations": [reserved]}));
+    want_such(&mut leader, "default", wanting("0.6"), 3, None);
+    assert_eq!(offers(&mut leader), "default: 2");
+    let world = &mut leader.world;
+    world.launch(&service("web"), 0, agent);
+    world.launch(&service("web"), 1, agent);
+    assert!(refusal(world, "web", agent).contains("gpus"));
+    world.serve(&service_in("ml", "train"), wanting("1"));
+    let task = world.launch(&service_in("ml", "train"), 0, agent);
+    assert_eq!(given(world, task), ["c"]);
 }
 
 #[test]

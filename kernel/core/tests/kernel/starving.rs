@@ -2,6 +2,7 @@
 //! else its seat waits for.
 
 use kelson_kernel_core::command::{Command, CommitTurn};
+use kelson_kernel_core::explain_demand;
 use kelson_kernel_core::round::{PlannedTurn, overlooked_seats};
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, TaskId};
@@ -13,7 +14,7 @@ use crate::gangs::{gang, launches, offers, tasks, want, want_such};
 use crate::leader::Leader;
 use crate::namespaces::{declare, upgrade};
 use crate::priorities::ranked;
-use crate::world::{counted, demand, machine, seat, service_in, template};
+use crate::world::{counted, demand, machine, seat, service_in, template, with_ports};
 
 /// Launches all that a turn is offered for its one demand, and wants the rest.
 fn take(leader: &mut Leader, turn: &PlannedTurn) {
@@ -120,6 +121,7 @@ fn nothing_is_left_for_a_turn_under_way_that_its_seat_could_not_take() {
             leader.nothing(&turn);
         }
     }
+    leader.world.wait(1000);
     leader.world.agent(1, 1024);
     assert_eq!(offers(&mut leader), "b: 1");
 }
@@ -260,4 +262,35 @@ fn whoever_asks_in_vain_for_many_sorts_of_agents_is_looked_at_in_parts() {
     };
     counted(leader.world.apply(Command::CommitTurn(turn)));
     assert!(leader.plan().wake_at.is_some(), "there is a next part");
+}
+
+#[test]
+fn no_agent_is_emptied_for_a_task_that_would_not_fit_beside_those_that_stay() {
+    let mut leader = Leader::new();
+    busy(&mut leader, 2, 4);
+    let staying = service_in("staying", "web");
+    leader.world.serve(&staying, template("a", 1000, 1));
+    let first = leader.world.state.tasks_on(AgentId(1)).next().unwrap().id();
+    leader.world.say(first, TaskState::Finished);
+    leader.world.launch(&staying, 0, AgentId(1));
+    want(&mut leader, "a", 4, 1, None);
+    assert!(!(0..20).any(|_| churn(&mut leader, AgentId(1))));
+    assert_eq!(leader.world.live_in("small"), 7);
+}
+
+#[test]
+fn nothing_is_held_back_for_a_gang_whose_port_is_on_too_few_agents_and_why_says_so() {
+    let mut leader = Leader::new();
+    for _ in 0..2 {
+        leader.world.agent(4, 1024);
+    }
+    let port = json!([{"name": "p", "port": 25000}]);
+    let spec = with_ports(template("a", 1000, 1), port);
+    want_such(&mut leader, "a", spec, 3, gang(3, u64::MAX));
+    leader.settle();
+    want(&mut leader, "b", 4, 2, None);
+    assert_eq!(offers(&mut leader), "b: 2");
+    let state = &leader.world.state;
+    let why = explain_demand(state, &state.seats[&seat("a")].demand[0]).message;
+    assert!(why.contains("2 would on empty agents"), "{why}");
 }

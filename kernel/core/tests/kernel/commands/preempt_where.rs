@@ -1,14 +1,16 @@
 //! Who gives way to tasks that have constraints, and to several that would fit on one agent.
 
 use kelson_kernel_core::command::{Command, CommitTurn};
+use kelson_kernel_core::port::Demand;
 use kelson_model::agent::AgentDescription;
 use kelson_model::id::AgentId;
 use kelson_model::task::TaskState;
 use serde_json::{Value, json};
 
 use super::preempt::{fill, leaving, look, settle, urgent_shop};
+use crate::gangs::gang;
 use crate::leader::offered;
-use crate::priorities::{ranked, want};
+use crate::priorities::{allow, ranked, want};
 use crate::world::{World, counted, demand, machine, seat, service_in, with_ports};
 
 /// An agent of four cpus in a zone, all of which one task holds.
@@ -163,4 +165,73 @@ fn what_others_leave_is_no_room_for_a_task_whose_port_they_take() {
         counted(world.apply(Command::CommitTurn(turn)));
         assert_eq!(look(&mut world), 1, "{namespace}");
     }
+}
+
+/// An agent of four cpus, three of which a revocable task holds that gives way to `low/web`.
+fn making_room(world: &mut World) -> AgentId {
+    let agent = empty(world, "a");
+    let mut large = ranked(1, -1);
+    large["resources"]["cpus"] = json!("3");
+    fill(world, "rest", large.clone(), agent, 1);
+    large["priority"] = json!(0);
+    let workload = world.serve(&service_in("low", "web"), large);
+    let turn = CommitTurn {
+        demand: Some(vec![demand(1, workload, 1, 1)]),
+        ..world.turn(&seat("low"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+    assert_eq!(look(world), 1);
+    agent
+}
+
+#[test]
+fn what_is_free_where_room_is_made_is_there_for_a_higher_priority_and_for_whom_it_is_reserved() {
+    let reserved = json!({"name": "db", "agents": 1, "resources": {"cpus": "1"}});
+    let cases = [
+        (json!({}), 0, 0),
+        (json!({"maxPriority": 1}), 1, 1),
+        (json!({"reservations": [reserved]}), 0, 1),
+    ];
+    for (rights, priority, offers) in cases {
+        let mut leader = urgent_shop();
+        making_room(&mut leader.world);
+        allow(&mut leader.world, "other", rights.clone());
+        want(&mut leader.world, "other", 1, priority);
+        let turns = leader.plan().turns;
+        assert_eq!(turns.iter().flat_map(offered).count(), offers, "{rights}");
+    }
+}
+
+#[test]
+fn nobody_is_ended_whose_priority_is_not_the_lower_one_any_more() {
+    let mut world = urgent_shop().world;
+    let agent = making_room(&mut world);
+    let victim = leaving(&world, agent)[0];
+    world.set_by_hand(&service_in("rest", "web"), "/spec/priority", json!(0));
+    world.wait(10_000);
+    settle(&mut world, agent);
+    assert_eq!(world.task(victim).stop, None);
+}
+
+#[test]
+fn nobody_is_ended_for_a_gang_of_which_the_limit_has_come_to_let_only_some_start() {
+    let mut world = urgent_shop().world;
+    let agent = full(&mut world, "a", "rest", -1);
+    let workload = world.serve(&service_in("shop", "app"), ranked(3, 100));
+    let row = Demand {
+        together: gang(3, u64::MAX),
+        ..demand(1, workload, 1, 3)
+    };
+    let turn = CommitTurn {
+        demand: Some(vec![row]),
+        ..world.turn(&seat("shop"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+    assert_eq!(look(&mut world), 1);
+    let victim = leaving(&world, agent)[0];
+    let limited = json!({"maxPriority": 100, "limit": {"cpus": "2"}});
+    allow(&mut world, "shop", limited);
+    world.wait(10_000);
+    settle(&mut world, agent);
+    assert_eq!(world.task(victim).stop, None);
 }
