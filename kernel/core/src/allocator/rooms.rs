@@ -190,7 +190,7 @@ impl Rooms {
     }
 
     /// The rooms of agents that make room for somebody.
-    pub(super) fn claimed(&self) -> impl Iterator<Item = &Room> {
+    pub(super) fn claimed(&self) -> impl Iterator<Item = &Room> + Clone {
         self.claimed.values()
     }
 
