@@ -20,10 +20,12 @@
 //! `filling.rs` says whose turn it is, `rooms.rs` knows what agents have left and for whom,
 //! `pools.rs` which of them suit a template, `domains.rs` what tasks must have in common or apart,
 //! `search.rs` finds the agents for one demand, `precedence.rs` says for which one room is held
-//! back, `together.rs` does that, and `victims.rs` says who gives way where there is none.
+//! back, `together.rs` does that, `victims.rs` says who gives way where there is none, and
+//! `passing.rs` who may go there meanwhile.
 
 mod domains;
 mod filling;
+mod passing;
 mod pools;
 mod precedence;
 mod rooms;
@@ -40,7 +42,7 @@ use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 
 use crate::demand::MOST_CHOICES;
-use crate::port::{Demand, Offer, Placement, SeatId};
+use crate::port::{Demand, Offer, SeatId};
 use crate::record::Agent;
 use crate::state::State;
 use crate::volumes::{awaited_for, with_volumes};
@@ -62,9 +64,6 @@ pub(crate) use self::victims::{
 
 /// Most tasks that one seat is offered in one round, but for those that start together.
 pub(crate) const MAX_TASKS_PER_SEAT: u32 = 2000;
-
-/// Agents that make room for others which are tried for one demand in one round.
-const MOST_PASSING: usize = 16;
 
 /// How many of their demands were looked at so far, of the seats that have too many for one round.
 pub(crate) type Progress = BTreeMap<SeatId, usize>;
@@ -93,7 +92,8 @@ struct Wish<'a> {
     has_reserved: bool,
     template: Arc<TaskTemplate>,
     pool: PoolId,
-    placement: Placement,
+    /// Whether room is only left for it, a whole agent at a time: that costs a look at each one.
+    is_rest: bool,
     left: u32,
     /// How many must have a place at once; 0: they had.
     least: u32,
@@ -103,8 +103,8 @@ struct Wish<'a> {
     is_passed: bool,
     /// Agents that have made room for it: in this round it goes there and nowhere else.
     claimed: Vec<AgentId>,
-    /// Agents that make room for others and let it pass: it goes there where it finds no other.
-    passing: Vec<AgentId>,
+    /// Whether agents that make room for others have some for it, should it find no other.
+    may_pass: bool,
     search: Option<Search>,
     given: BTreeMap<AgentId, u32>,
 }
@@ -210,19 +210,11 @@ impl<'a> Cut<'a> {
         if places.iter().sum::<u32>() < least {
             claimed.clear();
         }
-        let passing = self.rooms.claimed().filter(|room| {
-            let claim = room.agent.claim.as_ref();
-            let may_pass = || claim.is_some_and(|it| it.lets_pass(self.state, demand));
-            least <= 1
-                && demand.agent.is_none_or(|only| only == room.agent.id)
-                && room.count_of(&template, 1, namespace) > 0
-                && (room.keeps_for(namespace) || may_pass())
-        });
-        let passing = passing.take(MOST_PASSING).filter(suits);
-        let passing: Vec<AgentId> = passing.map(|room| room.agent.id).collect();
+        let mut making_room = self.rooms.claimed();
+        let may_pass = least <= 1 && making_room.any(|it| it.has_resources(wanted, namespace));
         let is_first = self.precedence.is_of(seat, demand.key);
         // For whoever has precedence agents may have to be emptied.
-        let is_usual = claimed.is_empty() && passing.is_empty() && !is_first;
+        let is_usual = claimed.is_empty() && !may_pass && !is_first;
         let has_reserved = self.state.has_keepers(namespace);
         let reserved = has_reserved.then_some(namespace);
         // Where not even the agent with most room will do, none is looked for.
@@ -249,13 +241,13 @@ impl<'a> Cut<'a> {
             has_reserved,
             template,
             pool,
-            placement: demand.placement,
+            is_rest: false,
             left: demand.count,
             least,
             is_first,
             is_passed: false,
             claimed,
-            passing,
+            may_pass,
             search: None,
             given: BTreeMap::new(),
         })
@@ -263,14 +255,14 @@ impl<'a> Cut<'a> {
 
     /// Gives tasks of a demand places, `wanted` at the most; returns how many have one.
     fn place(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
-        let mut placed = 0;
-        if wish.claimed.is_empty() {
-            placed = self.place_in_free(wish, wanted);
-            if placed < wanted {
-                wish.claimed = std::mem::take(&mut wish.passing);
-            }
+        if !wish.claimed.is_empty() {
+            return self.place_in_claimed(wish, wanted);
         }
-        placed + self.place_in_claimed(wish, wanted - placed)
+        let placed = self.place_in_free(wish, wanted);
+        if placed < wanted && wish.may_pass {
+            return placed + self.place_in_passing(wish, wanted - placed);
+        }
+        placed
     }
 
     /// The same on agents that make room for nobody.
@@ -331,7 +323,7 @@ impl<'a> Cut<'a> {
             rooms: self.rooms,
             pools: &self.pools,
             pool: &wish.pool,
-            placement: wish.placement,
+            is_rest: wish.is_rest,
             declined: wish.declined,
             offered: self.apart.get(&(demand.workload, demand.template)),
         }
@@ -364,7 +356,7 @@ impl<'a> Cut<'a> {
         given
     }
 
-    /// Gives tasks of a demand room on the agents that have made it for them, or let them pass.
+    /// Gives tasks of a demand the room that was made for them.
     fn place_in_claimed(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
         // Where one task goes decides where the next one may, however much room was made.
         let wanted = if is_apart(&wish.template) && wish.demand.agent.is_none() {

@@ -336,6 +336,7 @@ impl Domain {
         for room in suiting {
             if let Some(value) = room.attribute(&self.attribute) {
                 let free = u64::from(room.count_of(template, whole, &object.key.namespace));
+                let free = free * u64::from(room.agent.claim.is_none());
                 let older = u64::from(state.live_at(demand.workload, room.agent.id));
                 let value = values.entry(value).or_default();
                 value.places.push((&room.agent, free + older));

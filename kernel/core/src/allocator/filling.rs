@@ -6,8 +6,8 @@
 //! would be given is left for it, until that turn has ended. *Guarantees:* how much a seat wants,
 //! and when its turns happen to run, changes nothing of its share. Room is left only where the
 //! seat could take it. *Caveats:* up to an eighth more is left than would be given, and for the
-//! first [`MOST_RESTS`] rows of a turn under way alone. None is left for tasks that start together:
-//! they have `precedence.rs`.
+//! first [`MOST_RESTS`] rows of a turn under way alone. None is left for a seat that is paused,
+//! paced or looked at in parts, nor for tasks that start together: they have `precedence.rs`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use super::{
     Cut, Declines, MAX_TASKS_PER_SEAT, Offers, Precedence, Progress, Rooms, Skipped, Wish,
 };
 use crate::fairness::{Held, Queue};
-use crate::port::{Demand, Offer, Placement, SeatId};
+use crate::port::{Demand, Offer, SeatId};
 use crate::state::State;
 
 /// How much is looked at for one seat before the rest of what it wants waits for the next part,
@@ -162,7 +162,14 @@ impl<'a> Filling<'a, '_> {
         }
         while let Some((rank, members)) = ranks.pop_last() {
             members.iter().for_each(|seat| self.queue.put_back(seat));
-            if let Some(seat) = self.cut.precedence.seat_of(self.cut.state, rank) {
+            let precedence = &*self.cut.precedence;
+            if let Some(seat) = precedence.seat_of(self.cut.state, rank)
+                && self.lists.get(seat).is_some_and(|list| {
+                    let mut waiting = list.waiting.iter();
+                    waiting.any(|one| precedence.is_of(seat, one.demand.key))
+                        || list.current.as_ref().is_some_and(|(_, wish)| wish.is_first)
+                })
+            {
                 self.queue.set_awaited(seat, true);
             }
             while let Some(seat) = self.queue.first().filter(|_| self.asking > 0) {
@@ -280,6 +287,8 @@ struct Wishes<'a> {
     /// How much was looked at for them, and how much may be.
     looks: usize,
     most_looks: usize,
+    /// How much the pool of the one that is served has cost; it counts where that gets no room.
+    looks_for_pool: usize,
     /// How many have to wait for the next part.
     put_off: usize,
 }
@@ -325,6 +334,7 @@ impl<'a> Wishes<'a> {
             goes_on: looked_at > 0,
             looks: 0,
             most_looks: usize::MAX,
+            looks_for_pool: 0,
             put_off: 0,
         }
     }
@@ -347,9 +357,10 @@ impl<'a> Wishes<'a> {
             match cut.begin(seat, demand) {
                 Ok(mut wish) => {
                     (wish.declined, wish.left) = (self.declined, left);
-                    if is_absent {
-                        // That costs a look at each agent at the most, however many tasks it is.
-                        wish.placement = Placement::Pack;
+                    wish.is_rest = is_absent;
+                    if is_absent && is_apart(&wish.template) {
+                        // These are given room one by one.
+                        wish.left = left.min(MAX_TASKS_PER_SEAT);
                     }
                     self.current = Some((rank, wish));
                 }
@@ -358,7 +369,11 @@ impl<'a> Wishes<'a> {
                 }
                 Err(Skipped::NoRoom | Skipped::Void) => {}
             }
-            self.looks += LOOKS_OF_A_DEMAND + cut.pools.take_looks();
+            self.looks += LOOKS_OF_A_DEMAND;
+            self.looks_for_pool = cut.pools.take_looks();
+            if self.current.is_none() {
+                self.looks += self.looks_for_pool;
+            }
         }
         self.current.as_mut().map(|(_, wish)| wish)
     }
@@ -395,6 +410,7 @@ impl<'a> Wishes<'a> {
             self.passed.push((wish.demand, cut.precedence.given()));
         }
         if wish.given.is_empty() {
+            self.looks += self.looks_for_pool;
             return;
         }
         if is_apart(&wish.template) {

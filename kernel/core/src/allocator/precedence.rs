@@ -246,18 +246,24 @@ impl Precedence {
     /// tasks. A single task is helped only where enough of those end by themselves.
     fn could_help(&self, state: &State, seat: &SeatId, demand: &Demand) -> bool {
         if demand.together.is_some() {
-            let places = places_when_empty(state, demand, state.agents.values());
-            return places >= demand.least().into();
+            return places_when_empty(state, demand) >= demand.least().into();
         }
         let Some(template) = demanded_template(state, demand) else {
             return false;
         };
+        let namespace = &seat.namespace;
+        let matchers = Matchers::of(state, Some(namespace), &template.placement);
+        let will_do = |agent: &&Arc<Agent>| {
+            demand.agent.is_none_or(|only| only == agent.id)
+                && agent.takes_tasks()
+                && matchers.suits(agent)
+                && Room::of_empty(agent).count_of(&template, 1, namespace) > 0
+        };
         let churning = self.churning().into_iter().rev();
         let churning = churning.filter_map(|id| state.agents.get(&id));
-        let large = churning.filter(|it| places_when_empty(state, demand, [*it].into_iter()) > 0);
-        large.take(MOST_TRIED).any(|agent| {
-            let all = agent.most_for(&seat.namespace);
-            let beside = all.minus(&self.stays_on(state, agent.id));
+        churning.filter(will_do).take(MOST_TRIED).any(|agent| {
+            let stays = self.stays_on(state, agent.id);
+            let beside = agent.most_for(namespace).minus(&stays);
             beside.fits(&template.resources)
         })
     }
@@ -410,19 +416,15 @@ impl Precedence {
     }
 }
 
-/// How many of the tasks of a demand that must have a place at once would have one on these agents,
-/// if those had no others, with its constraints, ports and devices.
-pub(crate) fn places_when_empty<'a>(
-    state: &State,
-    demand: &Demand,
-    agents: impl Iterator<Item = &'a Arc<Agent>>,
-) -> u64 {
+/// How many of the tasks of a demand that must have a place at once would have one if agents had no
+/// others, with its constraints, ports and devices.
+pub(crate) fn places_when_empty(state: &State, demand: &Demand) -> u64 {
     let key = state.workloads.get(&demand.workload);
     let Some((template, key)) = demanded_template(state, demand).zip(key) else {
         return 0;
     };
     let matchers = Matchers::of(state, Some(&key.namespace), &template.placement);
-    let agents = agents.filter(|agent| {
+    let agents = state.agents.values().filter(|agent| {
         let will_do = demand.agent.is_none_or(|only| only == agent.id);
         will_do && agent.takes_tasks() && matchers.suits(agent)
     });

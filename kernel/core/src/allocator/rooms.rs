@@ -312,7 +312,7 @@ impl Room {
     }
 
     /// What tasks of a namespace may take; where none is named, what those of any may.
-    fn open_to(&self, namespace: Option<&Namespace>) -> Cow<'_, Resources> {
+    pub(super) fn open_to(&self, namespace: Option<&Namespace>) -> Cow<'_, Resources> {
         if self.reservations.is_empty() {
             return Cow::Borrowed(&self.free);
         }

@@ -37,7 +37,8 @@ pub(super) struct Ground<'a> {
     pub(super) rooms: &'a Rooms,
     pub(super) pools: &'a Pools,
     pub(super) pool: &'a PoolId,
-    pub(super) placement: Placement,
+    /// Whether an agent takes all that it can, however tasks are to be spread.
+    pub(super) is_rest: bool,
     /// What is not to be shown to the seat again.
     pub(super) declined: Option<&'a dyn Declines>,
     /// Where other rows for the same template were given room in this round.
@@ -161,7 +162,7 @@ impl Search {
                 let Some(value) = room.attribute(&domain.attribute) else {
                     continue;
                 };
-                let (count, place) = match ground.placement {
+                let (count, place) = match ground.demand.placement {
                     Placement::Spread => (state.live_at(demand.workload, room.agent.id), place),
                     Placement::Pack => (0, u32::MAX - place),
                 };
@@ -172,12 +173,13 @@ impl Search {
             Lanes::new(&domain.counts, &mut lanes, skew)
         });
         let whole = state.counts_of(demand.workload).live + u64::from(demand.count);
-        let share = u32::try_from((whole / SPREAD).max(1)).unwrap_or(u32::MAX);
+        let share = u32::try_from((whole / SPREAD).max(1)).ok();
+        let share = share.filter(|_| !ground.is_rest).unwrap_or(u32::MAX);
         let keepers = keepers.into_iter().filter_map(|agent| {
             let room = ground.rooms.of(agent)?;
             let place = u32::MAX - ground.pools.score(ground.pool, room)?;
             let count = state.live_at(demand.workload, agent);
-            let (first, then) = match ground.placement {
+            let (first, then) = match ground.demand.placement {
                 Placement::Spread => (next_stop(count, share), place),
                 Placement::Pack => (place, room.left_for(ground.namespace)),
             };
@@ -205,7 +207,7 @@ impl Search {
 
     /// Finds an agent for one task, or for several: `most` at the most.
     pub(super) fn next(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
-        let found = match (&self.lanes, ground.placement) {
+        let found = match (&self.lanes, ground.demand.placement) {
             (Some(_), _) => self.next_of_lanes(ground),
             (None, Placement::Spread) => self.next_spread(ground, most),
             (None, Placement::Pack) => self.next_packed(ground, most),
@@ -425,7 +427,7 @@ impl Search {
             if is_keeper && kept_on(ground, agent) == 0 {
                 lane.others.insert((count, came, agent));
             } else if self.count_on(ground, agent, 1) > 0 {
-                let place = match ground.placement {
+                let place = match ground.demand.placement {
                     Placement::Spread => {
                         self.came = self.came.saturating_add(1);
                         (count.saturating_add(1), self.came, agent)

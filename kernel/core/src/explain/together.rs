@@ -25,7 +25,7 @@ pub(super) fn explain_gang(
     let why = if least > MAX_TASKS_PER_SEAT {
         format!("no more than {MAX_TASKS_PER_SEAT} ever do")
     } else if places < least {
-        match places_when_empty(state, demand, state.agents.values()) {
+        match places_when_empty(state, demand) {
             most if most < least.into() => format!(
                 "{places} of {least} have a place, and {most} would on empty agents: ask for \
                  fewer or smaller ones, or add agents"

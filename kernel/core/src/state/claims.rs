@@ -22,8 +22,8 @@ pub(crate) const KEPT: Millis = Millis(60_000);
 /// How long tasks have that might stay and are to go elsewhere; then they stay.
 pub(crate) const MOVING: Millis = Millis(600_000);
 
-/// Room that an agent makes. Until it is taken or given up, only those go there that find no other
-/// place and [may pass](Claim::lets_pass).
+/// Room that an agent makes. Until it is taken or given up, others go there only where they find
+/// no other place (`allocator/passing.rs`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     /// Whose tasks it is for; absent: nobody's, and those that leave only stand better elsewhere.
@@ -45,17 +45,6 @@ impl Claim {
     pub(crate) fn is_for(&self, demand: &Demand) -> bool {
         let is_its = (self.workload, self.template) == (Some(demand.workload), demand.template);
         is_its && !demand.spares_others
-    }
-
-    /// Whether the tasks of another demand may take what is free meanwhile: they have a higher
-    /// priority than those that it is for, or it is for none and they are not those that leave.
-    pub(crate) fn lets_pass(&self, state: &State, demand: &Demand) -> bool {
-        let Some(workload) = self.workload else {
-            let mut leaving = self.leaving.iter().filter_map(|id| state.tasks.get(*id));
-            return leaving.all(|task| task.workload() != demand.workload);
-        };
-        let own = state.priority_of(workload, self.template);
-        own < state.priority_of(demand.workload, demand.template)
     }
 }
 

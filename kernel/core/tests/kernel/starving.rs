@@ -121,6 +121,7 @@ fn nothing_is_left_for_a_turn_under_way_that_its_seat_could_not_take() {
             leader.nothing(&turn);
         }
     }
+    assert!(plan(&mut leader).is_empty());
     leader.world.wait(1000);
     leader.world.agent(1, 1024);
     assert_eq!(offers(&mut leader), "b: 1");

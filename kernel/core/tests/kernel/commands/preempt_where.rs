@@ -167,12 +167,13 @@ fn what_others_leave_is_no_room_for_a_task_whose_port_they_take() {
     }
 }
 
-/// An agent of four cpus, three of which a revocable task holds that gives way to `low/web`.
+/// An agent of four cpus, two of which a revocable task holds that gives way to one of three.
 fn making_room(world: &mut World) -> AgentId {
     let agent = empty(world, "a");
     let mut large = ranked(1, -1);
-    large["resources"]["cpus"] = json!("3");
+    large["resources"]["cpus"] = json!("2");
     fill(world, "rest", large.clone(), agent, 1);
+    large["resources"]["cpus"] = json!("3");
     large["priority"] = json!(0);
     let workload = world.serve(&service_in("low", "web"), large);
     let turn = CommitTurn {
@@ -185,20 +186,13 @@ fn making_room(world: &mut World) -> AgentId {
 }
 
 #[test]
-fn what_is_free_where_room_is_made_is_there_for_a_higher_priority_and_for_whom_it_is_reserved() {
-    let reserved = json!({"name": "db", "agents": 1, "resources": {"cpus": "1"}});
-    let cases = [
-        (json!({}), 0, 0),
-        (json!({"maxPriority": 1}), 1, 1),
-        (json!({"reservations": [reserved]}), 0, 1),
-    ];
-    for (rights, priority, offers) in cases {
+fn where_room_is_made_others_take_what_is_left_beside_it_and_a_higher_priority_all() {
+    for (priority, tasks) in [(0, 1), (100, 2)] {
         let mut leader = urgent_shop();
-        making_room(&mut leader.world);
-        allow(&mut leader.world, "other", rights.clone());
-        want(&mut leader.world, "other", 1, priority);
-        let turns = leader.plan().turns;
-        assert_eq!(turns.iter().flat_map(offered).count(), offers, "{rights}");
+        let agent = making_room(&mut leader.world);
+        want(&mut leader.world, "shop", 4, priority);
+        let offers: Vec<_> = leader.plan().turns.iter().flat_map(offered).collect();
+        assert_eq!(offers, [(agent, tasks)]);
     }
 }
 
