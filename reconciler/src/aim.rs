@@ -154,6 +154,21 @@ impl Aiming {
         }
     }
 
+    /// The label that the source shows. A tag keeps its place until the commit of the next one is
+    /// applied: by it, any later pass tells a range that was changed from one that has gone down.
+    pub(crate) fn shown_label(&self, record: &SourceRecord) -> String {
+        let Some(upstream) = &self.upstream else {
+            return self.git.branch().to_owned();
+        };
+        let is_kept = !upstream.is_branch && !record.branch.is_empty();
+        let applied = record.applied.as_ref().filter(|_| is_kept);
+        let fetched = upstream.news.borrow().fetched.clone();
+        match fetched {
+            Some(Ok(fetched)) if applied.is_none_or(|it| *it == fetched.revision) => fetched.label,
+            Some(_) | None => record.branch.clone(),
+        }
+    }
+
     /// Whether what is read is what the repository has: a mirror may be empty, or old.
     pub(crate) fn is_fetched(&self) -> bool {
         let upstream = self.upstream.as_ref();
@@ -184,7 +199,7 @@ impl Aiming {
     }
 
     /// Whether a commit is here, or can be brought; `None`: the news of a fetch has to come first.
-    async fn finds(&mut self, revision: &Revision) -> Option<Result<(), RemoteError>> {
+    pub(crate) async fn finds(&mut self, revision: &Revision) -> Option<Result<(), RemoteError>> {
         if self.has(revision).await.ok()? {
             return Some(Ok(()));
         }

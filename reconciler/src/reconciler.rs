@@ -229,14 +229,11 @@ impl Reconciler {
         if let Some(due) = self.drifting.pause(&self.mirror, record, now) {
             self.aiming.wake_at(due);
         }
-        match self.aiming.label() {
-            Some(label) => {
-                let upstream = self.aiming.upstream.as_ref();
-                self.revisions.note_branch(record, &label, upstream);
-                self.voice.branch = label;
-            }
-            None => self.voice.branch.clone_from(&record.branch),
+        if let Some(label) = self.aiming.label() {
+            let upstream = self.aiming.upstream.as_ref();
+            self.revisions.note_branch(record, &label, upstream);
         }
+        self.voice.branch = self.aiming.shown_label(record);
         if is_known
             && let Some(due) = self
                 .aiming
@@ -310,16 +307,10 @@ impl Reconciler {
         };
         self.is_unsure = desired.is_unsure;
         self.look_for_drift(record, now).await?;
-        let upstream = self.aiming.upstream.as_ref();
-        let tip = (revision, self.voice.branch.as_str());
         let lineage = match target.is_chosen {
             true => Lineage::GoesOn,
-            false => self.revisions.lineage(tip, record, upstream).await?,
+            false => self.lineage(revision, record).await?,
         };
-        // By the tag that has gone, a later pass tells a range that was changed from one that lags.
-        if lineage == Lineage::Behind && upstream.is_some_and(|it| !it.is_branch) {
-            self.voice.branch.clone_from(&record.branch);
-        }
         let (mut plan, waits) = self.plan(revision, &desired, record, lineage, now).await?;
         self.awaits_health = plan.waits_for_others();
         let is_applied = record.applied.as_ref() == Some(revision);
@@ -369,6 +360,18 @@ impl Reconciler {
             self.has_restocked = true;
         }
         Ok(())
+    }
+
+    /// How the tip stands to what is applied.
+    async fn lineage(&mut self, tip: &Revision, record: &SourceRecord) -> Result<Lineage, Trouble> {
+        let label = self.aiming.label().unwrap_or_default();
+        let is_tag = matches!(&self.aiming.upstream, Some(it) if !it.is_branch);
+        if let Some(applied) = record.applied.as_ref().filter(|_| is_tag) {
+            // The mirror of a new leader has only what the tag leads to.
+            let _ = self.aiming.finds(applied).await;
+        }
+        let (tip, upstream) = ((tip, label.as_str()), self.aiming.upstream.as_ref());
+        self.revisions.lineage(tip, record, upstream).await
     }
 
     /// The plan of a revision, and whether all of it waits a moment for other sources to look.

@@ -199,7 +199,8 @@ impl Revisions {
     }
 
     /// How the commit of a branch or tag stands to the applied one. Going on from another branch is
-    /// no rewriting of history, and a tag that need not be signed may lead anywhere but back.
+    /// no rewriting of history, and a tag that need not be signed may lead anywhere but back. Without
+    /// the applied commit nobody can tell which way it leads.
     pub(crate) async fn lineage(
         &mut self,
         (revision, label): (&Revision, &str),
@@ -235,7 +236,7 @@ impl Revisions {
         Ok(match selector(upstream) {
             Some(Selector::Commit(_)) if is_free => Lineage::GoesOn,
             Some(_) | None if is_before || is_free && is_lower => Lineage::Behind,
-            Some(_) | None if is_free => Lineage::GoesOn,
+            Some(_) | None if is_free && !lacks_applied => Lineage::GoesOn,
             Some(_) | None => Lineage::Rewritten,
         })
     }
@@ -260,17 +261,19 @@ impl Revisions {
         let asked = blocking(move || {
             // Of a commit that a mirror is still to get, no answer would last.
             git.commit(&new)?;
-            Ok::<_, SourceError>(if git.is_ancestor(&old, &new)? {
+            let has_old = git.commit(&old).is_ok();
+            let lineage = if git.is_ancestor(&old, &new)? {
                 Lineage::GoesOn
-            } else if git.commit(&old).is_ok() && git.is_ancestor(&new, &old)? {
+            } else if has_old && git.is_ancestor(&new, &old)? {
                 Lineage::Behind
             } else {
                 Lineage::Rewritten
-            })
+            };
+            Ok::<_, SourceError>((lineage, has_old))
         });
         match asked.await? {
-            Ok(lineage) => {
-                self.lineage = Some((applied.clone(), revision.clone(), lineage));
+            Ok((lineage, lasts)) => {
+                self.lineage = lasts.then(|| (applied.clone(), revision.clone(), lineage));
                 Ok(Some(lineage))
             }
             Err(SourceError::NoSuchRevision { .. }) => Ok(None),

@@ -155,7 +155,7 @@ impl Kernel {
         at(&self.state.lock().unwrap())
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let (answer, version) = {
             let mut state = self.state.lock().unwrap();
             let answer = change(&mut state);
@@ -575,7 +575,7 @@ impl State {
         self.log.push((self.index, row));
     }
 
-    fn tell_source(&mut self) {
+    pub(super) fn tell_source(&mut self) {
         let (name, json) = (self.source.name.clone(), json!(self.source).to_string());
         self.tell(RowKind::Source, &name, Some(json));
     }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use kelson_model::declared::{Git, Verify};
 use kelson_model::id::Revision;
+use kelson_model::overrides::{Order, Override};
+use kelson_model::principal::Principal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -111,6 +113,57 @@ async fn a_range_goes_back_when_it_is_changed_and_not_when_its_highest_tag_goes(
     assert_at(&it, &newer, Some("Behind"));
     Leader::new(&mut it, json!({"semver": "~1.2"})).await;
     assert_at(&it, &mend, None);
+}
+
+#[tokio::test]
+async fn a_range_that_goes_down_during_a_suspension_waits_for_a_person_after_it() {
+    let mut it = Clocked::new().await;
+    let newer = it.stand.commit(&[("new.yaml", service("new", 1))]);
+    git(&it, "tag v1.3.0");
+    let leader = Leader::new(&mut it, json!({"semver": "^1"})).await;
+    git(&it, "tag -d v1.3.0");
+    git(&it, "checkout --quiet HEAD~1");
+    it.stand.commit(&[("web.yaml", service("web", 2))]);
+    git(&it, "tag v1.2.1");
+    let suspension = Override {
+        order: Order::Suspend(None),
+        by: Principal::new("alice", "cli"),
+        reason: String::new(),
+        at: it.now,
+        lasts: None,
+    };
+    for (overrides, held) in [(vec![suspension], "Suspended"), (Vec::new(), "Behind")] {
+        it.stand.kernel.change(|state| {
+            state.index += 1;
+            state.source.overrides = overrides;
+            state.tell_source();
+        });
+        leader.fetch(&mut it).await;
+        assert_at(&it, &newer, Some(held));
+    }
+}
+
+#[tokio::test]
+async fn a_new_leader_follows_a_tag_forward_and_not_back_to_what_was_never_applied() {
+    let mut it = Clocked::new().await;
+    it.stand.commit(&[("web.yaml", service("web", 2))]);
+    let third = it.stand.commit(&[("web.yaml", service("web", 3))]);
+    git(&it, "tag prod");
+    Leader::new(&mut it, json!({"tag": "prod"})).await;
+    git(&it, "tag -f prod HEAD~1");
+    Leader::new(&mut it, json!({"tag": "prod"})).await;
+    assert_at(&it, &third, Some("Behind"));
+    let fourth = it.stand.commit(&[("web.yaml", service("web", 4))]);
+    git(&it, "tag -f prod");
+    Leader::new(&mut it, json!({"tag": "prod"})).await;
+    assert_at(&it, &fourth, None);
+    // The applied commit is gone for good.
+    git(&it, "reset --quiet --hard HEAD~2");
+    git(&it, "tag -f prod");
+    git(&it, "reflog expire --expire=now --all");
+    git(&it, "prune");
+    Leader::new(&mut it, json!({"tag": "prod"})).await;
+    assert_at(&it, &fourth, Some("ForcePush"));
 }
 
 #[tokio::test]
