@@ -32,7 +32,7 @@ pub fn consent(
 ) -> Plan {
     let terms = context.terms;
     let objects = compared.for_consent.as_ref();
-    let content = objects.map(|it| content(it, loaded, &plan.report));
+    let content = objects.map(|it| content(it, loaded, &plan, terms.overrides));
     let is_asking = content.is_some() && content.as_ref() != terms.consent && {
         // A hook may be due where nothing else is.
         let ordered = || release(plan.clone(), loaded, compared, context);
@@ -105,15 +105,25 @@ pub(super) fn part(object: &DesiredObject) -> Option<Digest> {
 }
 
 /// Names all that is asked for.
-fn content(objects: &Sum, loaded: &Loaded, report: &[ReportLine]) -> Digest {
+fn content(objects: &Sum, loaded: &Loaded, plan: &Plan, overrides: &[Override]) -> Digest {
     let mut digester = Digester::default();
     digester.update(&objects.digest().to_bytes());
     // Nothing goes while there is a fault, and what waits for a framework is not taken away.
     let waiting: Vec<&ObjectKey> = loaded.waiting.iter().map(|it| &it.key).collect();
     digester.update(&serde_json::to_vec(&(loaded.faults.is_empty(), waiting)).unwrap_or_default());
     // Nor is what the source may not touch; with the right, that is asked for anew.
-    for line in report.iter().filter(|it| it.why == Why::BeyondRights) {
+    for line in plan.report.iter().filter(|it| it.why == Why::BeyondRights) {
         digester.update(format!("{}\n", line.object).as_bytes());
+    }
+    // A transfer that a suspension puts off may be a removal by the time that ends.
+    let is_suspended = |key: &ObjectKey| {
+        let is_it = |it: &Override| matches!(&it.order, Order::Suspend(Some(of)) if of == key);
+        overrides.iter().any(is_it)
+    };
+    for step in &plan.steps {
+        if step.kind == StepKind::Transfer && is_suspended(&step.object) {
+            digester.update(format!("{} goes over\n", step.object).as_bytes());
+        }
     }
     digester.finish()
 }

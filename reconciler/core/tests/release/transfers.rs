@@ -1,8 +1,12 @@
 //! What a source lets go of stays while another one may be about to want it.
 
+use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey, Sync};
+use kelson_model::overrides::{Order, Override};
+use kelson_model::principal::Principal;
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::source::{Held, Kept, SourceRecord};
+use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Comparison, Context, Plan, StepKind, Terms, Why, consent};
 use serde_json::json;
 
@@ -89,6 +93,16 @@ fn nothing_goes_before_a_source_with_errors_has_told_them() {
 /// The plan of `Source/shop`, which has this namespace and waits for approval, for a revision that
 /// adds `a` and lacks `moved`. `is_wanted`: `dev` asks for that one.
 fn without_moved(namespace: &str, is_wanted: bool) -> Plan {
+    without_moved_under(namespace, is_wanted, &[], None)
+}
+
+/// The same under overrides, and with the consent that was given before.
+fn without_moved_under(
+    namespace: &str,
+    is_wanted: bool,
+    overrides: &[Override],
+    given: Option<&Digest>,
+) -> Plan {
     let mut observed = accepted_all(&services(&["b", "c", "moved"]));
     let mut declaring = observed[&key("b")].clone();
     change_all(&mut observed, |it| {
@@ -113,6 +127,8 @@ fn without_moved(namespace: &str, is_wanted: bool) -> Plan {
         revision: Some(&revision('b')),
         terms: Terms {
             others: &[&other],
+            overrides,
+            consent: given,
             is_gated: true,
             is_manual: true,
             ..Terms::default()
@@ -135,6 +151,22 @@ fn the_approval_of_a_transfer_is_none_of_a_removal() {
     assert!(goes_over(&transfer));
     assert_eq!(deletions(&removal), [("moved", None)]);
     assert_ne!(transfer.held.unwrap().digest, removal.held.unwrap().digest);
+}
+
+#[test]
+fn nor_does_it_become_one_while_the_object_is_suspended() {
+    let suspended = [Override {
+        order: Order::Suspend(Some(key("moved"))),
+        by: Principal::new("alice", "cli"),
+        reason: String::new(),
+        at: WallTime(1),
+        lasts: None,
+    }];
+    let given = without_moved_under("shop", true, &suspended, None).consent;
+    let rest = without_moved_under("shop", true, &suspended, given.as_ref());
+    assert!(rest.held.is_none());
+    let removal = without_moved_under("shop", false, &[], given.as_ref());
+    assert_eq!(removal.held.unwrap().reason, HoldReason::Approval);
 }
 
 #[test]
