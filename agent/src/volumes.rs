@@ -35,6 +35,8 @@ const GIVEN_UP: &str = ".deleted-";
 const MOST_COUNTED: usize = 100_000;
 /// Most of its directories that are open at a time.
 const MOST_OPEN: usize = 8;
+/// Most deeper ones that are remembered for later; what is in further ones is not counted.
+const MOST_LATER: usize = 10_000;
 
 /// `volume.json`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,6 +62,8 @@ struct Count {
     /// The directories that are read, the innermost last, and those that were too deep for that.
     open: Vec<fs::ReadDir>,
     later: Vec<PathBuf>,
+    /// Whether this walk has left directories out.
+    is_short: bool,
     /// The disk that this walk has found so far.
     found: u64,
     /// What the last whole one has found, or this one where that is more.
@@ -71,10 +75,15 @@ impl Count {
         self.open.is_empty() && self.later.is_empty()
     }
 
+    /// Whether the walk has ended, and has left nothing out.
+    fn is_all(&self) -> bool {
+        self.is_whole() && !self.is_short
+    }
+
     /// Goes on for so many steps; where it is whole, it begins anew at `data`.
     fn go_on(&mut self, data: &Path, steps: usize) {
         if self.is_whole() {
-            self.found = 0;
+            (self.found, self.is_short) = (0, false);
             self.later.push(data.to_owned());
         }
         for _ in 0..steps {
@@ -95,8 +104,10 @@ impl Count {
             self.found = self.found.saturating_add(bytes);
             if metadata.is_dir() && self.open.len() < MOST_OPEN {
                 self.open.extend(fs::read_dir(entry.path()));
-            } else if metadata.is_dir() {
+            } else if metadata.is_dir() && self.later.len() < MOST_LATER {
                 self.later.push(entry.path());
+            } else {
+                self.is_short |= metadata.is_dir();
             }
         }
         if self.is_whole() || self.found > self.bytes {
@@ -201,8 +212,8 @@ impl Volumes {
                 object, slot, name, ..
             })) => {
                 let size = Bytes(self.measure(id)).for_people();
-                let is_whole = self.counts().get(&id).is_some_and(Count::is_whole);
-                let more = if is_whole { "" } else { " at the least" };
+                let is_all = self.counts().remove(&id).is_some_and(|it| it.is_all());
+                let more = if is_all { "" } else { " at the least" };
                 format!("{id} ({name} of slot {slot} of {object}, {size}{more})")
             }
             // There may be data in it all the same.
@@ -266,6 +277,11 @@ impl Volumes {
         let bytes = count.bytes;
         self.counts().insert(id, count);
         bytes
+    }
+
+    /// Forgets how far all others were counted: a walk that pauses keeps directories open.
+    pub(crate) fn count_only(&self, ids: &BTreeSet<VolumeId>) {
+        self.counts().retain(|id, _| ids.contains(id));
     }
 
     fn counts(&self) -> MutexGuard<'_, BTreeMap<VolumeId, Count>> {
@@ -422,6 +438,32 @@ mod tests {
         // The first ends the walk that is under way.
         volumes.measure(id);
         assert_eq!(volumes.measure(id), 0);
+    }
+
+    #[test]
+    fn a_walk_remembers_only_so_many_directories_and_knows_that_it_is_short() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir_all(root.path().join("deeper/".repeat(MOST_OPEN))).unwrap();
+        let mut count = Count::default();
+        count.later.resize(MOST_LATER, PathBuf::new());
+        count.later.push(root.path().to_owned());
+        count.go_on(root.path(), MOST_COUNTED);
+        assert!(count.is_whole() && !count.is_all());
+        count.go_on(root.path(), MOST_COUNTED);
+        assert!(count.is_all());
+    }
+
+    #[test]
+    fn the_walk_through_a_volume_that_nobody_uses_is_dropped() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(root.path().to_owned());
+        for id in [VolumeId(4), VolumeId(5)] {
+            fs::create_dir_all(volumes.place(id).join(DATA)).unwrap();
+            volumes.measure_by(id, 1);
+        }
+        volumes.count_only(&BTreeSet::from([VolumeId(5)]));
+        let counted: Vec<VolumeId> = volumes.counts().keys().copied().collect();
+        assert_eq!(counted, [VolumeId(5)]);
     }
 
     #[test]

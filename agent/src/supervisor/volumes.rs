@@ -1,6 +1,6 @@
 //! Looking after volumes: which tasks have them, which may go, and how full they are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -169,6 +169,14 @@ impl Supervisor {
         if rests || self.volumes.is_measuring {
             return;
         }
+        let used: BTreeSet<VolumeId> = self
+            .tasks
+            .values()
+            .filter(|entry| entry.machine.state() == TaskState::Running)
+            .flat_map(|entry| entry.order.iter().flat_map(|order| &order.volumes))
+            .map(|volume| volume.label.id)
+            .collect();
+        self.launcher.volumes.count_only(&used);
         let after = (Bound::Excluded(self.volumes.measured), Bound::Unbounded);
         let all = self.tasks.range(after).chain(&self.tasks);
         let mut running = all.filter(|(_, entry)| entry.machine.state() == TaskState::Running);
