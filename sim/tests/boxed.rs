@@ -95,6 +95,17 @@ impl World {
         }
     }
 
+    /// Allows a framework so many operations in a turn.
+    pub(crate) fn allow_operations(&mut self, name: &str, operations: u32) {
+        let (digest, description) = described(&self.components, name);
+        let limits = Limits {
+            operations,
+            ..Limits::default()
+        };
+        self.cluster
+            .put_in_force(name, digest, description, limits, &Value::Null);
+    }
+
     /// A specification with its defaults, and a command where it has none; or what is wrong.
     pub(crate) fn judge(&self, kind: &str, spec: &Value) -> Result<Value, String> {
         let mut spec = spec.clone();

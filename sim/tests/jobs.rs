@@ -342,10 +342,22 @@ fn the_largest_gang_starts_in_one_turn_and_one_that_no_turn_holds_fails() {
     world.commit(&[(cron, &spec)]);
     let long = json!({"name": "a", "parameters": {"A": "x".repeat(100)}});
     world.call("run", long).unwrap();
-    let said = "Degraded Failed: run 1 has failed: its parameters are too long for 1000 tasks";
+    let said = "Degraded Failed: run 1 has failed: 1000 tasks do not fit one turn";
     world.says(cron, said);
     world.call("run", json!({"name": "a"})).unwrap();
     assert_eq!(world.slots(cron).len(), 1000);
+}
+
+#[test]
+fn a_gang_of_more_launches_than_its_framework_allows_a_turn_fails() {
+    let mut world = World::new(Way::Warm, 1);
+    world.allow_operations("batch", 20);
+    let gang = |size: u32| json!({"completions": size, "parallelism": size, "together": true});
+    world.commit(&[(JOB, &gang(13))]);
+    let said = "Degraded Failed: run 1 has failed: 13 tasks do not fit one turn";
+    world.says(JOB, said);
+    world.commit(&[("Job/b", &gang(12))]);
+    assert_eq!(world.slots("Job/b").len(), 12);
 }
 
 fn after(name: &str, when: &str) -> Value {

@@ -351,8 +351,9 @@ impl Run {
         } else if work.fit_together(&gang, &variables) {
             doing.waiting = gang.len();
         } else {
-            let message =
-                format!("its parameters are too long for {width} tasks to start together");
+            let message = format!(
+                "{width} tasks do not fit one turn: too long parameters, or too low limits.operations"
+            );
             self.end(Outcome::Failed, &message);
             work.wake_at(work.turn.now);
         }

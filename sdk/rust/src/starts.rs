@@ -7,7 +7,7 @@ use crate::rows::Offer;
 use crate::template::Template;
 use crate::tending::WORDS;
 use crate::turn::{Demand, Placement, Together};
-use crate::work::{OPERATIONS, Work, room};
+use crate::work::{OPERATIONS, SPARE_OPERATIONS, Work, room};
 
 /// Bytes that the variables of one launch may count in a turn.
 pub(crate) const VARIABLES: u64 = 6 << 10;
@@ -140,7 +140,10 @@ impl Work<'_, '_> {
         let launches = self.turn.bytes_of_launches(slots.len());
         let bytes = launches.saturating_add(self.bytes_beside(slots, variables));
         let most = self.turn.read.limit("turn-bytes").unwrap_or(u64::MAX);
-        slots.len() <= OPERATIONS && bytes.saturating_add(WORDS) <= most
+        let allowed = self.turn.read.limit("operations").unwrap_or(u64::MAX);
+        let allowed = allowed.saturating_sub(u64::from(SPARE_OPERATIONS));
+        let allowed = usize::try_from(allowed).unwrap_or(usize::MAX);
+        slots.len() <= allowed.min(OPERATIONS) && bytes.saturating_add(WORDS) <= most
     }
 
     /// What a turn needs beside the launches of these slots: their variables, and what stays free.

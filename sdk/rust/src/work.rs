@@ -18,7 +18,7 @@ use crate::turn::{Health, KillReason, Rollout, Status, Turn};
 /// Launches, kills and forgets of one turn; the rest waits for the next, which comes at once.
 pub const OPERATIONS: usize = 2000;
 /// Operations that are left for a status and notes, where the Framework allows few.
-const SPARE_OPERATIONS: u32 = 8;
+pub(crate) const SPARE_OPERATIONS: u32 = 8;
 /// Bytes of state whose reading or writing takes as much fuel as a look at one row.
 const BYTES_OF_A_ROW: usize = 25;
 /// Under which name it is kept what other workloads may read.
