@@ -4,6 +4,7 @@ use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::history::Outcome;
 use kelson_model::object::Health;
+use kelson_model::reason::HoldReason;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, SourceRecord};
 
@@ -106,6 +107,9 @@ pub(super) fn apply(
     // show the commit as pending, and no later row would take that back.
     let has_turned_out = after.fate.is_some_and(|it| it.settled != Health::Unknown);
     let waiting = observed.filter(|_| !has_turned_out || after.observed != after.applied);
+    // Nor does an earlier one, which a repository shows that is behind.
+    let is_behind = after.holds.iter().any(|it| it.reason == HoldReason::Behind);
+    let waiting = waiting.filter(|_| !is_behind);
     for held in after
         .holds
         .iter()

@@ -141,6 +141,14 @@ fn a_hold_is_not_of_a_revision_that_is_applied_and_has_turned_out() {
 }
 
 #[test]
+fn a_hold_is_not_of_the_revision_of_a_repository_that_is_behind() {
+    let mut world = with_history();
+    let behind = held_for(HoldReason::Behind, Some(revision(8)));
+    world.done(Command::ReportSource(behind));
+    assert_eq!(rows(&world, Outcome::Held), [None]);
+}
+
+#[test]
 fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
     let mut world = World::new();
     world.serve(&service("web"), spec("a", 1));
