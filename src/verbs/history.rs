@@ -321,7 +321,9 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
         let revision: Revision = revision.parse().ok()?;
         // A push may bring many commits. Where the file is as before, an overlay or a file that it
         // names has changed, and only the revision is known.
-        let changed = origin.as_ref().and_then(|it| {
+        // Without the revision before, nobody knows whether it is.
+        let is_known = before.is_some() || generation == 1;
+        let changed = origin.as_ref().filter(|_| is_known).and_then(|it| {
             let last = git.last_change(&it.file, &revision, before.as_ref());
             last.ok().flatten()
         });
