@@ -199,8 +199,8 @@ impl Revisions {
     }
 
     /// How the commit of a branch or tag stands to the applied one. Going on from another branch is
-    /// no rewriting of history, and a tag that need not be signed may lead anywhere but back. Without
-    /// the applied commit nobody can tell which way it leads.
+    /// no rewriting of history, and a tag that need not be signed may lead anywhere but back.
+    /// Without the applied commit nobody can tell which way it leads.
     pub(crate) async fn lineage(
         &mut self,
         (revision, label): (&Revision, &str),

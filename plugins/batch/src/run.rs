@@ -352,7 +352,7 @@ impl Run {
             doing.waiting = gang.len();
         } else {
             let message = format!(
-                "{width} tasks do not fit one turn: too long parameters, or too low limits.operations"
+                "{width} tasks do not fit one turn: see its parameters and limits.operations"
             );
             self.end(Outcome::Failed, &message);
             work.wake_at(work.turn.now);
