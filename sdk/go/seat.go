@@ -175,6 +175,21 @@ func (s *Seat) Devices(resource string, agents ...AgentID) map[AgentID][]uint64 
 	return devices
 }
 
+// DeviceIDs returns the ids of the same devices, in the same order: what tasks are told of those
+// they get.
+func (s *Seat) DeviceIDs(resource string, agents ...AgentID) map[AgentID][]string {
+	s.Spend(2 + 2*len(agents))
+	ids := map[AgentID][]string{}
+	for part := range slices.Chunk(agents, mostAtOnce) {
+		asked := converted[uint32](part)
+		whose := tables.AgentDevices(asked, resource).Agent
+		for i, id := range tables.AgentDeviceIds(asked, resource) {
+			ids[AgentID(whose[i])] = append(ids[AgentID(whose[i])], id)
+		}
+	}
+	return ids
+}
+
 // Refusals returns what was refused of the last turn.
 func (s *Seat) Refusals() []Refusal { return slices.Clone(s.turn.readRefusals()) }
 

@@ -71,6 +71,10 @@ impl SeatView for View {
         Vec::new()
     }
 
+    fn device_ids(&self, _agent: AgentId, _resource: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     fn is_said(&self, _status: &Op) -> bool {
         false
     }

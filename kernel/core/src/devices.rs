@@ -58,6 +58,12 @@ impl<'a> FreeDevices<'a> {
         ids.copied().collect()
     }
 
+    /// The ids of these devices, in the same order.
+    pub(crate) fn ids(&self, resource: &str) -> Vec<String> {
+        let ids = self.0.get(resource).into_iter().flat_map(BTreeMap::keys);
+        ids.map(|id| (*id).to_owned()).collect()
+    }
+
     /// The most that is free of one device, for each resource.
     pub(crate) fn largest(&self) -> Others {
         let most = |ids: &BTreeMap<&str, Amount>| ids.values().copied().max().unwrap_or_default();

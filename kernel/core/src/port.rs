@@ -282,6 +282,8 @@ pub trait SeatView: Send + Sync {
     /// What is free of each device that makes up a resource of an agent that may serve the seat or
     /// runs its tasks.
     fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount>;
+    /// The ids of these devices, in the same order.
+    fn device_ids(&self, agent: AgentId, resource: &str) -> Vec<String>;
     /// Whether this operation would say of a workload what was said of it last.
     fn is_said(&self, status: &Op) -> bool;
     /// The demand that the seat holds.

@@ -173,6 +173,11 @@ impl SeatView for Noted {
         self.answer(question, |it| it.devices(agent, resource))
     }
 
+    fn device_ids(&self, agent: AgentId, resource: &str) -> Vec<String> {
+        let question = format!("the ids of the devices of {agent} that are {resource}");
+        self.answer(question, |it| it.device_ids(agent, resource))
+    }
+
     fn is_said(&self, status: &Op) -> bool {
         // A status that the recorded component did not say is news.
         let question = format!("{status:?}");

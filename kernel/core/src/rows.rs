@@ -68,6 +68,11 @@ impl SeatView for StateView {
         free.map(|free| free.amounts(resource)).unwrap_or_default()
     }
 
+    fn device_ids(&self, agent: AgentId, resource: &str) -> Vec<String> {
+        let free = self.agent(agent).map(|agent| FreeDevices::of(agent));
+        free.map(|free| free.ids(resource)).unwrap_or_default()
+    }
+
     fn end(&self, task: TaskId) -> Option<String> {
         let task = self.state.tasks.get(task)?;
         let exit = task.exit().filter(|_| *task.seat() == self.seat)?;

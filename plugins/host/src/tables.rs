@@ -314,6 +314,29 @@ impl Host for Sandbox {
         Ok(columns)
     }
 
+    fn agent_device_ids(
+        &mut self,
+        agents: Vec<u32>,
+        name: String,
+    ) -> wasmtime::Result<Vec<String>> {
+        const MOST: usize = limits::PAGE_ROWS;
+        if agents.len() > MOST {
+            let message = format!("agent-device-ids: more than {MOST} agents at once");
+            return Err(Breach::malformed(message).into());
+        }
+        self.meter.charge(agents.len() * 100)?;
+        let mut column = Vec::new();
+        let view = self.tables.view.as_ref();
+        for agent in agents {
+            let ids = view.map(|view| view.device_ids(AgentId(agent.into()), &name));
+            let ids = ids.unwrap_or_default();
+            let bytes = ids.iter().map(|id| 100 + id.len()).sum();
+            self.meter.charge(bytes)?;
+            column.extend(ids);
+        }
+        Ok(column)
+    }
+
     fn volumes(
         &mut self,
         workload: u64,

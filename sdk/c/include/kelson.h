@@ -274,6 +274,8 @@ const kelson_attribute *kelson_attributes(uint32_t agent, size_t *count);
 const char *kelson_attribute_of(uint32_t agent, const char *name);
 /// What is free of each device of a resource such as `gpus`, in thousandths.
 const uint64_t *kelson_devices(uint32_t agent, const char *resource, size_t *count);
+/// The ids of the same devices, in the same order: what tasks are told of those they get.
+const char *const *kelson_device_ids(uint32_t agent, const char *resource, size_t *count);
 
 /// An operation that was not carried out.
 typedef struct {

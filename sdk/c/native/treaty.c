@@ -219,6 +219,10 @@ void kelson_scheduler_tables_agent_devices(u32s *agent, string *name, COLUMNS(de
     COLUMN(agent), COLUMN(free);
 }
 
+void kelson_scheduler_tables_agent_device_ids(u32s *agent, string *name, strings *ret) {
+    READ(ret, CALL("tables.agent-device-ids", JSON(agent), JSON(name)));
+}
+
 void kelson_scheduler_tables_volumes(uint64_t workload, uint64_t generation, uint32_t template,
                                      uint32_t page, COLUMNS(volume) *ret) {
     kelson_json rows = CALL("tables.volumes", JSON(workload), JSON(generation), JSON(template),

@@ -137,6 +137,16 @@ const uint64_t *kelson_devices(uint32_t agent, const char *resource, size_t *cou
     return rows.free.ptr;
 }
 
+const char *const *kelson_device_ids(uint32_t agent, const char *resource, size_t *count) {
+    framework_list_string_t told;
+    framework_list_u32_t asked = {&agent, 1};
+    kelson_scheduler_tables_agent_device_ids(&asked, KL_STRING(resource), &told);
+    *count = told.len;
+    const char **ids = kelson_alloc(*count, sizeof *ids);
+    for (size_t row = 0; row < *count; row++) ids[row] = KL_TEXT(told.ptr[row]);
+    return ids;
+}
+
 // ---- Workloads ----------------------------------------------------------------------------------
 
 kl_workload *kl_workload_of(uint64_t id) {

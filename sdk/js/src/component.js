@@ -1,11 +1,11 @@
 // The SDK inside a component: the kernel's imports as componentize-qjs hands them over.
 
-import clock from "kelson:scheduler/clock@0.1.0";
-import limits from "kelson:scheduler/limits@0.1.0";
-import log from "kelson:scheduler/log@0.1.0";
-import outcome from "kelson:scheduler/outcome@0.1.0";
-import state from "kelson:scheduler/state@0.1.0";
-import tables from "kelson:scheduler/tables@0.1.0";
+import clock from "kelson:scheduler/clock@0.1.1";
+import limits from "kelson:scheduler/limits@0.1.1";
+import log from "kelson:scheduler/log@0.1.1";
+import outcome from "kelson:scheduler/outcome@0.1.1";
+import state from "kelson:scheduler/state@0.1.1";
+import tables from "kelson:scheduler/tables@0.1.1";
 import { takeOver } from "./ambient.js";
 import { locate } from "./origins.js";
 import { schedulerOf } from "./scheduler.js";
@@ -23,6 +23,7 @@ const treaty = {
     ...tables,
     agentAttributes: (agent) => tables.agentAttributes(agent | 0),
     agentDevices: (agents, name) => tables.agentDevices(new Uint32Array(agents), name),
+    agentDeviceIds: (agents, name) => tables.agentDeviceIds(new Uint32Array(agents), name),
     suitableAgents: (workload, generation, template, after) =>
       tables.suitableAgents(workload, generation, template, after | 0),
   },

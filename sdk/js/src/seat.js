@@ -159,6 +159,17 @@ export class Seat {
   }
 
   /**
+   * The ids of the same devices, in the same order: what tasks are told of those they get.
+   * @param {number} agent
+   * @param {string} resource Such as `gpus`.
+   */
+  deviceIds(agent, resource) {
+    const id = whole("an agent", agent, 2 ** 32 - 1);
+    this.#context.spent += FUEL.wish;
+    return this.#context.treaty.tables.agentDeviceIds([id], `${resource}`);
+  }
+
+  /**
    * Where tasks can be reached, a row for each port, from their launch until they have ended.
    * @param {readonly Task[]} tasks
    */

@@ -28,6 +28,7 @@ export interface Tables {
   resourceNames(): string[];
   agentResource(page: number, place: number): Columns<"total" | "free">;
   agentDevices(agent: number[], name: string): Columns<"agent" | "free">;
+  agentDeviceIds(agent: number[], name: string): string[];
   volumes(
     workload: number, generation: number, template: number, page: number,
   ): Columns<"slot" | "agent">;

@@ -105,6 +105,16 @@ class Seat:
                 found.setdefault(agent, []).append(free)
         return found
 
+    def device_ids(self, agents: Iterable[int], resource: str) -> dict[int, list[str]]:
+        """The ids of the same devices, in the same order: what tasks are told of those they get."""
+        found: dict[int, list[str]] = {}
+        tables, name = self._host.tables, str(resource)
+        for part in _parts([natural(agent, "an agent") for agent in agents]):
+            whose = tables.agent_devices(part, name).agent
+            for agent, device in zip(whose, tables.agent_device_ids(part, name)):
+                found.setdefault(agent, []).append(device)
+        return found
+
     def limits(self) -> dict[str, int]:
         """The kernel's limits by their names, such as `operations`; `wit/limits.wit` lists them."""
         self._spend(5 * _FUEL_OF_A_READ)

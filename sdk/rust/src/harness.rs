@@ -190,6 +190,7 @@ impl Treaty for Harness {
         "tables.resource-names" resource_names() -> Vec<String>;
         "tables.agent-resource" agent_resource(page: u32, place: u32) -> ResourceColumns;
         "tables.agent-devices" agent_devices(agent: &[u32], name: &str) -> DeviceColumns;
+        "tables.agent-device-ids" agent_device_ids(agent: &[u32], name: &str) -> Vec<String>;
         "tables.volumes" volumes(workload: u64, generation: u64, template: u32, page: u32)
             -> VolumeColumns;
         "tables.suitable-agents"

@@ -22,7 +22,7 @@ use crate::wishes::{DemandColumns, EnvironmentColumns, LaunchColumns, SizeColumn
 pub use self::limits::TurnBytes;
 use self::limits::{OPERATIONS, PRICES, STATE};
 use self::pages::{
-    of_agents, of_calls, of_endpoints, of_messages, of_offer_demands, of_offers,
+    of_agents, of_calls, of_devices, of_endpoints, of_messages, of_offer_demands, of_offers,
     of_refusal_details, of_refusals, of_resource, of_tasks, of_workloads,
 };
 pub use self::rows::{cluster_with, working_task};
@@ -236,7 +236,7 @@ pub struct Stage {
     pub volumes: BTreeMap<u64, BTreeMap<u32, Option<u32>>>,
     /// The agents that suit, each with whether it takes tasks now.
     pub suitable: BTreeMap<u32, bool>,
-    /// What is free of each gpu of an agent, in thousandths.
+    /// What is free of each gpu of an agent, in thousandths; their ids count from 0.
     pub gpus: BTreeMap<u32, Vec<u64>>,
     /// How tasks ended, by task.
     pub ends: BTreeMap<u64, String>,
@@ -461,11 +461,10 @@ impl Treaty for Stage {
         )
     }
     fn agent_devices(&self, agent: &[u32], name: &str) -> DeviceColumns {
-        let known = agent.iter().filter(|_| name == "gpus");
-        let known = known.filter_map(|agent| Some((*agent, self.gpus.get(agent)?)));
-        let rows = known.flat_map(|(agent, free)| free.iter().map(move |free| (agent, *free)));
-        let (agent, free) = rows.unzip();
-        DeviceColumns { agent, free }
+        of_devices(&self.gpus, agent, name).0
+    }
+    fn agent_device_ids(&self, agent: &[u32], name: &str) -> Vec<String> {
+        of_devices(&self.gpus, agent, name).1
     }
     fn volumes(&self, workload: u64, _: u64, _: u32, page: u32) -> VolumeColumns {
         let slots = self.volumes.get(&workload).filter(|_| page == 0);

@@ -34,6 +34,7 @@ pub trait Treaty {
     fn resource_names(&self) -> Vec<String>;
     fn agent_resource(&self, page: u32, place: u32) -> ResourceColumns;
     fn agent_devices(&self, agent: &[u32], name: &str) -> DeviceColumns;
+    fn agent_device_ids(&self, agent: &[u32], name: &str) -> Vec<String>;
     fn volumes(&self, workload: u64, generation: u64, template: u32, page: u32) -> VolumeColumns;
     fn suitable_agents(
         &self,
@@ -136,6 +137,9 @@ impl Treaty for Imports {
     }
     fn agent_devices(&self, agent: &[u32], name: &str) -> DeviceColumns {
         tables::agent_devices(agent, name)
+    }
+    fn agent_device_ids(&self, agent: &[u32], name: &str) -> Vec<String> {
+        tables::agent_device_ids(agent, name)
     }
     fn volumes(&self, workload: u64, generation: u64, template: u32, page: u32) -> VolumeColumns {
         tables::volumes(workload, generation, template, page)
@@ -368,6 +372,19 @@ impl<'a> Reads<'a> {
             }
         }
         devices
+    }
+
+    /// The ids of the same devices, in the same order: what tasks are told of those they get.
+    pub fn device_ids(&self, agents: &[u32], name: &str) -> BTreeMap<u32, Vec<String>> {
+        let mut ids: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+        for agents in agents.chunks(MOST_AT_ONCE) {
+            let whose = self.treaty.agent_devices(agents, name).agent;
+            let told = self.treaty.agent_device_ids(agents, name);
+            for (agent, id) in whose.into_iter().zip(told) {
+                ids.entry(agent).or_default().push(id);
+            }
+        }
+        ids
     }
 
     /// The slots of a workload whose volumes are there, of those that a template asks for, each

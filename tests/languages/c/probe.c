@@ -3,6 +3,7 @@
 #include <assert.h>
 #include <inttypes.h>
 #include <kelson.h>
+#include <string.h>
 
 const char *check_sdk(const kelson_work *work, const kelson_request *request);
 const char *suite_query(const kelson_work *work, const kelson_request *request);
@@ -188,7 +189,7 @@ static const char *mark(const kelson_work *work, const kelson_request *request) 
 static const char *survey(const kelson_work *work, const kelson_request *request) {
     (void)work, (void)request;
     kelson_text seen = {0};
-    size_t count, devices;
+    size_t count, devices, named;
     kelson_append(&seen, "%" PRIu64 " operations", kelson_limit("operations"));
     const uint64_t *ids = kelson_workloads(&count);
     for (size_t place = 0; place < count; place++)
@@ -198,6 +199,8 @@ static const char *survey(const kelson_work *work, const kelson_request *request
         assert(kelson_agent_of(it->id)->free_cpus == it->free_cpus);
         if (!it->supply_count) continue;
         kelson_devices(it->id, it->supplies->name, &devices);
+        const char *const *names = kelson_device_ids(it->id, it->supplies->name, &named);
+        assert(named == devices && (!named || strcmp(names[0], "0") == 0));
         kelson_append(&seen, "; %" PRIu64 " of %s in %zu", it->supplies->total, it->supplies->name,
                       devices);
     }

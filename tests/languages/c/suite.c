@@ -158,6 +158,8 @@ static value reads(const char *name, value *a) {
           CALL(tables_agent_attributes, N(0), &got) ? LIST(got, attribute) : "null");
     GIVES("tables.resource-names", list_string, CALL(tables_resource_names, &got),
           LIST(got, string));
+    GIVES("tables.agent-device-ids", list_string, CALL(tables_agent_device_ids, U32(0), S(1), &got),
+          LIST(got, string));
     GIVES("tables.config", string, CALL(tables_config, &got), string(got));
     GIVES("outcome.prices", list_u32, CALL(outcome_prices, &got), LIST(got, number));
     GIVES("state.get", list_u8, CALL(state_get, S(0), &got) ? kelson_quote(KL_TEXT(got)) : "null");

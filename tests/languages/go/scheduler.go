@@ -117,6 +117,7 @@ func (Probe) Query(work *kelson.Work, call kelson.Call) (any, error) {
 		"machine":  work.Attributes(task.Agent)["machine"],
 		"gpus":     gpus,
 		"devices":  work.Devices("gpus", task.Agent)[task.Agent],
+		"ids":      work.DeviceIDs("gpus", task.Agent)[task.Agent],
 		"port":     work.Endpoints(task.ID)[0].Name,
 		"volumes":  len(work.Volumes()),
 		"suitable": len(work.SuitableAgents()),

@@ -41,6 +41,7 @@ var functions = map[string]any{
 	"tables.resource-names":       tables.ResourceNames,
 	"tables.agent-resource":       tables.AgentResource,
 	"tables.agent-devices":        tables.AgentDevices,
+	"tables.agent-device-ids":     tables.AgentDeviceIds,
 	"tables.volumes":              tables.Volumes,
 	"tables.suitable-agents":      tables.SuitableAgents,
 	"tables.offers":               tables.Offers,

@@ -75,7 +75,10 @@ const probe = framework({
         })
         .keep(work);
       const agent = tasks[0]?.isWorking ? seat.agent(tasks[0].agent) : undefined;
-      if (agent) tell(work, "gpus", [agent.resources.gpus?.total, seat.devices(agent.id, "gpus")]);
+      if (agent) {
+        const [free, ids] = [seat.devices(agent.id, "gpus"), seat.deviceIds(agent.id, "gpus")];
+        tell(work, "gpus", [agent.resources.gpus?.total, free, ids]);
+      }
       const morning = new Date("2026-01-01T00:01:00Z");
       if (new Date() < morning) work.wakeAtWall(morning);
       else tell(work, "date", new Date().toISOString().slice(0, 16));

@@ -109,6 +109,7 @@ class Probe(Spec):
             "machine": seat.attributes(agent)["machine"],
             "gpus": seat.agents[agent].resources["gpus"].total,
             "devices": seat.devices([agent], "gpus")[agent],
+            "ids": seat.device_ids([agent], "gpus")[agent],
             "ports": [endpoint.name for endpoint in seat.endpoints(view.tasks)],
             "volumes": len(view.volumes()),
             "way": view.spec()["way"],

@@ -55,6 +55,7 @@ steps:
         - tables.resource-names: []
         - tables.agent-resource: [0, 0]
         - tables.agent-devices: [[2], gpus]
+        - tables.agent-device-ids: [[2, 4294967295, 1], gpus]
         - tables.volumes: [1, 1, 0, 0]
         - at: [tables.suitable-agents: [1, 1, 0, 1], agent]
         - mod: [at: [tables.suitable-agents: [1, 1, 0, 0], suitable-flags, 0], 256]
@@ -68,6 +69,7 @@ steps:
         - [gpus]
         - {free: [1500], total: [2000]}
         - {agent: [2, 2], free: [500, 1000]}
+        - ["0", "1", "0", "1"]
         - {agent: [2], slot: [5]}
         - [2]
         - 1
@@ -81,6 +83,7 @@ steps:
         - tables.call-arguments: [1]
         - tables.agent-attributes: [4294967295]
         - tables.agent-devices: [[4294967295], gpus]
+        - tables.agent-device-ids: [[2], tapes]
         - tables.suitable-agents: [1, 1, 0, 4294967295]
         - tables.agent-resource: [0, 1]
         - tables.task-deadlines: [0]
@@ -91,6 +94,7 @@ steps:
         - null
         - null
         - {agent: [], free: []}
+        - []
         - {agent: [], suitable-flags: []}
         - {free: [], total: []}
         - []

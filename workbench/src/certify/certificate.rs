@@ -157,7 +157,7 @@ pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)
         version: subject.description.version.clone(),
         component: subject.digest.clone(),
         previous: terms.previous.map(|it| it.digest.clone()),
-        treaty: "kelson:scheduler@0.1.0",
+        treaty: "kelson:scheduler@0.1.1",
         checker: env!("CARGO_PKG_VERSION"),
         level: reached.filter(|_| terms.only.is_none()),
         seeds: terms.seeds,

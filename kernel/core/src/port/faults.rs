@@ -72,7 +72,7 @@ pub enum LoadFault {
     /// It imports something that the sandbox does not give (clocks, randomness, files, …).
     #[error("imports {0}, which the sandbox does not give")]
     ForbiddenImport(String),
-    /// It does not export `kelson:scheduler/scheduler@0.1.0`, or with other types.
+    /// It does not export `kelson:scheduler/scheduler@0.1.1`, or with other types.
     #[error("does not export the scheduler interface: {0}")]
     MissingExport(String),
     /// `describe` trapped, ended in an error or returned something unreadable.

@@ -86,6 +86,19 @@ fn a_device_belongs_to_one_task_until_that_has_ended() {
 }
 
 #[test]
+fn a_seat_is_told_the_ids_of_devices_in_the_order_of_what_is_free_of_them() {
+    let mut world = World::new();
+    let agent = world.attach(with_gpus(&["2", "10"]));
+    world.serve(&service("small"), wanting("0.3"));
+    let small = world.launch(&service("small"), 0, agent);
+    assert_eq!(given(&world, small), ["10"]);
+    let view = StateView::new(&world.state, &seat("default"));
+    assert_eq!(view.device_ids(agent, "gpus"), ["10", "2"]);
+    assert_eq!(view.devices(agent, "gpus"), [Amount(700), Amount(1000)]);
+    assert!(view.device_ids(agent, "tapes").is_empty());
+}
+
+#[test]
 fn a_share_is_of_the_fullest_device_that_has_it_and_never_of_two() {
     let mut world = World::new();
     let agent = world.attach(with_gpus(&["a", "b"]));

@@ -148,6 +148,13 @@ impl SeatView for View {
         }
     }
 
+    fn device_ids(&self, agent: AgentId, resource: &str) -> Vec<String> {
+        match (agent.0, resource) {
+            (7, "gpus") => vec!["a".to_owned(), "b".to_owned()],
+            _ => Vec::new(),
+        }
+    }
+
     fn is_said(&self, status: &Op) -> bool {
         matches!(status, Op::SetStatus { message, .. } if message == "as-before")
     }

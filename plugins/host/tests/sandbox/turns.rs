@@ -311,10 +311,10 @@ fn every_wish_arrives() {
 }
 
 #[test]
-fn each_device_of_an_agent_is_told_with_what_is_free_of_it() {
+fn each_device_of_an_agent_is_told_with_its_id_and_what_is_free_of_it() {
     let bench = Bench::new();
     let told = ["7 8 gpus", "7 8 tapes"].map(|of| bench.notes(&format!("turn devices {of}")));
-    assert_eq!(told, [["[7, 7] [1000, 300]"], ["[] []"]]);
+    assert_eq!(told, [["[7, 7] [1000, 300] [a,b]"], ["[] [] []"]]);
 }
 
 #[test]
@@ -559,6 +559,10 @@ impl SeatView for Interrupting {
     }
 
     fn devices(&self, _agent: AgentId, _resource: &str) -> Vec<Amount> {
+        Vec::new()
+    }
+
+    fn device_ids(&self, _agent: AgentId, _resource: &str) -> Vec<String> {
         Vec::new()
     }
 

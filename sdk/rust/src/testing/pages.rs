@@ -1,10 +1,12 @@
 //! From rows to columns, as the kernel shows them.
 
+use std::collections::BTreeMap;
+
 use crate::columns::{
-    AGENT_LOST, AgentColumns, BY_HAND, CallColumns, EndpointColumns, GONE, MACHINE_UNFIT,
-    MessageColumns, OUT_OF_MEMORY, OfferColumns, OfferDemandColumns, PORT_TAKEN, READY,
-    RefusalColumns, RefusalDetailColumns, ResourceColumns, STOP_ASKED, TASK_GONE, TaskColumns,
-    WorkloadColumns,
+    AGENT_LOST, AgentColumns, BY_HAND, CallColumns, DeviceColumns, EndpointColumns, GONE,
+    MACHINE_UNFIT, MessageColumns, OUT_OF_MEMORY, OfferColumns, OfferDemandColumns, PORT_TAKEN,
+    READY, RefusalColumns, RefusalDetailColumns, ResourceColumns, STOP_ASKED, TASK_GONE,
+    TaskColumns, WorkloadColumns,
 };
 use crate::rows::{
     Agent, AgentState, Call, Check, Endpoint, Message, Offer, Refusal, Task, TaskState, Workload,
@@ -16,6 +18,23 @@ pub(crate) fn of_messages(rows: &[Message]) -> MessageColumns {
         message: rows.iter().map(|row| row.number).collect(),
         body: rows.iter().map(|row| row.body.to_string()).collect(),
     }
+}
+
+/// The devices of these agents, and their ids.
+pub(crate) fn of_devices(
+    gpus: &BTreeMap<u32, Vec<u64>>,
+    agents: &[u32],
+    name: &str,
+) -> (DeviceColumns, Vec<String>) {
+    let (mut agent, mut free, mut ids) = (Vec::new(), Vec::new(), Vec::new());
+    for asked in agents.iter().filter(|_| name == "gpus") {
+        for (place, left) in gpus.get(asked).into_iter().flatten().enumerate() {
+            agent.push(*asked);
+            free.push(*left);
+            ids.push(place.to_string());
+        }
+    }
+    (DeviceColumns { agent, free }, ids)
 }
 
 pub(crate) fn of_calls(rows: &[Call]) -> CallColumns {

@@ -200,7 +200,8 @@ fn do_verb(verb: &str, arguments: &[&str], now: u64, seed: u64) -> Result<(), St
         "demand-choices" => outcome::demand_choices(&[number(0)], &[small(1)]),
         "devices" => {
             let columns = tables::agent_devices(&[small(0), small(1)], text(2));
-            note(&format!("{:?} {:?}", columns.agent, columns.free));
+            let ids = tables::agent_device_ids(&[small(0), small(1)], text(2)).join(",");
+            note(&format!("{:?} {:?} [{ids}]", columns.agent, columns.free));
         }
         "offer-demands" => {
             let columns = tables::offer_demands(small(0));

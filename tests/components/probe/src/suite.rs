@@ -167,6 +167,7 @@ fn reads(name: &str, a: &Arguments<'_>) -> Option<Value> {
         "tables.task-end" => json!(tables::task_end(a.number(0))),
         "tables.agent-attributes" => json!(tables::agent_attributes(a.small(0))),
         "tables.resource-names" => json!(tables::resource_names()),
+        "tables.agent-device-ids" => json!(tables::agent_device_ids(&a.list(0), a.text(1))),
         "tables.call-arguments" => json!(tables::call_arguments(a.number(0))),
         "tables.config" => json!(tables::config()),
         "outcome.bytes-left" => json!(outcome::bytes_left()),

@@ -15,7 +15,7 @@ steps:
   - query:
       verb: look
       arguments: {name: one}
-      answer: {count: 2, machine: m1, gpus: 2000, devices: [1000, 1000], port: http, volumes: 0, suitable: 2}
+      answer: {count: 2, machine: m1, gpus: 2000, devices: [1000, 1000], ids: ["0", "1"], port: http, volumes: 0, suitable: 2}
   - query:
       verb: survey
       answer:

@@ -11,10 +11,16 @@ steps:
         - at: [tables.suitable-agents: [1, 1, 0, limit: [page-rows, 0]], agent]
         - at: [tables.task-endpoints: [&page {times: [limit: [page-rows, 0], 1]}], task]
         - at: [tables.agent-devices: [*page, gpus], agent]
-      answer: [4096, [4097], [], []]
+        - tables.agent-device-ids: [*page, gpus]
+      answer: [4096, [4097], [], [], []]
   - query:
       verb: read
       arguments:
         tables.task-endpoints: [&more {times: [limit: [page-rows, 1], 1]}]
       error: more than 4096 tasks
+  - query:
+      verb: read
+      arguments:
+        tables.agent-device-ids: [*more, gpus]
+      error: more than 4096 agents
   - call: {verb: do, arguments: [tables.agent-devices: [*more, gpus]]}
