@@ -32,6 +32,9 @@ pub struct NamespaceSpec {
     /// The most that it holds, with all that is below it.
     #[serde(default)]
     pub limit: Amounts,
+    /// Whether tasks are ended where it holds more than that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enforce_limit: bool,
     /// The highest priority that counts there; absent: what the namespace around it has, and at the
     /// top 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]

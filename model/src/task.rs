@@ -70,7 +70,7 @@ pub enum StopReason {
     ByHand,
     /// Its agent is drained, and the time to move off it is over.
     Drained,
-    /// Tasks of a higher priority need its room.
+    /// Tasks of a higher priority need its room, or a limit is enforced that has none for it.
     Preempted,
 }
 

@@ -14,6 +14,7 @@ use kelson_kernel_core::command::{
     Command, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent, SetClusterVersion,
     SettleAgents,
 };
+use kelson_kernel_core::enforcement::limits_to_enforce;
 use kelson_kernel_core::form::CLUSTER_VERSION;
 use kelson_kernel_core::form::waits_for_lists;
 use kelson_kernel_core::port::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
@@ -396,9 +397,12 @@ impl Cluster {
         self.lookout = Lookout::default();
     }
 
-    /// Does what a leader does beside rounds: has agents make room for higher priorities, and
-    /// carries out what time has made due on agents.
+    /// Does what a leader does beside rounds: has agents make room for higher priorities,
+    /// enforces limits, and carries out what time has made due on agents.
     pub fn tend(&mut self) {
+        for enforce in limits_to_enforce(&self.state) {
+            self.apply(Command::EnforceLimit(enforce));
+        }
         for preempt in self.lookout.look(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
         }

@@ -560,6 +560,7 @@ impl Command {
             | Self::Together(_)
             | Self::SettleAgents(_)
             | Self::Preempt(_)
+            | Self::EnforceLimit(_)
             | Self::CommitTurn(_)
             | Self::InstallFramework(_)
             | Self::UpgradeFramework(_)

@@ -29,6 +29,7 @@ use self::claims::explain_leaving;
 use self::demand::explain_with;
 pub use self::demand::{explain_demand, explain_waiting};
 pub use self::glance::Glance;
+use self::limits::explain_enforcement;
 pub use self::limits::explain_limits;
 pub(crate) use self::promotion::explain_promotion;
 use self::reservations::explain_keepers;
@@ -177,6 +178,7 @@ pub fn explain_glanced(
             let status = object_status(state, object);
             let said = status.reason.zip(status.message);
             lines.extend(said.map(|(reason, message)| line(&reason, message)));
+            lines.extend(explain_enforcement(state, key).unwrap_or_default());
         }
         None if key.kind != "Framework" => lines.push(line(
             "NoFramework",

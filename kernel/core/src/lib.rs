@@ -18,6 +18,7 @@ pub mod command;
 mod context;
 pub mod demand;
 mod devices;
+pub mod enforcement;
 mod explain;
 mod fairness;
 pub mod form;

@@ -464,11 +464,13 @@ fn unheard(state: &State, task: TaskRef<'_>) -> Option<String> {
         .then(|| format!("{} cannot be reached: this is what it said last", agent.id))
 }
 
-/// To whom a task gives way, where it does, or that it moves.
+/// To whom a task gives way, where it does, or for which limit it ends, or that it moves.
 fn leaving(state: &State, task: TaskRef<'_>) -> Option<String> {
-    state.leaves_by(task)?;
-    let agent = state.agents.get(&task.agent())?;
-    let claim = agent.claim.as_ref()?;
+    let claim = state.claim_on(task)?;
+    if claim.is_for_limit() {
+        let namespace = state.overfull_around(task)?;
+        return Some(format!("ends for the limit of namespace {namespace}"));
+    }
     let Some(workload) = claim.workload else {
         return Some("moves to a better place".to_owned());
     };

@@ -1,12 +1,13 @@
 //! The fleet: sees to it that what time makes due on agents is carried out: tasks that count as
-//! lost, those that a drain has left behind, and those that give way to others; and that agents
-//! make room where somebody of a higher priority finds none.
+//! lost, those that a drain has left behind, and those that give way to others; that agents
+//! make room where somebody of a higher priority finds none; and that limits are enforced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kelson_kernel_core::State;
-use kelson_kernel_core::command::{Command, Preempt, SettleAgents};
+use kelson_kernel_core::command::{Command, SettleAgents};
+use kelson_kernel_core::enforcement::limits_to_enforce;
 use kelson_kernel_core::preemption::Lookout;
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
@@ -32,9 +33,9 @@ const LATE: Duration = Duration::from_secs(10);
 ///
 /// *Flow:* where there are such agents, it is found out twice a second on which of them something
 /// is due, and an entry asks for it; where there are priorities, it is looked for whom room is to
-/// be made as often. *Guarantees:* whether it is due is `apply`'s word; a loop that could not ask
-/// asks again. *Caveats:* while all agents are there, none is drained and nobody comes before
-/// others, it sleeps.
+/// be made as often, and so it is for tasks beyond limits that are enforced. *Guarantees:* whether
+/// it is due is `apply`'s word; a loop that could not ask asks again. *Caveats:* while all agents
+/// are there, none is drained, nobody comes before others and no limit is enforced, it sleeps.
 ///
 /// # Errors
 /// The log has stopped.
@@ -45,7 +46,7 @@ pub async fn run_fleet(kernel: Tenure) -> Result<(), SubmitError> {
     let mut lookout = Lookout::default();
     loop {
         let is_quiet =
-            |state: &State| state.unsettled_agents().next().is_none() && !state.has_ranks();
+            |state: &State| state.unsettled_agents().next().is_none() && !may_preempt(state);
         if is_quiet(&view.borrow()) {
             heart.waits("for an agent to go", None);
             if view.wait_for(|state| !is_quiet(state)).await.is_err() {
@@ -64,7 +65,7 @@ pub async fn run_fleet(kernel: Tenure) -> Result<(), SubmitError> {
         lookout = looked;
         let unsettled = || kernel.state().unsettled_agents().count();
         let before = (!wanted.is_empty()).then(unsettled);
-        commands.extend(wanted.into_iter().map(Command::Preempt));
+        commands.extend(wanted);
         for command in commands {
             match kernel.propose(command).await {
                 Ok(_) => {}
@@ -84,13 +85,20 @@ pub async fn run_fleet(kernel: Tenure) -> Result<(), SubmitError> {
     }
 }
 
-/// Looks for whom room is to be made, beside everything else: there may be much to go through.
-async fn look(mut lookout: Lookout, state: State, now: ClusterTime) -> (Lookout, Vec<Preempt>) {
-    if !state.has_ranks() {
+/// Whether some tasks may have to go for others, or for a limit.
+fn may_preempt(state: &State) -> bool {
+    state.has_ranks() || state.enforces_limits()
+}
+
+/// Looks for tasks that have to go, beside everything else: there may be much to go through.
+async fn look(mut lookout: Lookout, state: State, now: ClusterTime) -> (Lookout, Vec<Command>) {
+    if !may_preempt(&state) {
         return (lookout, Vec::new());
     }
     let looking = spawn_blocking(move || {
-        let wanted = lookout.look(&state, now);
+        let limits = limits_to_enforce(&state).into_iter();
+        let mut wanted: Vec<Command> = limits.map(Command::EnforceLimit).collect();
+        wanted.extend(lookout.look(&state, now).into_iter().map(Command::Preempt));
         (lookout, wanted)
     });
     looking.await.unwrap_or_default()

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kelson_kernel_core::command::{
     Command, InstallFramework, RecordBlobs, RecordStatuses, SettleAgents, framework_objection,
 };
+use kelson_kernel_core::enforcement::limits_to_enforce;
 use kelson_kernel_core::explain_waiting;
 use kelson_kernel_core::form;
 use kelson_kernel_core::port::{ForkTurns, Op, SchedulerHost};
@@ -379,10 +380,13 @@ impl Fork {
         false
     }
 
-    /// Has agents make room for higher priorities, and ends what gives way to them once its time is
-    /// over. Returns whether that changed anything.
+    /// Has agents make room for higher priorities and enforces limits, and ends what has to go once
+    /// its time is over. Returns whether that changed anything.
     fn make_room(&mut self, lookout: &mut Lookout, step: &mut Step, last_real: TaskId) -> bool {
         let before = self.state.index;
+        for enforce in limits_to_enforce(&self.state) {
+            self.apply(Command::EnforceLimit(enforce));
+        }
         for preempt in lookout.look(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
         }

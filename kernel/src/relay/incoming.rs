@@ -212,6 +212,7 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::SetClock(_)
         | Command::SettleAgents(_)
         | Command::Preempt(_)
+        | Command::EnforceLimit(_)
         | Command::ForgetBlobs(_) => false,
     }
 }

@@ -131,6 +131,20 @@ fn a_limit_that_is_lowered_below_what_is_held_is_warned_of() {
 }
 
 #[test]
+fn a_limit_that_is_enforced_from_now_on_is_warned_of_as_one_that_ends_tasks() {
+    let before = checked(&[("default", "shop", "{limit: {cpus: 2}}")]);
+    let spec = before.objects.iter().next().unwrap().desired.spec.value();
+    assert_eq!(spec.get("enforceLimit"), None, "no digest has changed");
+    let after = checked(&[("default", "shop", "{limit: {cpus: 2}, enforceLimit: true}")]);
+    let now = json!([{"name": "shop", "weight": 1, "guarantee": {}, "limit": {"cpus": "2"},
+        "used": {"cpus": "3", "memory": "0", "disk": "0"}}]);
+    let now: Vec<NamespaceView> = serde_json::from_value(now).unwrap();
+    let plan = plan_in(&after, &accepted_all(&before), &[], false);
+    let told = lowered_limits(&plan, &after, &now);
+    assert!(told.first().unwrap().hint.contains("will be ended"));
+}
+
+#[test]
 fn a_reservation_that_could_not_be_kept_is_a_fault() {
     let codes_of = |reservations: &str| {
         let spec = format!("{{reservations: [{reservations}]}}");

@@ -322,7 +322,7 @@ impl<'a> Play<'a> {
         let starting = state.tasks.iter().take_while(|_| is_slow);
         let starting = starting.filter(|task| task.state() == TaskState::Staging);
         let started = starting.map(|task| task.state_since().after(self.slow));
-        let look = state.has_ranks().then(|| now.after(LOOK));
+        let look = (state.has_ranks() || state.enforces_limits()).then(|| now.after(LOOK));
         let others = settled.chain(started).chain(look).filter(|at| *at > now);
         others.chain(self.cluster.wake_at).min()
     }

@@ -3,7 +3,8 @@
 //! Only who finds no other place. *Guarantees:* it takes no more than is left beside those that the
 //! room is for, unless its priority is higher than theirs and those that leave would give way to it
 //! as well; then the room may not be enough any more, and is looked for anew. Nobody goes where
-//! tasks only leave to stand better. *Caveats:* [`MOST`] agents are tried for a demand.
+//! tasks only leave to stand better; where they end for a limit, all that is free may be taken.
+//! *Caveats:* [`MOST`] agents are tried for a demand.
 
 use kelson_model::id::AgentId;
 use kelson_model::resources::Resources;
@@ -50,6 +51,14 @@ impl Cut<'_> {
     fn count_passing(&self, wish: &Wish<'_>, room: &Room, most: u32) -> Option<u32> {
         let (state, demand) = (self.state, wish.demand);
         let claim = room.agent.claim.as_ref()?;
+        let offered = self.apart.get(&(demand.workload, demand.template));
+        let suits = |count: u32| {
+            count > 0 && still_suits(state, demand, &wish.template, &room.agent, offered)
+        };
+        let mut count = room.count_of(&wish.template, most, &wish.namespace);
+        if claim.is_for_limit() {
+            return suits(count).then_some(count);
+        }
         let (_, row) = state.demand_of(claim)?;
         let leaving = || claim.leaving.iter().filter_map(|id| state.tasks.get(*id));
         let rank = state.priority_of(demand.workload, demand.template);
@@ -61,7 +70,6 @@ impl Cut<'_> {
         let comes_first = state.priority_of(row.workload, row.template) < rank
             && !demand.spares_others
             && leaving().all(would_go);
-        let mut count = room.count_of(&wish.template, most, &wish.namespace);
         if !comes_first {
             let live = leaving().filter(|task| !task.state().is_terminal());
             let coming: Resources = live.map(TaskRef::resources).sum();
@@ -74,8 +82,6 @@ impl Cut<'_> {
                 .minus(&claimed);
             count = u32::try_from(spare.count_of(&wish.template.resources, count.into())).ok()?;
         }
-        let offered = self.apart.get(&(demand.workload, demand.template));
-        (count > 0 && still_suits(state, demand, &wish.template, &room.agent, offered))
-            .then_some(count)
+        suits(count).then_some(count)
     }
 }

@@ -483,7 +483,8 @@ impl Budgets {
         }
     }
 
-    fn left(&mut self, state: &State, workload: WorkloadId) -> u64 {
+    /// How many more tasks of a workload may go.
+    pub(crate) fn left(&mut self, state: &State, workload: WorkloadId) -> u64 {
         if let Some(left) = self.left.get(&workload) {
             return *left;
         }

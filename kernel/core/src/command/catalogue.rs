@@ -139,6 +139,9 @@ pub enum Command {
     /// Lets tasks go elsewhere that might stay.
     #[serde(skip)]
     MoveTasks(request::MoveTasks),
+    /// Gives notice to tasks for which the limit of a namespace has no room.
+    #[serde(skip)]
+    EnforceLimit(EnforceLimit),
     /// Puts another component in force, on probation.
     #[serde(skip)]
     UpgradeFramework(Box<UpgradeFramework>),
@@ -262,6 +265,7 @@ impl Command {
             Self::RecordWords(command) => record_words::apply(state, context, command),
             Self::Preempt(command) => Ok(preempt::apply(state, context, command)),
             Self::MoveTasks(command) => move_tasks::apply(state, context, command),
+            Self::EnforceLimit(command) => Ok(enforce_limit::apply(state, context, command)),
             Self::UpgradeFramework(command) => upgrade_framework::apply(state, context, command),
             Self::EndProbation(command) => end_probation::apply(state, context, command),
             Self::SkipWorkload(command) => skip_workload::apply(state, context, command),

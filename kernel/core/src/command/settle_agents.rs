@@ -8,6 +8,7 @@ use kelson_model::task::StopReason;
 use kelson_model::text::number;
 
 use crate::context::Context;
+use crate::enforcement::Needed;
 use crate::lifecycle::{live_on, lose, order_stop, settle_claim};
 use crate::record::Agent;
 use crate::reply::Reply;
@@ -26,8 +27,9 @@ impl SettleAgents {
 }
 
 pub(super) fn apply(state: &mut State, context: &Context, command: &SettleAgents) -> Reply {
+    let mut needed = Needed::default();
     for id in command.agents.iter().take(SettleAgents::MOST) {
-        settle_claim(state, context, *id);
+        settle_claim(state, context, *id, &mut needed);
         let Some(agent) = state.agents.get(id).cloned() else {
             continue;
         };

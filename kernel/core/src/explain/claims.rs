@@ -16,7 +16,8 @@ use crate::tasks::TaskRef;
 /// Agents and objects that are told of, at most.
 const TOLD: usize = 3;
 
-/// Whom tasks of a workload give way to, or that they move, and until when: a line for each agent.
+/// Whom tasks of a workload give way to, for which limit they end, or that they move, and until
+/// when: a line for each agent.
 pub(super) fn explain_leaving(
     state: &State,
     workload: WorkloadId,
@@ -27,9 +28,17 @@ pub(super) fn explain_leaving(
         let is_leaving =
             |task: &TaskRef<'_>| !task.state().is_terminal() && task.stop().is_none();
         let own = known.filter(|task| task.workload() == workload);
-        let names: Vec<String> = own.filter(is_leaving).map(|task| task.name()).collect();
+        let own: Vec<TaskRef<'_>> = own.filter(is_leaving).collect();
+        let names: Vec<String> = own.iter().map(|task| task.name()).collect();
         let (names, agent) = (few(&names)?, agent.id);
         let left = claim.deadline.since(now).for_people();
+        if claim.is_for_limit() {
+            let namespace = own.iter().find_map(|task| state.overfull_around(*task))?;
+            let message = format!(
+                "{names} on {agent} to end for the limit of namespace {namespace}; what is too much in {left} is ended"
+            );
+            return Some(line("BeyondLimit", message));
+        }
         let Some(workload) = claim.workload else {
             let message = format!(
                 "{names} on {agent} to move to a better place; what is left in {left} stays"

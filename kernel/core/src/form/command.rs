@@ -114,6 +114,7 @@ commands! {
     84 SkipWorkload "skipWorkload" SECOND;
     90 Preempt "preempt" SECOND;
     91 MoveTasks "moveTasks" SECOND;
+    92 EnforceLimit "enforceLimit" SECOND;
     100 SetOverride "setOverride" SECOND;
     101 RecordFate "recordFate" SECOND;
     102 DeclareSource "declareSource" SECOND;

@@ -15,9 +15,9 @@ use super::statement::{Form, Name, Way};
 use super::version::CLUSTER_VERSION;
 use super::writer::Writer;
 use crate::command::{
-    AdmitMember, DismissMember, FailFramework, FoundCluster, InstallFramework, OfAgent, Preempt,
-    RecordAgentDrift, RecordMember, RegisterAgent, SetAgentState, SetClock, SetClusterVersion,
-    SettleAgents, Together,
+    AdmitMember, DismissMember, EnforceLimit, FailFramework, FoundCluster, InstallFramework,
+    OfAgent, Preempt, RecordAgentDrift, RecordMember, RegisterAgent, SetAgentState, SetClock,
+    SetClusterVersion, SettleAgents, Together,
 };
 use crate::record::{Agent, Drain, Framework, HeldDevice, MemberRecord};
 use crate::state::Claim;
@@ -164,6 +164,7 @@ form!(SetLossLimit { percent });
 form!(SettleAgents { agents });
 form!(Preempt { seat, key, agents });
 form!(MoveTasks { tasks });
+form!(EnforceLimit { namespace });
 numbers!(AgentState, "state of an agent" { 0 = Ready, 1 = Unreachable, 2 = Gone });
 numbers!(SessionEnd, "end of a session" {
     0 = UnknownAgent, 1 = OtherDirectory, 2 = OtherCluster, 3 = Superseded, 4 = Replaced,

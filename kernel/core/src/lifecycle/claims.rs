@@ -3,13 +3,15 @@
 //! *Flow:* the tasks that give way are told until when; their schedulers see it, and may have
 //! others in their place before. What is left then is ended, and the room is kept for whoever asked
 //! for it. In the same way an agent lets tasks go that would stand better elsewhere: the room is
-//! for nobody then, so that none of them comes back. *Guarantees:* where it is not wanted any more,
+//! for nobody then, so that none of them comes back. Those beyond a limit that is enforced have the
+//! same notice, and nothing is kept after it. *Guarantees:* where room is not wanted any more,
 //! would not be enough for the tasks that it is for, or their workload cannot spare them any more,
 //! those that have not gone stay; and whoever might stay is never ended.
 
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, TaskId};
+use kelson_model::object::Namespace;
 use kelson_model::priority::LONGEST_GRACE;
 use kelson_model::quantity::Millis;
 use kelson_model::task::StopReason;
@@ -19,6 +21,7 @@ use super::order_stop;
 use crate::allocator::{Budgets, Victims};
 use crate::assignment::template_of;
 use crate::context::Context;
+use crate::enforcement::Needed;
 use crate::port::Demand;
 use crate::record::Agent;
 use crate::state::{Claim, KEPT, MOVING, NOTICE, State};
@@ -117,6 +120,40 @@ pub(crate) fn let_move(state: &mut State, context: &Context, id: AgentId, leavin
     begin(state, &agent, claim);
 }
 
+/// Tells tasks on an agent that they are ended for the limit of a namespace.
+pub(crate) fn give_notice(
+    state: &mut State,
+    context: &Context,
+    namespace: &Namespace,
+    id: AgentId,
+    leaving: Vec<TaskId>,
+) {
+    let Some(agent) = state.agents.get(&id).cloned() else {
+        return;
+    };
+    let known = leaving.iter().filter_map(|task| state.tasks.get(*task));
+    let told: Vec<_> = known
+        .map(|task| {
+            let message = format!(
+                "{} on {id} is to end for the limit of namespace {namespace}: if it is still too much in {NOTICE}, it is ended",
+                task.name()
+            );
+            context.event("BeyondLimit", Some(task.object()), message)
+        })
+        .collect();
+    told.into_iter().for_each(|event| state.push_event(event));
+    let deadline = context.now.after(NOTICE);
+    let claim = Claim {
+        workload: None,
+        template: 0,
+        count: 0,
+        leaving,
+        deadline,
+        until: deadline.after(KEPT),
+    };
+    begin(state, &agent, claim);
+}
+
 /// Has an agent make room; the schedulers of those that leave see it.
 fn begin(state: &mut State, agent: &Agent, claim: Claim) {
     let leaving = claim.leaving.clone();
@@ -154,7 +191,7 @@ pub(super) fn fill_claim(state: &mut State, id: AgentId, task: TaskId) {
 }
 
 /// Carries out what is due of the room that an agent makes.
-pub(crate) fn settle_claim(state: &mut State, context: &Context, id: AgentId) {
+pub(crate) fn settle_claim(state: &mut State, context: &Context, id: AgentId, needed: &mut Needed) {
     let Some(agent) = state.agents.get(&id).cloned() else {
         return;
     };
@@ -167,8 +204,18 @@ pub(crate) fn settle_claim(state: &mut State, context: &Context, id: AgentId) {
         if !Budgets::can_spare(state, &claim.leaving) {
             return give_up(state, &agent);
         }
-        for task in &claim.leaving {
-            order_stop(state, context, *task, StopReason::Preempted);
+        let mut ending = claim.leaving.clone();
+        if claim.is_for_limit() {
+            let seen: &State = state;
+            ending.retain(|task| seen.tasks.get(*task).is_some_and(|it| needed.has(seen, it)));
+        }
+        for task in ending {
+            order_stop(state, context, task, StopReason::Preempted);
+        }
+        if claim.is_for_limit()
+            && let Some(agent) = state.agents.get(&id).cloned()
+        {
+            give_up(state, &agent);
         }
     }
 }

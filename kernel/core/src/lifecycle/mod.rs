@@ -14,7 +14,7 @@ mod stop;
 mod told;
 mod volumes;
 
-pub(crate) use claims::{claim_room, let_move, settle_claim};
+pub(crate) use claims::{claim_room, give_notice, let_move, settle_claim};
 pub(crate) use end::{end_task, forget};
 pub(crate) use launch::{Launch, launch, next_try};
 pub(crate) use lose::{live_on, lose};

@@ -5,7 +5,7 @@ use kelson_model::task::StopReason;
 
 use crate::context::Context;
 use crate::record::StopOrder;
-use crate::state::State;
+use crate::state::{Claim, State};
 
 /// Asks a task to end; a task that was asked already keeps its first reason. Returns whether the
 /// order is new.
@@ -34,6 +34,9 @@ pub(crate) fn order_stop(
         StopReason::Unhealthy => "it is unhealthy, or has taken too long",
         StopReason::ByHand => "somebody asked for it",
         StopReason::Drained => "its agent is drained, and the time for that is over",
+        StopReason::Preempted if state.claim_on(task).is_some_and(Claim::is_for_limit) => {
+            "a namespace around it holds more than its limit"
+        }
         StopReason::Preempted => "tasks of a higher priority need its room",
     };
     let message = format!("{} is asked to end: {why}", task.name());

@@ -1,6 +1,7 @@
 //! Claims: room that agents make for tasks of a higher priority, or for the sake of those that
-//! leave.
+//! leave, or of the limit of their namespace.
 
+use kelson_model::agent::AgentState;
 use kelson_model::id::{TaskId, WorkloadId};
 use kelson_model::object::Namespace;
 use kelson_model::quantity::Millis;
@@ -26,7 +27,8 @@ pub(crate) const MOVING: Millis = Millis(600_000);
 /// no other place (`allocator/passing.rs`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Whose tasks it is for; absent: nobody's, and those that leave only stand better elsewhere.
+    /// Whose tasks it is for; absent: nobody's. Those that leave are beyond a limit then, where
+    /// `deadline` comes before `until`, and else only stand better elsewhere.
     pub workload: Option<WorkloadId>,
     /// From which template.
     pub template: u32,
@@ -41,6 +43,16 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// Whether those that are left at its deadline are ended.
+    pub(crate) fn ends_tasks(&self) -> bool {
+        self.deadline < self.until
+    }
+
+    /// Whether those that leave do so for the limit of a namespace.
+    pub(crate) fn is_for_limit(&self) -> bool {
+        self.workload.is_none() && self.ends_tasks()
+    }
+
     /// Whether it is for the tasks of a demand.
     pub(crate) fn is_for(&self, demand: &Demand) -> bool {
         let is_its = (self.workload, self.template) == (Some(demand.workload), demand.template);
@@ -49,16 +61,21 @@ impl Claim {
 }
 
 impl State {
-    /// Until when a task is to go that gives way to others, or would stand better elsewhere;
-    /// `None`: it need not go.
+    /// Until when a task is to go that gives way to others, is beyond a limit, or would stand
+    /// better elsewhere; `None`: it need not go.
     pub fn leaves_by(&self, task: TaskRef<'_>) -> Option<ClusterTime> {
+        self.claim_on(task).map(|claim| claim.deadline)
+    }
+
+    /// The claim by which a task is to go.
+    pub(crate) fn claim_on(&self, task: TaskRef<'_>) -> Option<&Claim> {
         // Asked of every task that is shown, and few agents make room for anybody.
         if !self.directory.unsettled().contains(&task.agent()) {
             return None;
         }
         let claim = self.agents.get(&task.agent())?.claim.as_ref()?;
         let is_leaving = !task.state().is_terminal() && claim.leaving.contains(&task.id());
-        is_leaving.then_some(claim.deadline)
+        is_leaving.then_some(&**claim)
     }
 
     /// The room that agents make now, and on which.
@@ -113,8 +130,14 @@ impl State {
     /// Whether nobody would take the room any more: no task may go there, or none is wanted, or a
     /// limit or a constraint keeps it from starting, or others that must start with it have none,
     /// or it would not be enough; or somebody is left who need not give way any more, or all have
-    /// gone that were to.
+    /// gone that were to. For a limit: nobody is left who holds some of what is too much.
     pub(crate) fn is_pointless(&self, agent: &Agent, claim: &Claim) -> bool {
+        if claim.is_for_limit() {
+            let known = claim.leaving.iter().filter_map(|id| self.tasks.get(*id));
+            let mut left = known.filter(|it| !it.state().is_terminal() && it.stop().is_none());
+            return agent.state != AgentState::Ready
+                || left.all(|task| self.overfull_around(task).is_none());
+        }
         if claim.workload.is_none() {
             let known = claim.leaving.iter();
             let mut known = known.filter_map(|task| self.tasks.get(*task));

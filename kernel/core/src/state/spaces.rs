@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use kelson_model::code::Code;
-use kelson_model::namespace::{NAMESPACE, NamespaceSpec, amount_of, declared};
+use kelson_model::namespace::{Amounts, NAMESPACE, NamespaceSpec, amount_of, declared};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::overcommit::{Excess, excesses};
 use kelson_model::request::Refusal;
@@ -21,6 +21,7 @@ use super::{Records, State};
 use crate::object::Object;
 use crate::record::NamespaceRecord;
 use crate::reply::refusal;
+use crate::tasks::TaskRef;
 
 /// The cluster version since which members know of `kind: Namespace`: before it, an object of that
 /// kind is one that nobody handles.
@@ -31,6 +32,8 @@ pub(super) const KNOWN_SINCE: u32 = 2;
 pub(super) struct Spaces {
     /// What their manifests say.
     declared: OrdMap<Namespace, Arc<NamespaceSpec>>,
+    /// Those that have tasks ended for their limits.
+    enforcing: OrdSet<Namespace>,
     /// What the tasks in all namespaces below one hold, by its path; where that is nothing, nothing
     /// stands here.
     below: OrdMap<Arc<str>, Resources>,
@@ -55,9 +58,15 @@ impl Spaces {
         let Some(namespace) = declared(key) else {
             return;
         };
-        match object.map(|object| NamespaceSpec::from_spec(&object.spec)) {
-            Some(Ok(spec)) => self.declared.insert(namespace, Arc::new(spec)),
-            Some(Err(_)) | None => self.declared.remove(&namespace),
+        let spec = object.and_then(|object| NamespaceSpec::from_spec(&object.spec).ok());
+        if spec.as_ref().is_some_and(|spec| spec.enforce_limit) {
+            self.enforcing.insert(namespace.clone());
+        } else {
+            self.enforcing.remove(&namespace);
+        }
+        match spec {
+            Some(spec) => self.declared.insert(namespace, Arc::new(spec)),
+            None => self.declared.remove(&namespace),
         };
     }
 
@@ -130,6 +139,37 @@ impl State {
         let declared = self.spaces.declared.iter();
         let reserving = declared.filter(|(_, spec)| !spec.reservations.is_empty());
         reserving.map(|(namespace, _)| namespace)
+    }
+
+    /// Whether some namespace has tasks ended for its limit, and all members know what that means.
+    pub fn enforces_limits(&self) -> bool {
+        !self.spaces.enforcing.is_empty() && self.cluster_version >= KNOWN_SINCE
+    }
+
+    /// The namespaces whose manifests ask for that, each before those in it.
+    pub(crate) fn enforcing(&self) -> impl DoubleEndedIterator<Item = &Namespace> {
+        self.spaces.enforcing.iter()
+    }
+
+    /// The limit of a namespace, where tasks are ended for it.
+    pub(crate) fn enforced_limit(&self, path: &str) -> Option<&Amounts> {
+        let spec = self.declared(path)?;
+        spec.enforce_limit.then_some(&spec.limit)
+    }
+
+    /// The innermost namespace around a task that enforces its limit, and has too much of something
+    /// that the task holds.
+    pub(crate) fn overfull_around<'a>(&self, task: TaskRef<'a>) -> Option<&'a str> {
+        let around = task.object().namespace.around();
+        let overfull = around.filter(|path| {
+            self.enforced_limit(path).is_some_and(|limit| {
+                let held = self.held_in(path);
+                limit.iter().any(|(name, most)| {
+                    held.amount_of(name) > most && task.resources().amount_of(name) > 0
+                })
+            })
+        });
+        overfull.last()
     }
 
     /// The weight of a namespace among its neighbours.

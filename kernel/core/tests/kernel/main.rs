@@ -12,6 +12,7 @@ mod assignments;
 mod audit;
 mod commands;
 mod devices;
+mod enforced_limits;
 mod events;
 mod explain;
 mod fair_share;

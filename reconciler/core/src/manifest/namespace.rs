@@ -27,6 +27,10 @@ pub(super) fn namespace_schema() -> Value {
             },
             "guarantee": amounts("What it gets before anybody gets more than is guaranteed to them."),
             "limit": amounts("The most that it holds, with all that is below it; of what does not stand here, any amount."),
+            "enforceLimit": {
+                "description": "Whether tasks are ended where it holds more than its limit: those of the lowest priority first, after a notice, as far as their objects can spare them. Without it: no, and what runs goes on.",
+                "type": "boolean",
+            },
             "maxPriority": {
                 "description": "The highest priority that objects in it may ask for, and no more than the namespace around it has. Without it: what that one has, and 0 at the top.",
                 "type": "integer", "minimum": 0, "maximum": Priority::MOST,

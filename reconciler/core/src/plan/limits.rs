@@ -1,4 +1,4 @@
-//! Limits that a plan lowers below what is held. Nothing ends for that, so no step shows it.
+//! Limits that a plan lowers below what is held. No step shows what follows from that.
 
 use kelson_model::code::Code;
 use kelson_model::namespace::{NamespaceSpec, amount_of, declared};
@@ -10,8 +10,11 @@ use crate::manifest::{Loaded, fault_at, tidy};
 
 const HINT: &str = "what runs goes on, and no task starts there, not even for one that fails, \
 until enough has ended";
+const ENFORCED: &str = "tasks there will be ended for it (`enforceLimit`): those of the lowest \
+priority first, as far as their objects can spare them";
 
-/// Warns of each namespace that holds more now than the plan lowers its limit to.
+/// Warns of each namespace that holds more now than the plan lowers its limit to, or than a limit
+/// that it enforces.
 pub fn lowered_limits(plan: &Plan, loaded: &Loaded, namespaces: &[NamespaceView]) -> Vec<Fault> {
     let warnings = plan.all_steps().filter_map(|step| {
         let namespace = declared(&step.object)?;
@@ -20,12 +23,13 @@ pub fn lowered_limits(plan: &Plan, loaded: &Loaded, namespaces: &[NamespaceView]
         let spec = NamespaceSpec::from_spec(&object.desired.spec).ok()?;
         let (resource, most) = spec.limit.iter().find(|(resource, most)| {
             let is_lower = now.limit.get(resource).is_none_or(|had| *most < had);
-            is_lower && *most < now.used.amount_of(resource)
+            (is_lower || spec.enforce_limit) && *most < now.used.amount_of(resource)
         })?;
         let held = amount_of(resource, now.used.amount_of(resource));
         let most = amount_of(resource, most);
         let message = format!("namespace {namespace} holds {held}, and would be limited to {most}");
-        let (place, hint) = (format!("/spec/limit/{resource}"), HINT.to_owned());
+        let hint = if spec.enforce_limit { ENFORCED } else { HINT };
+        let (place, hint) = (format!("/spec/limit/{resource}"), hint.to_owned());
         Some(fault_at(object, &place, Code::Unlikely, message, hint))
     });
     tidy(warnings.collect())

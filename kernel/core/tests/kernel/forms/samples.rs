@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use kelson_kernel_core::access::Asked;
 use kelson_kernel_core::command::{
     AdmitMember, CallFramework, Command, CommitTurn, CreateToken, DismissMember, EndProbation,
-    FailFramework, FollowAuthorities, ForgetBlobs, FoundCluster, GrantRole, InstallFramework,
-    LetIn, LockOut, OfAgent, Preempt, RecordAgentDrift, RecordBlobs, RecordDeed, RecordMember,
-    RecordStatuses, RecordStrangers, RecordVolumes, RecordWords, RegisterAgent, ReplaceAuthority,
-    RevokeRole, RevokeToken, SetAgentState, SetClock, SetClusterVersion, SetProvider, SettleAgents,
-    TaskWords, Together, UpgradeFramework, UseToken,
+    EnforceLimit, FailFramework, FollowAuthorities, ForgetBlobs, FoundCluster, GrantRole,
+    InstallFramework, LetIn, LockOut, OfAgent, Preempt, RecordAgentDrift, RecordBlobs, RecordDeed,
+    RecordMember, RecordStatuses, RecordStrangers, RecordVolumes, RecordWords, RegisterAgent,
+    ReplaceAuthority, RevokeRole, RevokeToken, SetAgentState, SetClock, SetClusterVersion,
+    SetProvider, SettleAgents, TaskWords, Together, UpgradeFramework, UseToken,
 };
 use kelson_kernel_core::port::Op;
 use kelson_kernel_core::probation::{DryRun, Foretold};
@@ -450,6 +450,9 @@ pub(crate) fn commands() -> Vec<Command> {
         }),
         Command::MoveTasks(MoveTasks {
             tasks: vec![TaskId(7), TaskId(9)],
+        }),
+        Command::EnforceLimit(EnforceLimit {
+            namespace: ns("shop/checkout"),
         }),
         Command::UpgradeFramework(Box::new(UpgradeFramework {
             install: component(),

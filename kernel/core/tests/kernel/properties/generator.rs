@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use kelson_kernel_core::command::{
-    Command, CommitTurn, FailFramework, InstallFramework, Preempt, RecordAgentDrift, RecordBlobs,
-    RecordStatuses, RecordVolumes, RegisterAgent, SetAgentState, SetClusterVersion, SettleAgents,
+    Command, CommitTurn, EnforceLimit, FailFramework, InstallFramework, Preempt, RecordAgentDrift,
+    RecordBlobs, RecordStatuses, RecordVolumes, RegisterAgent, SetAgentState, SetClusterVersion,
+    SettleAgents,
 };
 use kelson_kernel_core::port::{Op, Operation, SeatId, StateWrite};
 use kelson_kernel_core::{Entry, Reply, State, apply};
@@ -47,7 +48,7 @@ pub(crate) fn steps(most: usize) -> impl Strategy<Value = Vec<Step>> {
     let op = (0u8..20, group, any::<u16>(), any::<u16>());
     // Turns and statuses come more often than the rest.
     let kind = prop_oneof![
-        5 => 0u8..4, 14 => Just(4), 12 => Just(5), 8 => 6u8..17, 2 => 17u8..26, 2 => Just(10),
+        5 => 0u8..4, 14 => Just(4), 12 => Just(5), 8 => 6u8..17, 2 => 17u8..27, 2 => Just(10),
     ];
     let client = prop_oneof![3 => Just(None), 1 => (0u8..2).prop_map(Some)];
     let step = (
@@ -505,6 +506,9 @@ fn commands(state: &State, step: &Step, number: u32) -> Vec<Command> {
         }),
         25 => Command::MoveTasks(MoveTasks {
             tasks: vec![a_task(state, first), a_task(state, second)],
+        }),
+        26 => Command::EnforceLimit(EnforceLimit {
+            namespace: ns(NAMESPACES[usize::from(first) % 2]),
         }),
         _ => Command::RecordDrift(DriftReportUpdate {
             source: SOURCE.to_owned(),

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::command::{Command, CommitTurn, SetAgentState, SettleAgents};
+use kelson_kernel_core::command::{Command, CommitTurn, SetAgentState};
 use kelson_kernel_core::port::{Demand, NOT_OFFERED, Op, Operation, Together};
 use kelson_kernel_core::round::{PlannedTurn, RoundMemory, overlooked_seats};
-use kelson_kernel_core::{Reply, State};
+use kelson_kernel_core::{NOTICE, Reply, State};
 use kelson_model::agent::{AgentDescription, AgentState, Devices};
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::object::Namespace;
@@ -19,6 +19,7 @@ use kelson_model::time::ClusterTime;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
+use crate::enforced_limits::{look, settle_after};
 use crate::leader::{Leader, trapped};
 use crate::namespaces::{declare, declaring, upgrade};
 use crate::world::{alone, demand, keeper, launch, service_in, spec, through_snapshot};
@@ -175,7 +176,8 @@ impl Scene {
                 return;
             }
             6 => {
-                let limit = json!({"limit": some_of(step.luck, amount)});
+                let limit = some_of(step.luck, amount);
+                let limit = json!({"limit": limit, "enforceLimit": step.hours < 24});
                 return declare(world, path, limit);
             }
             7 => {
@@ -347,7 +349,7 @@ impl Scene {
         assert_eq!(self.leader.world.live_in("liar"), 0);
     }
 
-    /// Lets agents do as they are told, and hours go by.
+    /// Lets agents do as they are told, limits be enforced, and hours go by.
     fn pass(&mut self, hours: u64) {
         let world = &mut self.leader.world;
         let live = world.state.tasks.iter();
@@ -363,13 +365,14 @@ impl Scene {
         for (task, state) in moves {
             world.say(task, state);
         }
-        world.wait(hours * HOUR);
-        let due = world.state.unsettled_agents().filter(|agent| {
-            let at = world.state.settles_at(agent);
-            at.is_some_and(|at| at <= world.now)
-        });
-        let agents: Vec<AgentId> = due.map(|agent| agent.id).collect();
-        world.done(Command::SettleAgents(SettleAgents { agents }));
+        // A namespace may have to wait for the agents of another one, and no longer.
+        for _ in PATHS {
+            if look(world) > 0 {
+                settle_after(world, NOTICE.0);
+            }
+        }
+        assert_eq!(look(world), 0, "there is no end of notices");
+        settle_after(world, hours * HOUR);
     }
 }
 
