@@ -297,7 +297,7 @@ typedef struct {
   } val;
 } exports_kelson_scheduler_scheduler_result_void_string_t;
 
-// Imported Functions from `kelson:scheduler/tables@0.1.0`
+// Imported Functions from `kelson:scheduler/tables@0.1.1`
 extern void kelson_scheduler_tables_workloads(uint32_t page, kelson_scheduler_tables_workload_columns_t *ret);
 // The normalised specification as JSON, of any of the last ten generations, the newest among
 // them; none where it is unknown, or another seat's.
@@ -327,11 +327,22 @@ extern void kelson_scheduler_tables_resource_names(framework_list_string_t *ret)
 // The resource at a place of `resource-names`, from 0 on, for the agents of a page of
 // `agents`: row i of one is row i of the other. Empty where there is no such place.
 extern void kelson_scheduler_tables_agent_resource(uint32_t page, uint32_t place, kelson_scheduler_tables_resource_columns_t *ret);
-// The devices that make up a resource of these agents, such as `gpus`. A task that takes a
-// share gets it of the device with the least that is enough. An agent without such devices, or
-// that is unknown, or neither ready nor running tasks of this seat, has no row. More than
-// 4,096 agents at once break the treaty.
+// The devices that make up a resource of these agents, such as `gpus`. An agent without such
+// devices, or that is unknown, or neither ready nor running tasks of this seat, has no row.
+// More than 4,096 agents at once break the treaty.
+// 
+// A task that takes a share gets it of the device with the least that is enough, the first of
+// equal ones; one that takes whole devices gets the first that are wholly free. Where some are
+// reserved for other namespaces, as many of the last wholly free ones are left out. It goes by
+// what is free when the launch is carried out: after the launches before it, and after what
+// else has happened since the turn began.
 extern void kelson_scheduler_tables_agent_devices(framework_list_u32_t *agent, framework_string_t *name, kelson_scheduler_tables_device_columns_t *ret);
+// The ids of these devices: row i is that of row i of `agent-devices` with the same arguments.
+// They are what the agent has declared, and what a task finds in its environment, as in
+// `KELSON_GPUS`: 1 to 128 visible ASCII characters, in the order of their bytes, so that `10`
+// stands before `2`. An agent has 256 at the most. More than 4,096 agents at once break the
+// treaty.
+extern void kelson_scheduler_tables_agent_device_ids(framework_list_u32_t *agent, framework_string_t *name, framework_list_string_t *ret);
 // The slots of a workload whose volumes are there, of those that a template asks for, or
 // others, beside which the first of these are best made; a slot that is not among them may go
 // anywhere. Demand for one that is names its agent by `outcome.demand-agent`. The workload's
@@ -367,7 +378,7 @@ extern void kelson_scheduler_tables_messages(uint32_t page, kelson_scheduler_tab
 // The framework's `spec.config` as JSON; `null` where there is none.
 extern void kelson_scheduler_tables_config(framework_string_t *ret);
 
-// Imported Functions from `kelson:scheduler/outcome@0.1.0`
+// Imported Functions from `kelson:scheduler/outcome@0.1.1`
 // Starts tasks. `offer` is one of this turn's; any other voids the turn. A launch is refused
 // whose workload, generation and template are not those that `tables.offer-demands` tells of
 // its offer, or which is one more than the offer's `count`. `slot` is the scheduler's to
@@ -481,7 +492,7 @@ extern void kelson_scheduler_outcome_wake_at_wall(uint64_t at);
 // An event for people, about a workload; 1,000 bytes at the most.
 extern void kelson_scheduler_outcome_note(uint64_t workload, framework_string_t *text);
 
-// Imported Functions from `kelson:scheduler/state@0.1.0`
+// Imported Functions from `kelson:scheduler/state@0.1.1`
 extern bool kelson_scheduler_state_get(framework_string_t *key, framework_list_u8_t *ret);
 extern void kelson_scheduler_state_set(uint32_t group, framework_string_t *key, framework_list_u8_t *value);
 extern void kelson_scheduler_state_delete(uint32_t group, framework_string_t *key);
@@ -491,7 +502,7 @@ extern uint64_t kelson_scheduler_state_bytes_left(void);
 // empty; 1,024 at the most.
 extern void kelson_scheduler_state_list(framework_string_t *prefix, framework_string_t *after, framework_list_string_t *ret);
 
-// Imported Functions from `kelson:scheduler/clock@0.1.0`
+// Imported Functions from `kelson:scheduler/clock@0.1.1`
 // Cluster time in ms. It only goes forward: durations, deadlines and back-off count by it.
 extern uint64_t kelson_scheduler_clock_now(void);
 // Wall time in ms since 1970-01-01 UTC, for calendars. It is the kernel's, not a machine's: a
@@ -505,7 +516,7 @@ extern uint64_t kelson_scheduler_clock_seed(void);
 // question `query` the number of that one.
 extern uint64_t kelson_scheduler_clock_turn_no(void);
 
-// Imported Functions from `kelson:scheduler/limits@0.1.0`
+// Imported Functions from `kelson:scheduler/limits@0.1.1`
 // Each limit by its name. Others may come, and none of these goes. Where the treaty says how
 // much of something there is at the most, this is what holds; a Framework can set `memory`,
 // `operations`, `state-writes` and `state`. How long something may take stands where it is
@@ -537,14 +548,17 @@ extern uint64_t kelson_scheduler_clock_turn_no(void);
 // - `text-bytes`, `reason-bytes`: a sentence for people or a line of the log, and the reason
 //   of a status; what is longer is cut.
 // - `log-lines`: lines of a turn.
+// 
+// Three limits have no name here: a verb has 128 bytes at the most, one call of a function
+// hands over 32 MiB, and a component has 128 MiB.
 extern void kelson_scheduler_limits_all(framework_list_tuple2_string_u64_t *ret);
 
-// Imported Functions from `kelson:scheduler/log@0.1.0`
+// Imported Functions from `kelson:scheduler/log@0.1.1`
 // 100 lines a turn, 1,000 bytes a line; more is dropped and counted. `level`: 0 debug, 1 info,
 // 2 warn, 3 error.
 extern void kelson_scheduler_log_write(uint32_t level, framework_string_t *line);
 
-// Exported Functions from `kelson:scheduler/scheduler@0.1.0`
+// Exported Functions from `kelson:scheduler/scheduler@0.1.1`
 bool exports_kelson_scheduler_scheduler_ask(framework_string_t *question, framework_string_t *arguments, framework_string_t *ret, framework_string_t *err);
 bool exports_kelson_scheduler_scheduler_restore(framework_string_t *err);
 bool exports_kelson_scheduler_scheduler_turn(uint64_t now, uint64_t seed, uint64_t turn_no, framework_string_t *err);

@@ -428,7 +428,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "workloads"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -553,7 +553,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "workload-spec"]
                         fn wit_import1(_: i64, _: i64, _: *mut u8);
@@ -607,7 +607,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "workload-name"]
                         fn wit_import1(_: i64, _: *mut u8);
@@ -660,7 +660,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "tasks"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -835,7 +835,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "task-deadlines"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -874,7 +874,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "task-end"]
                         fn wit_import1(_: i64, _: *mut u8);
@@ -933,7 +933,7 @@ pub mod kelson {
                     let len0 = vec0.len();
                     let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "task-endpoints"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8);
@@ -1049,7 +1049,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "agents"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1153,7 +1153,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "agent-attributes"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1240,7 +1240,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "resource-names"]
                         fn wit_import1(_: *mut u8);
@@ -1299,7 +1299,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "agent-resource"]
                         fn wit_import1(_: i32, _: i32, _: *mut u8);
@@ -1333,10 +1333,15 @@ pub mod kelson {
                 }
             }
             #[allow(unused_unsafe, clippy::all)]
-            /// The devices that make up a resource of these agents, such as `gpus`. A task that takes a
-            /// share gets it of the device with the least that is enough. An agent without such devices, or
-            /// that is unknown, or neither ready nor running tasks of this seat, has no row. More than
-            /// 4,096 agents at once break the treaty.
+            /// The devices that make up a resource of these agents, such as `gpus`. An agent without such
+            /// devices, or that is unknown, or neither ready nor running tasks of this seat, has no row.
+            /// More than 4,096 agents at once break the treaty.
+            ///
+            /// A task that takes a share gets it of the device with the least that is enough, the first of
+            /// equal ones; one that takes whole devices gets the first that are wholly free. Where some are
+            /// reserved for other namespaces, as many of the last wholly free ones are left out. It goes by
+            /// what is free when the launch is carried out: after the launches before it, and after what
+            /// else has happened since the turn began.
             #[allow(async_fn_in_trait)]
             pub fn agent_devices(agent: &[u32], name: &str) -> DeviceColumns {
                 unsafe {
@@ -1359,7 +1364,7 @@ pub mod kelson {
                     let len1 = vec1.len();
                     let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "agent-devices"]
                         fn wit_import3(
@@ -1405,6 +1410,86 @@ pub mod kelson {
                 }
             }
             #[allow(unused_unsafe, clippy::all)]
+            /// The ids of these devices: row i is that of row i of `agent-devices` with the same arguments.
+            /// They are what the agent has declared, and what a task finds in its environment, as in
+            /// `KELSON_GPUS`: 1 to 128 visible ASCII characters, in the order of their bytes, so that `10`
+            /// stands before `2`. An agent has 256 at the most. More than 4,096 agents at once break the
+            /// treaty.
+            #[allow(async_fn_in_trait)]
+            pub fn agent_device_ids(agent: &[u32], name: &str) -> _rt::Vec<_rt::String> {
+                unsafe {
+                    #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
+                    #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
+                    struct RetArea(
+                        [::core::mem::MaybeUninit<
+                            u8,
+                        >; 2 * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let mut ret_area = RetArea(
+                        [::core::mem::MaybeUninit::uninit(); 2
+                            * ::core::mem::size_of::<*const u8>()],
+                    );
+                    let vec0 = agent;
+                    let ptr0 = vec0.as_ptr().cast::<u8>();
+                    let len0 = vec0.len();
+                    let vec1 = name;
+                    let ptr1 = vec1.as_ptr().cast::<u8>();
+                    let len1 = vec1.len();
+                    let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
+                    #[cfg(target_arch = "wasm32")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
+                    unsafe extern "C" {
+                        #[link_name = "agent-device-ids"]
+                        fn wit_import3(
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                            _: usize,
+                            _: *mut u8,
+                        );
+                    }
+                    #[cfg(not(target_arch = "wasm32"))]
+                    unsafe extern "C" fn wit_import3(
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                        _: usize,
+                        _: *mut u8,
+                    ) {
+                        unreachable!()
+                    }
+                    wit_import3(ptr0.cast_mut(), len0, ptr1.cast_mut(), len1, ptr2);
+                    let l4 = *ptr2.add(0).cast::<*mut u8>();
+                    let l5 = *ptr2
+                        .add(::core::mem::size_of::<*const u8>())
+                        .cast::<usize>();
+                    let base9 = l4;
+                    let len9 = l5;
+                    let mut result9 = _rt::Vec::with_capacity(len9);
+                    for i in 0..len9 {
+                        let base = base9
+                            .add(i * (2 * ::core::mem::size_of::<*const u8>()));
+                        let e9 = {
+                            let l6 = *base.add(0).cast::<*mut u8>();
+                            let l7 = *base
+                                .add(::core::mem::size_of::<*const u8>())
+                                .cast::<usize>();
+                            let len8 = l7;
+                            let bytes8 = _rt::Vec::from_raw_parts(l6.cast(), len8, len8);
+                            _rt::string_lift(bytes8)
+                        };
+                        result9.push(e9);
+                    }
+                    _rt::cabi_dealloc(
+                        base9,
+                        len9 * (2 * ::core::mem::size_of::<*const u8>()),
+                        ::core::mem::size_of::<*const u8>(),
+                    );
+                    let result10 = result9;
+                    result10
+                }
+            }
+            #[allow(unused_unsafe, clippy::all)]
             /// The slots of a workload whose volumes are there, of those that a template asks for, or
             /// others, beside which the first of these are best made; a slot that is not among them may go
             /// anywhere. Demand for one that is names its agent by `outcome.demand-agent`. The workload's
@@ -1431,7 +1516,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "volumes"]
                         fn wit_import1(_: i64, _: i64, _: i32, _: i32, _: *mut u8);
@@ -1504,7 +1589,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "suitable-agents"]
                         fn wit_import1(_: i64, _: i64, _: i32, _: i32, _: *mut u8);
@@ -1566,7 +1651,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "offers"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1637,7 +1722,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "offer-demands"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1697,7 +1782,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "refusals"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1781,7 +1866,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "refusal-details"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1844,7 +1929,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "calls"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -1962,7 +2047,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "call-arguments"]
                         fn wit_import1(_: i64, _: *mut u8);
@@ -2020,7 +2105,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "messages"]
                         fn wit_import1(_: i32, _: *mut u8);
@@ -2104,7 +2189,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/tables@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "config"]
                         fn wit_import1(_: *mut u8);
@@ -2189,7 +2274,7 @@ pub mod kelson {
                     let ptr5 = vec5.as_ptr().cast::<u8>();
                     let len5 = vec5.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "launch"]
                         fn wit_import6(
@@ -2299,7 +2384,7 @@ pub mod kelson {
                         }
                     }
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "launch-environment"]
                         fn wit_import5(
@@ -2367,7 +2452,7 @@ pub mod kelson {
                     let ptr3 = vec3.as_ptr().cast::<u8>();
                     let len3 = vec3.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "launch-resources"]
                         fn wit_import4(
@@ -2417,7 +2502,7 @@ pub mod kelson {
                     let ptr2 = vec2.as_ptr().cast::<u8>();
                     let len2 = vec2.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "kill"]
                         fn wit_import3(
@@ -2464,7 +2549,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "forget"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8, _: usize);
@@ -2506,7 +2591,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "set-status"]
                         fn wit_import2(
@@ -2558,7 +2643,7 @@ pub mod kelson {
             ) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "set-good-generation"]
                         fn wit_import0(_: i32, _: i64, _: i64);
@@ -2589,7 +2674,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "quarantine"]
                         fn wit_import1(_: i32, _: i64, _: i64, _: *mut u8, _: usize);
@@ -2639,7 +2724,7 @@ pub mod kelson {
                         }
                     };
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "reply"]
                         fn wit_import3(_: i32, _: i64, _: i32, _: *mut u8, _: usize);
@@ -2675,7 +2760,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "send"]
                         fn wit_import1(_: i32, _: i64, _: *mut u8, _: usize);
@@ -2737,7 +2822,7 @@ pub mod kelson {
                     let ptr6 = vec6.as_ptr().cast::<u8>();
                     let len6 = vec6.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "demand"]
                         fn wit_import7(
@@ -2832,7 +2917,7 @@ pub mod kelson {
                     let ptr6 = vec6.as_ptr().cast::<u8>();
                     let len6 = vec6.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "change-demand"]
                         fn wit_import7(
@@ -2904,7 +2989,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "demand-agent"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8, _: usize);
@@ -2939,7 +3024,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "demand-choices"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8, _: usize);
@@ -2984,7 +3069,7 @@ pub mod kelson {
                     let ptr2 = vec2.as_ptr().cast::<u8>();
                     let len2 = vec2.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "demand-together"]
                         fn wit_import3(
@@ -3028,7 +3113,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "demand-sparing"]
                         fn wit_import1(_: *mut u8, _: usize);
@@ -3046,7 +3131,7 @@ pub mod kelson {
             pub fn bytes_left() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "bytes-left"]
                         fn wit_import0() -> i64;
@@ -3066,7 +3151,7 @@ pub mod kelson {
             pub fn operations_left() -> u32 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "operations-left"]
                         fn wit_import0() -> i32;
@@ -3100,7 +3185,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "prices"]
                         fn wit_import1(_: *mut u8);
@@ -3128,7 +3213,7 @@ pub mod kelson {
             pub fn wake_at(at: u64) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "wake-at"]
                         fn wit_import0(_: i64);
@@ -3149,7 +3234,7 @@ pub mod kelson {
             pub fn wake_at_wall(at: u64) -> () {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "wake-at-wall"]
                         fn wit_import0(_: i64);
@@ -3170,7 +3255,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/outcome@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "note"]
                         fn wit_import1(_: i64, _: *mut u8, _: usize);
@@ -3215,7 +3300,7 @@ pub mod kelson {
                     let len0 = vec0.len();
                     let ptr1 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "get"]
                         fn wit_import2(_: *mut u8, _: usize, _: *mut u8);
@@ -3259,7 +3344,7 @@ pub mod kelson {
                     let ptr1 = vec1.as_ptr().cast::<u8>();
                     let len1 = vec1.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "set"]
                         fn wit_import2(
@@ -3297,7 +3382,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "delete"]
                         fn wit_import1(_: i32, _: *mut u8, _: usize);
@@ -3315,7 +3400,7 @@ pub mod kelson {
             pub fn bytes_left() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "bytes-left"]
                         fn wit_import0() -> i64;
@@ -3353,7 +3438,7 @@ pub mod kelson {
                     let len1 = vec1.len();
                     let ptr2 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/state@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "list"]
                         fn wit_import3(
@@ -3419,7 +3504,7 @@ pub mod kelson {
             pub fn now() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "now"]
                         fn wit_import0() -> i64;
@@ -3441,7 +3526,7 @@ pub mod kelson {
             pub fn wall() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "wall"]
                         fn wit_import0() -> i64;
@@ -3460,7 +3545,7 @@ pub mod kelson {
             pub fn seed() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "seed"]
                         fn wit_import0() -> i64;
@@ -3480,7 +3565,7 @@ pub mod kelson {
             pub fn turn_no() -> u64 {
                 unsafe {
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/clock@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "turn-no"]
                         fn wit_import0() -> i64;
@@ -3533,6 +3618,9 @@ pub mod kelson {
             /// - `text-bytes`, `reason-bytes`: a sentence for people or a line of the log, and the reason
             ///   of a status; what is longer is cut.
             /// - `log-lines`: lines of a turn.
+            ///
+            /// Three limits have no name here: a verb has 128 bytes at the most, one call of a function
+            /// hands over 32 MiB, and a component has 128 MiB.
             #[allow(async_fn_in_trait)]
             pub fn all() -> _rt::Vec<(_rt::String, u64)> {
                 unsafe {
@@ -3549,7 +3637,7 @@ pub mod kelson {
                     );
                     let ptr0 = ret_area.0.as_mut_ptr().cast::<u8>();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/limits@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/limits@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "all"]
                         fn wit_import1(_: *mut u8);
@@ -3610,7 +3698,7 @@ pub mod kelson {
                     let ptr0 = vec0.as_ptr().cast::<u8>();
                     let len0 = vec0.len();
                     #[cfg(target_arch = "wasm32")]
-                    #[link(wasm_import_module = "kelson:scheduler/log@0.1.0")]
+                    #[link(wasm_import_module = "kelson:scheduler/log@0.1.1")]
                     unsafe extern "C" {
                         #[link_name = "write"]
                         fn wit_import1(_: i32, _: *mut u8, _: usize);
@@ -3885,35 +3973,35 @@ pub mod exports {
                 }
                 #[doc(hidden)]
                 #[macro_export]
-                macro_rules! __export_kelson_scheduler_scheduler_0_1_0_cabi {
+                macro_rules! __export_kelson_scheduler_scheduler_0_1_1_cabi {
                     ($ty:ident with_types_in $($path_to_types:tt)*) => {
                         const _ : () = { #[unsafe (export_name =
-                        "kelson:scheduler/scheduler@0.1.0#ask")] unsafe extern "C" fn
+                        "kelson:scheduler/scheduler@0.1.1#ask")] unsafe extern "C" fn
                         export_ask(arg0 : * mut u8, arg1 : usize, arg2 : * mut u8, arg3 :
                         usize,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_ask_cabi::<$ty > (arg0, arg1, arg2, arg3) } } #[unsafe
-                        (export_name = "cabi_post_kelson:scheduler/scheduler@0.1.0#ask")]
+                        (export_name = "cabi_post_kelson:scheduler/scheduler@0.1.1#ask")]
                         unsafe extern "C" fn _post_return_ask(arg0 : * mut u8,) { unsafe
                         { $($path_to_types)*:: __post_return_ask::<$ty > (arg0) } }
                         #[unsafe (export_name =
-                        "kelson:scheduler/scheduler@0.1.0#restore")] unsafe extern "C" fn
+                        "kelson:scheduler/scheduler@0.1.1#restore")] unsafe extern "C" fn
                         export_restore() -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_restore_cabi::<$ty > () } } #[unsafe (export_name =
-                        "cabi_post_kelson:scheduler/scheduler@0.1.0#restore")] unsafe
+                        "cabi_post_kelson:scheduler/scheduler@0.1.1#restore")] unsafe
                         extern "C" fn _post_return_restore(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_restore::<$ty > (arg0) } }
-                        #[unsafe (export_name = "kelson:scheduler/scheduler@0.1.0#turn")]
+                        #[unsafe (export_name = "kelson:scheduler/scheduler@0.1.1#turn")]
                         unsafe extern "C" fn export_turn(arg0 : i64, arg1 : i64, arg2 :
                         i64,) -> * mut u8 { unsafe { $($path_to_types)*::
                         _export_turn_cabi::<$ty > (arg0, arg1, arg2) } } #[unsafe
                         (export_name =
-                        "cabi_post_kelson:scheduler/scheduler@0.1.0#turn")] unsafe extern
+                        "cabi_post_kelson:scheduler/scheduler@0.1.1#turn")] unsafe extern
                         "C" fn _post_return_turn(arg0 : * mut u8,) { unsafe {
                         $($path_to_types)*:: __post_return_turn::<$ty > (arg0) } } };
                     };
                 }
                 #[doc(hidden)]
-                pub use __export_kelson_scheduler_scheduler_0_1_0_cabi;
+                pub use __export_kelson_scheduler_scheduler_0_1_1_cabi;
                 #[cfg_attr(target_pointer_width = "64", repr(align(8)))]
                 #[cfg_attr(target_pointer_width = "32", repr(align(4)))]
                 struct _RetArea(
@@ -4072,16 +4160,16 @@ macro_rules! __export_framework_impl {
     };
     ($ty:ident with_types_in $($path_to_types_root:tt)*) => {
         $($path_to_types_root)*::
-        exports::kelson::scheduler::scheduler::__export_kelson_scheduler_scheduler_0_1_0_cabi!($ty
+        exports::kelson::scheduler::scheduler::__export_kelson_scheduler_scheduler_0_1_1_cabi!($ty
         with_types_in $($path_to_types_root)*:: exports::kelson::scheduler::scheduler);
         const _ : () = { #[rustfmt::skip] #[cfg(target_arch = "wasm32")] #[unsafe
         (link_section =
-        "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.0:framework:imports and exports")]
+        "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.1:framework:imports and exports")]
         #[doc(hidden)] #[allow(clippy::octal_escapes)] pub static
-        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 3278] = *
+        __WIT_BINDGEN_COMPONENT_TYPE : [u8; 3317] = *
         b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xce\x18\x01A\x02\x01\
-A\x0e\x01BP\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xf5\x18\x01A\x02\x01\
+A\x0e\x01BR\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
 quarantined-generation\0\x0btemplate-id\0\x10good-template-id\0\x10generation-si\
 nce\0\x04kind\x01\x0eworkload-flags\x01\x04\0\x10workload-columns\x03\0\x02\x01p\
 z\x01r\x0e\x02id\0\x08workload\0\x0ageneration\0\x08template\x01\x0btemplate-id\0\
@@ -4108,49 +4196,50 @@ pec\x01\"\x01@\x01\x08workloadw\0!\x04\0\x0dworkload-name\x01#\x01@\x01\x04pagey
 endpoints\x01'\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01(\x01o\x02ss\x01p)\x01\
 k*\x01@\x01\x05agenty\0+\x04\0\x10agent-attributes\x01,\x01@\0\0\x15\x04\0\x0ere\
 source-names\x01-\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x01.\
-\x01@\x02\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x01/\x01@\x04\x08wo\
-rkloadw\x0agenerationw\x08templatey\x04pagey\0\x0e\x04\0\x07volumes\x010\x01@\x04\
-\x08workloadw\x0agenerationw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agen\
-ts\x011\x01@\x01\x04pagey\0\x12\x04\0\x06offers\x012\x01@\x01\x04pagey\0\x14\x04\
-\0\x0doffer-demands\x013\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x014\x01@\x01\
-\x04pagey\0\x1b\x04\0\x0frefusal-details\x015\x01@\x01\x04pagey\0\x1d\x04\0\x05c\
-alls\x016\x01@\x01\x04callw\0!\x04\0\x0ecall-arguments\x017\x01@\x01\x04pagey\0\x1f\
-\x04\0\x08messages\x018\x01@\0\0s\x04\0\x06config\x019\x03\0\x1dkelson:scheduler\
-/tables@0.1.0\x05\0\x01B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0agen\
-eration\x01\x08template\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01\
-ps\x01@\x03\x03row\0\x04name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\
-\x04\x01@\x03\x03row\0\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\
-\x01\x05\x01@\x03\x05group\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\
-\x01@\x02\x05group\0\x04task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05group\
-y\x08workloadw\x0agenerationw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\
-\x04\0\x0aset-status\x01\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\
-\x04\0\x13set-good-generation\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerat\
-ionw\x06reasons\x01\0\x04\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05gro\
-upy\x04callw\x06answer\x0b\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04ta\
-skw\x04bodys\x01\0\x04\0\x04send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\
-\x0ageneration\x01\x08template\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\
-\x04\0\x06demand\x01\x0f\x04\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05a\
-gent\0\x01\0\x04\0\x0cdemand-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\
-\0\x0edemand-choices\x01\x11\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\
-\0\x0fdemand-together\x01\x12\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\
-\x13\x01@\0\0w\x04\0\x0abytes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\
-\x15\x01@\0\0\0\x04\0\x06prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\
-\x17\x04\0\x0cwake-at-wall\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04\
-note\x01\x18\x03\0\x1ekelson:scheduler/outcome@0.1.0\x05\x01\x01B\x0d\x01p}\x01k\
-\0\x01@\x01\x03keys\0\x01\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05val\
-ue\0\x01\0\x04\0\x03set\x01\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\
-\x01\x04\x01@\0\0w\x04\0\x0abytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afte\
-rs\0\x06\x04\0\x04list\x01\x07\x03\0\x1ckelson:scheduler/state@0.1.0\x05\x02\x01\
-B\x05\x01@\0\0w\x04\0\x03now\x01\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\
-\x07turn-no\x01\0\x03\0\x1ckelson:scheduler/clock@0.1.0\x05\x03\x01B\x04\x01o\x02\
-sw\x01p\0\x01@\0\0\x01\x04\0\x03all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1\
-.0\x05\x04\x01B\x02\x01@\x02\x05levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\
-\x1akelson:scheduler/log@0.1.0\x05\x05\x01B\x08\x01j\x01s\x01s\x01@\x02\x08quest\
-ions\x09argumentss\0\0\x04\0\x03ask\x01\x01\x01j\0\x01s\x01@\0\0\x02\x04\0\x07re\
-store\x01\x03\x01@\x03\x03noww\x04seedw\x07turn-now\0\x02\x04\0\x04turn\x01\x04\x04\
-\0\x20kelson:scheduler/scheduler@0.1.0\x05\x06\x04\0\x20kelson:scheduler/framewo\
-rk@0.1.0\x04\0\x0b\x0f\x01\0\x09framework\x03\0\0\0G\x09producers\x01\x0cprocess\
-ed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rust\x060.61.1";
+\x01@\x02\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x01/\x01@\x02\x05ag\
+ent\x01\x04names\0\x15\x04\0\x10agent-device-ids\x010\x01@\x04\x08workloadw\x0ag\
+enerationw\x08templatey\x04pagey\0\x0e\x04\0\x07volumes\x011\x01@\x04\x08workloa\
+dw\x0agenerationw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x012\x01\
+@\x01\x04pagey\0\x12\x04\0\x06offers\x013\x01@\x01\x04pagey\0\x14\x04\0\x0doffer\
+-demands\x014\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x015\x01@\x01\x04pagey\0\
+\x1b\x04\0\x0frefusal-details\x016\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\x017\x01\
+@\x01\x04callw\0!\x04\0\x0ecall-arguments\x018\x01@\x01\x04pagey\0\x1f\x04\0\x08\
+messages\x019\x01@\0\0s\x04\0\x06config\x01:\x03\0\x1dkelson:scheduler/tables@0.\
+1.1\x05\0\x01B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0ageneration\x01\
+\x08template\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01@\x03\
+\x03row\0\x04name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\x01\
+@\x03\x03row\0\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\x05\
+\x01@\x03\x05group\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01@\x02\
+\x05group\0\x04task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08work\
+loadw\x0agenerationw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\0\x0a\
+set-status\x01\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\0\x13\
+set-good-generation\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\x06re\
+asons\x01\0\x04\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04cal\
+lw\x06answer\x0b\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04bod\
+ys\x01\0\x04\0\x04send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0agene\
+ration\x01\x08template\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\x06\
+demand\x01\x0f\x04\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\x01\
+\0\x04\0\x0cdemand-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0ede\
+mand-choices\x01\x11\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0fde\
+mand-together\x01\x12\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\x01\
+@\0\0w\x04\0\x0abytes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\x15\x01\
+@\0\0\0\x04\0\x06prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x17\x04\
+\0\x0cwake-at-wall\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\
+\x18\x03\0\x1ekelson:scheduler/outcome@0.1.1\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\
+\x03keys\0\x01\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\
+\0\x03set\x01\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\
+\0w\x04\0\x0abytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04\
+list\x01\x07\x03\0\x1ckelson:scheduler/state@0.1.1\x05\x02\x01B\x05\x01@\0\0w\x04\
+\0\x03now\x01\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\
+\0\x1ckelson:scheduler/clock@0.1.1\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\
+\x04\0\x03all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1.1\x05\x04\x01B\x02\x01\
+@\x02\x05levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/lo\
+g@0.1.1\x05\x05\x01B\x08\x01j\x01s\x01s\x01@\x02\x08questions\x09argumentss\0\0\x04\
+\0\x03ask\x01\x01\x01j\0\x01s\x01@\0\0\x02\x04\0\x07restore\x01\x03\x01@\x03\x03\
+noww\x04seedw\x07turn-now\0\x02\x04\0\x04turn\x01\x04\x04\0\x20kelson:scheduler/\
+scheduler@0.1.1\x05\x06\x04\0\x20kelson:scheduler/framework@0.1.1\x04\0\x0b\x0f\x01\
+\0\x09framework\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\
+\x070.258.3\x10wit-bindgen-rust\x060.61.1";
         };
     };
 }
@@ -4159,13 +4248,13 @@ pub use __export_framework_impl as export_generated;
 #[rustfmt::skip]
 #[cfg(target_arch = "wasm32")]
 #[unsafe(
-    link_section = "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.0:framework-with-all-of-its-exports-removed:encoded world"
+    link_section = "component-type:wit-bindgen:0.61.1:kelson:scheduler@0.1.1:framework-with-all-of-its-exports-removed:encoded world"
 )]
 #[doc(hidden)]
 #[allow(clippy::octal_escapes)]
-pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 3206] = *b"\
-\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\xe6\x17\x01A\x02\x01\
-A\x0c\x01BP\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
+pub static __WIT_BINDGEN_COMPONENT_TYPE: [u8; 3245] = *b"\
+\0asm\x0d\0\x01\0\0\x19\x16wit-component-encoding\x04\0\x07\x8d\x18\x01A\x02\x01\
+A\x0c\x01BR\x01pw\x01py\x01r\x09\x02id\0\x0ageneration\0\x0fgood-generation\0\x16\
 quarantined-generation\0\x0btemplate-id\0\x10good-template-id\0\x10generation-si\
 nce\0\x04kind\x01\x0eworkload-flags\x01\x04\0\x10workload-columns\x03\0\x02\x01p\
 z\x01r\x0e\x02id\0\x08workload\0\x0ageneration\0\x08template\x01\x0btemplate-id\0\
@@ -4192,47 +4281,48 @@ pec\x01\"\x01@\x01\x08workloadw\0!\x04\0\x0dworkload-name\x01#\x01@\x01\x04pagey
 endpoints\x01'\x01@\x01\x04pagey\0\x08\x04\0\x06agents\x01(\x01o\x02ss\x01p)\x01\
 k*\x01@\x01\x05agenty\0+\x04\0\x10agent-attributes\x01,\x01@\0\0\x15\x04\0\x0ere\
 source-names\x01-\x01@\x02\x04pagey\x05placey\0\x0a\x04\0\x0eagent-resource\x01.\
-\x01@\x02\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x01/\x01@\x04\x08wo\
-rkloadw\x0agenerationw\x08templatey\x04pagey\0\x0e\x04\0\x07volumes\x010\x01@\x04\
-\x08workloadw\x0agenerationw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agen\
-ts\x011\x01@\x01\x04pagey\0\x12\x04\0\x06offers\x012\x01@\x01\x04pagey\0\x14\x04\
-\0\x0doffer-demands\x013\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x014\x01@\x01\
-\x04pagey\0\x1b\x04\0\x0frefusal-details\x015\x01@\x01\x04pagey\0\x1d\x04\0\x05c\
-alls\x016\x01@\x01\x04callw\0!\x04\0\x0ecall-arguments\x017\x01@\x01\x04pagey\0\x1f\
-\x04\0\x08messages\x018\x01@\0\0s\x04\0\x06config\x019\x03\0\x1dkelson:scheduler\
-/tables@0.1.0\x05\0\x01B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0agen\
-eration\x01\x08template\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01\
-ps\x01@\x03\x03row\0\x04name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\
-\x04\x01@\x03\x03row\0\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\
-\x01\x05\x01@\x03\x05group\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\
-\x01@\x02\x05group\0\x04task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05group\
-y\x08workloadw\x0agenerationw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\
-\x04\0\x0aset-status\x01\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\
-\x04\0\x13set-good-generation\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerat\
-ionw\x06reasons\x01\0\x04\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05gro\
-upy\x04callw\x06answer\x0b\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04ta\
-skw\x04bodys\x01\0\x04\0\x04send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\
-\x0ageneration\x01\x08template\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\
-\x04\0\x06demand\x01\x0f\x04\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05a\
-gent\0\x01\0\x04\0\x0cdemand-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\
-\0\x0edemand-choices\x01\x11\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\
-\0\x0fdemand-together\x01\x12\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\
-\x13\x01@\0\0w\x04\0\x0abytes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\
-\x15\x01@\0\0\0\x04\0\x06prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\
-\x17\x04\0\x0cwake-at-wall\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04\
-note\x01\x18\x03\0\x1ekelson:scheduler/outcome@0.1.0\x05\x01\x01B\x0d\x01p}\x01k\
-\0\x01@\x01\x03keys\0\x01\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05val\
-ue\0\x01\0\x04\0\x03set\x01\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\
-\x01\x04\x01@\0\0w\x04\0\x0abytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afte\
-rs\0\x06\x04\0\x04list\x01\x07\x03\0\x1ckelson:scheduler/state@0.1.0\x05\x02\x01\
-B\x05\x01@\0\0w\x04\0\x03now\x01\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\
-\x07turn-no\x01\0\x03\0\x1ckelson:scheduler/clock@0.1.0\x05\x03\x01B\x04\x01o\x02\
-sw\x01p\0\x01@\0\0\x01\x04\0\x03all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1\
-.0\x05\x04\x01B\x02\x01@\x02\x05levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\
-\x1akelson:scheduler/log@0.1.0\x05\x05\x04\0@kelson:scheduler/framework-with-all\
--of-its-exports-removed@0.1.0\x04\0\x0b/\x01\0)framework-with-all-of-its-exports\
--removed\x03\0\0\0G\x09producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.2\
-58.3\x10wit-bindgen-rust\x060.61.1";
+\x01@\x02\x05agent\x01\x04names\0\x0c\x04\0\x0dagent-devices\x01/\x01@\x02\x05ag\
+ent\x01\x04names\0\x15\x04\0\x10agent-device-ids\x010\x01@\x04\x08workloadw\x0ag\
+enerationw\x08templatey\x04pagey\0\x0e\x04\0\x07volumes\x011\x01@\x04\x08workloa\
+dw\x0agenerationw\x08templatey\x05aftery\0\x10\x04\0\x0fsuitable-agents\x012\x01\
+@\x01\x04pagey\0\x12\x04\0\x06offers\x013\x01@\x01\x04pagey\0\x14\x04\0\x0doffer\
+-demands\x014\x01@\x01\x04pagey\0\x19\x04\0\x08refusals\x015\x01@\x01\x04pagey\0\
+\x1b\x04\0\x0frefusal-details\x016\x01@\x01\x04pagey\0\x1d\x04\0\x05calls\x017\x01\
+@\x01\x04callw\0!\x04\0\x0ecall-arguments\x018\x01@\x01\x04pagey\0\x1f\x04\0\x08\
+messages\x019\x01@\0\0s\x04\0\x06config\x01:\x03\0\x1dkelson:scheduler/tables@0.\
+1.1\x05\0\x01B/\x01py\x01pw\x01@\x06\x05group\0\x08workload\x01\x0ageneration\x01\
+\x08template\0\x04slot\0\x05offer\0\x01\0\x04\0\x06launch\x01\x02\x01ps\x01@\x03\
+\x03row\0\x04name\x03\x05value\x03\x01\0\x04\0\x12launch-environment\x01\x04\x01\
+@\x03\x03row\0\x04name\x03\x06amount\x01\x01\0\x04\0\x10launch-resources\x01\x05\
+\x01@\x03\x05group\0\x04task\x01\x06reason\0\x01\0\x04\0\x04kill\x01\x06\x01@\x02\
+\x05group\0\x04task\x01\x01\0\x04\0\x06forget\x01\x07\x01@\x07\x05groupy\x08work\
+loadw\x0agenerationw\x06healthy\x07rollouty\x06reasons\x07messages\x01\0\x04\0\x0a\
+set-status\x01\x08\x01@\x03\x05groupy\x08workloadw\x0agenerationw\x01\0\x04\0\x13\
+set-good-generation\x01\x09\x01@\x04\x05groupy\x08workloadw\x0agenerationw\x06re\
+asons\x01\0\x04\0\x0aquarantine\x01\x0a\x01j\x01s\x01s\x01@\x03\x05groupy\x04cal\
+lw\x06answer\x0b\x01\0\x04\0\x05reply\x01\x0c\x01@\x03\x05groupy\x04taskw\x04bod\
+ys\x01\0\x04\0\x04send\x01\x0d\x01pz\x01@\x07\x03key\x01\x08workload\x01\x0agene\
+ration\x01\x08template\0\x05count\0\x09placement\0\x08priority\x0e\x01\0\x04\0\x06\
+demand\x01\x0f\x04\0\x0dchange-demand\x01\x0f\x01@\x02\x03key\x01\x05agent\0\x01\
+\0\x04\0\x0cdemand-agent\x01\x10\x01@\x02\x03key\x01\x04most\0\x01\0\x04\0\x0ede\
+mand-choices\x01\x11\x01@\x03\x03key\x01\x03min\0\x05until\x01\x01\0\x04\0\x0fde\
+mand-together\x01\x12\x01@\x01\x03key\x01\x01\0\x04\0\x0edemand-sparing\x01\x13\x01\
+@\0\0w\x04\0\x0abytes-left\x01\x14\x01@\0\0y\x04\0\x0foperations-left\x01\x15\x01\
+@\0\0\0\x04\0\x06prices\x01\x16\x01@\x01\x02atw\x01\0\x04\0\x07wake-at\x01\x17\x04\
+\0\x0cwake-at-wall\x01\x17\x01@\x02\x08workloadw\x04texts\x01\0\x04\0\x04note\x01\
+\x18\x03\0\x1ekelson:scheduler/outcome@0.1.1\x05\x01\x01B\x0d\x01p}\x01k\0\x01@\x01\
+\x03keys\0\x01\x04\0\x03get\x01\x02\x01@\x03\x05groupy\x03keys\x05value\0\x01\0\x04\
+\0\x03set\x01\x03\x01@\x02\x05groupy\x03keys\x01\0\x04\0\x06delete\x01\x04\x01@\0\
+\0w\x04\0\x0abytes-left\x01\x05\x01ps\x01@\x02\x06prefixs\x05afters\0\x06\x04\0\x04\
+list\x01\x07\x03\0\x1ckelson:scheduler/state@0.1.1\x05\x02\x01B\x05\x01@\0\0w\x04\
+\0\x03now\x01\0\x04\0\x04wall\x01\0\x04\0\x04seed\x01\0\x04\0\x07turn-no\x01\0\x03\
+\0\x1ckelson:scheduler/clock@0.1.1\x05\x03\x01B\x04\x01o\x02sw\x01p\0\x01@\0\0\x01\
+\x04\0\x03all\x01\x02\x03\0\x1dkelson:scheduler/limits@0.1.1\x05\x04\x01B\x02\x01\
+@\x02\x05levely\x04lines\x01\0\x04\0\x05write\x01\0\x03\0\x1akelson:scheduler/lo\
+g@0.1.1\x05\x05\x04\0@kelson:scheduler/framework-with-all-of-its-exports-removed\
+@0.1.1\x04\0\x0b/\x01\0)framework-with-all-of-its-exports-removed\x03\0\0\0G\x09\
+producers\x01\x0cprocessed-by\x02\x0dwit-component\x070.258.3\x10wit-bindgen-rus\
+t\x060.61.1";
 #[inline(never)]
 #[doc(hidden)]
 pub fn __link_custom_section_describing_imports() {

@@ -56,6 +56,10 @@ func AgentDevices(agent []uint32, name string) DeviceColumns {
 	return wit.Call[DeviceColumns]("tables.agent-devices", agent, name)
 }
 
+func AgentDeviceIds(agent []uint32, name string) []string {
+	return wit.Call[[]string]("tables.agent-device-ids", agent, name)
+}
+
 func Volumes(workload uint64, generation uint64, template uint32, page uint32) VolumeColumns {
 	return wit.Call[VolumeColumns]("tables.volumes", workload, generation, template, page)
 }

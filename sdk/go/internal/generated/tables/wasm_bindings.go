@@ -9,7 +9,7 @@ import (
 	"unsafe"
 )
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 workloads
+//go:wasmimport kelson:scheduler/tables@0.1.1 workloads
 func wasm_import_workloads(arg0 int32, arg1 uintptr)
 
 func Workloads(page uint32) WorkloadColumns {
@@ -30,7 +30,7 @@ func Workloads(page uint32) WorkloadColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 workload-spec
+//go:wasmimport kelson:scheduler/tables@0.1.1 workload-spec
 func wasm_import_workload_spec(arg0 int64, arg1 int64, arg2 uintptr)
 
 func WorkloadSpec(workload uint64, generation uint64) wit.Option[string] {
@@ -52,7 +52,7 @@ func WorkloadSpec(workload uint64, generation uint64) wit.Option[string] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 workload-name
+//go:wasmimport kelson:scheduler/tables@0.1.1 workload-name
 func wasm_import_workload_name(arg0 int64, arg1 uintptr)
 
 func WorkloadName(workload uint64) wit.Option[string] {
@@ -74,7 +74,7 @@ func WorkloadName(workload uint64) wit.Option[string] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 tasks
+//go:wasmimport kelson:scheduler/tables@0.1.1 tasks
 func wasm_import_tasks(arg0 int32, arg1 uintptr)
 
 func Tasks(page uint32) TaskColumns {
@@ -100,7 +100,7 @@ func Tasks(page uint32) TaskColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 task-deadlines
+//go:wasmimport kelson:scheduler/tables@0.1.1 task-deadlines
 func wasm_import_task_deadlines(arg0 int32, arg1 uintptr)
 
 func TaskDeadlines(page uint32) []uint64 {
@@ -113,7 +113,7 @@ func TaskDeadlines(page uint32) []uint64 {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 task-end
+//go:wasmimport kelson:scheduler/tables@0.1.1 task-end
 func wasm_import_task_end(arg0 int64, arg1 uintptr)
 
 func TaskEnd(task uint64) wit.Option[string] {
@@ -135,7 +135,7 @@ func TaskEnd(task uint64) wit.Option[string] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 task-endpoints
+//go:wasmimport kelson:scheduler/tables@0.1.1 task-endpoints
 func wasm_import_task_endpoints(arg0 uintptr, arg1 uint32, arg2 uintptr)
 
 func TaskEndpoints(task []uint64) EndpointColumns {
@@ -163,7 +163,7 @@ func TaskEndpoints(task []uint64) EndpointColumns {
 	return result4
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 agents
+//go:wasmimport kelson:scheduler/tables@0.1.1 agents
 func wasm_import_agents(arg0 int32, arg1 uintptr)
 
 func Agents(page uint32) AgentColumns {
@@ -182,7 +182,7 @@ func Agents(page uint32) AgentColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 agent-attributes
+//go:wasmimport kelson:scheduler/tables@0.1.1 agent-attributes
 func wasm_import_agent_attributes(arg0 int32, arg1 uintptr)
 
 func AgentAttributes(agent uint32) wit.Option[[]wit.Tuple2[string, string]] {
@@ -210,7 +210,7 @@ func AgentAttributes(agent uint32) wit.Option[[]wit.Tuple2[string, string]] {
 	return result1
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 resource-names
+//go:wasmimport kelson:scheduler/tables@0.1.1 resource-names
 func wasm_import_resource_names(arg0 uintptr)
 
 func ResourceNames() []string {
@@ -228,7 +228,7 @@ func ResourceNames() []string {
 	return result0
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 agent-resource
+//go:wasmimport kelson:scheduler/tables@0.1.1 agent-resource
 func wasm_import_agent_resource(arg0 int32, arg1 int32, arg2 uintptr)
 
 func AgentResource(page uint32, place uint32) ResourceColumns {
@@ -242,7 +242,7 @@ func AgentResource(page uint32, place uint32) ResourceColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 agent-devices
+//go:wasmimport kelson:scheduler/tables@0.1.1 agent-devices
 func wasm_import_agent_devices(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr)
 
 func AgentDevices(agent []uint32, name string) DeviceColumns {
@@ -260,7 +260,29 @@ func AgentDevices(agent []uint32, name string) DeviceColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 volumes
+//go:wasmimport kelson:scheduler/tables@0.1.1 agent-device-ids
+func wasm_import_agent_device_ids(arg0 uintptr, arg1 uint32, arg2 uintptr, arg3 uint32, arg4 uintptr)
+
+func AgentDeviceIds(agent []uint32, name string) []string {
+	pinner := &wit.Pinner{}
+	defer pinner.Unpin()
+	returnArea := uintptr(wit.Allocate(pinner, 8, 4))
+	data := unsafe.Pointer(unsafe.SliceData(agent))
+	pinner.Pin(data)
+	utf8 := unsafe.Pointer(unsafe.StringData(name))
+	pinner.Pin(utf8)
+	wasm_import_agent_device_ids(uintptr(data), uint32(len(agent)), uintptr(utf8), uint32(len(name)), returnArea)
+	result := make([]string, 0, *(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 4)))
+	for index := 0; index < int(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 4))); index++ {
+		base := unsafe.Add(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(returnArea), 0)))), index*8)
+		value := unsafe.String((*uint8)(unsafe.Pointer(uintptr(*(*uint32)(unsafe.Add(unsafe.Pointer(base), 0))))), *(*uint32)(unsafe.Add(unsafe.Pointer(base), 4)))
+		result = append(result, value)
+	}
+	result0 := result
+	return result0
+}
+
+//go:wasmimport kelson:scheduler/tables@0.1.1 volumes
 func wasm_import_volumes(arg0 int64, arg1 int64, arg2 int32, arg3 int32, arg4 uintptr)
 
 func Volumes(workload uint64, generation uint64, template uint32, page uint32) VolumeColumns {
@@ -274,7 +296,7 @@ func Volumes(workload uint64, generation uint64, template uint32, page uint32) V
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 suitable-agents
+//go:wasmimport kelson:scheduler/tables@0.1.1 suitable-agents
 func wasm_import_suitable_agents(arg0 int64, arg1 int64, arg2 int32, arg3 int32, arg4 uintptr)
 
 func SuitableAgents(workload uint64, generation uint64, template uint32, after uint32) SuitableColumns {
@@ -288,7 +310,7 @@ func SuitableAgents(workload uint64, generation uint64, template uint32, after u
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 offers
+//go:wasmimport kelson:scheduler/tables@0.1.1 offers
 func wasm_import_offers(arg0 int32, arg1 uintptr)
 
 func Offers(page uint32) OfferColumns {
@@ -304,7 +326,7 @@ func Offers(page uint32) OfferColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 offer-demands
+//go:wasmimport kelson:scheduler/tables@0.1.1 offer-demands
 func wasm_import_offer_demands(arg0 int32, arg1 uintptr)
 
 func OfferDemands(page uint32) OfferDemandColumns {
@@ -319,7 +341,7 @@ func OfferDemands(page uint32) OfferDemandColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 refusals
+//go:wasmimport kelson:scheduler/tables@0.1.1 refusals
 func wasm_import_refusals(arg0 int32, arg1 uintptr)
 
 func Refusals(page uint32) RefusalColumns {
@@ -339,7 +361,7 @@ func Refusals(page uint32) RefusalColumns {
 	return result2
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 refusal-details
+//go:wasmimport kelson:scheduler/tables@0.1.1 refusal-details
 func wasm_import_refusal_details(arg0 int32, arg1 uintptr)
 
 func RefusalDetails(page uint32) RefusalDetailColumns {
@@ -354,7 +376,7 @@ func RefusalDetails(page uint32) RefusalDetailColumns {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 calls
+//go:wasmimport kelson:scheduler/tables@0.1.1 calls
 func wasm_import_calls(arg0 int32, arg1 uintptr)
 
 func Calls(page uint32) CallColumns {
@@ -380,7 +402,7 @@ func Calls(page uint32) CallColumns {
 	return result4
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 call-arguments
+//go:wasmimport kelson:scheduler/tables@0.1.1 call-arguments
 func wasm_import_call_arguments(arg0 int64, arg1 uintptr)
 
 func CallArguments(call uint64) wit.Option[string] {
@@ -402,7 +424,7 @@ func CallArguments(call uint64) wit.Option[string] {
 	return result
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 messages
+//go:wasmimport kelson:scheduler/tables@0.1.1 messages
 func wasm_import_messages(arg0 int32, arg1 uintptr)
 
 func Messages(page uint32) MessageColumns {
@@ -422,7 +444,7 @@ func Messages(page uint32) MessageColumns {
 	return result2
 }
 
-//go:wasmimport kelson:scheduler/tables@0.1.0 config
+//go:wasmimport kelson:scheduler/tables@0.1.1 config
 func wasm_import_config(arg0 uintptr)
 
 func Config() string {
