@@ -5,8 +5,9 @@
 //! *Guarantees:* only tasks go that hold some of what is too much: those of the lowest priority
 //! first, then the youngest, within their budgets, and none that could stay once the others have
 //! gone. Nobody goes for a resource of which volumes alone hold too much. No entry is asked for
-//! that would give nobody notice. *Caveats:* a task whose agent lets others go already waits for
-//! that, and no other goes in its place; one whose agent cannot be reached is passed over.
+//! that would give nobody notice. *Caveats:* a task whose agent lets others go already, or cannot
+//! be reached, waits for that, and no other goes in its place. A look, and an entry, goes through
+//! all tasks of a namespace that holds too much.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ use crate::tasks::TaskRef;
 /// Namespaces of one look.
 const MOST_NAMESPACES: usize = 16;
 /// Agents on which one entry gives notice.
-const MOST_AGENTS: usize = 64;
+const MOST_AGENTS: usize = 1000;
 
 /// Says in which namespaces tasks can be given notice now. Inner ones come first: what ends for
 /// them counts for those around them.
@@ -39,10 +40,18 @@ pub fn limits_to_enforce(state: &State) -> Vec<EnforceLimit> {
 /// The tasks that are given notice now for the limit of a namespace, by their agents.
 pub(crate) fn to_be_told(state: &State, namespace: &Namespace) -> BTreeMap<AgentId, Vec<TaskId>> {
     let mut told: BTreeMap<AgentId, Vec<TaskId>> = BTreeMap::new();
-    let chosen = Choice::of(state, namespace).map(|choice| choice.chosen);
-    for task in chosen.unwrap_or_default() {
+    let chosen = |namespace| Choice::of(state, namespace).map_or_else(Vec::new, |it| it.chosen);
+    let own = chosen(namespace);
+    // What is still to go for those in it may be enough.
+    let mut inner = state
+        .enforcing()
+        .filter(|it| *it != namespace && it.is_within(namespace));
+    if own.is_empty() || inner.any(|inner| !chosen(inner).is_empty()) {
+        return told;
+    }
+    for task in own {
         let agent = state.agents.get(&task.agent());
-        let is_free = agent.is_some_and(|agent| agent.claim.is_none());
+        let is_free = agent.is_some_and(|it| it.claim.is_none() && it.state == AgentState::Ready);
         if is_free && (told.len() < MOST_AGENTS || told.contains_key(&task.agent())) {
             told.entry(task.agent()).or_default().push(task.id());
         }
@@ -72,10 +81,7 @@ impl<'a> Choice<'a> {
         let (going, mut others): (Vec<TaskRef<'a>>, Vec<TaskRef<'a>>) =
             live.into_iter().partition(is_going);
         going.iter().for_each(|task| excess.lose(*task));
-        others.retain(|task| {
-            let agent = || state.agents.get(&task.agent());
-            excess.needs(*task) && agent().is_some_and(|agent| agent.state == AgentState::Ready)
-        });
+        others.retain(|task| excess.needs(*task));
         others.sort_by_cached_key(|task| order_of(state, *task));
         let mut budgets = Budgets::of(state);
         let (mut chosen, mut spared) = (Vec::new(), Vec::new());
@@ -92,13 +98,7 @@ impl<'a> Choice<'a> {
                 spared.push(task);
             }
         }
-        // Whoever can stay does: those of the highest priority first, then the old ones.
-        chosen.reverse();
-        chosen.retain(|task| {
-            excess.held = excess.held.plus(task.resources());
-            excess.takes(*task)
-        });
-        chosen.reverse();
+        excess.give_back(&mut chosen);
         spared.retain(|task| excess.needs(*task));
         Some(Self {
             going: going.len(),
@@ -141,6 +141,7 @@ fn needed_in(state: &State, path: &str) -> Option<BTreeSet<TaskId>> {
     }
     told.sort_by_cached_key(|task| order_of(state, *task));
     told.retain(|task| excess.takes(*task));
+    excess.give_back(&mut told);
     Some(told.into_iter().map(TaskRef::id).collect())
 }
 
@@ -190,6 +191,16 @@ impl<'a> Excess<'a> {
             self.lose(task);
         }
         is_needed
+    }
+
+    /// Lets whoever can stay of those that were taken in this order, the last ones first.
+    fn give_back(&mut self, taken: &mut Vec<TaskRef<'_>>) {
+        taken.reverse();
+        taken.retain(|task| {
+            self.held = self.held.plus(task.resources());
+            self.takes(*task)
+        });
+        taken.reverse();
     }
 }
 

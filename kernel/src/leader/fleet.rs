@@ -3,7 +3,7 @@
 //! make room where somebody of a higher priority finds none; and that limits are enforced.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kelson_kernel_core::State;
 use kelson_kernel_core::command::{Command, SettleAgents};
@@ -24,6 +24,8 @@ use crate::raft::ProposeError;
 const LOOK: Duration = Duration::from_millis(500);
 /// The same after agents have begun to make room: more of them may have to.
 const AGAIN: Duration = Duration::from_millis(20);
+/// Looks at limits for which nobody can go take one part of the time in so many.
+const IN_VAIN: u32 = 20;
 /// How long it is believed when something is due.
 const BELIEVED: Millis = Millis(10_000);
 /// How long the loop may be busy before somebody should look.
@@ -43,7 +45,7 @@ pub async fn run_fleet(kernel: Tenure) -> Result<(), SubmitError> {
     let heart = kernel.hearts().start("fleet");
     let mut view = kernel.watch();
     let mut known = Known::default();
-    let mut lookout = Lookout::default();
+    let mut lookout = Looks::default();
     loop {
         let is_quiet =
             |state: &State| state.unsettled_agents().next().is_none() && !may_preempt(state);
@@ -90,15 +92,36 @@ fn may_preempt(state: &State) -> bool {
     state.has_ranks() || state.enforces_limits()
 }
 
+/// What is remembered from look to look.
+#[derive(Default)]
+struct Looks {
+    claims: Lookout,
+    /// Before when limits are not looked at: one may stay exceeded for good.
+    limits_at: Option<Instant>,
+}
+
 /// Looks for tasks that have to go, beside everything else: there may be much to go through.
-async fn look(mut lookout: Lookout, state: State, now: ClusterTime) -> (Lookout, Vec<Command>) {
+async fn look(mut lookout: Looks, state: State, now: ClusterTime) -> (Looks, Vec<Command>) {
     if !may_preempt(&state) {
         return (lookout, Vec::new());
     }
     let looking = spawn_blocking(move || {
-        let limits = limits_to_enforce(&state).into_iter();
-        let mut wanted: Vec<Command> = limits.map(Command::EnforceLimit).collect();
-        wanted.extend(lookout.look(&state, now).into_iter().map(Command::Preempt));
+        let (mut wanted, begun) = (Vec::new(), Instant::now());
+        if lookout.limits_at.is_none_or(|at| at <= begun) {
+            wanted.extend(
+                limits_to_enforce(&state)
+                    .into_iter()
+                    .map(Command::EnforceLimit),
+            );
+            lookout.limits_at = wanted.is_empty().then(|| begun + begun.elapsed() * IN_VAIN);
+        }
+        wanted.extend(
+            lookout
+                .claims
+                .look(&state, now)
+                .into_iter()
+                .map(Command::Preempt),
+        );
         (lookout, wanted)
     });
     looking.await.unwrap_or_default()

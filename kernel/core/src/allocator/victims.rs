@@ -36,6 +36,8 @@ use crate::volumes::awaited_for;
 /// After so many failures in a row of one slot nobody gives way to its workload: others would go
 /// for nothing, again and again.
 const LOOP: u32 = 3;
+/// Where an object says how many of its tasks may be away.
+const MAX_UNAVAILABLE: &str = "/update/maxUnavailable";
 
 /// A demand for which others may have to give way.
 pub(crate) struct Claimant {
@@ -519,16 +521,19 @@ impl Budgets {
     /// for more than fits would have nothing to spare.
     fn read(&self, state: &State, workload: WorkloadId) -> Option<(u64, u64)> {
         let object = state.object_of(workload)?;
+        if object.spec.pointer(MAX_UNAVAILABLE).is_none() && !has_volumes(object) {
+            return None;
+        }
         let is_first_only = crate::report::counts_first_only(state, object);
         let is_instance = |task: &TaskRef<'_>| !is_first_only || task.template() == 0;
         let had = state.tasks_of(workload).filter(is_instance);
         let had: BTreeSet<u32> = had.map(TaskRef::slot).collect();
         let had = u64::try_from(had.len()).unwrap_or(u64::MAX);
         let wanted = desired_count(state, object).unwrap_or(had).min(had);
-        let least = match stated_part(object, "/update/maxUnavailable", wanted) {
+        let least = match stated_part(object, MAX_UNAVAILABLE, wanted) {
             Some(most) => wanted.saturating_sub(most),
             // All, however many tasks a slot has: only its scheduler knows what its data survive.
-            None => has_volumes(object).then_some(u64::MAX)?,
+            None => u64::MAX,
         };
         let stays = |task: &TaskRef<'_>| serves(state, *task) && !self.leaving.contains(&task.id());
         let live = || state.live_tasks_of(workload);

@@ -52,7 +52,7 @@ pub(super) fn explain_enforcement(state: &State, key: &ObjectKey) -> Option<Vec<
             Some(objects) => format!(
                 "{objects} can spare no more tasks, by `update.maxUnavailable` or for volumes"
             ),
-            None => "volumes hold it, or tasks on agents that cannot be reached".to_owned(),
+            None => "volumes hold it".to_owned(),
         };
         lines.push(line("Spared", format!("{beyond} too much stay: {why}")));
     }

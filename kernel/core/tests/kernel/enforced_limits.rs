@@ -5,6 +5,7 @@ use kelson_kernel_core::enforcement::limits_to_enforce;
 use kelson_kernel_core::report::task_row;
 use kelson_kernel_core::round::RoundMemory;
 use kelson_kernel_core::{NOTICE, explain_object};
+use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_model::task::{StopReason, TaskState};
@@ -236,4 +237,19 @@ fn an_agent_gives_notice_for_one_limit_at_a_time_and_takes_tasks_of_others_meanw
     settle_after(world, NOTICE.0);
     look(world);
     assert_eq!((stopped(world), told(world)), (vec![first], vec![second]));
+}
+
+#[test]
+fn nobody_goes_in_place_of_a_task_that_cannot_be_told_yet() {
+    let (mut world, [one, other]) = cluster();
+    run(&mut world, "shop/b", ranked(1, -2), [one]);
+    let [inner] = run(&mut world, "shop/a", ranked(1, -1), [other]);
+    world.set_agent(other, AgentState::Unreachable);
+    declare(&mut world, "shop", enforced(1));
+    declare(&mut world, "shop/a", enforced(0));
+    assert_eq!(look(&mut world), 0);
+    world.set_agent(other, AgentState::Ready);
+    assert_eq!(look(&mut world), 1);
+    assert_eq!(look(&mut world), 0);
+    assert_eq!(told(&world), [inner]);
 }
