@@ -202,7 +202,13 @@ impl<'a> Access<'a> {
 /// Whether a variable of git says how to reach others, and not which repository is meant or what
 /// is traced.
 fn is_setting(name: &str) -> bool {
-    let beginnings = ["GIT_CONFIG_", "GIT_SSH", "GIT_HTTP_", "GIT_PROXY_SSL_"];
+    let beginnings = [
+        "GIT_CONFIG_",
+        "GIT_SSH",
+        "GIT_HTTP_",
+        "GIT_SSL_",
+        "GIT_PROXY_SSL_",
+    ];
     is_trust(name) || beginnings.iter().any(|it| name.starts_with(it))
 }
 
