@@ -32,10 +32,10 @@ pub(super) fn explain_gang(
             ),
             _ => format!("{places} of {least} have a place"),
         }
-    } else if state.limit_reached(&key.namespace, &at_once).is_some() {
-        "the limit of a namespace around them leaves room for fewer".to_owned()
     } else {
-        return None;
+        state
+            .limit_reached(&key.namespace, &at_once)?
+            .of("they take")
     };
     let tasks = number(least, "task");
     let message = format!("{tasks} start together or not at all: {why}");

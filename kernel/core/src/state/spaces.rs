@@ -107,23 +107,26 @@ impl LimitReached {
     pub(crate) fn of_disk(&self) -> Option<&str> {
         (self.resource == "disk").then_some(self.namespace.as_str())
     }
+
+    /// For people; `who_takes` stands before what is wanted.
+    pub(crate) fn of(&self, who_takes: &str) -> String {
+        let amount = |amount| amount_of(&self.resource, amount);
+        let (namespace, held, most) = (&self.namespace, amount(self.held), amount(self.most));
+        if self.held > self.most {
+            return format!(
+                "namespace {namespace} holds {held}, and its limit is {most}: nothing starts there before enough has ended"
+            );
+        }
+        let wanted = amount(self.wanted);
+        format!(
+            "namespace {namespace} holds {held} of its limit of {most}, and {who_takes} {wanted}"
+        )
+    }
 }
 
 impl fmt::Display for LimitReached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let amount = |amount| amount_of(&self.resource, amount);
-        let (namespace, held, most) = (&self.namespace, amount(self.held), amount(self.most));
-        if self.held > self.most {
-            return write!(
-                f,
-                "namespace {namespace} holds {held}, and its limit is {most}: nothing starts there before enough has ended"
-            );
-        }
-        write!(
-            f,
-            "namespace {namespace} holds {held} of its limit of {most}, and a task takes {}",
-            amount(self.wanted)
-        )
+        f.write_str(&self.of("a task takes"))
     }
 }
 

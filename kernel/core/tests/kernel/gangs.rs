@@ -319,6 +319,18 @@ fn on_a_full_cluster_a_gang_is_not_told_what_would_let_one_task_start() {
     assert!(!told.contains("would start"), "{told}");
 }
 
+#[test]
+fn why_names_the_limit_that_leaves_room_for_a_part_of_a_gang() {
+    let mut leader = Leader::new();
+    leader.world.agent(8, 1024);
+    allow(&mut leader.world, "a", json!({"limit": {"cpus": "4"}}));
+    want(&mut leader, "a", 1, 6, gang(6, 0));
+    let state = &leader.world.state;
+    let why = kelson_kernel_core::explain_demand(state, &state.seats[&seat("a")].demand[0]);
+    let told = "of its limit of 4 cpus, and they take 6 cpus";
+    assert!(why.message.ends_with(told), "{}", why.message);
+}
+
 /// The longest time that a task of a scene runs, in steps.
 const LONGEST: usize = 8;
 
