@@ -314,9 +314,9 @@ impl Domain {
         }
     }
 
-    /// Where all are to have one value and none has one yet, takes one that has places for the whole
-    /// workload, with those of its older tasks, and room now: where these are, else the smallest.
-    /// Where there is none, the one with most.
+    /// Where all are to have one value and none has one yet, takes one that has places for the
+    /// whole workload, with those of its older tasks, and room now: where these are, else the
+    /// smallest. Where there is none, the one with most.
     fn choose<'a>(
         &mut self,
         state: &State,

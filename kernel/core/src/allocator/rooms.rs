@@ -351,8 +351,8 @@ impl Room {
         self.open_to(Some(namespace)).fits(wanted)
     }
 
-    /// For how many tasks of this size in a namespace there would be room beside what `stays`, up to
-    /// `most`; none where there is room for one as it is.
+    /// For how many tasks of this size in a namespace there would be room beside what `stays`, up
+    /// to `most`; none where there is room for one as it is.
     pub(super) fn could_have(
         &self,
         wanted: &Resources,

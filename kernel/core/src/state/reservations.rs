@@ -4,8 +4,8 @@
 //! these take it before what is open to all. Where one namespace is within another and both have
 //! some, its tasks take their own first, then that of the other. *Caveats:* what others held when
 //! it was reserved stays theirs until it ends; what comes free then fills one reservation after the
-//! other, so that no two wait for each other. No particular ports are kept, and of devices whole ones
-//! alone.
+//! other, so that no two wait for each other. No particular ports are kept, and of devices whole
+//! ones alone.
 
 use std::sync::Arc;
 
