@@ -16,6 +16,7 @@ use kelson_model::priority::LONGEST_GRACE;
 use kelson_model::quantity::Millis;
 use kelson_model::task::StopReason;
 use kelson_model::text::number;
+use kelson_model::time::ClusterTime;
 
 use super::order_stop;
 use crate::allocator::{Budgets, Victims};
@@ -94,30 +95,17 @@ fn claim_one(
 
 /// Has tasks leave an agent that might stay. What has not gone in time stays.
 pub(crate) fn let_move(state: &mut State, context: &Context, id: AgentId, leaving: Vec<TaskId>) {
-    let Some(agent) = state.agents.get(&id).cloned() else {
-        return;
-    };
-    let known = leaving.iter().filter_map(|task| state.tasks.get(*task));
-    let told: Vec<_> = known
-        .map(|task| {
-            let message = format!(
-                "{} is to move off {id} to a better place; if it has not in {MOVING}, it stays",
-                task.name()
-            );
-            context.event("Moves", Some(task.object()), message)
-        })
-        .collect();
-    told.into_iter().for_each(|event| state.push_event(event));
+    let what =
+        format!("is to move off {id} to a better place; if it has not in {MOVING}, it stays");
     let until = context.now.after(MOVING);
-    let claim = Claim {
-        workload: None,
-        template: 0,
-        count: 0,
+    claim_for_nobody(
+        state,
+        context,
+        id,
         leaving,
-        deadline: until,
-        until,
-    };
-    begin(state, &agent, claim);
+        ("Moves", &what),
+        (until, until),
+    );
 }
 
 /// Tells tasks on an agent that they are ended for the limit of a namespace.
@@ -128,28 +116,40 @@ pub(crate) fn give_notice(
     id: AgentId,
     leaving: Vec<TaskId>,
 ) {
+    let what = format!(
+        "on {id} is to end for the limit of namespace {namespace}: if it is still too much in {NOTICE}, it is ended"
+    );
+    let deadline = context.now.after(NOTICE);
+    let times = (deadline, deadline.after(KEPT));
+    claim_for_nobody(state, context, id, leaving, ("BeyondLimit", &what), times);
+}
+
+/// Has tasks leave an agent whose room is for nobody. An event says `what` behind each one's name.
+fn claim_for_nobody(
+    state: &mut State,
+    context: &Context,
+    id: AgentId,
+    leaving: Vec<TaskId>,
+    (reason, what): (&'static str, &str),
+    (deadline, until): (ClusterTime, ClusterTime),
+) {
     let Some(agent) = state.agents.get(&id).cloned() else {
         return;
     };
     let known = leaving.iter().filter_map(|task| state.tasks.get(*task));
-    let told: Vec<_> = known
-        .map(|task| {
-            let message = format!(
-                "{} on {id} is to end for the limit of namespace {namespace}: if it is still too much in {NOTICE}, it is ended",
-                task.name()
-            );
-            context.event("BeyondLimit", Some(task.object()), message)
-        })
-        .collect();
+    let told = known.map(|task| {
+        let message = format!("{} {what}", task.name());
+        context.event(reason, Some(task.object()), message)
+    });
+    let told: Vec<_> = told.collect();
     told.into_iter().for_each(|event| state.push_event(event));
-    let deadline = context.now.after(NOTICE);
     let claim = Claim {
         workload: None,
         template: 0,
         count: 0,
         leaving,
         deadline,
-        until: deadline.after(KEPT),
+        until,
     };
     begin(state, &agent, claim);
 }
