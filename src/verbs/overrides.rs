@@ -89,6 +89,25 @@ pub(crate) struct Promote {
     /// to follow
     #[arg(long, value_name = "TAG")]
     git: Option<String>,
+    /// Why, for whoever finds it [default: where it has come from]
+    #[arg(long, value_name = "TEXT", conflicts_with = "git")]
+    reason: Option<String>,
+    /// For how long (30m, 2h); then what has soaked is promoted [default: until the next one]
+    #[arg(long = "for", value_name = "DURATION", conflicts_with = "git")]
+    lasts: Option<Millis>,
+}
+
+impl Promote {
+    /// The override by which `source` gets a revision of the environment `from`.
+    fn order(&self, source: &str, revision: Revision, from: &str) -> SetOverride {
+        let reason = self.reason.clone();
+        SetOverride {
+            reason: reason.unwrap_or_else(|| format!("from {from}")),
+            lasts: self.lasts,
+            soak: (!self.force).then_some(Millis(0)),
+            ..begun(source, Order::Promote(revision), None)
+        }
+    }
 }
 
 fn begun(source: &str, order: Order, terms: Option<&Terms>) -> SetOverride {
@@ -297,11 +316,7 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
             &format!("the tag {tag} is at {}", revision.short()),
         );
     }
-    let set = SetOverride {
-        reason: format!("from {}", from.name),
-        soak: (!arguments.force).then_some(Millis(0)),
-        ..begun(&source.name, Order::Promote(revision), None)
-    };
+    let set = arguments.order(&source.name, revision, &from.name);
     let is_pinned = source
         .overrides
         .iter()
@@ -362,9 +377,31 @@ fn move_tag(tag: &str, revision: &Revision) -> Result<()> {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use clap::Parser;
     use serde_json::json;
 
     use super::*;
+
+    #[derive(Parser)]
+    struct Typed {
+        #[command(flatten)]
+        promote: Promote,
+    }
+
+    #[test]
+    fn a_promotion_takes_a_reason_and_an_end_and_a_tag_takes_neither() {
+        let terms = |line: &str| {
+            let typed = Typed::try_parse_from(line.split(' ')).ok()?;
+            let revision = "a".repeat(40).parse().unwrap();
+            let set = typed.promote.order("prod", revision, "staging");
+            Some((set.reason, set.lasts))
+        };
+        let given = terms("promote prod --reason urgent --for 1s");
+        assert_eq!(given, Some(("urgent".to_owned(), Some(Millis(1000)))));
+        let plain = terms("promote prod");
+        assert_eq!(plain, Some(("from staging".to_owned(), None)));
+        assert_eq!(terms("promote prod --git prod --for 1s"), None);
+    }
 
     /// The revision to go back to after a story, oldest first: `1+` is applied with changes, `1=`
     /// without, `1h` is healthy, `1d` degraded.
