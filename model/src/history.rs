@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{Index, Revision};
+use crate::id::{Digest, Index, Revision};
 use crate::object::ObjectKey;
 use crate::principal::Principal;
 use crate::time::{WallTime, rfc3339};
@@ -25,9 +25,11 @@ pub enum Outcome {
     Healthy,
     /// One does not, and is not on its way.
     Degraded,
+    /// A person has set a field, declared a source, stopped a task or skipped a workload.
+    Edited,
     /// An override has begun.
     Overridden,
-    /// An override was ended.
+    /// An override was ended, or its time is over.
     Lifted,
     /// The source is declared no more.
     Removed,
@@ -44,6 +46,7 @@ impl Outcome {
             Self::Confirmed => "confirmed",
             Self::Healthy => "healthy",
             Self::Degraded => "degraded",
+            Self::Edited => "edited",
             Self::Overridden => "overridden",
             Self::Lifted => "lifted",
             Self::Removed => "removed",
@@ -86,6 +89,17 @@ pub struct Change {
     pub operation: Operation,
     /// Its generation afterwards.
     pub generation: u64,
+    /// Where its specification is another, as JSON pointers; never a value. They cover all that
+    /// differs: in place of too many, or too long ones, stands what they are in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<String>,
+}
+
+impl Change {
+    /// How many fields one names, at most.
+    pub const MAX_FIELDS: usize = 10;
+    /// Most bytes of a field's pointer.
+    pub const MAX_POINTER: usize = 100;
 }
 
 /// One row of the history; `kelson history -o json` prints one a line.
@@ -113,15 +127,23 @@ pub struct Happening {
     pub changes: Vec<Change>,
     /// How many more were.
     pub more: u64,
+    /// The digest of the plan that waits for approval, is approved, or is carried out by that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<Digest>,
 }
 
 impl Happening {
     /// How many rows are kept, at most.
     pub const KEPT: usize = 5000;
-    /// How many changes all rows together name, at most; beyond it the oldest rows go.
+    /// How many changes and fields all rows together name, at most; beyond it the oldest rows go.
     pub const KEPT_CHANGES: usize = 50_000;
     /// How many changes one row names, at most.
     pub const MAX_CHANGES: usize = 1000;
     /// Most characters of a message.
     pub const MAX_MESSAGE: usize = 500;
+
+    /// How many changes and fields it names.
+    pub fn named(&self) -> usize {
+        self.changes.iter().map(|it| 1 + it.fields.len()).sum()
+    }
 }

@@ -322,6 +322,12 @@ impl SourceRecord {
         self.in_force(now).any(is_it)
     }
 
+    /// Whether a person has approved the plan with this digest, or released it from its hold.
+    pub fn has_approval(&self, plan: &Digest, now: WallTime) -> bool {
+        let is_it = |it: &Release| it.reason == HoldReason::Approval && it.digest == *plan;
+        self.released.iter().any(is_it) || self.is_approved(plan, now)
+    }
+
     /// The worst of its objects, as far as that is told.
     pub fn health(&self) -> Health {
         match self.fate {

@@ -554,7 +554,7 @@ impl Reconciler {
                 is_stopped: false,
             };
             if is_told {
-                self.say(verdict, record).await?;
+                self.say(verdict, record, now).await?;
             }
             let (submitter, lookout) = (&self.submitter, &mut self.lookout);
             apply::upload(&self.git, revision, desired, missing, submitter, lookout).await?;
@@ -634,7 +634,7 @@ impl Reconciler {
         if self.enforce(record, now).await? {
             return Ok(());
         }
-        self.say(verdict, record).await
+        self.say(verdict, record, now).await
     }
 
     /// Who has made a commit, and who has signed it where that is known.
@@ -647,7 +647,12 @@ impl Reconciler {
     }
 
     /// Says what the source shows, unless the kernel knows that already.
-    async fn say(&mut self, mut verdict: Verdict, record: &SourceRecord) -> Result<(), Trouble> {
+    async fn say(
+        &mut self,
+        mut verdict: Verdict,
+        record: &SourceRecord,
+        now: WallTime,
+    ) -> Result<(), Trouble> {
         verdict.errors.extend(self.aiming.passed_over.clone());
         self.drifting.tell_pauses(&self.mirror, &mut verdict);
         let makers = Makers {
@@ -658,7 +663,7 @@ impl Reconciler {
                 maker => maker,
             },
         };
-        if let Some(report) = self.voice.report(record, verdict, makers) {
+        if let Some(report) = self.voice.report(record, verdict, makers, now) {
             // A refusal has been logged, and the next pass tries again.
             let _ = self.submitter.change(Request::ReportSource(report)).await?;
         }

@@ -10,6 +10,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::reason::KeptReason;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
+use kelson_model::time::WallTime;
 
 use crate::bound;
 use crate::desired::Desired;
@@ -168,6 +169,7 @@ impl Voice {
         record: &SourceRecord,
         verdict: Verdict,
         makers: Makers,
+        now: WallTime,
     ) -> Option<SourceReport> {
         let Verdict {
             observed,
@@ -199,7 +201,9 @@ impl Voice {
         errors.extend(self.standing.iter().cloned());
         bound::report(&mut holds, &mut errors);
         let prune_window = Some(self.prune_window);
+        // A report has the kernel drop an override whose time is over, and tell of that.
         let is_known = record.name == self.source
+            && record.overrides.iter().all(|it| it.holds(now))
             && record.branch == self.branch
             && record.observed == observed
             && record.sync == sync

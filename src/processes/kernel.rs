@@ -453,12 +453,8 @@ fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<Duty> {
     });
     let own = own.clone();
     let of_declared = Duty::new("sources", move |tenure| {
-        sources::follow(
-            tenure.kernel().clone(),
-            sources::home(tenure.kernel()),
-            local.clone(),
-            own.clone(),
-        )
+        let home = sources::home(tenure.kernel());
+        sources::follow(tenure, home, local.clone(), own.clone())
     });
     of_local.into_iter().chain([of_declared]).collect()
 }

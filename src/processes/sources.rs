@@ -7,25 +7,29 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kelson_kernel::Kernel as Member;
-use kelson_kernel::leader::DutyEnd;
+use kelson_kernel::leader::{DutyEnd, Tenure};
 use kelson_kernel_core::State;
+use kelson_kernel_core::command::{Command, RecordTold};
 use kelson_model::declared::{self, ENVIRONMENT, Git, SOURCE, SourceSpec};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::principal::Principal;
 use kelson_model::request::{AskFetch, Request};
 use kelson_model::secret::SecretName;
+use kelson_model::time::WallTime;
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
-use kelson_reconciler::notify::Notifier;
+use kelson_reconciler::notify::{Notifier, Pace, Telling};
 use kelson_reconciler::remote::{Home, Hooked, Opener, serve_webhooks};
 use kelson_reconciler::{Config, Declaration, Declarations, FetchEnd, Hooks, Means, run_sources};
 use kelson_trust::{Dialer, Plaintext};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::kernel::{built_in_loaded, hooks};
 
 /// The least time between two looks at the state, and between two entries for webhooks of a source.
 const REST: Duration = Duration::from_millis(20);
+/// The source that members are started with.
+const LOCAL: &str = "dev";
 
 /// Where a member has mirrors and credentials.
 pub(super) fn home(member: &Member) -> Home {
@@ -56,14 +60,20 @@ impl Opener for Secrets {
 }
 
 /// Follows the declared sources, and tells their recipients of each row that the history gains.
+///
+/// *Guarantees*: the log says how far receivers are done, so that the next leader tells again what
+/// may not have arrived. A row that nobody wants to hear of costs no entry.
 pub(super) async fn follow(
-    member: Member,
+    tenure: Tenure,
     home: Home,
     local: Option<Config>,
     own: Dialer,
 ) -> DutyEnd {
+    let member = tenure.kernel().clone();
     let mut states = member.watch();
-    let mut told = member.state().history.last().map_or(0, |row| row.number);
+    states.mark_changed();
+    let mut told = done_with(&member.state(), member.wall());
+    let (under_way, tellings) = mpsc::unbounded_channel();
     built_in_loaded(&member).await;
     let notifier = Notifier::new(home.credentials.clone());
     let (sender, receiver) = watch::channel(declarations(&member.state()));
@@ -84,15 +94,27 @@ pub(super) async fn follow(
                 .iter()
                 .rev()
                 .take_while(|row| row.number > told);
-            for row in rows.collect::<Vec<_>>().into_iter().rev() {
+            let rows: Vec<_> = rows.cloned().collect();
+            drop(state);
+            let of_local = match rows.iter().any(|row| row.source == LOCAL) {
+                true => notifier.recipients_of(LOCAL).await,
+                false => Vec::new(),
+            };
+            let mut begun = Vec::new();
+            for row in rows.iter().rev() {
                 told = row.number;
                 // Of one that has just gone, that is told too.
                 let known = sender.borrow();
                 if let Some(declaration) = all.get(&row.source).or(known.get(&row.source)) {
-                    notifier.tell(&declaration.spec.notify, row);
+                    begun.extend(notifier.tell(&declaration.spec.notify, row));
+                } else if row.source == LOCAL {
+                    begun.extend(notifier.tell(&of_local, row));
                 }
             }
-            drop(state);
+            if !begun.is_empty() {
+                // Who takes them ends only with this.
+                let _ = under_way.send((told, begun));
+            }
             sender.send_if_modified(|known| std::mem::replace(known, all) != *known);
             tokio::time::sleep(REST).await;
         }
@@ -100,8 +122,30 @@ pub(super) async fn follow(
     tokio::select! {
         () = looking => {}
         () = run_sources(means, receiver) => {}
+        () = record_told(&tenure, tellings) => {}
     }
     Ok(())
+}
+
+/// The row behind which a new leader goes on: what comes before it was told, or is too old.
+fn done_with(state: &State, now: WallTime) -> u64 {
+    let lifetime = Pace::default().lifetime;
+    let is_old = |at: WallTime| Duration::from_millis(now.0.saturating_sub(at.0)) > lifetime;
+    let old = state.history.iter().rev().find(|row| is_old(row.at));
+    state.told.max(old.map_or(0, |row| row.number))
+}
+
+/// Writes down the number of a row once all notices up to it have settled.
+async fn record_told(tenure: &Tenure, mut tellings: mpsc::UnboundedReceiver<(u64, Vec<Telling>)>) {
+    while let Some((number, begun)) = tellings.recv().await {
+        for telling in begun {
+            telling.settled().await;
+        }
+        let told = Command::RecordTold(RecordTold { number });
+        if let Err(error) = tenure.propose(told).await {
+            tracing::debug!(%error, number, "the next leader may notify of this row again");
+        }
+    }
 }
 
 /// A fetch that begins now answers all that has asked for one so far.
@@ -211,7 +255,33 @@ pub(super) async fn take_webhooks(member: Member, listener: TcpListener, home: H
 mod tests {
     use std::cell::RefCell;
 
+    use kelson_kernel_core::Records;
+    use kelson_model::history::Happening;
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn a_new_leader_goes_on_behind_what_was_told_or_is_too_old() {
+        const MINUTE: u64 = 60_000;
+        // Each is as many minutes behind 1970 as its number says.
+        let row = |number: u64| {
+            let row = json!({
+                "number": number, "index": 1, "at": format!("1970-01-01T00:0{number}:00Z"),
+                "by": {"actor": "a", "via": "git"}, "source": "dev", "revision": null,
+                "outcome": "applied", "message": "", "changes": [], "more": 0,
+            });
+            serde_json::from_value::<Happening>(row).ok().map(Arc::new)
+        };
+        for (told, minute, done) in [(0, 6, 0), (2, 6, 2), (2, 19, 3), (5, 19, 5), (0, 60, 5)] {
+            let state = State::from(Records {
+                history: (1..=5).filter_map(row).collect(),
+                told,
+                ..Records::default()
+            });
+            assert_eq!(done_with(&state, WallTime(minute * MINUTE)), done);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_webhooks_makes_few_entries_and_one_comes_after_the_last() {

@@ -211,7 +211,7 @@ fn table(rows: &[Happening], palette: Palette) -> String {
         let tint = match row.outcome {
             Outcome::Healthy => Tint::Good,
             Outcome::Refused | Outcome::Degraded => Tint::Bad,
-            Outcome::Held | Outcome::Overridden | Outcome::Restored => Tint::Warn,
+            Outcome::Held | Outcome::Overridden | Outcome::Restored | Outcome::Edited => Tint::Warn,
             Outcome::Applied | Outcome::Confirmed | Outcome::Lifted | Outcome::Removed => {
                 Tint::Plain
             }
@@ -220,7 +220,8 @@ fn table(rows: &[Happening], palette: Palette) -> String {
             let done = format!("{:?}", it.operation).to_lowercase();
             match it.operation == Operation::Formerly {
                 true => format!("{done} {}", it.object),
-                false => format!("{} {done}", it.object),
+                false if it.fields.is_empty() => format!("{} {done}", it.object),
+                false => format!("{} {done} ({})", it.object, it.fields.join(" ")),
             }
         };
         let mut changes: Vec<String> = row.changes.iter().take(NAMED).map(told).collect();
@@ -269,6 +270,7 @@ fn setting(mut called: ObjectKey, generation: u64) -> impl FnMut(&Happening) -> 
     move |row: &Happening| {
         let is_it = |it: &&Change| it.object == called && it.operation.sets();
         let set = row.changes.iter().find(is_it).map(|it| it.generation);
+        let set = set.filter(|_| row.outcome != Outcome::Edited);
         is_reached |= set == Some(generation);
         // Generations go on through a rename; before and after it, the other name is somebody
         // else's.
@@ -443,6 +445,7 @@ mod tests {
         let rows = [
             row(5, Outcome::Applied),
             row(4, Outcome::Restored),
+            row(3, Outcome::Edited),
             row(2, Outcome::Applied),
             row(1, Outcome::Applied),
         ];

@@ -568,6 +568,7 @@ impl Command {
             | Self::AdvanceUpgrade(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
+            | Self::RecordTold(_)
             | Self::RecordMember(_)
             | Self::FollowAuthorities(_)
             | Self::RecordBlobs(_)

@@ -166,6 +166,7 @@ impl Command {
             | Self::RecordDrift(_)
             | Self::RecordFate(_)
             | Self::AskFetch(_)
+            | Self::RecordTold(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordMember(_)

@@ -215,6 +215,9 @@ pub struct Records {
     /// What has become of the revisions of sources.
     #[serde(skip)]
     pub history: Vector<Arc<Happening>>,
+    /// The number of the row of the history behind which a new leader goes on with notifications.
+    #[serde(skip)]
+    pub told: u64,
     /// The newest changes that somebody has asked for.
     #[serde(skip)]
     pub audit: Vector<Arc<Deed>>,

@@ -10,7 +10,7 @@ use super::http::{Answered, Failure, reply};
 use super::reads::{self, Freshness};
 use crate::kernel::Kernel;
 
-/// Rows and their changes in one answer, about.
+/// Rows, their changes and fields in one answer, about.
 const PAGE: usize = 2000;
 
 /// What is asked for.
@@ -40,7 +40,7 @@ pub(super) async fn list(Shared(kernel): Shared<Kernel>, uri: Uri) -> Answered {
         })
         .take_while(|it| {
             let has_room = told < PAGE;
-            told += 1 + it.changes.len();
+            told += 1 + it.named();
             has_room
         })
         .collect();

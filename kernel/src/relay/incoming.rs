@@ -210,6 +210,7 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::AdvanceUpgrade(_)
         | Command::SetClusterVersion(_)
         | Command::SetClock(_)
+        | Command::RecordTold(_)
         | Command::SettleAgents(_)
         | Command::Preempt(_)
         | Command::EnforceLimit(_)

@@ -148,6 +148,7 @@ impl Session<'_> {
             Outcome::Degraded => (State::Failure, true),
             Outcome::Confirmed
             | Outcome::Restored
+            | Outcome::Edited
             | Outcome::Overridden
             | Outcome::Lifted
             | Outcome::Removed => {

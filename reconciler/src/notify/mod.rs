@@ -17,5 +17,5 @@ mod webhook;
 
 pub use comment::Posted;
 pub use forge::{Dialect, Forge};
-pub use notifier::{Notifier, Pace};
+pub use notifier::{Notifier, Pace, Telling};
 pub use undelivered::Undelivered;

@@ -5,7 +5,8 @@
 //! delivers one notice after the other. *Guarantees:* telling never waits; a receiver hears things
 //! in the order in which they were told, and delays no other; a source that may not use a receiver
 //! takes no place in its queue; what is given up is logged. *Caveats:* queues are in memory, and go
-//! with the notifier; where an answer is lost, a receiver hears the same twice.
+//! with the notifier, so that the next one has to be told again what had not settled; then, and
+//! where an answer is lost, a receiver hears the same twice.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -63,6 +64,7 @@ impl Default for Pace {
 /// Tells receivers what has happened. When it is dropped its tasks end, and its commands.
 #[derive(Debug)]
 pub struct Notifier {
+    credentials: PathBuf,
     inbox: mpsc::Sender<Notice>,
     sorting: AbortHandle,
 }
@@ -76,26 +78,59 @@ impl Notifier {
     /// The same, with other limits.
     pub fn with_pace(credentials: PathBuf, pace: Pace) -> Self {
         let (inbox, notices) = mpsc::channel(INBOX);
-        let sorting = tokio::spawn(run_sorting(credentials, pace, notices)).abort_handle();
-        Self { inbox, sorting }
+        let sorting = tokio::spawn(run_sorting(credentials.clone(), pace, notices)).abort_handle();
+        Self {
+            credentials,
+            inbox,
+            sorting,
+        }
+    }
+
+    /// The recipients of a source that no manifest declares: each receiver whose folder names it
+    /// in full hears everything.
+    pub async fn recipients_of(&self, source: &str) -> Vec<Recipient> {
+        let (credentials, source) = (self.credentials.clone(), source.to_owned());
+        let names = spawn_blocking(move || Folder::naming(&credentials, &source)).await;
+        let recipient = |to| Recipient {
+            to,
+            ..Recipient::default()
+        };
+        let names = names.unwrap_or_default();
+        names.into_iter().map(recipient).collect()
     }
 
     /// Tells those of the recipients who want to hear of this outcome. It never waits or fails.
-    pub fn tell(&self, recipients: &[Recipient], happening: &Happening) {
+    /// `None`: nobody wants to.
+    pub fn tell(&self, recipients: &[Recipient], happening: &Happening) -> Option<Telling> {
         let wants = |it: &&Recipient| it.on.is_empty() || it.on.contains(&happening.outcome);
         let mut shared = None;
+        let (under_way, telling) = mpsc::channel(1);
         for (at, recipient) in recipients.iter().filter(wants).enumerate() {
             let notice = Notice {
                 recipient: recipient.clone(),
                 happening: Arc::clone(shared.get_or_insert_with(|| Arc::new(happening.clone()))),
                 told: Instant::now(),
                 is_settled: false,
+                _under_way: under_way.clone(),
             };
             if at == MAX_RECIPIENTS {
-                return notice.give_up("its source has too many recipients, from this one on");
+                notice.give_up("its source has too many recipients, from this one on");
+                break;
             }
             notice.join(&self.inbox);
         }
+        shared.is_some().then_some(Telling(telling))
+    }
+}
+
+/// The notices of one happening, on their way.
+#[derive(Debug)]
+pub struct Telling(mpsc::Receiver<()>);
+
+impl Telling {
+    /// Waits until each has arrived, was given up, or has gone with the notifier.
+    pub async fn settled(mut self) {
+        self.0.recv().await;
     }
 }
 
@@ -113,6 +148,8 @@ struct Notice {
     told: Instant,
     /// Whether it has arrived, or it was said why not.
     is_settled: bool,
+    /// Nothing is sent: its [`Telling`] waits until all of these are dropped.
+    _under_way: mpsc::Sender<()>,
 }
 
 impl Notice {

@@ -38,6 +38,19 @@ impl Folder {
         }
     }
 
+    /// The receivers that name a source in full, in order. Reads files.
+    pub(super) fn naming(credentials: &Path, source: &str) -> Vec<String> {
+        let names_it = |name: &String| {
+            let sources = Self::named(credentials, name).and_then(|it| it.needed("sources"));
+            sources.is_ok_and(|text| text.lines().any(|line| line.trim() == source))
+        };
+        let entries = std::fs::read_dir(credentials).into_iter().flatten();
+        let names = entries.filter_map(|it| it.ok()?.file_name().into_string().ok());
+        let mut names: Vec<String> = names.filter(names_it).collect();
+        names.sort();
+        names
+    }
+
     /// Checks that a source may use it. Reads files.
     pub(super) fn admit(&self, source: &str) -> Result<(), Undelivered> {
         let names = |line: &str| match line.strip_suffix('*') {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared::{Git, SourceSpec, Verify};
-use kelson_model::id::{Index, Revision};
+use kelson_model::id::{Digest, Index, Revision};
 use kelson_model::object::Health;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::principal::Principal;
+use kelson_model::quantity::Millis;
 use kelson_model::source::{Fate, SourceRecord};
 use kelson_model::time::WallTime;
 use serde_json::json;
@@ -209,4 +210,25 @@ async fn what_was_promoted_soaks_only_while_it_is_on_the_branch() {
     it.stand.repository.git(put_back);
     it.after(0).await;
     assert!(soaks(&it));
+}
+
+#[tokio::test]
+async fn the_end_of_an_override_is_reported_though_nothing_else_comes_of_it() {
+    let mut it = Clocked::new().await;
+    let approval = Override {
+        order: Order::Approve(Digest::of(b"plan")),
+        by: Principal::new("alice", "cli"),
+        reason: String::new(),
+        at: it.now,
+        lasts: Some(Millis(1000)),
+    };
+    it.stand.kernel.change(|state| {
+        state.index += 1;
+        state.source.overrides = vec![approval];
+        state.tell_source();
+    });
+    it.after(999).await;
+    let before = it.stand.kernel.look(|state| state.count("report"));
+    it.after(1).await;
+    assert!(it.stand.kernel.look(|state| state.count("report")) > before);
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use kelson_model::declared::Recipient;
 use kelson_model::history::Outcome;
 use kelson_reconciler::notify::Pace;
@@ -186,4 +187,32 @@ async fn whoever_takes_too_long_is_given_up() {
     let _silent = hook(&member, "chat").await;
     member.applied("chat", 2);
     assert!(member.dropped().await.contains("no answer within"));
+}
+
+#[tokio::test]
+async fn a_telling_has_settled_once_each_receiver_has_answered() {
+    let member = Member::start(brisk());
+    let (slow, quick) = (hook(&member, "slow").await, hook(&member, "quick").await);
+    let (notifier, row) = (
+        member.notifier.as_ref().unwrap(),
+        happening(1, Outcome::Applied),
+    );
+    assert!(notifier.tell(&[], &row).is_none());
+    let telling = notifier.tell(&[to("slow"), to("quick")], &row).unwrap();
+    let mut settled = Box::pin(telling.settled());
+    assert_eq!(quick.hear(200).await, 1);
+    let hanging = slow.next().await;
+    assert!(settled.as_mut().now_or_never().is_none());
+    hanging.answer(200, "", Value::Null).await;
+    timeout(DEADLINE, settled).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_source_without_a_manifest_is_heard_by_those_who_name_it_in_full() {
+    let member = Member::start(brisk());
+    let notifier = member.notifier.as_ref().unwrap();
+    assert!(notifier.recipients_of("dev").await.is_empty());
+    member.holds("chat", &[]);
+    member.holds("any", &[("sources", "*")]);
+    assert_eq!(notifier.recipients_of("dev").await, [to("chat")]);
 }

@@ -15,6 +15,7 @@ use kelson_model::source::{Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
 
 use super::report_source::of_source;
+use super::set_override::end_expired;
 use crate::context::Context;
 use crate::leaving;
 use crate::lifecycle::{check_source_count, hand_over, remove_object, rename, set_object};
@@ -27,6 +28,7 @@ pub(super) fn apply(
     context: &Context,
     command: &Accept,
 ) -> Result<Reply, Refusal> {
+    end_expired(state, context, &command.source);
     let source = state
         .sources
         .get(&command.source)
@@ -170,7 +172,13 @@ pub(super) fn apply(
     if is_new || !changes.is_empty() {
         let (name, revision) = (&command.source, Some(&command.revision));
         let row = context.happening(name, revision, outcome, &message);
-        state.push_history(Happening { changes, ..row });
+        let mut released = command.released.iter();
+        let plan = released.find(|it| source.has_approval(it, context.wall));
+        state.push_history(Happening {
+            changes,
+            plan: plan.cloned(),
+            ..row
+        });
     }
     if is_new {
         state.push_event(context.event(
@@ -294,10 +302,7 @@ fn check_overrides(
     }
     let declaration = state.declaration(&command.source);
     let is_manual = declaration.is_some_and(|it| it.approve == Approving::Manual);
-    let approves = |plan: &Digest| {
-        let is_it = |it: &Release| it.reason == HoldReason::Approval && it.digest == *plan;
-        record.released.iter().any(is_it) || record.is_approved(plan, context.wall)
-    };
+    let approves = |plan: &Digest| record.has_approval(plan, context.wall);
     let goes_on = (command.consent.is_none() || command.consent == record.consent)
         && (is_applied || command.consent.is_some() || touched().next().is_none());
     if is_manual && !goes_on && !command.released.iter().any(approves) {

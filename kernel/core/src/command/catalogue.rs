@@ -172,6 +172,9 @@ pub enum Command {
     /// Has the repository of a source looked at now.
     #[serde(skip)]
     AskFetch(request::AskFetch),
+    /// Says how far receivers have been told of the history.
+    #[serde(skip)]
+    RecordTold(RecordTold),
     /// Keeps a sentence.
     #[cfg(feature = "next")]
     #[serde(skip)]
@@ -274,6 +277,7 @@ impl Command {
             Self::SetOverride(command) => set_override::apply(state, context, command),
             Self::AskFetch(command) => ask_fetch::apply(state, context, command),
             Self::RecordFate(command) => Ok(record_fate::apply(state, context, command)),
+            Self::RecordTold(command) => Ok(record_told::apply(state, context, command)),
             Self::DeclareSource(command) => declare_source::apply(state, context, command),
             Self::RemoveObject(command) => remove_object::apply(state, context, command),
             #[cfg(feature = "next")]

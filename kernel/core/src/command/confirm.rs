@@ -1,8 +1,9 @@
 //! Confirm: a person releases one hold of a revision.
 
 use kelson_model::code::Code;
-use kelson_model::history::Outcome;
+use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::{Digest, Revision};
+use kelson_model::reason::HoldReason;
 use kelson_model::request::{Confirm, Refusal};
 use kelson_model::source::{Held, Release, SourceRecord};
 
@@ -47,11 +48,13 @@ pub(super) fn apply(
     record
         .released
         .retain(|known| known.reason != release.reason);
+    let plan = (release.reason == HoldReason::Approval).then(|| release.digest.clone());
     record.released.push(release);
     let surplus = record.released.len().saturating_sub(MAX_RELEASED);
     record.released.drain(..surplus);
     let revision = record.observed.as_ref();
-    state.push_history(context.happening(&record.name, revision, Outcome::Confirmed, &message));
+    let row = context.happening(&record.name, revision, Outcome::Confirmed, &message);
+    state.push_history(Happening { plan, ..row });
     state.push_event(context.event("RevisionConfirmed", None, message));
     state.put_source(record);
     Ok(context.done(None))

@@ -36,5 +36,9 @@ pub(super) fn apply(
     }
     let change = set_object(state, context, (BY_HAND, None), desired);
     check_source_count(state)?;
-    Ok(context.done(change.map(|change| change.generation)))
+    let generation = change.as_ref().map(|change| change.generation);
+    if change.is_some() {
+        state.push_edit(context, key, change, &format!("{key} is declared by hand"));
+    }
+    Ok(context.done(generation))
 }

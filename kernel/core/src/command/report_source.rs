@@ -2,12 +2,13 @@
 
 use kelson_model::code::Code;
 use kelson_model::declared;
-use kelson_model::history::Outcome;
+use kelson_model::history::{Happening, Outcome};
 use kelson_model::object::Health;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, SourceRecord};
 
+use super::set_override::end_expired;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -35,6 +36,7 @@ pub(super) fn apply(
         let message = format!("the source {source} is declared no more");
         return Err(refusal(Code::StalePlan, message, "look again"));
     }
+    end_expired(state, context, source);
     let before = state
         .sources
         .get(&command.source)
@@ -116,7 +118,10 @@ pub(super) fn apply(
         .filter(|held| is_another || !before.holds.contains(held))
     {
         let message = format!("{revision}is held ({}): {}", held.reason, held.message);
-        state.push_history(context.happening(source, waiting, Outcome::Held, &message));
+        let is_approval = held.reason == HoldReason::Approval;
+        let plan = held.digest.clone().filter(|_| is_approval);
+        let row = context.happening(source, waiting, Outcome::Held, &message);
+        state.push_history(Happening { plan, ..row });
         state.push_event(context.event("RevisionHeld", None, of_source(source, message)));
     }
     state.put_source(after);

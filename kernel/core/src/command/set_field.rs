@@ -2,6 +2,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::drift::HandField;
+use kelson_model::history::{Change, Operation};
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{Refusal, SetField};
 use kelson_model::spec::{Spec, list_place, plain_numbers};
@@ -9,7 +10,7 @@ use kelson_model::template::TaskTemplate;
 use serde_json::Value;
 
 use crate::context::Context;
-use crate::lifecycle::{grow_volumes, settle_reservations};
+use crate::lifecycle::{changed_fields, grow_volumes, settle_reservations};
 use crate::object::Object;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -97,6 +98,9 @@ pub(super) fn apply(
     state.check_blobs(&command.object, &spec)?;
     state.check_declared(&command.object, &spec)?;
     let (accepted, changed) = (object.spec.clone(), changed_path(&before, command));
+    let is_owner = object
+        .lifecycle
+        .is_owned_by(changed, &context.principal.actor);
     if object.put_spec(
         &spec,
         &pointers,
@@ -118,9 +122,19 @@ pub(super) fn apply(
             shown(&command.value)
         );
         state.push_event(context.event("ChangedByHand", Some(&command.object), message));
+        // An owner may be a program, whose rows would push out those that a rollback goes by.
+        if !is_owner {
+            let change = Change {
+                object: command.object.clone(),
+                operation: Operation::Changed,
+                generation: object.generation,
+                fields: changed_fields(&accepted, &spec),
+            };
+            let message = format!("{} is changed by hand", command.object);
+            state.push_edit(context, &command.object, Some(change), &message);
+        }
     }
-    let lifecycle = &object.lifecycle;
-    if lifecycle.is_owned_by(changed, &context.principal.actor) {
+    if is_owner {
         let mut accepted = object.accepted_spec().value();
         if set_at(&mut accepted, pointer, &command.value).is_some() {
             object.take_owners_word(accepted.into(), changed);

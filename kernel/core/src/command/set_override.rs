@@ -1,9 +1,10 @@
 //! SetOverride: begins or ends a suspension, a pin, a promotion or an approval.
 
 use kelson_model::code::Code;
-use kelson_model::history::Outcome;
+use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
 use kelson_model::overrides::{Order, Override, SetOverride};
+use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
 use kelson_model::source::SourceRecord;
 
@@ -17,11 +18,11 @@ pub(super) fn apply(
     command: &SetOverride,
 ) -> Result<Reply, Refusal> {
     let SetOverride { source, order, .. } = command;
+    end_expired(state, context, source);
     let Some(record) = state.sources.get(source) else {
         return Err(no_source(source));
     };
     let mut record = SourceRecord::clone(record);
-    record.overrides.retain(|it| it.holds(context.wall));
     let before = record
         .overrides
         .iter()
@@ -50,20 +51,54 @@ pub(super) fn apply(
             (Outcome::Overridden, order.clone(), message)
         }
     };
-    let (revision, object) = match &order {
-        Order::Pin(revision) | Order::Promote(revision) => (Some(revision), None),
-        Order::Suspend(object) => (None, object.as_ref()),
-        Order::Approve(_) => (None, None),
+    tell(state, context, source, outcome, &order, &message);
+    state.put_source(record);
+    Ok(context.done(None))
+}
+
+/// Drops the overrides of a source whose time is over, each with a row. None of them has held
+/// since then, whenever this comes.
+pub(super) fn end_expired(state: &mut State, context: &Context, source: &str) {
+    let is_over = |it: &Override| !it.holds(context.wall);
+    let record = state.sources.get(source);
+    let Some(record) = record.filter(|it| it.overrides.iter().any(is_over)) else {
+        return;
     };
-    let reason = if command.lifts {
+    let mut record = SourceRecord::clone(record);
+    let by_itself = Context {
+        principal: Principal::kernel(),
+        ..context.clone()
+    };
+    for Override { order, by, .. } in record.overrides.iter().filter(|it| is_over(it)) {
+        let message = format!("{}: the time that {by} gave it is over", order.ended());
+        tell(state, &by_itself, source, Outcome::Lifted, order, &message);
+    }
+    record.overrides.retain(|it| !is_over(it));
+    state.put_source(record);
+}
+
+/// Makes the event and the row of an override that begins or ends.
+fn tell(
+    state: &mut State,
+    context: &Context,
+    source: &str,
+    outcome: Outcome,
+    order: &Order,
+    message: &str,
+) {
+    let (revision, object, plan) = match order {
+        Order::Pin(revision) | Order::Promote(revision) => (Some(revision), None, None),
+        Order::Suspend(object) => (None, object.as_ref(), None),
+        Order::Approve(plan) => (None, None, Some(plan.clone())),
+    };
+    let reason = if outcome == Outcome::Lifted {
         "OverrideLifted"
     } else {
         "Overridden"
     };
     state.push_event(context.event(reason, object, format!("source {source}: {message}")));
-    state.push_history(context.happening(source, revision, outcome, &message));
-    state.put_source(record);
-    Ok(context.done(None))
+    let row = context.happening(source, revision, outcome, message);
+    state.push_history(Happening { plan, ..row });
 }
 
 fn check(

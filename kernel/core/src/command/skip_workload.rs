@@ -50,6 +50,7 @@ pub(super) fn apply(
     } else {
         ("Unskipped", format!("{key} is scheduled again"))
     };
+    state.push_edit(context, key, None, &message);
     state.push_event(context.event(reason, Some(key), message));
     state.put_seat(seat);
     Ok(context.done(None))

@@ -17,7 +17,7 @@ pub(super) fn apply(
     if !state.tasks.contains(command.task) && state.end_stranger(command.task) {
         return Ok(context.done(None));
     }
-    match state.tasks.get(command.task) {
+    let key = match state.tasks.get(command.task) {
         None => {
             return Err(refusal(
                 Code::NoSuchTask,
@@ -32,8 +32,10 @@ pub(super) fn apply(
                 "see `kelson tasks`",
             ));
         }
-        Some(_) => {}
-    }
+        Some(task) => task.object().clone(),
+    };
+    let message = format!("{} of {key} is stopped by hand", command.task);
+    state.push_edit(context, &key, None, &message);
     order_stop(state, context, command.task, StopReason::ByHand);
     Ok(context.done(None))
 }

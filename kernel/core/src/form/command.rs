@@ -120,6 +120,7 @@ commands! {
     102 DeclareSource "declareSource" SECOND;
     103 RemoveObject "removeObject" SECOND;
     104 AskFetch "askFetch" SECOND;
+    105 RecordTold "recordTold" SECOND;
     109 ChangeUpgrade "changeUpgrade" SECOND;
     110 AdvanceUpgrade "advanceUpgrade" SECOND;
     #[cfg(feature = "next")]

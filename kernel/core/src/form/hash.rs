@@ -221,6 +221,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         rules: _,
         audit_floor: _,
         last_volume: _,
+        told: _,
         objects,
         workloads,
         tasks,

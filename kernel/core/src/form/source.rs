@@ -14,6 +14,7 @@ use super::error::FormError;
 use super::reader::Reader;
 use super::statement::Form;
 use super::writer::Writer;
+use crate::command::RecordTold;
 
 form!(Stage { source as Name, revision, part, objects, prune });
 form!(Accept {
@@ -83,20 +84,23 @@ form!(Override {
 form!(SetOverride { source as Name, order, lifts, reason, lasts, soak });
 form!(RecordFate { source as Name, revision, health, message });
 form!(AskFetch { source as Name });
+form!(RecordTold { number });
 form!(DeclareSource { object });
 form!(RemoveObject { object });
 form!(Happening {
     number, index, at, by, source as Name, revision, outcome, message as Words, changes, more,
+    plan,
 });
 form!(Change {
     object,
     operation,
-    generation
+    generation,
+    fields
 });
 
 numbers!(Outcome, "outcome" {
     0 = Applied, 1 = Refused, 2 = Held, 3 = Confirmed, 4 = Healthy, 5 = Degraded, 6 = Overridden,
-    7 = Lifted, 8 = Removed, 9 = Restored,
+    7 = Lifted, 8 = Removed, 9 = Restored, 10 = Edited,
 });
 numbers!(Operation, "operation" {
     0 = Created, 1 = Changed, 2 = Removed, 3 = Transferred, 4 = Renamed, 5 = Formerly,

@@ -515,6 +515,7 @@ form!(HeadRow {
     events_of_entry,
     epoch since 2,
     last_volume since 2,
+    told since 2,
 });
 
 impl Form for RowKey {

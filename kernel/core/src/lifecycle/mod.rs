@@ -4,6 +4,7 @@ mod claims;
 #[cfg(test)]
 mod cost_tests;
 mod end;
+mod fields;
 mod launch;
 mod lose;
 mod objects;
@@ -16,6 +17,7 @@ mod volumes;
 
 pub(crate) use claims::{claim_room, give_notice, let_move, settle_claim};
 pub(crate) use end::{end_task, forget};
+pub(crate) use fields::changed_fields;
 pub(crate) use launch::{Launch, launch, next_try};
 pub(crate) use lose::{live_on, lose};
 pub(crate) use objects::{check_source_count, hand_over, remove_object, set_object};

@@ -15,7 +15,7 @@ use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 
 use super::removal::{end_at_once, end_unordered, free_name, goes_in_order};
-use super::{grow_volumes, orphan_volumes, settle_reservations};
+use super::{changed_fields, grow_volumes, orphan_volumes, settle_reservations};
 use crate::command::kinds_of;
 use crate::context::Context;
 use crate::leaving;
@@ -52,6 +52,7 @@ pub(crate) fn set_object(
             new_object(desired, workload, context)
         }
     };
+    let earlier = object.spec.clone();
     if is_back {
         // A new generation, so that it is looked at again: others may have taken its kinds.
         object.is_removed = false;
@@ -106,6 +107,10 @@ pub(crate) fn set_object(
             Operation::Changed
         },
         generation,
+        fields: match is_new {
+            true => Vec::new(),
+            false => changed_fields(&earlier, &spec),
+        },
     })
 }
 
@@ -168,6 +173,7 @@ pub(crate) fn remove_object(
         object: key.clone(),
         operation: Operation::Removed,
         generation: object.generation,
+        fields: Vec::new(),
     };
     state.push_event(context.event(
         "ObjectRemoved",
@@ -267,5 +273,6 @@ pub(crate) fn hand_over(
         object: key.clone(),
         operation: Operation::Transferred,
         generation,
+        fields: Vec::new(),
     })
 }

@@ -91,6 +91,7 @@ pub(crate) fn rename(
         object: object.clone(),
         operation,
         generation: before.generation,
+        fields: Vec::new(),
     };
     Ok(vec![
         change(key, Operation::Renamed),

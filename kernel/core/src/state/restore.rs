@@ -41,6 +41,7 @@ pub(crate) struct HeadRow {
     pub(crate) events_of_entry: u32,
     pub(crate) epoch: WallTime,
     pub(crate) last_volume: VolumeId,
+    pub(crate) told: u64,
 }
 
 /// A state that is being read.
@@ -82,6 +83,7 @@ impl Restoring {
             events_of_entry,
             epoch,
             last_volume,
+            told,
         } = row;
         let records = &mut self.records;
         records.cluster = cluster;
@@ -102,6 +104,7 @@ impl Restoring {
         records.rules = rules;
         records.audit_floor = audit_floor;
         records.last_volume = last_volume;
+        records.told = told;
         self.journal
             .set_floors(floor, farewell_floor, event_floor, events_of_entry);
         self.put_changed(RowKey::Drift, drift_changed);
@@ -173,6 +176,7 @@ impl Records {
             events_of_entry: 0,
             epoch: self.epoch,
             last_volume: self.last_volume,
+            told: self.told,
         }
     }
 }

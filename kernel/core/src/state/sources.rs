@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kelson_model::declared::{self, SourceSpec, Tenancy};
-use kelson_model::history::{Happening, Outcome};
+use kelson_model::history::{Change, Happening, Outcome};
 use kelson_model::id::Revision;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::source::SourceRecord;
@@ -116,12 +116,33 @@ impl State {
         history.push_back(Arc::new(row));
     }
 
+    /// Adds a row for what a person has done to an object, to the history of its source.
+    pub(crate) fn push_edit(
+        &mut self,
+        context: &Context,
+        key: &ObjectKey,
+        change: Option<Change>,
+        message: &str,
+    ) {
+        if let Some(source) = self.objects.get(key).and_then(|it| it.source.clone()) {
+            self.push_history(Happening {
+                changes: change.into_iter().collect(),
+                ..context.happening(&source, None, Outcome::Edited, message)
+            });
+        }
+    }
+
+    /// Receivers are done with the history up to a row.
+    pub(crate) fn put_told(&mut self, number: u64) {
+        self.records.told = self.told.max(number);
+    }
+
     /// The numbers of the rows that go for a new one: the oldest of whichever source has most of
     /// what there is too much of, so that none takes the way back of another. All sources that are
     /// gone count as one.
     fn in_the_way_of(&self, new: &Happening) -> BTreeSet<u64> {
-        let named: usize = self.history.iter().map(|row| row.changes.len()).sum();
-        let (mut rows, mut changes) = (self.history.len() + 1, named + new.changes.len());
+        let named: usize = self.history.iter().map(|row| row.named()).sum();
+        let (mut rows, mut changes) = (self.history.len() + 1, named + new.named());
         let is_over = |rows: usize, changes: usize| {
             rows > Happening::KEPT || changes > Happening::KEPT_CHANGES
         };
@@ -134,7 +155,7 @@ impl State {
             let source = Some(row.source.as_str()).filter(|it| self.sources.contains_key(*it));
             let share = shares.entry(source).or_default();
             share.rows.push_back(row.as_ref());
-            share.changes += row.changes.len();
+            share.changes += row.named();
         }
         while is_over(rows, changes) {
             let most = match rows > Happening::KEPT {
@@ -144,7 +165,7 @@ impl State {
             let Some(oldest) = most.and_then(|it| it.take_oldest()) else {
                 break;
             };
-            (rows, changes) = (rows - 1, changes - oldest.changes.len());
+            (rows, changes) = (rows - 1, changes - oldest.named());
             going.insert(oldest.number);
         }
         going
@@ -163,7 +184,7 @@ struct Share<'a> {
 impl<'a> Share<'a> {
     fn take_oldest(&mut self) -> Option<&'a Happening> {
         let oldest = self.rows.pop_front()?;
-        self.changes -= oldest.changes.len();
+        self.changes -= oldest.named();
         Some(oldest)
     }
 }
@@ -188,6 +209,7 @@ impl Context {
             message: message.chars().take(Happening::MAX_MESSAGE).collect(),
             changes: Vec::new(),
             more: 0,
+            plan: None,
         }
     }
 }

@@ -161,7 +161,7 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                         "type": "array", "maxItems": 16,
                         "items": {"type": "string", "enum": [
                             "applied", "refused", "held", "confirmed", "healthy", "degraded",
-                            "overridden", "lifted", "restored", "removed",
+                            "overridden", "lifted", "restored", "removed", "edited",
                         ]},
                     },
                     "template": {"description": "The text, with ${revision} and the like.", "type": "string", "maxLength": 2000},

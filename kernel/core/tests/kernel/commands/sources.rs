@@ -1,19 +1,21 @@
 //! Several sources: what each may touch, overrides, and the history.
 
 use kelson_kernel_core::access::Place;
-use kelson_kernel_core::command::{Command, RecordBlobs, SetClusterVersion};
+use kelson_kernel_core::command::{Command, RecordBlobs, RecordTold, SetClusterVersion};
 use kelson_kernel_core::report::{object_status, status_report};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared::{MAX_SOURCES, SOURCE as KIND};
-use kelson_model::history::{Happening, Outcome};
+use kelson_model::history::{Change, Happening, Outcome};
 use kelson_model::id::Digest;
 use kelson_model::lifecycle::Ignored;
 use kelson_model::object::{DesiredObject, Health, ObjectKey, PrunePolicy, Sync};
 use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::quantity::Millis;
 use kelson_model::reason::KeptReason;
-use kelson_model::request::{Accept, RecordFate, RemoveObject, SetField, SourceReport};
+use kelson_model::request::{
+    Accept, DeclareSource, RecordFate, RemoveObject, SetField, SkipWorkload, SourceReport, StopTask,
+};
 use kelson_model::source::Kept;
 use kelson_model::time::WallTime;
 use serde_json::{Value, json};
@@ -61,6 +63,10 @@ fn order(source: &str, order: Order) -> SetOverride {
         lasts: None,
         soak: None,
     }
+}
+
+fn newest(world: &World) -> &Happening {
+    world.state.history.last().unwrap()
 }
 
 fn claim(world: &mut World, source: &str, object: &ObjectKey) {
@@ -247,6 +253,10 @@ fn an_approval_lets_one_plan_through_once() {
     };
     let first = approved(&mut world);
     world.done(first);
+    let rows = world.state.history.iter();
+    let of_plan = rows.filter(|row| row.plan.as_ref() == Some(&plan));
+    let of_plan: Vec<Outcome> = of_plan.map(|row| row.outcome).collect();
+    assert_eq!(of_plan, [Outcome::Overridden, Outcome::Applied]);
     let second = approved(&mut world);
     world.refused(second);
 }
@@ -368,6 +378,7 @@ fn what_its_owner_sets_in_an_ignored_field_is_no_drift_and_outlasts_commits() {
     };
     world.commit(vec![scaled("a")], Vec::new());
     assert_eq!(set(&mut world, "scaler-1", 5), Sync::Synced);
+    assert_eq!(newest(&world).outcome, Outcome::Applied);
     assert_eq!(set(&mut world, "bob", 9), Sync::OutOfSync);
     world.commit(vec![scaled("b")], Vec::new());
     assert_eq!(world.object(&key).spec.value(), spec("b", 5));
@@ -462,4 +473,79 @@ fn the_secrets_of_a_source_are_in_use_and_their_files_are_kept() {
     );
     assert_eq!(world.state.secrets_in_use().len(), 2);
     assert!(world.state.named_blobs().is_superset(&[key, hook].into()));
+}
+
+#[test]
+fn an_override_whose_time_is_over_gets_one_row() {
+    let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    world.done(Command::SetOverride(SetOverride {
+        lasts: Some(Millis(1000)),
+        ..order(SHOP, Order::Suspend(None))
+    }));
+    for (wait, rows) in [(999, 0), (1, 1), (1, 1)] {
+        world.wait(wait);
+        claim(&mut world, SHOP, &service("none"));
+        let all = world.state.history.iter();
+        assert_eq!(all.filter(|it| it.outcome == Outcome::Lifted).count(), rows);
+        assert_eq!(world.state.sources[SHOP].overrides.len(), 1 - rows);
+    }
+}
+
+#[test]
+fn a_row_names_the_fields_that_differ_and_of_too_many_what_they_are_in() {
+    let mut world = with_shop(json!({}));
+    let mut fields = |spec: Value| {
+        accept(&mut world, SHOP, vec![declaring("Note", "n", spec)]);
+        newest(&world).changes[0].fields.join(" ")
+    };
+    assert_eq!(fields(json!({"a": {"b": 1, "c": 1}, "gone": 1})), "");
+    let some = json!({"a": {"b": 1, "c": [2], "d/e": 2}});
+    assert_eq!(fields(some), "/spec/a/c /spec/a/d~1e /spec/gone");
+    let many = (0..=Change::MAX_FIELDS).map(|n| (n.to_string(), json!(1)));
+    let many = Value::Object(many.collect());
+    assert_eq!(fields(json!({"a": many, "z": 1})), "/spec/a /spec/z");
+    let long = "x".repeat(Change::MAX_POINTER);
+    assert_eq!(fields(json!({long: 1})), "/spec");
+}
+
+#[test]
+fn what_is_done_by_hand_has_a_row_with_who_and_no_value() {
+    let mut world = with_shop(json!({}));
+    let (key, agent) = (web("a").key, world.agent(4, 1024));
+    world.commit(vec![web("a")], Vec::new());
+    let task = world.launch(&key, 0, agent);
+    world.set_by_hand(&key, "/spec/word", json!("canary"));
+    let row = newest(&world);
+    assert_eq!((row.outcome, &*row.source), (Outcome::Edited, SOURCE));
+    assert_eq!(row.by.actor, "alice");
+    assert_eq!(row.changes[0].fields, ["/spec/word"]);
+    assert!(!json!(row).to_string().contains("canary"));
+    let skip = SkipWorkload {
+        object: key,
+        skips: true,
+    };
+    let object = declaring(KIND, "zoo", json!({}));
+    for (who, command) in [
+        ("bob", Command::StopTask(StopTask { task })),
+        ("cy", Command::SkipWorkload(skip)),
+        (
+            "di",
+            Command::DeclareSource(Box::new(DeclareSource { object })),
+        ),
+    ] {
+        world.as_person(who, command);
+        let row = newest(&world);
+        assert_eq!((row.outcome, &*row.by.actor), (Outcome::Edited, who));
+    }
+    assert!(through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
+    let mut world = with_shop(json!({}));
+    for number in [2, 1] {
+        world.done(Command::RecordTold(RecordTold { number }));
+    }
+    assert_eq!(through_snapshot(&world.state).told, 2);
 }

@@ -1,6 +1,6 @@
 //! What a source is told to be wrong and held, with everything that can be said of it.
 
-use kelson_kernel_core::command::Command;
+use kelson_kernel_core::command::{Command, RecordTold};
 use kelson_model::code::Code;
 use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, Lifecycle};
 use kelson_model::object::{DriftPolicy, Health, PrunePolicy};
@@ -100,5 +100,6 @@ pub(super) fn commands() -> Vec<Command> {
         })),
         Command::RemoveObject(RemoveObject { object }),
         Command::AskFetch(AskFetch { source }),
+        Command::RecordTold(RecordTold { number: 3 }),
     ]
 }
