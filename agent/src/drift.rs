@@ -52,7 +52,7 @@ pub(crate) fn compare(watched: &[Watched]) -> Vec<Seen> {
                     one.is_enforced && limit.set().is_ok() && limit.difference().is_none();
                 Some((difference, is_healed))
             });
-            let of_program = one.started.differences().map(|it| (it, false));
+            let of_program = one.started.differences(one.pid).map(|it| (it, false));
             Seen {
                 task: one.task,
                 is_unreaped: one

@@ -33,6 +33,7 @@ use crate::record::{
 };
 use crate::secrets::Secrets;
 use crate::shim::Bundle;
+use crate::started::Programs;
 use crate::volumes::Volumes;
 
 /// The standard error of the shim.
@@ -92,6 +93,7 @@ pub(crate) struct Launcher {
     pub(crate) volumes: Volumes,
     pub(crate) shim_exe: PathBuf,
     pub(crate) logs: LogLimit,
+    pub(crate) programs: Arc<Programs>,
     ports: PortGuard,
     ended: EndedOutputs,
     turn: Semaphore,
@@ -118,6 +120,7 @@ impl Launcher {
             isolation,
             shim_exe,
             logs: outputs.each,
+            programs: Arc::default(),
             ports,
             ended,
             turn: Semaphore::new(AT_ONCE),
@@ -252,6 +255,7 @@ impl Launcher {
                 ports: Some(self.ports.clone()),
                 ordered_at: Some(ordered_at),
                 has_secrets: !fetched.secrets.is_empty(),
+                installed: self.programs.installed(&work, plan),
             },
             order,
         };

@@ -12,6 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use kelson_agent_core::{Environment, Moment, StopNote, TaskNote, TaskOrder};
+use kelson_model::id::Digest;
 use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, renameat_with};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -100,6 +101,17 @@ pub(crate) struct ShimLaunch {
     /// Whether the shim is given secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_secrets: bool,
+    /// The file that `program` has named then, where that is the machine's and could be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) installed: Option<Installed>,
+}
+
+/// A program of the machine.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Installed {
+    /// With its links, which may come to lead elsewhere.
+    pub(crate) path: PathBuf,
+    pub(crate) digest: Digest,
 }
 
 /// How much of a task's output is kept, per stream.

@@ -237,7 +237,8 @@ impl Supervisor {
         plan: Option<&LaunchPlan>,
         launch: Option<&ShimLaunch>,
     ) -> Arc<Started> {
-        let of = |plan| Started::new(self.launcher.layout.task(task), plan, launch);
+        let (layout, programs) = (&self.launcher.layout, &self.launcher.programs);
+        let of = |plan| Started::new(layout.task(task), plan, launch, programs);
         Arc::new(plan.map(of).unwrap_or_default())
     }
 

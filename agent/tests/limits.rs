@@ -8,6 +8,7 @@
 
 use crate::support;
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use kelson_agent::{LogLimit, ShutdownMode};
@@ -197,7 +198,38 @@ async fn a_program_that_was_replaced_and_a_task_that_was_started_otherwise_are_r
         kernel.run(task, &template);
         kernel.wait_state(task, TaskState::Running).await;
     }
+    let machine = tempfile::tempdir().unwrap();
+    let install = |name: &str, more: &str| {
+        let new = machine.path().join("new");
+        std::fs::write(&new, format!("#!/bin/sh\nexec sleep 1000\n{more}")).unwrap();
+        std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o755)).unwrap();
+        std::fs::rename(new, machine.path().join(name)).unwrap();
+    };
+    let folder = machine.path().display();
+    let env = serde_json::json!({"PATH": format!("{folder}:/usr/bin:/bin"), "HOST": "h", "A": "a"});
+    let whole = format!("{folder}/app");
+    install("same", "");
+    install("app", "");
+    for (task, command) in [(3, "same"), (4, "app"), (5, whole.as_str())] {
+        let run = serde_json::json!({"command": command, "env": env});
+        kernel.run(
+            task,
+            &serde_json::json!({"run": run, "stop": {"grace": "1s"}}),
+        );
+        kernel.wait_state(task, TaskState::Running).await;
+    }
     agent.stop(ShutdownMode::LeaveTasks).await;
+    install("same", "");
+    install("app", "# patched\n");
+    let path = directory.path().join("tasks/tsk_3/spec.json");
+    let mut spec: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    let environment = spec["launch"]["environment"].as_object_mut().unwrap();
+    for (from, to) in [("A", "B"), ("KELSON_TASK_ID", "KELSON_OF_ANOTHER_VERSION")] {
+        let value = environment.remove(from).unwrap();
+        environment.insert(to.to_owned(), value);
+    }
+    std::fs::write(path, spec.to_string()).unwrap();
     let mut elsewhere = config(directory.path(), &kernel);
     elsewhere.address = "127.0.0.2".to_owned();
     // Only an agent that is started anew looks at once.
@@ -214,7 +246,7 @@ async fn a_program_that_was_replaced_and_a_task_that_was_started_otherwise_are_r
             .iter()
             .map(|it| format!("{} {}", it.task, it.field));
         let told: std::collections::BTreeSet<String> = told.collect();
-        told.contains("2 run/files/bin/run").then_some(told)
+        told.contains("5 run/command").then_some(told)
     });
     let all = [
         "1 run/args",
@@ -222,6 +254,10 @@ async fn a_program_that_was_replaced_and_a_task_that_was_started_otherwise_are_r
         "2 run/args",
         "2 run/env/HOST",
         "2 run/files/bin/run",
+        "3 run/env/A",
+        "3 run/env/B",
+        "4 run/command",
+        "5 run/command",
     ];
     assert_eq!(Vec::from_iter(told.await), all);
     agent.stop(ShutdownMode::StopTasks).await;
