@@ -2,17 +2,16 @@
 
 use anyhow::Result;
 use clap::Subcommand;
-use kelson_model::declared::{self, ENVIRONMENT};
 use kelson_model::drift::{DriftState, FieldDrift, Plane};
 use kelson_model::object::ObjectKey;
 use kelson_model::report::{DriftReport, ObjectStatus};
 use kelson_model::request::{RemoveObject, Request, SetField};
 use kelson_model::view::{List, ObjectView};
 use kelson_reconciler::source::{ManifestSource as _, WorkTree};
-use kelson_reconciler_core::manifest::{patch_of, pointer_join};
+use kelson_reconciler_core::manifest::{amended, patch_of, pointer_join};
 use serde_json::{Value, json};
 
-use super::manifests::Schedulers;
+use super::manifests::{Schedulers, of_overlay};
 use super::plan::observe;
 use super::target::{Target, query_of, scope, status};
 use crate::client::Client;
@@ -138,16 +137,9 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
             .collect();
         Failure::new(Exit::No, message).with_hint(format!("write there: {}", told.join(", ")))
     };
-    if let Some(overlay) = &spec.overlay {
-        let kind = declared::key_of(&source).map_or(ENVIRONMENT.to_owned(), |key| key.kind);
-        let message = format!(
-            "{key} is made by the Overlay {overlay} of its {kind}: that is the place for a variable or a patch, and not the base, which others share"
-        );
-        return Err(refused(message, &wanted).into());
-    }
     let tree = WorkTree::open(".".as_ref(), mirror.folder(&source).as_deref())?;
     let loaded = Schedulers::open()?
-        .check(&tree, &mirror, Default::default())?
+        .check(&tree, &mirror, of_overlay(spec.overlay.as_deref()))?
         .desired
         .loaded;
     let Some(object) = loaded.object(key) else {
@@ -158,16 +150,24 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
             .with_hint(format!("run this in a clone of {source}"))
             .into());
     };
-    let file = &object.desired.origin.file;
-    let text = tree.read_at(file)?.bytes;
-    let (patch, left) = patch_of(object, &String::from_utf8_lossy(&text), wanted);
-    if !left.is_empty() {
-        return Err(refused(
-            format!("{file} does not spell out all that was set as plain values"),
-            &left,
-        )
-        .into());
-    }
+    let file = object
+        .overlay()
+        .unwrap_or(object.desired.origin.file.as_str());
+    let bytes = tree.read_at(file)?.bytes;
+    let text = String::from_utf8_lossy(&bytes);
+    let patch = if object.overlay().is_some() {
+        let pointers: Vec<&str> = fields.iter().map(|it| it.path.as_str()).collect();
+        let message = format!("what was set cannot be added to the patches in {file}");
+        amended(object, &text, view.spec.value(), &pointers)
+            .ok_or_else(|| refused(message, &wanted))?
+    } else {
+        let (patch, left) = patch_of(object, &text, wanted);
+        if !left.is_empty() {
+            let message = format!("{file} does not spell out all that was set as plain values");
+            return Err(refused(message, &left).into());
+        }
+        patch
+    };
     print(
         context.format(),
         &json!({"file": file, "patch": patch}),

@@ -206,6 +206,16 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
         })
     };
     wait_for("staging is off trial", DEADLINE, refused).unwrap();
+    let accepted = || {
+        let accepted = clone.run(&["drift", "accept", "web", "-n", "staging"])?;
+        Ok(match accepted.code {
+            Some(0) => Look::Found(accepted.stdout),
+            _ => Look::NotYet(accepted.to_string()),
+        })
+    };
+    let patch = wait_for("it is drift", DEADLINE, accepted).unwrap();
+    assert!(patch.starts_with("--- a/kelson/staging.yaml\n"), "{patch}");
+    assert!(patch.contains("{stop: {grace: \"7s\"}}"), "{patch}");
 
     // A branch that goes back takes staging with it, and not prod.
     repo.rewind(&mended).unwrap();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_reconciler::Desired;
-use serde_json::json;
+use kelson_reconciler_core::manifest::amended;
+use serde_json::{Value, json};
 
 use crate::support::*;
 
@@ -223,4 +224,89 @@ fn a_base_that_has_not_changed_is_not_checked_again() {
     ));
     repo.write("prod.yaml", &overlay("prod", "bases: [base]\nnamespace: x"));
     assert_eq!(good(&repo.commit(Some("prod"))), ["x/a", "x/c"]);
+}
+
+#[test]
+fn an_image_gets_another_version_and_one_that_nothing_has_is_a_fault() {
+    let with = |image: &str, images: &str| {
+        let spec = format!("run: {{command: a, env: {{image: '{image}', DB: '{image}'}}}}");
+        laid(&spec, &format!("vars: {{v: 1.10}}\nimages: [{images}]"))
+    };
+    let tag = "{name: 'r:50/web', tag: $(vars.v)}";
+    let digest = "{name: web, digest: 'sha256:$(vars.v)'}";
+    for (image, images, wanted) in [
+        ("r:50/web", tag, "r:50/web:1.10"),
+        ("r:50/web:1@sha256:a", tag, "r:50/web:1.10"),
+        ("web:1", digest, "web@sha256:1.10"),
+    ] {
+        let env = json!({"image": wanted, "DB": image});
+        assert_eq!(manifest(&with(image, images))["spec"]["run"]["env"], env);
+    }
+    for image in ["webs:1", "web:50/web", "r/web"] {
+        let desired = with(image, digest);
+        let fault = only_fault(&desired, Code::BadOverlay);
+        assert_eq!(places(fault), ["prod.yaml:7"], "{image}");
+    }
+}
+
+#[test]
+fn a_base_that_has_not_changed_still_has_its_image() {
+    let base = document("Service", "a", "run: {command: a, env: {image: web}}");
+    let over = overlay("prod", "bases: [base]\nimages: [{name: web, tag: new}]");
+    let mut repo = Repo::with(&[("base/a.yaml", &base), ("prod.yaml", &over)]);
+    for name in ["b", "c", "d"] {
+        repo.write("base/b.yaml", &service(name));
+        assert_eq!(good(&repo.commit(Some("prod"))).len(), 2);
+    }
+}
+
+#[test]
+fn what_was_set_by_hand_becomes_the_last_patch_however_the_overlay_is_written() {
+    let spec = "ports: [{name: a}, {name: b}]\nrun: {command: web, args: [x, z], env: {A: a}}";
+    let base = document("Service", "web", spec);
+    let other = service("web, namespace: other");
+    let patch = "{target: {}, merge: {spec: {instances: 2}}}";
+    let block = "- target: {}\n  merge:\n    spec: {instances: 2}";
+    let head = "apiVersion: kelson/v1\nkind: Overlay\nmetadata: {name: prod}\nspec:";
+    for over in [
+        format!("{head} {{bases: [base]}}\n"),
+        format!("{head}\n  bases: [base/web.yaml]\n  namespace: prod"),
+        overlay("prod", "bases: [base]\npatches: []"),
+        overlay("prod", &format!("bases: [base]\npatches: [{patch}]")),
+        overlay(
+            "prod",
+            &format!("patches:\n{block}\n\n# all\nbases: [base]"),
+        ),
+        overlay(
+            "prod",
+            &format!("bases: [base]\npatches:\n  - {patch} # two"),
+        ),
+    ] {
+        let mut repo = Repo::with(&[
+            ("base/web.yaml", &base),
+            ("base/other.yaml", &other),
+            ("prod.yaml", &over),
+        ]);
+        let specs = |desired: &Desired| -> Vec<Value> {
+            good(desired);
+            let objects = desired.loaded.objects.iter();
+            objects.map(|it| it.desired.spec.value()).collect()
+        };
+        let before = repo.load(Some("prod"));
+        let mut wanted = specs(&before);
+        let live = &mut wanted[0];
+        live["instances"] = json!(5);
+        live["ports"].as_array_mut().unwrap().remove(0);
+        live["run"]["args"][1] = json!("a: b");
+        live["run"]["env"] = json!({"B": "1"});
+        let fields =
+            "/spec/instances /spec/ports/0 /spec/run/args/1 /spec/run/env/A /spec/run/env/B";
+        let fields: Vec<&str> = fields.split(' ').collect();
+        let object = before.loaded.objects.first().unwrap();
+        let diff = amended(object, &over, live.clone(), &fields).unwrap();
+        assert!(diff.contains("/spec/run/args/1"), "{diff}");
+        repo.write("diff", &diff);
+        repo.git(&["apply", "diff"]);
+        assert_eq!(specs(&repo.load(Some("prod"))), wanted, "{diff}");
+    }
 }

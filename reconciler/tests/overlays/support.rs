@@ -78,7 +78,7 @@ impl Repo {
         std::fs::write(path, text).unwrap();
     }
 
-    fn git(&self, arguments: &[&str]) {
+    pub(crate) fn git(&self, arguments: &[&str]) {
         let mut git = Command::new("git");
         git.env("GIT_CONFIG_GLOBAL", "/dev/null");
         git.args(["-c", "user.name=a", "-c", "user.email=a@example.org"]);

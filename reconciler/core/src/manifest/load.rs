@@ -77,6 +77,11 @@ impl LoadedObject {
         }
     }
 
+    /// The file of the overlay that it was asked of, the uppermost of those that lie over it.
+    pub fn overlay(&self) -> Option<&str> {
+        self.layers.as_ref()?.files().next()
+    }
+
     /// The first of the files that it is made of which is among these.
     fn file_among(&self, files: &BTreeSet<String>) -> Option<&str> {
         let overlays = self.layers.iter().flat_map(|layers| layers.files());

@@ -78,7 +78,7 @@ pub use namespace::check_namespaces;
 pub use nearest::{Meant, nearest};
 pub use objects::Objects;
 pub(crate) use objects::changed_keys;
-pub use overlay::{Folder, Layout, OVERLAY, Overlays, Tree, is_within};
+pub use overlay::{Folder, Layout, OVERLAY, Overlays, Tree, amended, is_within};
 pub use patch::patch_of;
 pub use pointer::join as pointer_join;
 pub use policy::Policies;

@@ -33,9 +33,16 @@ pub fn patch_of(
             *line = head.chain(value.chars()).chain(tail).collect();
         }
     }
-    let (file, after) = (&object.desired.origin.file, lines.concat());
-    let diff = TextDiff::from_lines(text, &after);
+    (
+        unified(&object.desired.origin.file, text, &lines.concat()),
+        left,
+    )
+}
+
+/// What `git apply` takes to make one text of a file into another.
+pub(super) fn unified(file: &str, before: &str, after: &str) -> String {
+    let diff = TextDiff::from_lines(before, after);
     let mut diff = diff.unified_diff();
     let patch = diff.header(&format!("a/{file}"), &format!("b/{file}"));
-    (patch.to_string(), left)
+    patch.to_string()
 }

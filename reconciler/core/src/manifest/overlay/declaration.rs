@@ -70,6 +70,17 @@ pub(crate) fn overlay_schema() -> Value {
             },
         },
     });
+    let image = json!({
+        "type": "object",
+        "additionalProperties": false,
+        "required": ["name"],
+        "oneOf": [{"required": ["tag"]}, {"required": ["digest"]}],
+        "properties": {
+            "name": text("The image without tag and digest, as one object at least names it."),
+            "tag": text("Its version: it becomes NAME:TAG."),
+            "digest": text("Its content: it becomes NAME@DIGEST."),
+        },
+    });
     json!({
         "title": OVERLAY,
         "description": "Other manifests, changed for one environment. It is no object, nor are its bases; it counts where an Environment or a Source names it.",
@@ -87,6 +98,10 @@ pub(crate) fn overlay_schema() -> Value {
                 "type": "object", "maxProperties": 256,
                 "propertyNames": {"pattern": "^[A-Za-z_][A-Za-z0-9_]*$", "maxLength": 63},
                 "additionalProperties": {"type": ["string", "number", "boolean"], "maxLength": 4096},
+            },
+            "images": {
+                "description": "Other versions for the fields that are called image, before the patches.",
+                "type": "array", "maxItems": 256, "items": image,
             },
             "namespace": text("The namespace of all its objects, whatever the bases say."),
             "labels": labels("Labels for all its objects."),
@@ -193,19 +208,18 @@ impl Overlay {
             Code::Surprise,
             Code::BadOverlay,
         ];
+        let document = self.document.as_ref()?;
         let is_of_a_patch = |fault: &Fault| {
-            let patches = self.document.as_ref().and_then(|it| it.at("/spec/patches"));
-            let lines = items(patches)
-                .iter()
-                .map(|it| it.position.line..it.end.line + 1);
-            lines.into_iter().any(|lines| lines.contains(&fault.line))
+            let lists = ["/spec/images", "/spec/patches"].into_iter();
+            let mut all = lists.flat_map(|list| items(document.at(list)));
+            all.any(|it| (it.position.line..=it.end.line).contains(&fault.line))
         };
         let is_harmless = |it: &Fault| harmless.iter().any(|code| it.code == *code);
         let is_sure = self
             .faults
             .iter()
             .all(|it| is_harmless(it) || is_of_a_patch(it));
-        let bases = items(self.document.as_ref()?.at("/spec/bases"));
+        let bases = items(document.at("/spec/bases"));
         (is_sure && (1..=MAX_BASES).contains(&bases.len())).then_some(bases)
     }
 }

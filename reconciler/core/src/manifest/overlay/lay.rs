@@ -1,5 +1,5 @@
-//! Lays an overlay over its bases: variables, then patches in their order, then namespace and
-//! labels.
+//! Lays an overlay over its bases: variables, then images and patches in their order, then
+//! namespace and labels.
 //!
 //! *Guarantees*: work and memory are bounded, whatever the files say. Where an overlay itself is at
 //! fault nothing comes of it; a base that is at fault is left out, and told.
@@ -15,6 +15,7 @@ use kelson_model::source::Fault;
 
 use super::bases::{Base, Bases};
 use super::declaration::{Overlay, items};
+use super::image;
 use super::layers::Layers;
 use super::patch;
 use super::share::{Layout, Mark};
@@ -112,7 +113,7 @@ pub(super) fn lay(
 struct Laying<'a, 'b> {
     bases: &'a mut Bases<'b>,
     budget: Budget,
-    /// Counts the items of `bases` and the patches; under one layout each keeps its number.
+    /// Counts the items of `bases`, images and patches; under one layout each keeps its number.
     step: usize,
     /// The overlays that were begun.
     layers: Vec<Arc<Layers>>,
@@ -149,6 +150,14 @@ impl Laying<'_, '_> {
         variables.fill(&mut document, used, budget).map_err(tell)?;
         let mut laid = self.bases_of(overlay, written, &layers, &variables)?;
         let mut faults = Vec::new();
+        for image in items(document.at("/spec/images")) {
+            if !self.patch(&mut laid, None, image)? && self.left_out.is_empty() {
+                let message = "no object of the bases has this image".to_owned();
+                let hint = "name it without tag and digest, as a field called image has it; \
+                            a version that stands elsewhere is a variable";
+                faults.extend(tell(wrong(image, message, hint)));
+            }
+        }
         for patch in items(document.at("/spec/patches")) {
             let target = patch.at("/target").unwrap_or(patch);
             let is_matched = self.patch(&mut laid, Some(target), patch)?;
@@ -261,7 +270,8 @@ impl Laying<'_, '_> {
         Ok(None)
     }
 
-    /// Carries out a patch on the documents of its target, or on all; says whether there is any.
+    /// Carries out a patch on the documents of its target, or on all, or an item of `images`; says
+    /// whether it has matched any.
     fn patch(
         &mut self,
         laid: &mut [Laid],
@@ -270,13 +280,16 @@ impl Laying<'_, '_> {
     ) -> Result<bool, Vec<Fault>> {
         let (step, marks) = self.next_step();
         let (mut is_any, work) = (!marks.is_empty(), weight(patch));
+        // Nobody asks whether namespace and labels have matched.
+        let is_marked = target.is_some() || patch.get("merge").is_none();
         for base in laid {
             let (before, mut is_matched) = (self.budget.0, false);
             for document in &mut base.documents {
                 let mut done = self.budget.pay(1 + patch::breadth(document) / 16, patch);
                 if done.is_ok() && target.is_none_or(|it| patch::is_target(it, document)) {
-                    is_matched = true;
-                    done = self.change(document, patch, work);
+                    done = self
+                        .change(document, patch, work)
+                        .map(|it| is_matched |= it);
                 }
                 if let Err(flaw) = done {
                     let fault = flaw.in_file(&base.file.path, &Lines::new(&base.text));
@@ -284,7 +297,7 @@ impl Laying<'_, '_> {
                 }
             }
             base.work += self.budget.0 - before;
-            if is_matched && target.is_some() {
+            if is_matched && is_marked {
                 base.marks.push((step, String::new()));
             }
             is_any |= is_matched;
@@ -292,15 +305,16 @@ impl Laying<'_, '_> {
         Ok(is_any)
     }
 
-    fn change(&mut self, document: &mut Node, patch: &Node, work: usize) -> Result<(), Flaw> {
+    fn change(&mut self, document: &mut Node, patch: &Node, work: usize) -> Result<bool, Flaw> {
         self.budget.pay(work + weight(document) / 16, patch)?;
         match (patch.at("/merge"), patch.at("/json")) {
+            (None, None) => return image::replace(document, patch, &mut self.budget),
             // What is no mapping is told as that, in its own file.
-            _ if document.as_mapping().is_none() => Ok(()),
-            (Some(part), _) => patch::merge(document, part, &mut self.budget),
-            (None, Some(operations)) => patch::json(document, operations, &mut self.budget),
-            (None, None) => Ok(()),
+            _ if document.as_mapping().is_none() => {}
+            (Some(part), _) => patch::merge(document, part, &mut self.budget)?,
+            (None, Some(operations)) => patch::json(document, operations, &mut self.budget)?,
         }
+        Ok(true)
     }
 }
 

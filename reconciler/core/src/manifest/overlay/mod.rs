@@ -4,12 +4,15 @@
 //! any manifest is, so that every value keeps the place where it is written.
 //!
 //! `declaration` (what an Overlay says) → `bases` (the files that it names) → `lay` with
-//! `variables` and `patch` (the documents that come of them) → `select` (what a commit asks for,
-//! with an overlay or without). `layers` leads from a value back to its file. `share` is what is
-//! kept of each file, so that only the bases on the desk are laid.
+//! `variables`, `image` and `patch` (the documents that come of them) → `select` (what a commit
+//! asks for, with an overlay or without). `layers` leads from a value back to its file. `share` is
+//! what is kept of each file, so that only the bases on the desk are laid. `amend` writes into an
+//! overlay what was set by hand.
 
+mod amend;
 mod bases;
 mod declaration;
+mod image;
 mod lay;
 mod layers;
 mod patch;
@@ -17,6 +20,7 @@ mod select;
 mod share;
 mod variables;
 
+pub use amend::amended;
 pub use bases::{Folder, Tree, is_within};
 pub use declaration::OVERLAY;
 pub(crate) use declaration::{Overlay, overlay_schema};

@@ -9,7 +9,7 @@ use crate::manifest::file::Outcome;
 use crate::manifest::load::{LoadedObject, ManifestFile};
 
 /// What a base was good for at one step of the laying: the variable that it names, or, without a
-/// name, the patch that it matches.
+/// name, the patch or image that it matches.
 pub(crate) type Mark = (usize, String);
 
 /// Those of the files on the desk, and of bases outside the listing.
