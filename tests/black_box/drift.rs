@@ -1,5 +1,8 @@
 //! What somebody changes by hand.
 
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
 use kelson_testkit::manifest::service;
 use kelson_testkit::processes::{self, Signal};
 use kelson_testkit::{Look, status};
@@ -75,6 +78,14 @@ fn of_two_fields_set_at_once_both_are_healed_and_reported() {
 #[test]
 fn a_field_set_by_hand_under_report_is_reported_and_left() {
     let (cluster, _) = Cluster::with(&[("web", service("web").lifecycle("drift: report"))]);
+    let mut watch = cluster.dev.command(&["drift", "watch", "-A", "-o", "json"]);
+    let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
+    let mut reports = BufReader::new(watch.stdout.take().unwrap()).lines();
+    let mut open_items = || {
+        let report: Value = serde_json::from_str(&reports.next().unwrap().unwrap()).unwrap();
+        report["summary"]["open"].clone()
+    };
+    assert_eq!(open_items(), 0);
     cluster
         .dev
         .ok(&["set", "Service/web", "-n", "shop", "spec.instances=2"])
@@ -99,6 +110,30 @@ fn a_field_set_by_hand_under_report_is_reported_and_left() {
         .unwrap();
     let outcome = cluster.dev.run(&["drift", "-A", "--exit-code"]).unwrap();
     assert_eq!(outcome.code, Some(1), "{outcome}");
+    assert_eq!(open_items(), 1);
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    for (line, wanted) in [
+        ("drift list", "open Service shop/web - spec.instances 1 → 2"),
+        ("drift list", "kelson/web.yaml:7:14"),
+        (
+            "drift show web",
+            "severity medium, plane specification, policy report",
+        ),
+        (
+            "drift show web",
+            "spec.instances (changed) git asks: 1 it is: 2",
+        ),
+        ("status --by namespace", "GROUP HEALTH HEALTHY WORST shop "),
+        ("status --by folder", " dev:/kelson/ "),
+        ("status --by source", "WORST dev "),
+        ("status --by label:tier", "WORST - "),
+    ] {
+        let words: Vec<&str> = line.split(' ').chain(["-n", "shop"]).collect();
+        let printed = cluster.dev.ok(&words).unwrap();
+        let words: Vec<&str> = printed.split_whitespace().collect();
+        assert!(words.join(" ").contains(wanted), "{line}: {printed}");
+    }
 }
 
 #[test]

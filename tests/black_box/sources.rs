@@ -102,6 +102,8 @@ impl Two {
 #[test]
 fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls_it_takes_away() {
     let mut two = Two::new("may: {namespaces: [shop]}");
+    let spare = service("spare").instances(0).yaml();
+    two.remote.write(&file("spare"), spare).unwrap();
     let first = two.push("one");
     two.healthy(&first);
     let metrics = format!("{}/metrics", two.cluster.dev.address());
@@ -167,6 +169,11 @@ fn a_repository_elsewhere_is_followed_within_its_rights_and_nothing_that_befalls
         .wait_until("web is left", DEADLINE, is_left)
         .unwrap();
     assert!(two.ok("drift orphans").contains(SHOP));
+    let delete = ["drift", "orphans", "--delete", "keep", "-n", "shop"];
+    assert_eq!(two.cluster.dev.run(&delete).unwrap().code, Some(5));
+    let removed = two.ok("drift orphans --delete spare");
+    assert_eq!(removed, "Service shop/spare is removed\n");
+    two.ok("wait spare --for gone");
     two.cluster.commit("web", &service("web").text("two"));
     two.owner_becomes("dev");
     assert_eq!(two.cluster.pids("Service/web"), pids);
