@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use crate::access::Stage;
+use crate::support::talker::{accept, workload};
 
 /// A change by hand of an object in a namespace.
 fn drift_in(namespace: &str) -> DriftItem {
@@ -125,4 +126,33 @@ async fn whoever_reads_in_one_namespace_is_told_of_that_one_and_of_no_other() {
     assert_eq!(kinds, ["drift", "event"], "{batch}");
     assert_eq!(rows[0]["json"].as_array().map(Vec::len), Some(1));
     assert_eq!(rows[1]["json"]["object"]["namespace"], "shop");
+}
+
+#[tokio::test]
+async fn a_preview_is_of_the_own_namespace_and_its_refusals_tell_nothing_of_others() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    let key = |space: &str, name: &str| ObjectKey::new("Flock", space.parse().unwrap(), name);
+    accept(&stage.kernel, vec![workload(key("bank", "vault"))]).await;
+    let asked = json!({"role": "reader", "namespace": "shop", "name": "", "ttl": "60s", "uses": 0});
+    let (_, token) = stage.token(asked).await;
+    let own = json!({"source": "dev", "objects": [workload(key("shop", "web"))]});
+    for path in ["/v1/plan", "/v1/plan?namespace=bank"] {
+        assert_eq!(stage.post_by_token(&token, path, own.clone()).await.0, 403);
+    }
+    let path = "/v1/plan?namespace=shop";
+    let (number, preview) = stage.post_by_token(&token, path, own).await;
+    assert_eq!(number, 200, "{preview}");
+    assert_eq!(preview["waiting"][0]["workload"]["name"], "web");
+    let mut refusals = Vec::new();
+    for request in [
+        json!({"source": "dev", "objects": [workload(key("bank", "vault"))]}),
+        json!({"source": "dev", "objects": [], "prune": [key("bank", "vault")]}),
+        json!({"source": "dev", "objects": [], "prune": [key("bank", "none")]}),
+        json!({"source": "Source/bank/own", "objects": []}),
+    ] {
+        refusals.push(stage.post_by_token(&token, path, request).await);
+    }
+    refusals.dedup();
+    assert!(matches!(refusals[..], [(403, _)]), "{refusals:?}");
 }

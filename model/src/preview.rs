@@ -33,6 +33,9 @@ pub struct Preview {
     /// The frameworks whose new components have decided this.
     #[serde(default)]
     pub tried: Vec<ObjectKey>,
+    /// In the preview of one namespace: how many tasks of others are asked to end.
+    #[serde(default)]
+    pub other_stops: u64,
 }
 
 /// One step.

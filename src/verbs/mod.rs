@@ -27,6 +27,7 @@ pub(crate) mod logs;
 pub(crate) mod manifests;
 pub(crate) mod members;
 pub(crate) mod namespaces;
+mod narrowed;
 pub(crate) mod overrides;
 pub(crate) mod plan;
 pub(crate) mod probe;

@@ -10,7 +10,7 @@ use kelson_model::code::Code;
 use kelson_model::declared::{self, VerifyMode};
 use kelson_model::id::{Digest, Index, Revision};
 use kelson_model::namespace::NAMESPACE;
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::preview::{PlanRequest, Preview, Step};
 use kelson_model::report::API_VERSION;
@@ -29,11 +29,12 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::manifests::{Schedulers, Where, open_repository};
+use super::narrowed::observe_allowed;
 use super::source::meant;
 use super::validate::warned;
 use crate::client::{Client, WatchBatch};
 use crate::context::Context;
-use crate::exit::Exit;
+use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Tint, emit, fault, plain, print, reviewed, say};
 
 /// What may be typed behind `plan`.
@@ -78,11 +79,22 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     // What is wrong here is told before a kernel is looked for.
     arguments.place.open()?;
     let client = context.client().await?;
-    let mirror = observe(&client).await?;
+    let (mirror, narrowed) = observe_allowed(&client, context).await?;
     let record = record_of(arguments, &mirror)?;
     let mut reading = mirror.reading(&record.name).unwrap_or_default();
     reading.overlay = arguments.place.overlay.clone().or(reading.overlay);
     let reading_is_plain = reading.overlay.is_none();
+    if let Some(narrowed) = &narrowed {
+        if arguments.out.is_some() {
+            let failure = Failure::new(Exit::Refused, "the plan of one namespace is not saved");
+            let hint = "`--out` wants a reader everywhere";
+            return Err(failure.with_code(Code::Denied).with_hint(hint).into());
+        }
+        if reading_is_plain && let Some(failure) = narrowed.wants_overlay(&record.name) {
+            return Err(failure.into());
+        }
+    }
+    let namespace = narrowed.as_ref().map(|it| &it.0);
     let place = &Where {
         path: arguments
             .place
@@ -99,16 +111,19 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     };
     let plan_by =
         |rows: &Mirror| plan_source(&desired, rows, &record, Some(&kinds), lineage, now_wall());
-    let mut plan = plan_by(&mirror);
-    if let Some(rows) = with_claims(&plan, &record, &mirror, place, &schedulers) {
-        plan = plan_by(&rows);
-    }
+    let plan = if let Some(narrowed) = &narrowed {
+        narrowed.plan((&desired.loaded, &record.name), &mirror, plan_by)
+    } else {
+        let plan = plan_by(&mirror);
+        let rows = with_claims(&plan, &record, &mirror, place, &schedulers);
+        rows.map_or(plan, |rows| plan_by(&rows))
+    };
     if let Some(file) = &arguments.out {
         super::apply::save(file, &plan, &record, &mirror)?;
     }
     // Who is to approve a plan wants to see what comes of it.
     let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
-    let preview = if plan.has_changes() && is_coming {
+    let preview: Option<Preview> = if plan.has_changes() && is_coming {
         let coming = plan.later.iter();
         let coming = coming.filter_map(|step| desired.loaded.object(&step.object));
         // What goes over to another source runs on.
@@ -123,7 +138,9 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             prune: going.map(|it| it.object.clone()).collect(),
         };
         store_components(&client, &request, &desired, source.as_ref()).await;
-        Some(client.post_as("/v1/plan", &request).await?)
+        let query = namespace.map(|it| format!("?namespace={it}"));
+        let path = format!("/v1/plan{}", query.unwrap_or_default());
+        Some(client.post_as(&path, &request).await?)
     } else {
         None
     };
@@ -131,8 +148,13 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let mut checked = validation(&desired);
     let left = left_volumes(&plan, &desired.loaded, mirror.objects(), &kinds);
     checked.warnings.extend(left);
+    if let Some(narrowed) = &narrowed {
+        let unseen = narrowed.warnings(&record.name, preview.as_ref());
+        checked.warnings.extend(unseen);
+    }
     if plan.all_steps().any(|step| step.object.kind == NAMESPACE) {
-        let now: List<NamespaceView> = client.get_as("/v1/namespaces", &[]).await?;
+        let query = namespace.map(|it| ("namespace", it.as_str()));
+        let now: List<NamespaceView> = client.get_as("/v1/namespaces", query.as_slice()).await?;
         let lowered = lowered_limits(&plan, &desired.loaded, &now.items);
         checked.warnings.extend(lowered);
     }
@@ -296,10 +318,15 @@ async fn store_components(
 
 /// What the kernel has, in the form in which the sync loop mirrors it.
 pub(crate) async fn observe(client: &Client) -> Result<Mirror> {
+    observe_in(client, None).await
+}
+
+/// The same of one namespace, or of all.
+pub(super) async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mirror> {
     const KINDS: [RowKind; 3] = [RowKind::Object, RowKind::Source, RowKind::Framework];
     let mut mirror = Mirror::default();
     let mut rows = client
-        .watch(&KINDS.map(RowKind::name).join(","), None, None)
+        .watch(&KINDS.map(RowKind::name).join(","), namespace, None)
         .await?;
     while let Some(batch) = rows.line::<WatchBatch>().await? {
         let is_current = batch.current;

@@ -31,21 +31,30 @@ fn table() -> Vec<(Vec<&'static str>, usize, bool)> {
 
 const ROLES: [&str; 3] = ["reader", "operator", "admin"];
 
-/// A plan tells of the whole cluster: a reader gets it, and the admin of one namespace nothing.
-fn only_a_reader_of_everything_plans(cli: &Cli, reader: &str, local: &str) {
-    let manifest = cli.folder().join("desired/kelson/api.yaml");
-    std::fs::write(&manifest, service("api").namespace("default").yaml()).unwrap();
+/// A reader everywhere gets the whole plan, and the admin of one namespace that of theirs.
+fn a_plan_shows_what_its_token_may_read(cli: &Cli, reader: &str, local: &str) {
+    let manifests = [("api", "default"), ("vault", "bank")].map(|(name, namespace)| {
+        let manifest = cli.folder().join(format!("desired/kelson/{name}.yaml"));
+        std::fs::write(&manifest, service(name).namespace(namespace).yaml()).unwrap();
+        manifest
+    });
     let plan = |own: &str| {
         let words = ["plan", "desired", "-n", "default", "-o", "json"];
         cli.run(&[&["--credentials", own][..], &words].concat())
             .unwrap()
     };
-    let (shown, denied) = (plan(reader), plan(local));
-    assert_eq!(shown.code, Some(0), "{shown}");
-    assert!(shown.json().unwrap()["preview"].is_object(), "{shown}");
-    assert!(denied.stderr.contains(Code::Denied.id()), "{denied}");
-    assert_eq!(denied.stdout, "");
-    std::fs::remove_file(manifest).unwrap();
+    for (own, reads_all) in [(reader, true), (local, false)] {
+        let shown = plan(own);
+        assert_eq!(shown.code, Some(0), "{shown}");
+        let report = shown.json().unwrap();
+        assert!(report["preview"].is_object(), "{shown}");
+        let told = format!("{} {}", report["plan"], report["preview"]);
+        assert!(told.contains("api.yaml"), "{shown}");
+        assert_eq!(told.contains("vault"), reads_all, "{shown}");
+    }
+    for manifest in manifests {
+        std::fs::remove_file(manifest).unwrap();
+    }
 }
 
 #[test]
@@ -85,7 +94,7 @@ fn each_command_wants_the_role_that_the_page_says_and_prometheus_scrapes_as_a_re
     while cli.run(&is_there).unwrap().code != Some(0) {
         assert!(since.elapsed() < DEADLINE, "the commit is not accepted");
     }
-    only_a_reader_of_everything_plans(&cli, &people[0], &local);
+    a_plan_shows_what_its_token_may_read(&cli, &people[0], &local);
     let table = table();
     assert!(table.len() > 15, "{table:?}");
     for (command, wants, is_of_all) in table {

@@ -112,7 +112,7 @@ const ROUTES: &[Route] = &[
     route("/v1/client", READER, Scope::Nowhere),
     // What is asked for decides.
     route("/v1/requests", READER, Scope::Nowhere),
-    route("/v1/plan", READER, Scope::Everywhere),
+    route("/v1/plan", READER, Scope::Namespace),
     route("/v1/logs", READER, Scope::Task),
     route("/v1/watch", READER, Scope::Namespace),
     route("/v1/info", READER, Scope::Nowhere),

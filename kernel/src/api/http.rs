@@ -225,7 +225,7 @@ impl Asked {
         reads::state(kernel, freshness).await
     }
 
-    fn namespace(&self) -> Result<Option<Namespace>, Failure> {
+    pub(super) fn namespace(&self) -> Result<Option<Namespace>, Failure> {
         let parse = |text: &String| {
             text.parse()
                 .map_err(|error: kelson_model::id::ParseIdError| Failure::bad(error.to_string()))

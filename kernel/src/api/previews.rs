@@ -12,12 +12,13 @@ use kelson_kernel_core::access::{Place, Who};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::framework::FrameworkSpec;
-use kelson_model::preview::PlanRequest;
+use kelson_model::object::Namespace;
+use kelson_model::preview::{PlanRequest, Preview};
 use serde::Deserialize as _;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
-use super::http::{Answered, Failure, reply};
+use super::http::{Answered, Asked, Failure, reply};
 use super::reads::{self, Freshness};
 use crate::kernel::Kernel;
 use crate::leader::preview::{Candidates, preview};
@@ -31,6 +32,10 @@ const NICENESS: i32 = 10;
 /// How long one turn may last; the command line waits two minutes.
 const LONGEST: Duration = Duration::from_secs(90);
 
+/// Why something waits, in words that are of its own namespace alone. Those of other reasons name
+/// who gives way, who stays, and whose the room is.
+const OWN_REASONS: [&str; 4] = ["NoAgents", "NoFramework", "NoTemplate", "SchedulerPaused"];
+
 static ASKED: Semaphore = Semaphore::const_new(MOST_ASKED);
 /// Each turn has a fork and its schedulers' instances. Two at least: one may take long.
 static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
@@ -41,12 +46,17 @@ static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
 pub(super) async fn plan(
     Shared(kernel): Shared<Kernel>,
     Extension(who): Extension<Who>,
+    query: Asked,
     body: Bytes,
 ) -> Answered {
+    let namespace = query.namespace()?;
     let asked = admit()?;
     let request: PlanRequest =
         serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
     drop(body);
+    if let Some(namespace) = &namespace {
+        ensure_within(&kernel, &request, namespace)?;
+    }
     let (candidates, compiling) = candidates(&kernel, &who, &request).await;
     let turn = TURNS.acquire().await;
     reads::state(&kernel, Freshness::Linearizable).await?;
@@ -67,8 +77,61 @@ pub(super) async fn plan(
         )
     });
     match shown.await? {
-        Ok(preview) => reply(preview),
+        Ok(mut preview) => {
+            if let Some(namespace) = &namespace {
+                narrow(&mut preview, namespace);
+            }
+            reply(preview)
+        }
         Err(refusal) => Err(Failure::of(StatusCode::CONFLICT, refusal)),
+    }
+}
+
+/// A refusal of the fork would tell of what is named, so nothing of other namespaces may be. This
+/// one is the same whether that is there or not.
+fn ensure_within(
+    kernel: &Kernel,
+    request: &PlanRequest,
+    namespace: &Namespace,
+) -> Result<(), Failure> {
+    let set = request.objects.iter().map(|it| &it.key);
+    let mut named = set.chain(&request.prune);
+    if named.all(|key| key.namespace == *namespace)
+        && kernel.state().is_told_of(&request.source, namespace)
+    {
+        return Ok(());
+    }
+    let message = format!("the preview names an object or a source that is not of {namespace}");
+    let hint = "leave that out, or ask as a reader everywhere";
+    Err(Failure::new(
+        StatusCode::FORBIDDEN,
+        Code::Denied,
+        message,
+        hint,
+    ))
+}
+
+/// Leaves out what is of other namespaces, and counts their tasks that end.
+fn narrow(preview: &mut Preview, namespace: &Namespace) {
+    for step in &mut preview.steps {
+        let before = step.stops.len();
+        step.stops.retain(|it| it.workload.namespace == *namespace);
+        preview.other_stops += (before - step.stops.len()) as u64;
+        step.launches
+            .retain(|it| it.workload.namespace == *namespace);
+        step.statuses
+            .retain(|it| it.workload.namespace == *namespace);
+    }
+    preview.steps.retain(|step| {
+        !(step.launches.is_empty() && step.stops.is_empty() && step.statuses.is_empty())
+    });
+    preview
+        .waiting
+        .retain(|it| it.workload.namespace == *namespace);
+    for waiting in &mut preview.waiting {
+        if !OWN_REASONS.contains(&waiting.reason.as_str()) {
+            waiting.message = "its tasks wait; a reader everywhere is told more".to_owned();
+        }
     }
 }
 
@@ -166,6 +229,32 @@ mod tests {
     use rustix::process::getpriority_process;
 
     use super::*;
+
+    #[test]
+    fn the_preview_of_a_namespace_names_no_other_and_counts_who_gives_way() {
+        use serde_json::json;
+
+        let web = json!({"kind": "Service", "namespace": "shop", "name": "web"});
+        let vault = json!({"kind": "Service", "namespace": "bank", "name": "vault"});
+        let stop =
+            json!({"workload": vault, "task": "vault.0", "id": "tsk_3", "reason": "replaced"});
+        let launch = |of| json!({"workload": of, "task": "a.0", "agent": "agt_1", "generation": 1});
+        let status =
+            json!({"workload": vault, "health": "Degraded", "rollout": "complete", "message": ""});
+        let waits =
+            |of| json!({"workload": of, "reason": "MakesRoom", "message": "bank/vault gives way"});
+        let first = json!({"step": 1, "launches": [], "stops": [stop], "statuses": [status]});
+        let second = json!({"step": 2, "launches": [launch(&web), launch(&vault)], "stops": []});
+        let preview = json!({"index": 1, "truncated": false, "steps": [first, second],
+            "waiting": [waits(&web), waits(&vault)]});
+        let mut preview: Preview = serde_json::from_value(preview).unwrap();
+        narrow(&mut preview, &"shop".parse().unwrap());
+        let told = json!(preview).to_string();
+        assert!(!told.contains("bank") && !told.contains("vault"), "{told}");
+        let launches: Vec<usize> = preview.steps.iter().map(|it| it.launches.len()).collect();
+        assert_eq!(launches, [1]);
+        assert_eq!((preview.other_stops, preview.waiting.len()), (1, 1));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_preview_without_end_is_given_up_after_a_minute_and_a_half() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use kelson_kernel_core::object::Object;
 use kelson_kernel_core::{RowKey, State, report};
 use kelson_model::drift::DriftItem;
+use kelson_model::framework::serves;
 use kelson_model::id::{Index, TaskId};
 use kelson_model::object::{Namespace, ObjectKey};
 use serde::Serialize;
@@ -103,7 +104,7 @@ pub(crate) const KINDS: [&str; 7] = [
 pub(crate) struct Wanted {
     /// Some of [`KINDS`]; none: all.
     pub(crate) kinds: Vec<String>,
-    /// Only what is of this namespace, and the sources.
+    /// Only what is of this namespace, and the sources and frameworks that serve it.
     pub(crate) namespace: Option<Namespace>,
     /// Whether only what drift looks at is told: of tasks those of slots in which somebody has
     /// ended one, and of an object that is known nothing where only counts and words have changed.
@@ -122,7 +123,14 @@ impl Wanted {
             return self.has(kind_of(key));
         };
         let is_of_it = match key {
-            RowKey::Object(key) | RowKey::Framework(key) => key.namespace == *wanted,
+            RowKey::Object(key) => key.namespace == *wanted,
+            RowKey::Framework(key) => {
+                let framework = state.frameworks.get(&**key);
+                key.namespace == *wanted
+                    || framework.is_some_and(|it| {
+                        serves(&key.namespace, &it.namespaces, it.is_built_in, wanted)
+                    })
+            }
             RowKey::Task(id) => {
                 let task = state.tasks.get(*id);
                 task.is_none_or(|task| task.object().namespace == *wanted)
@@ -422,7 +430,14 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>) -> Line {
         }
         RowKey::Framework(name) => {
             let framework = state.frameworks.get(&**name);
-            let json = framework.map(|framework| text(&views::framework_row(framework)));
+            let json = framework.map(|framework| {
+                let mut row = views::framework_row(framework);
+                if let Some(served) = namespace.filter(|it| **it != name.namespace) {
+                    row.namespaces = vec![served.clone()];
+                    (row.fault, row.fault_of) = (None, None);
+                }
+                text(&row)
+            });
             (format!("{}/{}", name.namespace, name.name), json)
         }
         RowKey::Source(name) => {
