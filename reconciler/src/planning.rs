@@ -2,6 +2,7 @@
 //! alike.
 
 use kelson_model::declared::{Applying, Approving};
+use kelson_model::id::Digest;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
 use kelson_model::source::SourceRecord;
@@ -65,6 +66,7 @@ pub fn plan_revision(
     let others = mirror.sources().filter(|other| other.name != record.name);
     let others: Vec<&SourceRecord> = others.collect();
     let leaving: Vec<ObservedObject> = mirror.leaving().cloned().collect();
+    let components = components(mirror);
     // What a person has released is of the revision that was seen, and of no other.
     let is_observed = record.observed.as_ref() == revision;
     let context = Context {
@@ -85,6 +87,7 @@ pub fn plan_revision(
             is_gated: spec.approve == Approving::Manual || !spec.windows.is_empty(),
             consent: record.consent.as_ref(),
             is_manual: spec.approve == Approving::Manual && !is_pinned,
+            components: &components,
             closed: closed.as_ref().map(|closed| closed.message.as_str()),
             is_behind: circumstances.lineage == Lineage::Behind,
         },
@@ -99,4 +102,16 @@ pub fn plan_revision(
         return plan;
     }
     release(plan, loaded, compared, context)
+}
+
+/// Each kind of a framework, with the component in force.
+fn components(mirror: &Mirror) -> Vec<(&str, &Digest)> {
+    let mut all = Vec::new();
+    for row in mirror.frameworks() {
+        if let (Some(description), Some(component)) = (&row.description, &row.component) {
+            let kinds = description.kinds.iter();
+            all.extend(kinds.map(|it| (it.kind.as_str(), component)));
+        }
+    }
+    all
 }

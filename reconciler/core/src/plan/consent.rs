@@ -45,7 +45,7 @@ pub fn consent(
         let message = "it has errors, and the source takes all of a revision or nothing";
         hold(&mut plan, HoldReason::Atomic, message.to_owned(), None);
     } else if is_asking && terms.is_manual {
-        plan.approving = changes(&plan, loaded, &compared.observed, context.source);
+        plan.approving = changes(&plan, loaded, &compared.observed, context);
         let digest = Digest::of(plan.approving.as_bytes());
         let is_it = |it: &Override| matches!(&it.order, Order::Approve(of) if *of == digest);
         let is_released = context.released.iter().any(|it| it.digest == digest);
@@ -131,8 +131,9 @@ fn content(objects: &Sum, loaded: &Loaded, plan: &Plan, overrides: &[Override]) 
 /// What a plan changes, from what to what, and what it puts off: a line for each
 /// object, with a tab behind its name. Which commit asks for it, where it stands there and what
 /// else has changed meanwhile is not in it: a squash merge comes to the same. What only may go over
-/// to another source counts as removed, which it may yet be.
-fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, source: &str) -> String {
+/// to another source counts as removed, which it may yet be. Each line ends with the component that
+/// would carry it out.
+fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, context: Context<'_>) -> String {
     let steps = plan.steps.iter().filter(|step| is_asked_for(step));
     // Consent is for a new object too that has no step for now.
     let is_put_off = |line: &&ReportLine| {
@@ -153,7 +154,9 @@ fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, source: &str) -> S
             true => " goes over",
             false => "",
         };
-        let live = observed.get(key).filter(|live| is_ours(live, source));
+        let live = observed
+            .get(key)
+            .filter(|live| is_ours(live, context.source));
         let before = live.map(ObservedObject::as_accepted);
         let after = loaded.object(key).map(|it| &it.desired);
         let sides = [before.as_ref(), after].map(|side| {
@@ -167,7 +170,10 @@ fn changes(plan: &Plan, loaded: &Loaded, observed: &Observed, source: &str) -> S
             ))
         });
         let sides = serde_json::to_string(&sides).unwrap_or_default();
-        let _ = writeln!(lines, "{key}\t{sides}{how}");
+        let mut components = context.terms.components.iter();
+        let by = components.find(|(kind, _)| key.kind == *kind);
+        let by = by.map(|(_, it)| format!(" by {it}")).unwrap_or_default();
+        let _ = writeln!(lines, "{key}\t{sides}{how}{by}");
     }
     lines
 }

@@ -56,6 +56,8 @@ pub struct Terms<'a> {
     pub consent: Option<&'a Digest>,
     /// Whether a change waits for a person.
     pub is_manual: bool,
+    /// Kinds, each with the component in force: an approval is for what that makes of a change.
+    pub components: &'a [(&'a str, &'a Digest)],
     /// Why its windows let no change through now.
     pub closed: Option<&'a str>,
     /// Whether the revision that does not come after the applied one comes before it, and may be

@@ -1,5 +1,8 @@
 //! Consent: all or nothing, approval, and a window that is closed.
 
+use std::sync::LazyLock;
+
+use kelson_model::id::Digest;
 use kelson_model::object::Health;
 use kelson_model::reason::HoldReason;
 use kelson_reconciler_core::manifest::Loaded;
@@ -56,6 +59,22 @@ fn one_approval_lasts_for_all_waves() {
     world.commit(&[("db", "", 2), ("web", "wave: 1", 2)]);
     approve(&mut world);
     assert_eq!(world.finish(), ["db", "web"]);
+}
+
+#[test]
+fn an_approval_is_for_the_components_of_what_it_changes_until_its_release_has_begun() {
+    static NEW: LazyLock<Digest> = LazyLock::new(|| Digest::of(b"new"));
+    let upgraded = |kind: &'static str| &*vec![(kind, &*NEW)].leak();
+    let mut world = World::of(&[("db", "", 1), ("web", "wave: 1", 1)]);
+    (world.terms.is_gated, world.terms.is_manual) = (true, true);
+    world.commit(&[("db", "", 2), ("web", "wave: 1", 2)]);
+    approve(&mut world);
+    world.terms.components = upgraded("Service");
+    assert_eq!(held(&world), Some(HoldReason::Approval));
+    world.terms.components = upgraded("Job");
+    assert_eq!(world.pass(), ["db"]);
+    world.terms.components = upgraded("Service");
+    assert_eq!(world.finish(), ["web"]);
 }
 
 #[test]
