@@ -1,4 +1,6 @@
 //! `kelson apply`: lets a plan that was saved be carried out, exactly and once.
+//!
+//! Under `approve: manual` that is an approval. Any other source is pinned to the plan's revision.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,18 +8,22 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use kelson_model::code::Code;
+use kelson_model::declared::Approving;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::SourceRecord;
+use kelson_model::time::WallTime;
 use kelson_reconciler::Mirror;
-use kelson_reconciler_core::plan::Plan;
+use kelson_reconciler_core::plan::{Plan, StepKind};
+use kelson_reconciler_core::window::closed;
 use serde::{Deserialize, Serialize};
 
 use super::overrides::submit;
-use super::plan::observe;
+use super::plan::{now_wall, observe};
+use super::source::done;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files;
@@ -25,15 +31,18 @@ use crate::output::{plain, say};
 
 /// Most bytes of a saved plan.
 const MAX_BYTES: u64 = 64 << 20;
+/// For how long an approval waits where nobody says.
+const DAY: Millis = Millis(24 * 60 * 60_000);
 
 /// What may be typed behind `apply`.
 #[derive(Debug, Args)]
 pub(crate) struct Apply {
     /// What `kelson plan --out` has saved
     file: PathBuf,
-    /// For how long it waits for a commit that comes to this plan
-    #[arg(long = "for", default_value = "24h", value_name = "DURATION")]
-    lasts: Millis,
+    /// For how long an approval waits for a commit that comes to this plan [default: 24h], or a
+    /// pin holds [default: until it is ended]
+    #[arg(long = "for", value_name = "DURATION")]
+    lasts: Option<Millis>,
 }
 
 /// A plan, and what it was made against.
@@ -43,6 +52,8 @@ struct Saved {
     source: String,
     /// A line for each object: its name, a tab, and from what to what. An approval names this.
     changes: Vec<String>,
+    /// In their place, of a source without approval: the revision that it is pinned to.
+    pins: Option<Revision>,
     applied: Option<Revision>,
     /// The objects that it touches, each with its generation where it is there.
     touched: Vec<(ObjectKey, Option<u64>)>,
@@ -61,23 +72,45 @@ fn components(mirror: &Mirror) -> BTreeMap<String, Option<Digest>> {
     .collect()
 }
 
-/// Saves a plan that waits for approval.
+fn is_manual(mirror: &Mirror, source: &str) -> bool {
+    mirror.declaration(source).approve == Approving::Manual
+}
+
+/// Saves the plan of a revision, or of a working tree.
 ///
 /// # Errors
-/// When it waits for none, or the file cannot be written.
-pub(crate) fn save(file: &Path, plan: &Plan, record: &SourceRecord, mirror: &Mirror) -> Result<()> {
+/// When there is nothing that `apply` could do for it, or the file cannot be written.
+pub(crate) fn save(
+    file: &Path,
+    plan: &Plan,
+    revision: Option<&Revision>,
+    record: &SourceRecord,
+    mirror: &Mirror,
+) -> Result<()> {
+    let name = &record.name;
+    let refused = |why: String, hint: &str| -> Result<()> {
+        let failure = Failure::new(Exit::Refused, format!("nothing is saved: {why}"));
+        Err(failure.with_hint(hint).into())
+    };
     let held = plan
         .holds
         .iter()
         .find(|it| it.reason == HoldReason::Approval);
-    let Some(held) = held else {
-        let message = format!(
-            "nothing is saved: this plan of {} waits for no approval",
-            record.name
-        );
-        let hint =
-            "it changes nothing, is approved already, or its source has no `approve: manual`";
-        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+    let (objects, pins): (Vec<&ObjectKey>, _) = match (held, revision) {
+        (Some(held), _) => (held.objects.iter().collect(), None),
+        (None, _) if is_manual(mirror, name) => {
+            let why = format!("this plan of {name} waits for no approval");
+            return refused(why, "it changes nothing, or is approved already");
+        }
+        (None, None) => {
+            let why = format!("{name} applies commits, and this is a working tree");
+            return refused(why, "commit it, and name the commit with --ref");
+        }
+        (None, Some(revision)) => {
+            let changes = plan.all_steps().filter(|it| it.kind != StepKind::Move);
+            let objects = changes.map(|it| &it.object).collect();
+            (objects, Some(revision.clone()))
+        }
     };
     let generation = |key: &ObjectKey| {
         (
@@ -88,8 +121,9 @@ pub(crate) fn save(file: &Path, plan: &Plan, record: &SourceRecord, mirror: &Mir
     let saved = Saved {
         source: record.name.clone(),
         changes: plan.approving.lines().map(str::to_owned).collect(),
+        pins,
         applied: record.applied.clone(),
-        touched: held.objects.iter().map(generation).collect(),
+        touched: objects.into_iter().map(generation).collect(),
         components: components(mirror),
     };
     files::replace(file, &serde_json::to_vec_pretty(&saved)?)
@@ -114,6 +148,28 @@ impl Saved {
         let is_other = components(mirror) != self.components;
         is_other.then(|| "other frameworks are in force now".to_owned())
     }
+
+    /// What keeps the source from carrying out a commit now. A pin would outlast a suspension, by
+    /// when the plan may be stale, and would pass a window.
+    fn obstacle(&self, mirror: &Mirror, now: WallTime) -> Option<Failure> {
+        let source = &self.source;
+        let record = mirror.source(source);
+        let (why, hint) = match record.and_then(|it| it.suspension(None, now)) {
+            Some(by) => (
+                by.to_string(),
+                "`kelson resume` ends that; to keep newer commits out, pin it first",
+            ),
+            None => {
+                let closed = closed(&mirror.declaration(source).windows, now)?;
+                (
+                    closed.message,
+                    "apply it when they open; `kelson pin` does not wait",
+                )
+            }
+        };
+        let message = format!("{source} applies nothing now: {why}");
+        Some(Failure::new(Exit::Refused, message).with_hint(hint))
+    }
 }
 
 pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
@@ -129,12 +185,36 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
     })?;
     let client = context.client().await?;
     let mirror = observe(&client).await?;
-    if let Some(why) = saved.staleness(&mirror) {
+    let (source, now) = (&saved.source, now_wall());
+    let record = mirror.source(source);
+    let applied = record.and_then(|it| it.applied.as_ref());
+    if let Some(revision) = saved.pins.as_ref().filter(|it| Some(*it) == applied) {
+        let sentence = format!("{source} has applied {} already", revision.short());
+        return done(context, source, &sentence);
+    }
+    let is_other_way = saved.pins.is_some() == is_manual(&mirror, source);
+    let other_way = is_other_way.then(|| format!("{source} has another `approve` now"));
+    if let Some(why) = other_way.or_else(|| saved.staleness(&mirror)) {
         let stale = Failure::new(Exit::Refused, format!("the plan is stale: {why}"));
         return Err(stale
             .with_code(Code::StalePlan)
             .with_hint("plan again")
             .into());
+    }
+    if let Some(revision) = &saved.pins {
+        if let Some(obstacle) = saved.obstacle(&mirror, now) {
+            return Err(obstacle.into());
+        }
+        let set = SetOverride {
+            source: source.clone(),
+            order: Order::Pin(revision.clone()),
+            lifts: false,
+            reason: "a saved plan".to_owned(),
+            lasts: arguments.lasts,
+            soak: None,
+        };
+        let follows = "it is carried out now, and no newer commit before `kelson unpin`";
+        return submit(&client, context, set, follows).await;
     }
     // What is shown is what is approved, whoever has made the file.
     let text: String = saved
@@ -150,11 +230,11 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
     names
         .iter()
         .for_each(|name| say(&plain(&format!("approves the change of {name}"))));
-    let mut holds = mirror
-        .source(&saved.source)
-        .into_iter()
-        .flat_map(|it| &it.holds);
+    let mut holds = record.into_iter().flat_map(|it| &it.holds);
+    let mut overrides = record.into_iter().flat_map(|it| it.in_force(now));
+    let is_stopped = overrides.any(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(None)));
     let follows = match holds.find(|it| it.reason == HoldReason::Approval) {
+        _ if is_stopped => "it waits while the source is pinned or suspended",
         Some(held) if held.digest.as_ref() == Some(&digest) => {
             "the revision that waits comes to just that"
         }
@@ -162,11 +242,11 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
         None => "it is carried out once a commit comes to just that",
     };
     let set = SetOverride {
-        source: saved.source,
+        source: source.clone(),
         order: Order::Approve(digest),
         lifts: false,
         reason: names.join(", "),
-        lasts: Some(arguments.lasts),
+        lasts: Some(arguments.lasts.unwrap_or(DAY)),
         soak: None,
     };
     submit(&client, context, set, follows).await
@@ -177,7 +257,6 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use kelson_model::id::Index;
     use kelson_model::source::Held;
-    use kelson_model::time::WallTime;
     use kelson_reconciler::client::{Batch, Row, RowKind};
     use serde_json::{Value, json};
 
@@ -224,7 +303,7 @@ mod tests {
         };
         let folder = tempfile::tempdir().unwrap();
         let (file, then) = (folder.path().join("plan.json"), rows(&[("web", 1)], "one"));
-        save(&file, &plan, &SourceRecord::default(), &then).unwrap();
+        save(&file, &plan, None, &SourceRecord::default(), &then).unwrap();
         let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
         let why = |services: &[(&str, u64)], component: &str| {
             let stale = saved.staleness(&rows(services, component));
@@ -235,5 +314,52 @@ mod tests {
         assert!(why(&[], "one").contains("shop/web was changed"));
         assert!(why(&[("web", 1), ("new", 1)], "one").contains("shop/new was changed"));
         assert!(why(&[("web", 1)], "two").contains("other frameworks"));
+    }
+
+    #[test]
+    fn without_approval_a_commit_is_saved_to_be_pinned_and_not_while_its_source_is_suspended() {
+        let step = json!({"wave": 1, "kind": "update", "object": key("web")});
+        let plan = Plan {
+            steps: vec![serde_json::from_value(step).unwrap()],
+            ..Plan::default()
+        };
+        let mut record = SourceRecord {
+            name: "dev".to_owned(),
+            ..SourceRecord::default()
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let (file, mut then) = (folder.path().join("plan.json"), rows(&[("web", 1)], "one"));
+        assert!(save(&file, &plan, None, &record, &then).is_err());
+        let revision: Revision = "a".repeat(40).parse().unwrap();
+        save(&file, &plan, Some(&revision), &record, &then).unwrap();
+        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        assert_eq!(saved.pins, Some(revision));
+        assert_eq!(saved.staleness(&then), None);
+        assert!(saved.staleness(&rows(&[("web", 2)], "one")).is_some());
+        assert_eq!(saved.obstacle(&then, WallTime(1)), None);
+        record.overrides.push(kelson_model::overrides::Override {
+            order: Order::Suspend(None),
+            by: kelson_model::principal::Principal::new("alice", "cli"),
+            reason: String::new(),
+            at: WallTime(1),
+            lasts: None,
+        });
+        let row = Row {
+            kind: RowKind::Source,
+            key: record.name.clone(),
+            json: Some(json!(record).to_string()),
+        };
+        let batch = Batch {
+            index: Index(2),
+            is_restart: false,
+            is_current: true,
+            rows: vec![row],
+        };
+        then.take_in(batch, WallTime(1));
+        let obstacle = saved.obstacle(&then, WallTime(1)).unwrap();
+        assert!(
+            obstacle.message.contains("suspended by alice"),
+            "{obstacle}"
+        );
     }
 }

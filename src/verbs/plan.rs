@@ -50,7 +50,7 @@ pub(crate) struct Plan {
     /// commit of this repository, or the only one]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
-    /// Saves a plan that waits for approval, for `kelson apply`
+    /// Saves the plan for `kelson apply`
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// Exit with 1 when something would change
@@ -119,7 +119,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         rows.map_or(plan, |rows| plan_by(&rows))
     };
     if let Some(file) = &arguments.out {
-        super::apply::save(file, &plan, &record, &mirror)?;
+        super::apply::save(file, &plan, desired.revision.as_ref(), &record, &mirror)?;
     }
     // Who is to approve a plan wants to see what comes of it.
     let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
@@ -382,7 +382,7 @@ fn is_rewritten(place: &Where, desired: &Desired, record: &SourceRecord) -> bool
     }
 }
 
-fn now_wall() -> WallTime {
+pub(super) fn now_wall() -> WallTime {
     let since = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();

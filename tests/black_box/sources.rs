@@ -323,6 +323,16 @@ fn a_rollback_is_a_pin_that_outlasts_commits_and_a_restart_and_a_suspension_leav
         (&*good, "OutOfSync")
     );
     assert_eq!(two.cluster.answers("Service/web"), ["good"]);
+    // A saved plan moves the pin, and a second time there is nothing to do.
+    let folder = tempfile::tempdir().unwrap();
+    let saved = folder.path().join("plan.json").display().to_string();
+    let clone = two.remote.path().display().to_string();
+    two.ok(&format!(
+        "plan {clone} --source shop --ref {newest} --out {saved}"
+    ));
+    assert!(two.ok(&format!("apply {saved}")).contains("pinned"));
+    two.healthy(&newest);
+    assert!(two.ok(&format!("apply {saved}")).contains("already"));
     two.ok("unpin --source shop");
     two.healthy(&newest);
 
