@@ -11,7 +11,7 @@ use crate::id::Digest;
 use crate::namespace::NAMESPACE;
 use crate::object::{Namespace, ObjectKey};
 use crate::pool::AGENT_POOL;
-use crate::quantity::Millis;
+use crate::quantity::{Bytes, Millis};
 use crate::secret::SecretRef;
 use crate::spec::Spec;
 
@@ -106,6 +106,8 @@ pub struct SourceSpec {
     pub git: Option<Git>,
     /// Of a Source: whose signatures count.
     pub verify: Verify,
+    /// Of a Source: what becomes of a revision that does not come after the applied one.
+    pub force_push: ForcePush,
     /// Of an Environment: the Source of the same namespace whose repository it reads; absent: that
     /// of the source which declares it.
     pub source: Option<String>,
@@ -164,6 +166,8 @@ pub struct Git {
     pub path: Option<String>,
     /// How often it is asked.
     pub interval: Option<Millis>,
+    /// How much the manifests of a commit may have together.
+    pub max_bytes: Option<Bytes>,
     /// The name of credentials that the members hold.
     pub credentials: Option<String>,
     /// In their place, a secret.
@@ -211,6 +215,19 @@ pub enum VerifyMode {
     Head,
     /// All since the one that is applied.
     Strict,
+}
+
+/// What becomes of rewritten history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ForcePush {
+    /// It waits for a person.
+    #[default]
+    Hold,
+    /// It is told of, and applied.
+    Warn,
+    /// It is applied.
+    Allow,
 }
 
 /// What a fault keeps back.

@@ -3,8 +3,10 @@
 
 use std::path::Path;
 
+use kelson_model::code::Code;
+use kelson_model::id::Revision;
 use kelson_model::reason::HoldReason;
-use kelson_model::source::Held;
+use kelson_model::source::{Fault, Held};
 
 use crate::remote::RemoteError;
 
@@ -54,4 +56,11 @@ pub(crate) fn unfetched(error: &RemoteError) -> Held {
         error.reason(),
         format!("{error}; what was applied stays; {}", error.hint()),
     )
+}
+
+/// What is said in place of a hold under `forcePush: warn`.
+pub(crate) fn rewritten(revision: &Revision) -> Fault {
+    let message = format!("{} has rewritten history", revision.short());
+    let hint = "`kelson history` shows what was applied before; the next commit ends this warning";
+    Fault::of_file(Code::Unlikely, "", message, hint)
 }

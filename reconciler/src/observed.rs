@@ -3,7 +3,9 @@
 use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet};
-use kelson_model::declared::{self, POLICY, SourceSpec, Tenancy, is_for_reconciler};
+use kelson_model::declared::{
+    self, ForcePush, POLICY, SourceSpec, Tenancy, VerifyMode, is_for_reconciler,
+};
 use kelson_model::drift::{self, DriftItem, DriftState, Plane};
 use kelson_model::id::{Digest, Index, TaskId};
 use kelson_model::lifecycle::Hook;
@@ -395,8 +397,17 @@ impl Mirror {
     /// How much of a commit is read for a source.
     pub fn limits(&self, source: &str) -> Limits {
         match self.declaration(&self.repository(source)).git {
-            Some(_) => Limits::elsewhere(),
+            Some(git) => Limits::elsewhere(&git),
             None => Limits::default(),
+        }
+    }
+
+    /// What a source does about rewritten history. One that is signed only goes forward by itself.
+    pub(crate) fn force_push(&self, source: &str) -> ForcePush {
+        let spec = self.declaration(&self.repository(source));
+        match spec.verify.mode {
+            VerifyMode::Head | VerifyMode::Strict => ForcePush::Hold,
+            VerifyMode::Off | VerifyMode::Warn => spec.force_push,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The one way from a revision and the kernel's rows to a plan, for the loop and the command line
 //! alike.
 
-use kelson_model::declared::{Applying, Approving};
+use kelson_model::declared::{Applying, Approving, ForcePush};
 use kelson_model::id::Digest;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
@@ -69,12 +69,17 @@ pub fn plan_revision(
     let components = components(mirror);
     // What a person has released is of the revision that was seen, and of no other.
     let is_observed = record.observed.as_ref() == revision;
+    let is_rewritten = match circumstances.lineage {
+        Lineage::GoesOn => false,
+        Lineage::Behind => true,
+        Lineage::Rewritten => mirror.force_push(&record.name) == ForcePush::Hold,
+    };
     let context = Context {
         source: &record.name,
         revision,
         applied: record.applied.as_ref(),
         kinds: circumstances.kinds,
-        is_rewritten: circumstances.lineage != Lineage::GoesOn,
+        is_rewritten,
         released: if is_observed { &record.released } else { &[] },
         recently_pruned: record.pruned_within(circumstances.prune_window, now),
         is_unread: circumstances.is_unread,

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use kelson_model::declared::ForcePush;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
 use kelson_model::overrides::Order;
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::request::Request;
-use kelson_model::source::{Held, Kept, SourceRecord};
+use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Comparison, Plan, ReportLine, Step, Why};
 use kelson_reconciler_core::window::closed;
@@ -69,6 +70,8 @@ pub(crate) struct Reconciler {
     has_restocked: bool,
     /// The applied revision, once the mirror keeps it.
     kept: Option<Revision>,
+    /// The last revision that has rewritten history, and the warning of it.
+    rewritten: Option<(Revision, Fault)>,
 }
 
 impl Reconciler {
@@ -103,6 +106,7 @@ impl Reconciler {
             is_at_rest: false,
             has_restocked: false,
             kept: None,
+            rewritten: None,
         }
     }
 
@@ -340,6 +344,8 @@ impl Reconciler {
         };
         let (kept, waiting_more) = bound::kept(&plan);
         let faults = desired.loaded.faults.iter().chain(&desired.warnings);
+        let rewritten = self.rewritten.iter().filter(|(of, _)| of == revision);
+        let faults = faults.chain(rewritten.map(|(_, warning)| warning));
         let verdict = Verdict {
             observed: Some(revision.clone()),
             sync,
@@ -370,8 +376,13 @@ impl Reconciler {
             // The mirror of a new leader has only what the tag leads to.
             let _ = self.aiming.finds(applied).await;
         }
-        let (tip, upstream) = ((tip, label.as_str()), self.aiming.upstream.as_ref());
-        self.revisions.lineage(tip, record, upstream).await
+        let (named, upstream) = ((tip, label.as_str()), self.aiming.upstream.as_ref());
+        let lineage = self.revisions.lineage(named, record, upstream).await?;
+        if lineage == Lineage::Rewritten && self.mirror.force_push(&record.name) == ForcePush::Warn
+        {
+            self.rewritten = Some((tip.clone(), hold::rewritten(tip)));
+        }
+        Ok(lineage)
     }
 
     /// The plan of a revision, and whether all of it waits a moment for other sources to look.

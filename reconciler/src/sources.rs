@@ -348,7 +348,7 @@ async fn open(
     let mut config = Config::dev(mirror);
     config.branch = Some(Remote::FOLLOWED.to_owned());
     config.subpath.clone_from(&git.path);
-    config.limits = Limits::elsewhere();
+    config.limits = Limits::elsewhere(git);
     if let Some(local) = &means.local {
         config.prune_window = local.prune_window;
     }

@@ -1,5 +1,7 @@
 //! How much one commit may ask of its reader.
 
+use kelson_model::declared::Git;
+
 /// Bounds what is read from a commit or a folder.
 ///
 /// A repository is written by people who may be wrong and, where many may push, by people who may
@@ -30,13 +32,14 @@ pub struct Limits {
 pub(super) const IGNORE_PATTERNS: usize = 1_000;
 
 impl Limits {
-    /// Those of a repository elsewhere, whose manifests have 16 MiB together. Read, they may take
-    /// fifty times as much of the member's memory, and whoever can push there is not always trusted
-    /// with that.
-    pub(crate) fn elsewhere() -> Self {
+    /// Those of a repository elsewhere, whose manifests have 16 MiB together unless its Source says
+    /// otherwise. Read, they may take fifty times as much of the member's memory, and whoever can
+    /// push there is not always trusted with that.
+    pub(crate) fn elsewhere(git: &Git) -> Self {
+        let (most, given) = (Self::default(), git.max_bytes.map_or(16 << 20, |it| it.0));
         Self {
-            total_bytes: 16 << 20,
-            ..Self::default()
+            total_bytes: given.min(most.total_bytes),
+            ..most
         }
     }
 }

@@ -151,7 +151,10 @@ impl FaultCause {
             Self::NameNotUtf8 => "rename it with UTF-8 text",
             Self::NameNotOfGit => "commit its folder anew; `git fsck` says more",
             Self::TooLarge { .. } => "split it, or name it in .kelsonignore if it is no manifest",
-            Self::TooManyFiles { .. } | Self::TooManyBytes { .. } | Self::TooManyEntries { .. } => {
+            Self::TooManyBytes { .. } => {
+                "keep manifests in a folder of their own; a Source may be given more by `git.maxBytes`"
+            }
+            Self::TooManyFiles { .. } | Self::TooManyEntries { .. } => {
                 "keep manifests in a folder of their own: kelson/, or the one that --path names"
             }
             Self::TooDeep { .. } => "move it up, or name a folder above it in .kelsonignore",

@@ -1,5 +1,9 @@
 //! What a branch and its repository can do.
 
+use kelson_model::object::{Namespace, ObjectKey};
+use serde_json::json;
+
+use super::clocked::Clocked;
 use super::stand::{Stand, service};
 
 #[tokio::test]
@@ -48,6 +52,31 @@ async fn rewritten_history_is_held_until_it_is_confirmed() {
     stand
         .kernel
         .look(|state| assert_eq!(state.spec("web").unwrap()["instances"], 3));
+}
+
+#[tokio::test]
+async fn rewritten_history_is_applied_where_its_source_says_so_and_is_not_signed() {
+    for (policy, mode, is_applied, warnings) in [
+        ("allow", "off", true, 0),
+        ("warn", "off", true, 1),
+        ("allow", "head", false, 0),
+    ] {
+        let mut it = Clocked::of_environment().await;
+        let key = ObjectKey::new("Environment", Namespace::default_namespace(), "staging");
+        let spec = json!({"git": {}, "forcePush": policy, "verify": {"mode": mode}});
+        it.stand.kernel.change(|state| {
+            state.index += 1;
+            state.objects.get_mut(&key).unwrap().desired.spec = spec.into();
+            state.tell_object(&key);
+        });
+        let amend = ["commit", "--quiet", "--amend", "--message", "other"];
+        it.stand.repository.git(amend);
+        it.after(0).await;
+        let source = it.stand.kernel.look(|state| state.source.clone());
+        let head = it.stand.repository.head();
+        assert_eq!(source.applied == Some(head), is_applied, "{policy} {mode}");
+        assert_eq!(source.errors.len(), warnings, "{policy} {mode}");
+    }
 }
 
 #[tokio::test]

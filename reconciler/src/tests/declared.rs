@@ -12,6 +12,7 @@ use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
 use crate::fetching::FetchEnd;
 use crate::remote::{Home, Reach, RemoteError};
+use crate::source::Limits;
 use crate::sources::{Declaration, Declarations, Means, reaches, run_sources};
 
 /// A Source with this address, declared by an Environment with these rights; without any, that one
@@ -46,6 +47,23 @@ fn a_tenant_is_who_lacks_a_namespace_and_its_addresses_do_not_open_when_it_goes(
     assert!(matches!(elsewhere, Err(RemoteError::Declared { .. })));
     let orphan = reach(declared(url, None));
     assert!(matches!(orphan, Err(RemoteError::Orphaned(_))));
+}
+
+#[test]
+fn a_source_is_given_more_bytes_up_to_those_of_any_commit_and_by_no_tenant() {
+    let given = |most: &str, may: Value| {
+        let mut all = declared("https://forge/shop", Some(may));
+        let own = all.get_mut("Source/shop/own").unwrap();
+        let git = own.spec.git.as_mut().unwrap();
+        assert_eq!(Limits::elsewhere(git).total_bytes, 16 << 20);
+        git.max_bytes = Some(most.parse().unwrap());
+        let bytes = Limits::elsewhere(git).total_bytes;
+        let reach = reaches(&all).remove("Source/shop/own").unwrap();
+        reach.ok().map(|_| bytes)
+    };
+    assert_eq!(given("64Mi", json!({})), Some(64 << 20));
+    assert_eq!(given("1Gi", json!({})), Some(512 << 20));
+    assert_eq!(given("64Mi", json!({"namespaces": ["shop"]})), None);
 }
 
 #[tokio::test]

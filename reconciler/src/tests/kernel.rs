@@ -580,7 +580,7 @@ impl State {
         self.tell(RowKind::Source, &name, Some(json));
     }
 
-    fn tell_object(&mut self, key: &ObjectKey) {
+    pub(super) fn tell_object(&mut self, key: &ObjectKey) {
         let json = object_row(self.objects.get(key).unwrap());
         self.tell(RowKind::Object, &key.to_string(), Some(json));
     }

@@ -31,6 +31,10 @@ pub(super) fn source_schema() -> Value {
                     "description": "How often the repository is asked, a tenth more or less.",
                     "type": "string", "format": "duration", "default": "30s",
                 },
+                "maxBytes": {
+                    "description": "How much the manifests of a commit may have together, up to 512Mi; only a source with every namespace gives it. Without it: 16Mi.",
+                    "type": "string", "format": "bytes",
+                },
                 "credentials": name("The name of credentials that the members hold."),
                 "auth": {
                     "description": "In place of credentials: a secret of the Source's namespace.",
@@ -67,6 +71,10 @@ pub(super) fn source_schema() -> Value {
                     "items": {"type": "string", "minLength": 1, "maxLength": 16384},
                 },
             },
+        },
+        "forcePush": {
+            "description": "What becomes of rewritten history, also in the environments that read this repository; always held where verify is head or strict. Without it: hold.",
+            "type": "string", "enum": ["hold", "warn", "allow"],
         },
         "overlay": name("The Overlay whose objects it asks for, in place of the manifests."),
     });
@@ -309,6 +317,13 @@ pub fn objection_to_fetching(
     }
     if declarer.is_some_and(Tenancy::has_every_namespace) {
         return None;
+    }
+    if git.max_bytes.is_some() {
+        let message = "only a source with every namespace gives a repository `maxBytes`";
+        return Some((
+            message.to_owned(),
+            "take it out, or have an administrator declare it",
+        ));
     }
     let (what, hint) = match Location::parse(&git.url).ok()? {
         Location::File(_) | Location::Http(_) => (
