@@ -112,7 +112,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let plan_by =
         |rows: &Mirror| plan_source(&desired, rows, &record, Some(&kinds), lineage, now_wall());
     let plan = if let Some(narrowed) = &narrowed {
-        narrowed.plan((&desired.loaded, &record.name), &mirror, plan_by)
+        narrowed.plan((&desired.loaded, record.name.as_str()), &mirror, plan_by)
     } else {
         let plan = plan_by(&mirror);
         let rows = with_claims(&plan, &record, &mirror, place, &schedulers);
@@ -131,7 +131,8 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         let going = going.filter(|it| it.kind == StepKind::Delete && it.held.is_none());
         let objects = plan
             .to_stage(&desired.loaded)
-            .chain(coming.map(|it| &it.desired));
+            .chain(coming.map(|it| &it.desired))
+            .filter(|it| namespace.is_none_or(|own| it.key.namespace == *own));
         let request = PlanRequest {
             source: record.name.clone(),
             objects: objects.cloned().collect(),

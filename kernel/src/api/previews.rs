@@ -227,22 +227,21 @@ async fn candidates(
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use rustix::process::getpriority_process;
+    use serde_json::{Value, json};
 
     use super::*;
 
     #[test]
     fn the_preview_of_a_namespace_names_no_other_and_counts_who_gives_way() {
-        use serde_json::json;
-
         let web = json!({"kind": "Service", "namespace": "shop", "name": "web"});
         let vault = json!({"kind": "Service", "namespace": "bank", "name": "vault"});
         let stop =
             json!({"workload": vault, "task": "vault.0", "id": "tsk_3", "reason": "replaced"});
-        let launch = |of| json!({"workload": of, "task": "a.0", "agent": "agt_1", "generation": 1});
+        let launch =
+            |of: &Value| json!({"workload": of, "task": "a.0", "agent": "agt_1", "generation": 1});
         let status =
             json!({"workload": vault, "health": "Degraded", "rollout": "complete", "message": ""});
-        let waits =
-            |of| json!({"workload": of, "reason": "MakesRoom", "message": "bank/vault gives way"});
+        let waits = |of: &Value| json!({"workload": of, "reason": "MakesRoom", "message": "bank/vault gives way"});
         let first = json!({"step": 1, "launches": [], "stops": [stop], "statuses": [status]});
         let second = json!({"step": 2, "launches": [launch(&web), launch(&vault)], "stops": []});
         let preview = json!({"index": 1, "truncated": false, "steps": [first, second],
