@@ -119,7 +119,8 @@ struct Run {
         value_name = "FOLDER"
     )]
     data_dir: PathBuf,
-    /// The local repository that it follows
+    /// The local repository that it follows; one whose commits have to be signed is added by
+    /// `kelson source add` instead
     #[arg(long, value_name = "REPO")]
     repo: Option<PathBuf>,
     /// The branch that it follows [default: the one that is checked out]

@@ -58,7 +58,7 @@ pub(super) fn source_schema() -> Value {
             },
         },
         "verify": {
-            "description": "Whose signatures count; also for the environments that read this repository.",
+            "description": "Whose signatures count; also for the environments that read this repository. That of --repo has no Source: add it by `kelson source add --signer` instead.",
             "type": "object", "additionalProperties": false,
             "properties": {
                 "mode": {
