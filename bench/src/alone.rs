@@ -61,6 +61,7 @@ pub fn config_alone(folder: &Path) -> KernelConfig {
         ceiling: Ceiling::default(),
         repository: None,
         seal: None,
+        own_seal: None,
         place: Place::default(),
     }
 }

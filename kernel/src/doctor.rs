@@ -7,6 +7,7 @@ use kelson_kernel_core::{State, broken_invariants};
 use kelson_model::doctor::{DoctorReport, LogFinding, SnapshotFinding, StateFinding};
 use kelson_model::id::{Digest, Index};
 use kelson_model::report::API_VERSION;
+use kelson_trust::KeyringFile;
 
 use crate::blobs::{BlobError, Blobs};
 use crate::comparison::{Checkpoints, ensure_same};
@@ -28,6 +29,10 @@ pub fn examine_directory(data_dir: &Path) -> Result<DoctorReport, RaftError> {
     faults.extend(ensure_same(&home).err().map(|error| error.to_string()));
     faults.extend(broken_invariants(&state));
     let blobs = examine_blobs(&home.join("blobs"), &state, &mut faults, &mut notes);
+    if KeyringFile::lies_open_in(&home) {
+        let note = "the keys for secrets lie unencrypted here: start the member with --seal";
+        notes.push(note.to_owned());
+    }
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
     let snapshot = |(at, bytes): (crate::raft::Position, u64)| SnapshotFinding {
         index: Index(at.index),

@@ -84,8 +84,10 @@ pub struct KernelConfig {
     pub ceiling: Ceiling,
     /// The repository that the reconciler beside it follows, for clients that ask.
     pub repository: Option<PathBuf>,
-    /// The file with the seal under which it keeps the keys for secrets; absent: none.
+    /// The file with the seal under which it keeps the keys for secrets.
     pub seal: Option<PathBuf>,
+    /// Where it makes a seal when it needs one and has no other; absent: nowhere.
+    pub own_seal: Option<PathBuf>,
     /// Which member it is, and how it reaches the others.
     pub place: Place,
 }
@@ -208,7 +210,8 @@ impl Kernel {
     ) -> Result<Self, KernelError> {
         let metrics = Metrics::default();
         ensure_same(&config.data_dir)?;
-        let keys = Keys::open(KeyringFile::of(&config.data_dir, config.seal.as_deref())?)?;
+        let (seal, own_seal) = (config.seal.as_deref(), config.own_seal.as_deref());
+        let keys = Keys::open(KeyringFile::of(&config.data_dir, seal, own_seal)?)?;
         let checkpoints = Checkpoints::default();
         let (machine, view) = KernelMachine::new(metrics.clone(), checkpoints.clone());
         let (rules, outgrown) = (machine.watch_rules(), machine.outgrown());

@@ -35,6 +35,7 @@ async fn start(data_dir: &Path, host: Arc<Talker>) -> Kernel {
         ceiling: Ceiling::default(),
         repository: None,
         seal: None,
+        own_seal: None,
         place: Place::default(),
     };
     let kernel = Kernel::start(config, host).await.unwrap();

@@ -48,6 +48,7 @@ use super::place::{place_of, settle_at};
 use super::programs::{Cue, Replacing, Running};
 use super::sources;
 use super::whereabouts::Typed;
+use crate::client::own_credentials;
 use crate::exit::{Exit, Failure};
 use crate::files;
 use crate::output::emit;
@@ -139,7 +140,7 @@ struct Run {
     #[arg(long, value_name = "HOST:PORT")]
     webhooks: Option<String>,
     /// A file outside the data folder with 32 or more random characters, under which the keys for
-    /// secrets are kept [default: they are kept unencrypted]
+    /// secrets are kept [default: ~/.config/kelson/seal, which it makes]
     #[arg(long, env = "KELSON_SEAL", hide_env_values = true, value_name = "FILE")]
     seal: Option<PathBuf>,
     /// End at the end of stdin
@@ -320,6 +321,14 @@ fn absolute(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
+/// Where the members of this user keep a seal: apart from their data, beside the credentials.
+fn own_seal() -> Option<PathBuf> {
+    let beside = own_credentials().map(|file| file.with_file_name("seal"));
+    // A service of the system may have no HOME.
+    let at_home = || Some(std::env::home_dir()?.join(".config/kelson/seal"));
+    beside.or_else(at_home).filter(|file| file.is_absolute())
+}
+
 /// Opens the member with this data directory, and waits until it leads.
 ///
 /// # Errors
@@ -345,6 +354,7 @@ pub(super) async fn start_member(
         ceiling,
         repository,
         seal,
+        own_seal: own_seal(),
         place,
     };
     let host: Arc<dyn SchedulerHost> = Arc::new(host);

@@ -207,6 +207,8 @@ pub(crate) fn isolate(command: &mut Command) {
         "KELSON_NAMESPACE",
         "KELSON_DATA_DIR",
         "KELSON_OUTPUT",
+        "KELSON_SEAL",
+        "XDG_CONFIG_HOME",
         "GIT_DIR",
         "GIT_WORK_TREE",
         "GIT_INDEX_FILE",

@@ -241,6 +241,7 @@ impl Reader {
             .env("HOME", self.home.path())
             .env("USER", "ada")
             .env_remove("XDG_STATE_HOME")
+            .env_remove("XDG_CONFIG_HOME")
             .env_remove("XDG_CACHE_HOME")
             .stdin(Stdio::null())
             .output()

@@ -80,9 +80,6 @@ impl Keys {
         change(&mut ring);
         if ring.keys() != before.keys() {
             self.file.save(&ring)?;
-            if !self.file.is_sealed() {
-                tracing::warn!("without --seal, the keys for secrets lie unencrypted on this disk");
-            }
             self.ring.send_replace(Arc::new(ring));
             self.tried
                 .lock()

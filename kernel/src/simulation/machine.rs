@@ -79,6 +79,7 @@ impl Machine {
             ceiling: Ceiling::default(),
             repository: None,
             seal: None,
+            own_seal: None,
             place,
         };
         let kernel = Kernel::start(config, Arc::new(Keeper::default()))

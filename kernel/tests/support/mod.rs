@@ -90,6 +90,7 @@ pub(crate) fn config(data_dir: &Path, lease: Duration) -> KernelConfig {
         ceiling: Ceiling::default(),
         repository: None,
         seal: None,
+        own_seal: None,
         place: Place::default(),
     }
 }

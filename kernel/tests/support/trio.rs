@@ -144,6 +144,7 @@ impl Start {
             ceiling: Ceiling::default(),
             repository: None,
             seal: None,
+            own_seal: None,
             place,
         };
         // Of its own, so that nothing of a member that was stopped answers any more.

@@ -1,6 +1,7 @@
 //! The keys for secrets that a member holds, and the file in which it keeps them.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use age::scrypt;
@@ -17,6 +18,8 @@ const HEAD: &str = "kelson-keys/v1";
 /// The least characters of a seal. It is random, so guessing need not be made slow.
 const LEAST_SEAL: usize = 32;
 const WORK_FACTOR: u8 = 4;
+/// The file of a ring, in a data folder.
+const NAME: &str = "secret-keys";
 
 /// The keys of a cluster.
 ///
@@ -108,37 +111,40 @@ impl Keyring {
 #[derive(Debug, Clone)]
 pub struct KeyringFile {
     path: PathBuf,
+    /// The seal that somebody has named.
     seal: Option<Secret>,
+    /// The file of the one that counts otherwise.
+    own_seal: Option<PathBuf>,
 }
 
 impl KeyringFile {
-    /// That of a data folder, with the file that holds its seal.
+    /// That of a data folder, with the file that holds its seal. Without one `own_seal` counts,
+    /// which is made when it is first needed; not in the data folder, where it would guard nothing.
     ///
     /// # Errors
-    /// The seal cannot be read, or is too short.
-    pub fn of(data_dir: &Path, seal: Option<&Path>) -> Result<Self, TrustError> {
-        let read = |path: &Path| {
-            let text = Secret::new(files::read(path)?);
-            let seal = Secret::new(text.expose().trim());
-            if seal.expose().len() < LEAST_SEAL {
-                let why = format!("a seal has at least {LEAST_SEAL} random characters");
-                return Err(TrustError::unusable(path.display().to_string(), why));
-            }
-            Ok(seal)
-        };
+    /// `seal` cannot be read, or is too short.
+    pub fn of(
+        data_dir: &Path,
+        seal: Option<&Path>,
+        own_seal: Option<&Path>,
+    ) -> Result<Self, TrustError> {
+        let whole = std::path::absolute(data_dir).map_err(TrustError::io(data_dir))?;
+        let own_seal = own_seal.filter(|file| !file.starts_with(&whole));
         Ok(Self {
-            path: data_dir.join("secret-keys"),
-            seal: seal.map(read).transpose()?,
+            path: data_dir.join(NAME),
+            seal: seal.map(read_seal).transpose()?,
+            own_seal: own_seal.map(Path::to_path_buf),
         })
     }
 
-    /// Whether what is written is encrypted.
-    pub fn is_sealed(&self) -> bool {
-        self.seal.is_some()
+    /// Whether a data folder has a ring that is not encrypted.
+    pub fn lies_open_in(data_dir: &Path) -> bool {
+        let text = files::read(&data_dir.join(NAME)).map(Secret::new);
+        text.is_ok_and(|text| text.expose().starts_with(HEAD))
     }
 
-    /// Reads the ring; an empty one where there is no file. One that was kept without a seal is
-    /// sealed now.
+    /// Reads the ring; an empty one where there is no file. One that was kept without a seal, or
+    /// under its own where another is named, is sealed anew.
     ///
     /// # Errors
     /// It cannot be read, or is sealed otherwise.
@@ -146,31 +152,39 @@ impl KeyringFile {
         let Some(text) = files::read_if_there(&self.path)?.map(Secret::new) else {
             return Ok(Keyring::default());
         };
-        let unusable = |why| TrustError::unusable(self.path.display().to_string(), why);
+        let unusable = |why: String| TrustError::unusable(self.path.display().to_string(), why);
         if text.expose().starts_with(HEAD) {
-            let ring = Keyring::from_text(&text).ok_or_else(|| unusable("it is damaged"))?;
-            if self.is_sealed() {
-                self.save(&ring)?;
-            }
+            let ring = Keyring::from_text(&text);
+            let ring = ring.ok_or_else(|| unusable("it is damaged".to_owned()))?;
+            self.save(&ring)?;
             return Ok(ring);
         }
-        let seal = self.seal.as_ref();
-        let seal = seal.ok_or_else(|| unusable("it is sealed: name the seal with --seal"))?;
-        let mut key = scrypt::Identity::new(seal.expose().into());
-        key.set_max_work_factor(WORK_FACTOR);
-        let plain = unarmoured([&key as _].into_iter(), text.expose().as_bytes()).ok();
-        let text = plain.and_then(|plain| Some(Secret::new(str::from_utf8(&plain).ok()?)));
-        let ring = text.and_then(|text| Keyring::from_text(&text));
-        ring.ok_or_else(|| unusable("it has another seal, or is damaged"))
+        if let Some(ring) = self.seal.as_ref().and_then(|seal| unsealed(&text, seal)) {
+            return Ok(ring);
+        }
+        let own = self.own_seal.as_deref();
+        let seal = own.and_then(|file| read_seal(file).ok());
+        let Some(ring) = seal.and_then(|seal| unsealed(&text, &seal)) else {
+            let back = own.map(|file| format!(", or put it back as {}", file.display()));
+            return Err(unusable(format!(
+                "it has another seal, or is damaged: name the seal with --seal{}",
+                back.unwrap_or_default()
+            )));
+        };
+        if self.seal.is_some() {
+            self.save(&ring)?;
+        }
+        Ok(ring)
     }
 
     /// Replaces the ring, durably.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// It cannot be written, or its own seal is there and cannot be used.
     pub fn save(&self, ring: &Keyring) -> Result<(), TrustError> {
         let text = ring.to_text();
-        let Some(seal) = &self.seal else {
+        let Some(seal) = self.seal_to_write()? else {
+            tracing::warn!("without --seal, the keys for secrets lie unencrypted on this disk");
             return files::replace(&self.path, text.expose());
         };
         let mut key = scrypt::Recipient::new(seal.expose().into());
@@ -179,6 +193,51 @@ impl KeyringFile {
         let unmade = || TrustError::unmade("the sealed keys", "age refuses the seal");
         files::replace(&self.path, &sealed.ok_or_else(unmade)?)
     }
+
+    /// `None`: none is named, and none can be made.
+    fn seal_to_write(&self) -> Result<Option<Secret>, TrustError> {
+        let (None, Some(file)) = (&self.seal, &self.own_seal) else {
+            return Ok(self.seal.clone());
+        };
+        if !file.exists()
+            && let Err(error) = make_seal(file)
+        {
+            tracing::warn!(%error, "no seal can be made");
+            return Ok(None);
+        }
+        read_seal(file).map(Some)
+    }
+}
+
+fn read_seal(file: &Path) -> Result<Secret, TrustError> {
+    let text = Secret::new(files::read(file)?);
+    let seal = Secret::new(text.expose().trim());
+    if seal.expose().len() < LEAST_SEAL {
+        let why = format!("a seal has at least {LEAST_SEAL} random characters");
+        return Err(TrustError::unusable(file.display().to_string(), why));
+    }
+    Ok(seal)
+}
+
+/// Makes a seal, unless another member of this user has meanwhile.
+fn make_seal(file: &Path) -> Result<(), TrustError> {
+    let folder = file.parent().unwrap_or(Path::new("."));
+    files::make_folder(folder)?;
+    let alone = File::open(folder).map_err(TrustError::io(folder))?;
+    alone.lock().map_err(TrustError::io(folder))?;
+    if !file.exists() {
+        files::replace(file, Secret::random::<32>()?.expose())?;
+        let seal = file.display();
+        tracing::warn!(%seal, "a seal is made: without it, the keys for secrets cannot be read");
+    }
+    Ok(())
+}
+
+fn unsealed(text: &Secret, seal: &Secret) -> Option<Keyring> {
+    let mut key = scrypt::Identity::new(seal.expose().into());
+    key.set_max_work_factor(WORK_FACTOR);
+    let plain = unarmoured([&key as _].into_iter(), text.expose().as_bytes()).ok()?;
+    Keyring::from_text(&Secret::new(str::from_utf8(&plain).ok()?))
 }
 
 #[cfg(test)]
@@ -214,10 +273,10 @@ mod tests {
         let sealed_by = |text: &str| {
             let seal = folder.path().join("seal");
             std::fs::write(&seal, text).unwrap();
-            KeyringFile::of(folder.path(), Some(&seal))
+            KeyringFile::of(folder.path(), Some(&seal), None)
         };
         let on_disk = || std::fs::read_to_string(folder.path().join("secret-keys")).unwrap();
-        let plain = KeyringFile::of(folder.path(), None).unwrap();
+        let plain = KeyringFile::of(folder.path(), None, None).unwrap();
         let mut ring = plain.load().unwrap();
         ring.add(AgeKey::generate());
         plain.save(&ring).unwrap();
@@ -230,5 +289,36 @@ mod tests {
         assert!(plain.load().unwrap_err().to_string().contains("--seal"));
         assert!(sealed_by(&"b".repeat(LEAST_SEAL)).unwrap().load().is_err());
         assert!(sealed_by(&"a".repeat(LEAST_SEAL - 1)).is_err());
+    }
+
+    #[test]
+    fn a_ring_gets_a_seal_apart_from_its_folder_unasked_and_goes_over_to_one_that_is_named() {
+        let (data, home) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (data, home) = (data.path(), home.path());
+        let (own, named) = (home.join("kelson/seal"), home.join("named"));
+        let with =
+            |seal: Option<&Path>, own: &Path| KeyringFile::of(data, seal, Some(own)).unwrap();
+        let mut ring = with(None, &own).load().unwrap();
+        assert!(!own.exists() && !KeyringFile::lies_open_in(data));
+        ring.add(AgeKey::generate());
+        std::fs::write(&named, "a".repeat(LEAST_SEAL)).unwrap();
+        for useless in [data.join("seal"), named.join("in/a/file")] {
+            with(None, &useless).save(&ring).unwrap();
+            assert!(KeyringFile::lies_open_in(data));
+        }
+
+        for _ in 0..2 {
+            assert_eq!(with(None, &own).load().unwrap().keys(), ring.keys());
+            assert!(!KeyringFile::lies_open_in(data));
+        }
+        let elsewhere = home.join("other");
+        assert!(with(None, &elsewhere).load().is_err());
+        assert!(!elsewhere.exists());
+
+        for seal in [&own, &elsewhere] {
+            let loaded = with(Some(named.as_path()), seal).load();
+            assert_eq!(loaded.unwrap().keys(), ring.keys());
+        }
+        assert!(with(None, &own).load().is_err());
     }
 }
