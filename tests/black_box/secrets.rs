@@ -1,7 +1,8 @@
 //! Secrets on several machines: who gets a value, and that nothing else has it.
 
 use std::fs;
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -9,7 +10,7 @@ use kelson_model::code::Code;
 use kelson_model::secret::key_id;
 use kelson_testkit::processes::variable;
 use kelson_testkit::status::{errors, is_settled};
-use kelson_testkit::{Cli, Look, Members, TestRepo, programs, wait_for};
+use kelson_testkit::{Cli, Look, Members, PortRange, TestRepo, programs, wait_for};
 use kelson_trust::{AgeKey, Keyring};
 use serde_json::Value;
 
@@ -17,6 +18,8 @@ use crate::cluster::{DEADLINE, file, pid};
 
 /// Every value here begins so.
 const CANARY: &str = "canary-7f3a";
+/// How git sends a token that begins so: `git:` and that, in base64.
+const SENT: &str = "Z2l0OmNhbmFyeS03ZjNh";
 
 /// The check needs a secret too, and notes each time that it has had it.
 const WEB: &str = r#"apiVersion: kelson/v1
@@ -168,6 +171,10 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
         })
     })
     .unwrap();
+    // Its keys were sealed unasked, and go over to a seal that is named.
+    let data = shop.members.data_dir(0).unwrap();
+    assert!(data.join("secret-keys").exists());
+    assert_eq!(holding(data, "AGE-SECRET-KEY"), "");
     let seal = tempfile::NamedTempFile::new().unwrap();
     fs::write(&seal, "0123456789abcdef".repeat(2)).unwrap();
     let sealed = ["--seal", seal.path().to_str().unwrap()];
@@ -216,6 +223,7 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     shop.members.lead(second).unwrap();
     shop.ok("members remove mbr_1");
     shop.members.wait_ended(0).unwrap();
+    shop.ok("framework record service -n shop");
     let mut edit = shop.cli().command(&words("secret edit db -n shop"));
     let edited = edit.env("VISUAL", "sed -i s/one/two/").status();
     assert!(edited.unwrap().success());
@@ -244,6 +252,12 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     .unwrap();
     assert_eq!(file_of(last, "tls/key"), tls);
 
+    // The turns of both rollouts are searched with all the rest.
+    let turns = shop.members.data_dir(0).unwrap().with_file_name("turns");
+    let replay = "framework replay service -n shop -o wide --save";
+    told += &shop.ok(&format!("{replay} {}", turns.display()));
+    told += &a_source_uses_its_token_and_the_secret_of_its_webhooks(&mut shop, second);
+
     let audit = shop.ok("audit -o json");
     for deed in ["showSecret", "makeSecretKey", "dropSecretKey"] {
         assert!(audit.contains(deed), "{deed}: {audit}");
@@ -255,6 +269,8 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
         "why web",
         "tasks",
         "history",
+        "source",
+        "why Source/far",
         "plan",
     ] {
         told += &shop
@@ -263,7 +279,8 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
             .unwrap()
             .to_string();
     }
-    assert!(!(told + &audit).contains(CANARY));
+    told += &audit;
+    assert!(!told.contains(CANARY) && !told.contains(SENT));
     let all = shop.members.data_dir(0).unwrap().parent().unwrap();
     let saved = all.join("saved");
     shop.ok(&format!("snapshot save {}", saved.display()));
@@ -273,19 +290,81 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
         ""
     );
     assert_eq!(
-        holding(all, CANARY) + &holding(shop.repo.path(), CANARY),
+        holding(all, CANARY) + &holding(all, SENT) + &holding(shop.repo.path(), CANARY),
         ""
     );
-    // The same search finds what is no secret, in the log and at the agent.
+    // The same search finds what is no secret, in the log, at the agent and in the turns.
     let found = holding(all, "password=${PASSWORD}");
     assert!(
-        found.contains("raft") && found.contains("spec.json"),
+        found.contains("raft") && found.contains("spec.json") && found.contains("/turns\n"),
         "{found}"
     );
 
     no_signal_leaves_a_value_behind(&shop);
     no_value_is_encrypted_for_a_dropped_key(&shop, &list);
     a_tenant_gets_no_value_by_a_rotation_and_holds_none_up(&shop);
+}
+
+/// Its forge refuses the token, so that there is an error to tell. Returns what is told.
+fn a_source_uses_its_token_and_the_secret_of_its_webhooks(
+    shop: &mut Shop,
+    member: usize,
+) -> String {
+    let forge = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/far.git", forge.local_addr().unwrap());
+    let (heard, heads) = std::sync::mpsc::channel::<String>();
+    std::thread::spawn(move || {
+        for mut stream in forge.incoming().map_while(Result::ok) {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            if heard.send(head).is_err() {
+                return;
+            }
+            let answer = "HTTP/1.1 401 No\r\nWWW-Authenticate: Basic realm=\"x\"\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+            let _is_heard = stream.write_all(answer.as_bytes());
+        }
+    });
+    let secret = format!("{CANARY}-of-the-hook");
+    shop.encrypt("hook", secret.as_bytes());
+    shop.encrypt("deploy", format!("{CANARY}-deploy").as_bytes());
+    let ports = PortRange::take().unwrap();
+    let hooks = format!("127.0.0.1:{}", ports.nth(0));
+    shop.members.kill(member).unwrap();
+    shop.members
+        .run_with(member, &["--webhooks", hooks.as_str()])
+        .unwrap();
+    shop.members.wait_listening(member).unwrap();
+    let far = format!(
+        "apiVersion: kelson/v1
+kind: Source
+metadata: {{name: far, namespace: shop}}
+spec:
+  git:
+    url: {url}
+    auth: {{secretRef: deploy}}
+    webhookSecret: {{secretRef: hook}}
+"
+    );
+    shop.repo.write(&file("far"), far).unwrap();
+    shop.repo.commit("follow far").unwrap();
+    let status = shop.until("the token is refused", |status| {
+        let mut sources = status["sources"].as_array().into_iter().flatten();
+        sources.any(|it| it["held"]["reason"] == "BadCredentials")
+    });
+    assert!(heads.try_iter().any(|head| head.contains(SENT)), "{status}");
+    for (token, code) in [(format!("{CANARY}-mistaken"), " 403 "), (secret, " 202 ")] {
+        let mut stream = TcpStream::connect(&hooks).unwrap();
+        let request = format!(
+            "POST /hooks/Source/shop/far HTTP/1.1\r\nHost: h\r\nX-Gitlab-Token: {token}\r\nContent-Length: 2\r\n\r\n{{}}"
+        );
+        stream.write_all(request.as_bytes()).unwrap();
+        let answer = std::io::read_to_string(stream).unwrap();
+        assert!(
+            answer.contains(code) && !answer.contains(CANARY),
+            "{answer}"
+        );
+    }
+    status.to_string()
 }
 
 fn no_signal_leaves_a_value_behind(shop: &Shop) {
