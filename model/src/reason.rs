@@ -132,6 +132,8 @@ words! {
         InUse,
         /// Its change is released once others do well or have gone, and the windows are open.
         WaitsForOthers,
+        /// It waits, and stands for those of its namespace with the same cause that are not listed.
+        WaitsWithOthers,
         /// A person has suspended it.
         Suspended,
         /// Another source may be about to take it over.
@@ -156,7 +158,10 @@ impl KeptReason {
     pub fn waits(&self) -> bool {
         matches!(
             self,
-            Self::WaitsForFramework | Self::FrameworkHeld | Self::WaitsForOthers
+            Self::WaitsForFramework
+                | Self::FrameworkHeld
+                | Self::WaitsForOthers
+                | Self::WaitsWithOthers
         )
     }
 }

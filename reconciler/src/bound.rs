@@ -1,10 +1,14 @@
 //! How much one request says: it has to fit into one entry of the kernel's log.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use kelson_model::code::Code;
 use kelson_model::drift::DriftItem;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
-use kelson_reconciler_core::plan::{Plan, Step, StepKind};
+use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind};
 use serde::Serialize;
 
 /// All faults of a report together, or all items of an update, as JSON.
@@ -22,6 +26,10 @@ const KEPT: usize = SourceRecord::MAX_KEPT;
 const KEPT_BYTES: usize = 16 << 10;
 /// Characters of what is said of one of them.
 const KEPT_CHARS: usize = 1000;
+/// Those of them that are of the beginning of a longer sentence. Its end has the cause.
+const HEAD_CHARS: usize = 300;
+/// What is said of the causes of those that wait beyond all that, as JSON.
+const CAUSES_BYTES: usize = 8 << 10;
 
 /// Cuts what is said of a source.
 pub(crate) fn report(holds: &mut [Held], errors: &mut Vec<Fault>) {
@@ -76,7 +84,8 @@ pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
     waiting.sort_by_key(|(_, reason)| *reason != KeptReason::OtherSource);
     let count = waiting.len();
     let lines = waiting
-        .into_iter()
+        .iter()
+        .cloned()
         .chain(others)
         .map(|(line, reason)| Kept {
             object: line.object.clone(),
@@ -91,16 +100,46 @@ pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
     });
     let mut kept: Vec<Kept> = lines.chain(new).take(KEPT).collect();
     kept.truncate(fitting_in(&kept, KEPT_BYTES));
+    let unlisted = waiting.iter().skip(kept.len());
+    let unlisted = unlisted.filter(|(_, reason)| reason.waits());
+    kept.extend(by_cause(plan, unlisted.map(|(line, _)| *line)));
+    kept.truncate(KEPT);
     let more = count.saturating_sub(kept.len());
     (kept, u32::try_from(more).unwrap_or(u32::MAX))
 }
 
-/// A sentence of at most [`KEPT_CHARS`] characters.
-fn shortened(message: &str) -> String {
-    match message.char_indices().nth(KEPT_CHARS) {
-        Some((end, _)) => format!("{}…", message.get(..end).unwrap_or_default()),
-        None => message.to_owned(),
+/// Of objects that wait, one for all of a namespace that have the same cause; the most first.
+fn by_cause<'a>(plan: &'a Plan, lines: impl Iterator<Item = &'a ReportLine>) -> Vec<Kept> {
+    let mut groups: BTreeMap<(&Namespace, &str), (usize, &ObjectKey)> = BTreeMap::new();
+    for line in lines {
+        let cause = plan.causes.get(&line.object).unwrap_or(&line.message);
+        let group = groups.entry((&line.object.namespace, cause.as_str()));
+        group.or_insert((0, &line.object)).0 += 1;
     }
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by_key(|(_, (count, _))| Reverse(*count));
+    groups.truncate(KEPT);
+    let groups = groups
+        .into_iter()
+        .map(|((namespace, cause), (count, first))| Kept {
+            object: first.clone(),
+            reason: KeptReason::WaitsWithOthers,
+            message: shortened(&format!("the cause for {count} in {namespace}: {cause}")),
+        });
+    let mut kept: Vec<Kept> = groups.collect();
+    kept.truncate(fitting_in(&kept, CAUSES_BYTES));
+    kept
+}
+
+/// A sentence of at most [`KEPT_CHARS`] characters: a longer one loses its middle.
+fn shortened(message: &str) -> String {
+    let over = message.chars().count().saturating_sub(KEPT_CHARS);
+    if over == 0 {
+        return message.to_owned();
+    }
+    let head = message.chars().take(HEAD_CHARS);
+    let tail = message.chars().skip(HEAD_CHARS + over + 1);
+    head.chain(['…']).chain(tail).collect()
 }
 
 fn fitting<T: Serialize>(list: &[T]) -> usize {
@@ -126,11 +165,11 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use kelson_model::drift::{DriftState, Plane};
-    use kelson_model::object::{DriftPolicy, Namespace, ObjectKey};
+    use kelson_model::object::DriftPolicy;
     use kelson_model::principal::Principal;
     use kelson_model::reason::HoldReason;
     use kelson_model::time::WallTime;
-    use kelson_reconciler_core::plan::{ReportLine, Why};
+    use kelson_reconciler_core::plan::Why;
 
     #[test]
     fn holds_of_very_many_objects_name_the_first_and_keep_their_digests() {
@@ -178,9 +217,33 @@ mod tests {
         assert!(first.message.chars().count() <= KEPT_CHARS + 1);
         lines.extend((0..KEPT).map(|n| line(1000 + n, Why::FrameworkHeld)));
         let (many, more) = kept(&of(&lines));
-        assert!(json_size(&many) <= KEPT_BYTES + 2);
+        assert!(json_size(&many) <= KEPT_BYTES + CAUSES_BYTES + 2);
         assert!(many.iter().all(|it| it.reason.waits()));
         assert_eq!(many.len() + usize::try_from(more).unwrap(), KEPT + 1);
+    }
+
+    #[test]
+    fn the_cause_is_told_however_long_a_chain_is_and_however_many_wait() {
+        let mut plan = Plan::default();
+        for n in 0..1000 {
+            let object = ObjectKey::new("Bird", Namespace::default_namespace(), &format!("b{n}"));
+            let cause = if n < 999 { "db is ill" } else { "mq is away" };
+            plan.causes.insert(object.clone(), cause.to_owned());
+            plan.report.push(ReportLine {
+                object,
+                why: Why::WaitsForOthers,
+                message: format!("{}{cause}", "waits for one, which ".repeat(60)),
+            });
+        }
+        let (told, more) = kept(&plan);
+        let first = &told.first().unwrap().message;
+        assert!(first.starts_with("waits") && first.ends_with("db is ill"));
+        assert_eq!(first.chars().count(), KEPT_CHARS);
+        assert_eq!(told.len() + usize::try_from(more).unwrap(), 1000);
+        let (listed, groups) = told.split_at(told.len() - 2);
+        let groups: Vec<&str> = groups.iter().map(|it| it.message.as_str()).collect();
+        let most = format!("the cause for {} in default: db is ill", 999 - listed.len());
+        assert_eq!(groups, [&*most, "the cause for 1 in default: mq is away"]);
     }
 
     #[test]

@@ -118,7 +118,7 @@ pub fn explain_glanced(
                 .map(|kept| line(kept.reason.word(), kept.message.clone())),
         );
         if object.revision != record.observed {
-            lines.extend(explain_unlisted(record, |it| it == key));
+            lines.extend(explain_unlisted(record, &key.namespace, |it| it == key));
         }
     }
     if state.is_orphan(object) {
@@ -419,7 +419,7 @@ pub fn explain_absent(
             is_named = true;
             lines.push(line(kept.reason.word(), kept.message.clone()));
         }
-        lines.extend(explain_unlisted(record, is_meant));
+        lines.extend(explain_unlisted(record, namespace, is_meant));
         let Some(observed) = &record.observed else {
             // There is no revision yet that could bring it.
             continue;
@@ -450,20 +450,28 @@ pub fn explain_absent(
     (!lines.is_empty()).then_some(Absent { key, lines })
 }
 
-/// That an object may wait, where its source lists only some of those that do, and not this one.
+/// That an object may wait, where its source lists only some of those that do, and not this one;
+/// and the causes of those in its namespace.
 fn explain_unlisted(
     record: &SourceRecord,
+    namespace: &Namespace,
     is_meant: impl Fn(&ObjectKey) -> bool,
-) -> Option<Explanation> {
-    let is_listed = record.kept.iter().any(|kept| is_meant(&kept.object));
-    (record.waiting_more > 0 && !is_listed).then(|| {
-        let (source, more) = (&record.name, record.waiting_more);
-        let message = format!(
-            "more objects of {source} wait than it lists ({more} more), and this may be one of \
-             them; `kelson plan --source {source}` says which, and why"
-        );
-        line("MayWait", message)
-    })
+) -> Vec<Explanation> {
+    let (source, more) = (&record.name, record.waiting_more);
+    if more == 0 || record.kept.iter().any(|kept| is_meant(&kept.object)) {
+        return Vec::new();
+    }
+    let message = format!(
+        "more objects of {source} wait than it lists ({more} more), and this may be one of them; \
+         `kelson plan --source {source}` has the chain of each"
+    );
+    let mut lines = vec![line("MayWait", message)];
+    for kept in &record.kept {
+        if kept.reason == KeptReason::WaitsWithOthers && kept.object.namespace == *namespace {
+            lines.push(line(kept.reason.word(), kept.message.clone()));
+        }
+    }
+    lines
 }
 
 fn explain_holds(record: &SourceRecord) -> impl Iterator<Item = Explanation> + '_ {

@@ -1,5 +1,7 @@
 //! The shape of a plan: steps, holds, and what is left as it is.
 
+use std::collections::BTreeMap;
+
 use kelson_model::declared;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey, Origin, Sync};
@@ -221,6 +223,9 @@ pub struct Plan {
     /// Whether one of these has its turn only after a commit, or a person, has mended something.
     #[serde(skip)]
     pub is_stuck: bool,
+    /// For each of these, the end of its chain: which object is the cause, and how that does.
+    #[serde(skip)]
+    pub causes: BTreeMap<ObjectKey, String>,
     /// Whether the revision has a hook for failures.
     #[serde(skip)]
     pub stands_by: bool,

@@ -45,7 +45,9 @@ fn a_plan_shows_what_comes_later_in_its_order() {
     assert_eq!(told(&plan, &Texts::new())[..5], lines);
     assert_eq!(summary(&plan), "3 to update, 2 of these later");
     let saved = serde_json::to_string(&plan).unwrap();
-    assert_eq!(serde_json::from_str::<Plan>(&saved).unwrap(), plan);
+    let mut read: Plan = serde_json::from_str(&saved).unwrap();
+    read.causes.clone_from(&plan.causes);
+    assert_eq!(read, plan);
 }
 
 #[test]
@@ -169,6 +171,9 @@ fn a_chain_of_ten_thousand_is_planned_and_told_in_few_words() {
     let why = &plan.report[0].message;
     let end = "waits through 9991 more for Service default/s10000, which is not there";
     assert!(why.ends_with(end) && why.len() < 600, "{why}");
+    assert_eq!(plan.causes.len(), 10_000);
+    let cause = "Service default/s10000 is not there";
+    assert!(plan.causes.values().all(|it| it == cause));
     let circle = chain(10_000, 0);
     assert!(circle.objects.is_empty() && circle.faults.len() < 100);
     assert!(circle.faults.iter().all(|it| it.code == Code::Cycle));

@@ -9,7 +9,7 @@ use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::request::{RecordFate, SourceReport};
 use kelson_model::source::{Fault, Held, Kept};
 
-use crate::world::{SOURCE, World, desired, is_unchanged, revision, service, spec};
+use crate::world::{SOURCE, World, desired, is_unchanged, revision, service, service_in, spec};
 
 fn report(number: u32) -> SourceReport {
     SourceReport {
@@ -226,11 +226,17 @@ fn where_more_objects_wait_than_are_listed_that_is_said_of_each_that_may_be_amon
         reason: KeptReason::WaitsForOthers,
         message: "waits for api".to_owned(),
     };
-    for (observed, kept, is_said) in [
+    let group = |namespace: &str| Kept {
+        object: service_in(namespace, "first"),
+        reason: KeptReason::WaitsWithOthers,
+        message: format!("the cause in {namespace}"),
+    };
+    for (observed, mut kept, is_said) in [
         (Some(revision(9)), Vec::new(), true),
         (Some(revision(9)), vec![listed], false),
         (world.applied(SOURCE), Vec::new(), false),
     ] {
+        kept.extend(["default", "bank"].map(group));
         world.done(Command::ReportSource(SourceReport {
             observed,
             kept,
@@ -240,6 +246,9 @@ fn where_more_objects_wait_than_are_listed_that_is_said_of_each_that_may_be_amon
         let (memory, now) = (RoundMemory::default(), world.state.time);
         let lines = explain_object(&world.state, &memory, &web, now).unwrap();
         assert_eq!(lines.iter().any(|it| it.reason == "MayWait"), is_said);
+        let tells = |message: &str| lines.iter().any(|it| it.message == message);
+        assert_eq!(tells("the cause in default"), is_said);
+        assert!(!tells("the cause in bank"));
         let new = explain_absent(&world.state, None, &web.namespace, "wren").unwrap();
         assert!(new.lines.iter().any(|it| it.reason == "MayWait"));
     }

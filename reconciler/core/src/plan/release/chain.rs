@@ -61,6 +61,16 @@ impl<'a> Chains<'a> {
         clauses.join(", which ") + &self.way_out(at, cause).unwrap_or_default()
     }
 
+    /// The end of that sentence, alike for all that wait for the same; `None` in a circle.
+    pub(super) fn cause(&self, at: usize) -> Option<String> {
+        let (cause, _) = self.ends.get(at).copied().flatten()?;
+        let clause = self.clause(cause)?;
+        Some(match cause == at {
+            true => format!("each {clause}"),
+            false => format!("{} {clause}", self.members.get(cause)?.key),
+        })
+    }
+
     /// Whether the wait of a member does not end by itself.
     pub(super) fn is_stuck(&self, at: usize) -> bool {
         let Some((cause, _)) = self.ends.get(at).copied().flatten() else {

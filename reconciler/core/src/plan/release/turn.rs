@@ -66,6 +66,9 @@ fn put_off(plan: &mut Plan, loaded: &Loaded, compared: &Comparison, context: Con
                     frozen.push(step.object.clone());
                 }
                 lines.push(line(&step.object, Why::WaitsForOthers, chains.tell(at)));
+                if let Some(cause) = chains.cause(at) {
+                    plan.causes.insert(step.object.clone(), cause);
+                }
                 plan.is_stuck |= chains.is_stuck(at);
                 later.push((waits.turn(at), step));
             }
