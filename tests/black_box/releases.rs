@@ -1,10 +1,13 @@
 //! New versions, good and bad.
 
+use std::path::Path;
+
 use kelson_testkit::manifest::service;
 use kelson_testkit::{Look, Visitor, status};
 
-use crate::cluster::{Cluster, DEADLINE, text};
+use crate::cluster::{Cluster, DEADLINE, file, text};
 use crate::jobs::lines;
+use crate::sources::Two;
 
 #[test]
 fn a_service_scales_up_and_down_and_keeps_the_tasks_it_has() {
@@ -212,4 +215,115 @@ spec:
     let outcome = release("");
     assert_eq!(outcome.code, Some(1), "{outcome}");
     assert!(outcome.to_string().contains("answers"), "{outcome}");
+}
+
+/// A Service that adds a word to `log` in a folder when it starts. It is ready after that, unless
+/// the folder has `shut-NAMESPACE`.
+fn noting(folder: &Path, (namespace, name): (&str, &str), lifecycle: &str, word: &str) -> String {
+    let folder = folder.display();
+    format!(
+        "apiVersion: kelson/v1
+kind: Service
+metadata: {{name: {name}, namespace: {namespace}, lifecycle: {{{lifecycle}}}}}
+spec:
+  run: {{command: sh, args: [-c, 'echo {word} >> {folder}/log; touch up; exec sleep 86400']}}
+  readiness:
+    command: {{command: sh, args: [-c, 'test -e up -a ! -e {folder}/shut-{namespace}']}}
+    interval: 100ms
+    timeout: 60s
+  resources: {{cpus: 0.02, memory: 32Mi}}
+  update: {{minHealthyTime: 100ms}}
+"
+    )
+}
+
+/// A hook that adds its name to `log` in a folder, and ends with this code.
+fn hook(folder: &Path, name: &str, when: &str, code: u8) -> String {
+    let folder = folder.display();
+    format!(
+        "apiVersion: kelson/v1
+kind: Job
+metadata: {{name: {name}, namespace: shop, lifecycle: {{hook: {when}}}}}
+spec:
+  run: {{command: sh, args: [-c, 'echo {name} >> {folder}/log; exit {code}']}}
+  resources: {{cpus: 0.02, memory: 32Mi}}
+  retries: 0
+"
+    )
+}
+
+#[test]
+fn processes_start_in_the_order_of_waves_and_hooks_and_one_that_moves_is_ready_before_it_ends() {
+    let (two, temporary) = (Two::new("apply: atomic"), tempfile::tempdir().unwrap());
+    let folder = temporary.path();
+    let write = |name: &str, text: String| two.remote.write(&file(name), text).unwrap();
+    let push = |message: &str| {
+        let commit = two.remote.commit(message).unwrap();
+        two.ok("source fetch shop");
+        commit
+    };
+    let mut all: Vec<&str> = Vec::new();
+    let mut have_started = |more: &'static str| {
+        all.extend(more.split_whitespace());
+        assert_eq!(lines(&folder.join("log"), all.len()), all);
+    };
+    let webs = || two.cluster.pids("Service/web");
+    write("db", noting(folder, ("shop", "db"), "wave: -1", "db"));
+    write("web", noting(folder, ("shop", "web"), "", "web-1"));
+    write("migrate", hook(folder, "migrate", "before", 0));
+    write("smoke", hook(folder, "smoke", "after", 0));
+    write("alarm", hook(folder, "alarm", "onFailure", 0));
+    two.healthy(&push("all of it"));
+    have_started("db migrate web-1 smoke");
+    let first = webs();
+
+    write("web", noting(folder, ("shop", "web"), "", "web-2"));
+    write("bad", "kind: [".to_owned());
+    let faulty = push("a fault beside a change");
+    assert_ne!(two.held("Atomic")["applied"], faulty);
+    have_started("");
+
+    two.remote.remove(&file("bad")).unwrap();
+    write("migrate", hook(folder, "migrate", "before", 1));
+    push("a hook that fails");
+    have_started("migrate alarm");
+    two.until("the hook is named as the cause", |it| {
+        let kept = it["kept"].to_string();
+        kept.contains("`kelson jobs run migrate -n shop` tries it again")
+    });
+    assert_eq!(webs(), first);
+
+    write("migrate", hook(folder, "migrate", "before", 0));
+    two.healthy(&push("the hook is mended"));
+    have_started("migrate web-2 smoke");
+
+    let shut = folder.join("shut-store");
+    std::fs::write(&shut, "").unwrap();
+    let moved = "movedFrom: {namespace: shop}";
+    write("web", noting(folder, ("store", "web"), moved, "web-3"));
+    let commit = push("web moves");
+    have_started("migrate web-3");
+    let run_in = |namespaces: &[&str]| {
+        let look = |cli: &kelson_testkit::Cli| {
+            let tasks = cli.running("Service/web")?;
+            let found = tasks.iter().map(|it| text(it, "/workload/namespace"));
+            let mut found: Vec<&str> = found.collect();
+            found.sort_unstable();
+            Ok(match found == namespaces {
+                true => Look::Found(()),
+                false => Look::NotYet(format!("{tasks:?}")),
+            })
+        };
+        two.cluster
+            .dev
+            .wait_for("web runs there", DEADLINE, look)
+            .unwrap();
+    };
+    run_in(&["shop", "store"]);
+    let why = two.ok("why Service/web");
+    assert!(why.contains("once Service store/web is healthy"), "{why}");
+    std::fs::remove_file(shut).unwrap();
+    two.healthy(&commit);
+    run_in(&["store"]);
+    have_started("smoke");
 }

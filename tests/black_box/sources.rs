@@ -17,13 +17,13 @@ const SHOP: &str = "Source/shop";
 
 /// A cluster whose own repository declares another one as `shop`, with these fields. That is asked
 /// once an hour, so that nothing here comes by the clock.
-struct Two {
-    cluster: Cluster,
-    remote: TestRepo,
+pub(crate) struct Two {
+    pub(crate) cluster: Cluster,
+    pub(crate) remote: TestRepo,
 }
 
 impl Two {
-    fn new(fields: &str) -> Two {
+    pub(crate) fn new(fields: &str) -> Two {
         Two::on(Cluster::empty(), "", fields)
     }
 
@@ -46,7 +46,7 @@ impl Two {
         two
     }
 
-    fn ok(&self, line: &str) -> String {
+    pub(crate) fn ok(&self, line: &str) -> String {
         let words: Vec<&str> = line.split(' ').chain(["-n", "shop"]).collect();
         self.cluster.dev.cli().ok(&words).unwrap()
     }
@@ -59,7 +59,7 @@ impl Two {
         commit
     }
 
-    fn until(&self, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
+    pub(crate) fn until(&self, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
         let look = |cli: &kelson_testkit::Cli| {
             let status = cli.status()?;
             let sources = status["sources"].as_array().into_iter().flatten();
@@ -74,13 +74,13 @@ impl Two {
         self.cluster.dev.wait_for(what, DEADLINE, look).unwrap()
     }
 
-    fn healthy(&self, revision: &str) {
+    pub(crate) fn healthy(&self, revision: &str) {
         self.until("it is healthy", |it| {
             it["applied"] == revision && it["health"] == "Healthy"
         });
     }
 
-    fn held(&self, reason: &str) -> Value {
+    pub(crate) fn held(&self, reason: &str) -> Value {
         self.until(reason, |it| it["held"]["reason"] == reason)
     }
 
