@@ -13,6 +13,7 @@ use crate::observed::{MIRRORED, Mirror};
 use crate::reconciler::Reconciler;
 use crate::source::RefWatcher;
 use crate::tip::Beats;
+use crate::trouble::Trouble;
 
 pub(super) struct Clocked {
     pub(super) stand: Stand,
@@ -20,7 +21,23 @@ pub(super) struct Clocked {
     rows: BatchStream,
     pub(super) mirror: Mirror,
     pub(super) now: WallTime,
-    _refs: RefWatcher,
+    config: Config,
+    refs: RefWatcher,
+}
+
+/// A loop that knows nothing yet.
+fn begin(stand: &Stand, config: &Config, refs: &RefWatcher) -> Reconciler {
+    let hooks = Hooks {
+        validator: Arc::clone(&stand.validator),
+        ..Hooks::default()
+    };
+    Reconciler::new(
+        config,
+        (Arc::new(config.open().unwrap()), None),
+        Arc::new(stand.kernel.clone()),
+        &hooks,
+        Beats::Refs(refs.subscribe()),
+    )
 }
 
 impl Clocked {
@@ -45,26 +62,17 @@ impl Clocked {
             source: source.to_owned(),
             ..Config::dev(stand.repository.path.clone())
         };
-        let git = Arc::new(config.open().unwrap());
+        let git = config.open().unwrap();
         let refs = RefWatcher::spawn(git.watch_paths(), config.poll).unwrap();
-        let hooks = Hooks {
-            validator: Arc::clone(&stand.validator),
-            ..Hooks::default()
-        };
-        let reconciler = Reconciler::new(
-            &config,
-            (git, None),
-            Arc::new(stand.kernel.clone()),
-            &hooks,
-            Beats::Refs(refs.subscribe()),
-        );
+        let reconciler = begin(&stand, &config, &refs);
         let mut clocked = Self {
             rows: stand.kernel.watch(&MIRRORED),
             stand,
             reconciler,
             mirror: Mirror::default(),
             now: WallTime(1_000_000),
-            _refs: refs,
+            config,
+            refs,
         };
         clocked.after(0).await;
         clocked
@@ -77,17 +85,31 @@ impl Clocked {
             self.reconciler.stir();
         }
         for _ in 0..20 {
-            while let Some(Some(batch)) = self.rows.next().now_or_never() {
-                self.mirror.take_in(batch, self.now);
-            }
-            self.reconciler.take_in(self.mirror.clone());
-            let before = self.stand.kernel.look(|state| state.index);
-            self.reconciler.pass(self.now).await.unwrap();
-            if self.stand.kernel.look(|state| state.index) == before {
+            if !self.pass().await.unwrap() {
                 return;
             }
         }
         panic!("the loop does not come to rest");
+    }
+
+    /// Makes one pass; says whether it has written anything.
+    pub(super) async fn pass(&mut self) -> Result<bool, Trouble> {
+        // A task that has used up its turn would find no rows.
+        tokio::task::yield_now().await;
+        while let Some(Some(batch)) = self.rows.next().now_or_never() {
+            self.mirror.take_in(batch, self.now);
+        }
+        self.reconciler.take_in(self.mirror.clone());
+        let before = self.stand.kernel.look(|state| state.index);
+        self.reconciler.pass(self.now).await?;
+        Ok(self.stand.kernel.look(|state| state.index) != before)
+    }
+
+    /// Drops the loop with all that it knows, as a crash does, and begins another.
+    pub(super) fn begin_anew(&mut self) {
+        self.reconciler = begin(&self.stand, &self.config, &self.refs);
+        self.rows = self.stand.kernel.watch(&MIRRORED);
+        self.mirror = Mirror::default();
     }
 
     /// Changes a Service by hand; says whether it is put back at once.

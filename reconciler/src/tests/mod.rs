@@ -10,6 +10,7 @@ mod bad_commits;
 mod branches;
 mod clocked;
 mod connection;
+mod crashing;
 mod declared;
 mod drifting;
 mod foretold;
