@@ -139,7 +139,7 @@ fn holding(folder: &Path, text: &str) -> String {
 
 #[test]
 fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing_else_has_it() {
-    let repo = TestRepo::init().unwrap();
+    let (repo, ports) = (TestRepo::init().unwrap(), PortRange::take().unwrap());
     let members = Members::following(repo.path(), 1).unwrap();
     let mut shop = Shop { repo, members };
     shop.members.join_agent(&[]).unwrap();
@@ -256,7 +256,8 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
     let turns = shop.members.data_dir(0).unwrap().with_file_name("turns");
     let replay = "framework replay service -n shop -o wide --save";
     told += &shop.ok(&format!("{replay} {}", turns.display()));
-    told += &a_source_uses_its_token_and_the_secret_of_its_webhooks(&mut shop, second);
+    told +=
+        &a_source_uses_its_token_and_the_secret_of_its_webhooks(&mut shop, second, ports.nth(0));
 
     let audit = shop.ok("audit -o json");
     for deed in ["showSecret", "makeSecretKey", "dropSecretKey"] {
@@ -309,6 +310,7 @@ fn a_value_reaches_its_task_through_every_change_of_keys_and_members_and_nothing
 fn a_source_uses_its_token_and_the_secret_of_its_webhooks(
     shop: &mut Shop,
     member: usize,
+    port: u16,
 ) -> String {
     let forge = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/far.git", forge.local_addr().unwrap());
@@ -327,8 +329,7 @@ fn a_source_uses_its_token_and_the_secret_of_its_webhooks(
     let secret = format!("{CANARY}-of-the-hook");
     shop.encrypt("hook", secret.as_bytes());
     shop.encrypt("deploy", format!("{CANARY}-deploy").as_bytes());
-    let ports = PortRange::take().unwrap();
-    let hooks = format!("127.0.0.1:{}", ports.nth(0));
+    let hooks = format!("127.0.0.1:{port}");
     shop.members.kill(member).unwrap();
     shop.members
         .run_with(member, &["--webhooks", hooks.as_str()])
