@@ -190,15 +190,6 @@ pub(crate) enum Verb {
     /// Probes addresses by HTTP or TCP (started as a gate of a Service)
     #[command(hide = true)]
     Probe(verbs::probe::Probe),
-    /// Holds one task (started by agents only)
-    #[command(hide = true)]
-    Shim(processes::shim::Shim),
-    /// Becomes a task's program (started by shims only)
-    #[command(hide = true)]
-    Gate(processes::shim::Gate),
-    /// Runs the program of a task's check (started by agents only)
-    #[command(hide = true)]
-    Check(processes::shim::Check),
     /// Compiles one component within limits (started by the sandbox only)
     #[command(hide = true)]
     CompileComponent(processes::compile::CompileComponent),

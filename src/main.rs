@@ -34,15 +34,17 @@ use output::{Output, Palette};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let Arguments { common, verb } = Arguments::parse();
-    let context = Context { common };
     // A dump of the memory would have keys and secrets in it.
     let none = Rlimit {
         current: Some(0),
         ..getrlimit(Resource::Core)
     };
     let _ = setrlimit(Resource::Core, none);
-    match run(verb, &context) {
+    if let Some(exit) = processes::shim::run() {
+        return exit;
+    }
+    let Arguments { common, verb } = Arguments::parse();
+    match run(verb, &Context { common }) {
         Ok(exit) => exit,
         Err(error) => {
             let exit = exit_of(&error);
@@ -66,10 +68,6 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
             .into());
     }
     let exit = match verb {
-        // Each task has these: they start fast, and have threads and signals as they came.
-        Verb::Shim(shim) => return Ok(processes::shim::run_shim(&shim)),
-        Verb::Gate(gate) => return Ok(processes::shim::run_gate(&gate)),
-        Verb::Check(check) => return Ok(processes::shim::run_check(&check)),
         Verb::CompileComponent(compile) => return Ok(processes::compile::run(&compile)),
         Verb::Dev(dev) => runtime::of_process(processes::dev::run(dev, context)),
         Verb::Kernel(kernel) => runtime::of_process(processes::kernel::run(kernel)),

@@ -29,7 +29,7 @@ use crate::ports::PortGuard;
 use crate::proc;
 use crate::record::{
     EXITED, ExitedRecord, LOGS, LogLimit, ProcessName, RECORD_VERSION, RUNNING, SPEC, ShimLaunch,
-    SpecRecord, WORK, read_bounded, read_record, write_first_record,
+    SpecRecord, WORK, read_bounded, read_record, replace_record,
 };
 use crate::secrets::Secrets;
 use crate::shim::Bundle;
@@ -179,7 +179,7 @@ impl Launcher {
     }
 
     /// Makes the directory of a task that was ordered then, lays the files and the volumes, makes
-    /// the cgroups, and writes the specification durably, last.
+    /// the cgroups, and writes the specification, last.
     ///
     /// # Errors
     /// A sentence for people; nothing of the task is left then but its directory.
@@ -259,7 +259,7 @@ impl Launcher {
             },
             order,
         };
-        if let Err(error) = write_first_record(&directory, SPEC, &spec) {
+        if let Err(error) = replace_record(&directory, SPEC, &spec) {
             groups.remove();
             return Err(error.to_string());
         }

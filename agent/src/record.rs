@@ -1,10 +1,11 @@
 //! The durable records of one task: what to run, what was started, how it ended.
 //!
 //! *Guarantees*: a record is there whole or not at all, also after a power cut: it is written under
-//! another name, synced, renamed, and the directory synced. `spec.json` stands before the shim is
-//! started, `running.json` before the program is, `exited.json` before the shim is gone; the room
-//! for it on the disk is taken before the program starts, so that a full disk loses no exit status.
-//! `notes.json` is whole too, but outlives the agent only, not the machine.
+//! another name, synced, renamed, and the directory synced. `running.json` stands before the program
+//! is started, `exited.json` before the shim is gone; the room for it on the disk is taken before
+//! the program starts, so that a full disk loses no exit status. `spec.json` is whole for the shim,
+//! which syncs it before either of those: alone, a power cut may tear it. `notes.json` is whole
+//! too, but outlives the agent only, not the machine.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -196,21 +197,6 @@ pub(crate) fn write_durably(
     name: &str,
     content: &[u8],
 ) -> Result<(), RecordError> {
-    write_whole(directory, name, content)?;
-    sync_directory(directory)
-}
-
-/// Makes the names in a directory durable.
-pub(crate) fn sync_directory(directory: &Path) -> Result<(), RecordError> {
-    let synced = File::open(directory).and_then(|opened| opened.sync_all());
-    synced.map_err(|source| RecordError::Io {
-        path: directory.to_owned(),
-        source,
-    })
-}
-
-/// Writes a file whole; its content is durable, its name once the directory is synced.
-fn write_whole(directory: &Path, name: &str, content: &[u8]) -> Result<(), RecordError> {
     let path = directory.join(name);
     let temporary = temporary(directory, name);
     let write = || -> std::io::Result<()> {
@@ -220,7 +206,17 @@ fn write_whole(directory: &Path, name: &str, content: &[u8]) -> Result<(), Recor
         file.sync_all()?;
         fs::rename(&temporary, &path)
     };
-    write().map_err(|source| RecordError::Io { path, source })
+    write().map_err(|source| RecordError::Io { path, source })?;
+    sync(directory)
+}
+
+/// Makes the content of a file durable, or the names in a directory.
+pub(crate) fn sync(path: &Path) -> Result<(), RecordError> {
+    let synced = File::open(path).and_then(|opened| opened.sync_all());
+    synced.map_err(|source| RecordError::Io {
+        path: path.to_owned(),
+        source,
+    })
 }
 
 /// Where a record is written before it has its name.
@@ -243,15 +239,15 @@ pub(crate) fn reserve_exit(directory: &Path) -> Result<(), RecordError> {
     let take = || -> std::io::Result<()> {
         let mut file = open_temporary(&path)?;
         match fallocate(&file, FallocateFlags::empty(), 0, EXIT_ROOM) {
-            Ok(()) => {}
+            Ok(()) => Ok(()),
             // Not every file system can promise room; bytes that are written have theirs.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
                 let room = usize::try_from(EXIT_ROOM).unwrap_or_default();
                 file.write_all(&vec![0u8; room])?;
+                file.sync_all()
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => Err(error.into()),
         }
-        file.sync_all()
     };
     take().map_err(|source| RecordError::Io { path, source })
 }
@@ -270,7 +266,7 @@ pub(crate) fn write_exit(directory: &Path, record: &ExitedRecord) -> Result<(), 
         fs::rename(&temporary, &path)
     };
     write().map_err(|source| RecordError::Io { path, source })?;
-    sync_directory(directory)
+    sync(directory)
 }
 
 /// Keeps what the next agent must know. It is not synced: where the machine dies, the task dies
@@ -331,16 +327,11 @@ pub(crate) fn read_stop(directory: &Path) -> Option<StopNote> {
     record.note.stop
 }
 
-/// Writes the first record of a new task directory. The directory's own name is made durable in
-/// `tasks`; the record's name is made so together with that of `running.json`, before the program
-/// starts.
-pub(crate) fn write_first_record<T: Serialize>(
-    directory: &Path,
-    name: &str,
-    record: &T,
-) -> Result<(), RecordError> {
-    write_whole(directory, name, &to_json(directory, name, record)?)?;
-    directory.parent().map_or(Ok(()), sync_directory)
+/// Makes `spec.json` durable, and the name of its directory. Its own name becomes so together with
+/// that of the next record.
+pub(crate) fn sync_spec(directory: &Path) -> Result<(), RecordError> {
+    sync(&directory.join(SPEC))?;
+    sync(&directory.join(".."))
 }
 
 /// Writes a record whole and durably.

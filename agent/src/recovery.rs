@@ -26,8 +26,8 @@ use crate::isolation::Groups;
 use crate::launch::{AdoptedShim, Launcher, ending};
 use crate::proc;
 use crate::record::{
-    EXITED, LOCK, RUNNING, RunningRecord, SPEC, ShimLaunch, SpecRecord, read_notes, read_record,
-    read_stop,
+    EXITED, LOCK, RUNNING, RecordError, RunningRecord, SPEC, ShimLaunch, SpecRecord, read_notes,
+    read_record, read_stop,
 };
 
 /// How long a shim that has just been started may take to write its record.
@@ -86,7 +86,8 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
                     launcher.remove(task);
                 }
             },
-            Ok(None) if is_untouched(launcher, task) => {
+            // A power cut may tear one that no shim has synced yet.
+            Ok(None) | Err(RecordError::Json { .. }) if is_untouched(launcher, task) => {
                 tracing::debug!(%task, "deleting a task that was never prepared to its end");
                 launcher.remove(task);
             }

@@ -23,7 +23,7 @@ use kelson_model::volume::VolumeLabel;
 use serde::{Deserialize, Serialize};
 
 use crate::isolation::Binding;
-use crate::record::{RECORD_VERSION, RecordError, read_record, sync_directory, write_record};
+use crate::record::{RECORD_VERSION, RecordError, read_record, sync, write_record};
 
 /// What is written on a volume.
 pub(crate) const LABEL: &str = "volume.json";
@@ -185,7 +185,7 @@ impl Volumes {
         // From the label on, it is a volume.
         let written = write_record(&place, LABEL, &record);
         let mut above = self.root.ancestors().take(2);
-        let made = written.and_then(|()| above.try_for_each(sync_directory));
+        let made = written.and_then(|()| above.try_for_each(sync));
         made.map_err(|error| say(&error))?;
         self.changes.fetch_add(1, Ordering::SeqCst);
         Ok(directory)

@@ -252,6 +252,10 @@ async fn a_shim_that_died_while_there_was_no_agent_leaves_a_lost_task_and_no_pro
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_was_written_down_and_never_started_is_started_once_by_the_next_agent() {
+    tokio::join!(written_down(false), written_down(true));
+}
+
+async fn written_down(is_torn: bool) {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     // A shim that cannot run leaves a specification and nothing else, as a crash between the two
     // does.
@@ -272,6 +276,10 @@ async fn a_task_that_was_written_down_and_never_started_is_started_once_by_the_n
     let slow = wait_number(&directory.path().join("slow-pid")).await;
     first.stop(ShutdownMode::LeaveTasks).await;
     kill_9(slow);
+    // A power cut may leave nothing of what no shim has synced.
+    if is_torn {
+        std::fs::write(&spec, "").unwrap();
+    }
 
     let agent = start(directory.path(), &kernel).await;
     assert_eq!(kernel.wait_over(1).await.exit.unwrap().code, Some(5));

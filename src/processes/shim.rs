@@ -1,34 +1,20 @@
 //! `kelson shim`, `kelson gate` and `kelson check`: the agent's modes of this executable that hold
-//! a task and look after it.
+//! a task and look after it. Nobody types them.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Args;
-
-/// What may be typed behind `shim`.
-#[derive(Debug, Args)]
-pub(crate) struct Shim {
-    /// The task's directory
-    directory: PathBuf,
-}
-
-/// What may be typed behind `gate`.
-#[derive(Debug, Args)]
-pub(crate) struct Gate {}
-
-/// What may be typed behind `check`.
-#[derive(Debug, Args)]
-pub(crate) struct Check {}
-
-pub(crate) fn run_shim(shim: &Shim) -> ExitCode {
-    kelson_agent::run_shim(&shim.directory)
-}
-
-pub(crate) fn run_gate(_: &Gate) -> ExitCode {
-    kelson_agent::run_gate()
-}
-
-pub(crate) fn run_check(_: &Check) -> ExitCode {
-    kelson_agent::run_check()
+/// Runs the mode that the arguments name, if they name one.
+///
+/// They are not among the verbs: each task starts two of them, one after the other, and to lay out
+/// all that can be typed takes a third of a start.
+pub(crate) fn run() -> Option<ExitCode> {
+    let words: Vec<OsString> = std::env::args_os().skip(1).collect();
+    match words.as_slice() {
+        [mode, directory] if mode == "shim" => Some(kelson_agent::run_shim(Path::new(directory))),
+        [mode] if mode == "gate" => Some(kelson_agent::run_gate()),
+        [mode] if mode == "check" => Some(kelson_agent::run_check()),
+        _ => None,
+    }
 }

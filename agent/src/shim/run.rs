@@ -26,7 +26,7 @@ use super::sweep::{kill_all, reap_strangers, sweep_orphans};
 use crate::proc;
 use crate::record::{
     EXITED, ExitedRecord, LOCK, LOGS, RECORD_VERSION, RUNNING, RecordError, RunningRecord, SPEC,
-    SpecRecord, read_record, reserve_exit, write_exit, write_record,
+    SpecRecord, read_record, reserve_exit, sync_spec, write_exit, write_record,
 };
 
 /// How often strangers that have ended are reaped.
@@ -116,6 +116,8 @@ fn hold(directory: &Path) -> Result<(), ShimError> {
     let control = listen().map_err(io("the control pipe"))?;
     let (mut child, mut socket) = start_gate()?;
     let record = running_record(child.id());
+    // While the gate starts.
+    sync_spec(here)?;
     reserve_exit(here)?;
     write_record(here, RUNNING, &record)?;
     // Only now, since all that may take long.
@@ -207,6 +209,7 @@ fn finish_unstarted(
         ..unstarted
     };
     sweep_orphans(&spec.launch.groups);
+    sync_spec(Path::new("."))?;
     write_exit(Path::new("."), &record)?;
     spec.launch.groups.remove();
     say("ended");
