@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 pub(crate) mod comment;
 pub(crate) mod completions;
 pub(crate) mod confirm;
+mod declaring;
 pub(crate) mod describe;
 mod developing;
 pub(crate) mod doctor;

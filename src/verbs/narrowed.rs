@@ -47,7 +47,8 @@ pub(super) async fn observe_allowed(
     Ok((mirror, Some(narrowed)))
 }
 
-fn row(key: &ObjectKey, json: &Value) -> Row {
+/// The row of an object, as the kernel would tell it.
+pub(super) fn row(key: &ObjectKey, json: &Value) -> Row {
     Row {
         kind: RowKind::Object,
         key: key.to_string(),
@@ -55,7 +56,8 @@ fn row(key: &ObjectKey, json: &Value) -> Row {
     }
 }
 
-fn take_in(mirror: &mut Mirror, rows: Vec<Row>) {
+/// Takes rows for told.
+pub(super) fn take_in(mirror: &mut Mirror, rows: Vec<Row>) {
     let batch = Batch {
         index: mirror.index(),
         is_restart: false,

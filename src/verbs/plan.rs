@@ -28,6 +28,7 @@ use kelson_reconciler_core::review::Review;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::declaring::Ahead;
 use super::manifests::{Schedulers, Where, open_repository};
 use super::narrowed::observe_allowed;
 use super::source::meant;
@@ -79,8 +80,23 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     // What is wrong here is told before a kernel is looked for.
     arguments.place.open()?;
     let client = context.client().await?;
-    let (mirror, narrowed) = observe_allowed(&client, context).await?;
-    let record = record_of(arguments, &mirror)?;
+    let (in_force, narrowed) = observe_allowed(&client, context).await?;
+    let ahead = Ahead {
+        in_force: &in_force,
+        narrowed: narrowed.as_ref(),
+        place: &arguments.place,
+        schedulers: &schedulers,
+    };
+    let (record, declared) = match (record_of(arguments, &in_force), &arguments.source) {
+        // A saved plan is carried out under the declaration in force.
+        (found, _) if arguments.out.is_some() => (found?, None),
+        (Ok(record), _) => (record.clone(), ahead.known(&record)),
+        (Err(error), typed) => {
+            let added = typed.as_deref().and_then(|typed| ahead.added(typed));
+            added.map(|(record, it)| (record, Some(it))).ok_or(error)?
+        }
+    };
+    let mirror = declared.as_ref().map_or(&in_force, |it| &it.rows).clone();
     let mut reading = mirror.reading(&record.name).unwrap_or_default();
     reading.overlay = arguments.place.overlay.clone().or(reading.overlay);
     let reading_is_plain = reading.overlay.is_none();
@@ -123,7 +139,9 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     }
     // Who is to approve a plan wants to see what comes of it.
     let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
-    let preview: Option<Preview> = if plan.has_changes() && is_coming {
+    let asker = ahead.asker(&record.name, declared.as_ref());
+    let asker = asker.filter(|_| plan.has_changes() && is_coming);
+    let preview: Option<Preview> = if let Some(asker) = asker {
         let coming = plan.later.iter();
         let coming = coming.filter_map(|step| desired.loaded.object(&step.object));
         // What goes over to another source runs on.
@@ -134,7 +152,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
             .chain(coming.map(|it| &it.desired))
             .filter(|it| namespace.is_none_or(|own| it.key.namespace == *own));
         let request = PlanRequest {
-            source: record.name.clone(),
+            source: asker,
             objects: objects.cloned().collect(),
             prune: going.map(|it| it.object.clone()).collect(),
         };
@@ -149,6 +167,8 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let mut checked = validation(&desired);
     let left = left_volumes(&plan, &desired.loaded, mirror.objects(), &kinds);
     checked.warnings.extend(left);
+    let beside = ahead.warnings(&record, declared.as_ref(), &desired, &plan);
+    checked.warnings.extend(beside);
     if let Some(narrowed) = &narrowed {
         let unseen = narrowed.warnings(&record.name, preview.as_ref());
         checked.warnings.extend(unseen);

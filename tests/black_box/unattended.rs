@@ -236,4 +236,32 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     comes_to(&cluster, "Environment/prod", &reported, "Healthy");
     ok("promote prod");
     comes_to(&cluster, "Environment/prod", &mended, "Healthy");
+    a_plan_goes_by_the_declarations_of_its_files(repo, &clone);
+}
+
+fn a_plan_goes_by_the_declarations_of_its_files(repo: &TestRepo, clone: &Cli) {
+    let says = |words: &[&str], parts: &[&str]| {
+        let plan = clone.ok(words).unwrap();
+        assert!(parts.iter().all(|part| plan.contains(part)), "{plan}");
+    };
+    let write = |name: &str, text: String| repo.write(&file(name), text).unwrap();
+    let prod = |overlay: &str| {
+        let spec = format!("overlay: {overlay}, after: staging");
+        write("env-prod", manifest("Environment", "prod", &spec));
+    };
+    let removes = "it removes Service prod/web";
+    prod("staging");
+    says(&["plan"], &[removes]);
+    let parts = [removes, "- Service prod/web", "only when it is promoted"];
+    says(&["plan", "--env", "prod"], &parts);
+
+    // What is promoted does not have a new overlay.
+    write(
+        "qa",
+        manifest("Overlay", "qa", "bases: [base], namespace: qa"),
+    );
+    prod("qa");
+    says(&["plan", "--env", "prod"], &["there is no Overlay qa"]);
+    write("env-qa", manifest("Environment", "qa", "overlay: qa"));
+    says(&["plan", "--env", "qa"], &["+ Service qa/web"]);
 }

@@ -108,7 +108,7 @@ pub fn summary(plan: &Plan) -> String {
         (plan.later.len(), "of these later"),
         (left.count(), "left as they are"),
         (plan.unchanged.saturating_sub(moved), "unchanged"),
-        (moved, "moved in git"),
+        (moved, "only recorded anew"),
     ]
     .into_iter()
     .filter(|(count, _)| *count > 0)

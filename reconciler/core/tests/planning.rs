@@ -551,6 +551,7 @@ fn git_saying_what_was_set_by_hand_settles_it() {
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
     let plan = plan_of(&loaded, &observed);
     assert_eq!(kinds_of(&plan), [(StepKind::Move, "web".to_owned())]);
+    assert_eq!(summary(&plan), "1 only recorded anew");
 }
 
 #[test]

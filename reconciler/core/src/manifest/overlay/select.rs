@@ -273,7 +273,9 @@ fn unknown(name: &str, all: &[&Arc<Overlay>]) -> Vec<Fault> {
     let name = cut(name);
     let hint = match nearest(&name, all.iter().filter_map(|it| it.name())) {
         Some(meant) => format!("did you mean {}?", meant.word),
-        None => "commit it among the manifests, or name another one".to_owned(),
+        None => "commit it among the manifests, or name another one; \
+                 an environment that comes after another has it once it is promoted"
+            .to_owned(),
     };
     let message = format!("there is no Overlay {name}");
     let nameless = all.iter().filter(|it| it.name().is_none());
