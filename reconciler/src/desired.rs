@@ -35,7 +35,7 @@ pub struct Desired {
     /// What is wrong with components that its frameworks name, where they were asked here. Their
     /// objects are accepted all the same, and the kernel says so of them.
     pub components: Vec<Fault>,
-    /// What policies warn of; it keeps nothing back.
+    /// What policies warn of, and what the command line doubts; it keeps nothing back.
     pub warnings: Vec<Fault>,
 }
 

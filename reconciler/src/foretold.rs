@@ -16,7 +16,7 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
-use kelson_reconciler_core::manifest::{Kinds, KindsError, Loaded, LoadedObject, fault_at};
+use kelson_reconciler_core::manifest::{Kinds, KindsError, Loaded, LoadedObject, doubts, fault_at};
 use kelson_reconciler_core::observed::Observed;
 use kelson_trust::check_certified;
 use serde::Deserialize as _;
@@ -166,6 +166,7 @@ impl<'a> Checking<'a> {
             };
             Some(unusable(object, error.to_string(), hint))
         });
+        desired.warnings.extend(doubts(&desired.loaded, &kinds));
         desired.components = hearing.faults;
         desired.components.extend(unusable);
         Ok((Foretold { desired, kinds }, hearing.rows))

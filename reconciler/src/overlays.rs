@@ -78,19 +78,33 @@ pub fn check_tree(
         let (laid, _) = checking.check(frameworks.clone(), Some(name), false)?;
         let one = validation(&laid.desired);
         all.objects += one.objects;
-        // What is told already may be told again, with a longer hint.
-        let is_new = |new: &Fault| {
-            let mut told = all.errors.iter();
-            !told.any(|it| {
-                (&it.file, it.line, &it.message, &it.related)
-                    == (&new.file, new.line, &new.message, &new.related)
-            })
-        };
-        let errors: Vec<_> = one.errors.into_iter().filter(is_new).collect();
-        all.errors = tidy([all.errors, errors].concat());
-        all.warnings = tidy([all.warnings, one.warnings].concat());
+        all.errors = joined(all.errors, one.errors);
+        all.warnings = joined(all.warnings, one.warnings);
     }
     all.errors = tidy(all.errors);
     all.valid = all.errors.is_empty();
     Ok((all, plain.kinds))
+}
+
+/// Adds the faults of one more overlay. One that is told already, as that of a base is, only gets
+/// the further places.
+fn joined(mut told: Vec<Fault>, more: Vec<Fault>) -> Vec<Fault> {
+    let mut new = Vec::new();
+    for fault in more {
+        let same = told.iter_mut().find(|it| {
+            (&it.file, it.line, it.column, &it.message)
+                == (&fault.file, fault.line, fault.column, &fault.message)
+        });
+        let Some(same) = same else {
+            new.push(fault);
+            continue;
+        };
+        for place in fault.related {
+            if same.related.len() < Fault::MAX_RELATED && !same.related.contains(&place) {
+                same.related.push(place);
+            }
+        }
+    }
+    told.extend(new);
+    tidy(told)
 }

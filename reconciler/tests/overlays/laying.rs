@@ -57,6 +57,13 @@ fn a_variable_that_is_unknown_unused_or_in_a_key_is_a_fault() {
 }
 
 #[test]
+fn who_writes_a_variable_as_flux_does_is_told_how() {
+    let desired = laid("run: {command: a, args: ['${n}']}", "vars: {n: 3}");
+    let hint = &only_fault(&desired, Code::BadOverlay).hint;
+    assert!(hint.contains("$(vars.NAME)"), "{hint}");
+}
+
+#[test]
 fn a_merge_goes_by_name_or_path_and_removes_with_null() {
     let desired = patched(
         "instances: 2\nports: [{name: a}, {name: b}]\n\

@@ -6,8 +6,10 @@ use std::process::Command;
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::report::Validation;
 use kelson_reconciler::{Components, NoOverlay, check_source, check_tree, overlay_of};
 
+use crate::policies::policy;
 use crate::support::*;
 
 fn shop() -> Repo {
@@ -166,4 +168,51 @@ fn the_example_is_valid_in_each_environment_until_it_breaks_its_policy() {
         "kelson/policy.yaml:6",
     ];
     assert_eq!(places(&errors[0]), at);
+}
+
+fn checked(repo: &Repo) -> Validation {
+    let sandbox: Arc<dyn Components> = Arc::new(NoComponents);
+    check_tree(&repo.tree(), frameworks(), &sandbox).unwrap().0
+}
+
+#[test]
+fn a_fault_of_a_base_is_told_once_and_names_each_overlay() {
+    let web = document("Service", "web", "run: {command: web}\ninstances: many");
+    let errors = checked(&Repo::with(&[
+        ("base/web.yaml", &web),
+        ("a.yaml", &overlay("a", "bases: [base]\nnamespace: a")),
+        ("b.yaml", &overlay("b", "bases: [base]\nnamespace: b")),
+    ]))
+    .errors;
+    assert_eq!(errors.len(), 1, "{errors:?}");
+    let at = ["base/web.yaml:6", "a.yaml:3", "b.yaml:3"];
+    assert_eq!(places(&errors[0]), at);
+}
+
+#[test]
+fn slips_in_environments_and_policies_are_warned_of() {
+    let repo = shop();
+    repo.write("e.yaml", &document("Environment", "test", "overlay: test"));
+    let after = |name: &str| {
+        let spec = format!("overlay: prod\nafter: {name}");
+        document("Environment", "prod", &spec)
+    };
+    let about = |kinds: &str| policy("p", "true", &format!("match: {{kinds: [{kinds}]}}"));
+    let rule = |rule: &str| policy("p", rule, "match: {kinds: [Spark]}");
+    for (text, hint) in [
+        (after("test"), ""),
+        (after("tset"), "did you mean test?"),
+        (about("Service, Spark"), ""),
+        (about("Services"), "did you mean Service?"),
+        (rule("quantity(object.a) <= quantity('64Mi')"), ""),
+        (rule("object.a == '64Mi' && object.b < 'm'"), ""),
+        (rule("object.a <= '64Mi'"), "quantity('64Mi')"),
+        (rule("'10s' > object.a"), "duration('10s')"),
+    ] {
+        repo.write("x.yaml", &text);
+        let all = checked(&repo);
+        assert_eq!(all.errors, [], "{text}");
+        assert_eq!(all.warnings.len(), usize::from(!hint.is_empty()), "{text}");
+        assert!(all.warnings.iter().all(|it| it.hint.ends_with(hint)));
+    }
 }

@@ -1,11 +1,16 @@
 //! What is allowed, and is hardly ever what somebody means.
 
 use kelson_model::code::Code;
+use kelson_model::declared::{ENVIRONMENT, POLICY};
+use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use serde_json::Value;
 
-use super::load::{LoadedObject, fault_at};
+use super::kinds::Kinds;
+use super::load::{Loaded, LoadedObject, fault_at};
+use super::nearest::nearest;
 use super::pointer;
+use super::policy::slips;
 use super::program;
 use super::tree::cut;
 
@@ -45,6 +50,36 @@ pub fn advice(object: &LoadedObject) -> Vec<Fault> {
         )
     });
     advice.take(MAX_ADVICE).collect()
+}
+
+/// What to look at in the Policies and Environments of a commit. Nothing of it is a fault: another
+/// source may have what they name.
+pub fn doubts(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
+    let of_kind = |kind: &'static str| {
+        let objects = loaded.objects.iter();
+        objects.filter(move |it| it.desired.key.kind == kind)
+    };
+    let mut found: Vec<Fault> = of_kind(POLICY).flat_map(|it| slips(it, kinds)).collect();
+    for environment in of_kind(ENVIRONMENT) {
+        let own = &environment.desired.key;
+        let after = environment.desired.spec.pointer("/after");
+        let Some(after) = after.as_ref().and_then(Value::as_str) else {
+            continue;
+        };
+        let key = ObjectKey::new(ENVIRONMENT, own.namespace.clone(), after);
+        if loaded.wants(&key) || loaded.in_bad_files.contains_key(&key) {
+            continue;
+        }
+        let others = of_kind(ENVIRONMENT).map(|it| &it.desired.key);
+        let others = others.filter(|it| it.namespace == own.namespace && it.name != own.name);
+        let hint = match nearest(after, others.map(|it| it.name.as_str())) {
+            Some(meant) => format!("did you mean {}?", meant.word),
+            None => "nothing is promoted by itself unless another source declares it".to_owned(),
+        };
+        let (at, message) = ("/spec/after", format!("no manifest here declares {key}"));
+        found.push(fault_at(environment, at, Code::Unlikely, message, hint));
+    }
+    found
 }
 
 /// Programs whose names have blanks in them, and that are no files of the same task.

@@ -61,7 +61,7 @@ mod written;
 mod wrong_type;
 mod yaml;
 
-pub use advice::advice;
+pub use advice::{advice, doubts};
 pub use declared::{check_declarations, check_rights, flaws_of_declaration, objection_to_fetching};
 pub use editor::editor_schema;
 pub use file::Outcome;

@@ -174,7 +174,8 @@ impl Laying<'_, '_> {
         for entry in own.unwrap_or_default() {
             if !self.used.contains(&entry.key) && self.left_out.is_empty() {
                 let message = format!("nothing uses the variable {}", entry.key);
-                let hint = "correct its name, or take it out";
+                let hint = "use it as $(vars.NAME), since ${NAME} is left to the task; \
+                            or correct its name, or take it out";
                 let flaw = Flaw::over(Code::BadOverlay, entry.key_range, message, hint);
                 faults.extend(tell(flaw));
             }

@@ -11,8 +11,10 @@ mod evaluate;
 mod judge;
 mod rule;
 mod schema;
+mod slips;
 mod tokens;
 mod value;
 
 pub use judge::Policies;
 pub(crate) use schema::{policy_schema, wrong_rule};
+pub(crate) use slips::slips;

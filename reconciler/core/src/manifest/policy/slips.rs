@@ -1,0 +1,50 @@
+//! What a Policy may say, and hardly means.
+
+use kelson_model::code::Code;
+use kelson_model::quantity::{Bytes, Millis};
+use kelson_model::source::Fault;
+
+use super::schema::PolicySpec;
+use super::tokens::{Token, tokens};
+use super::value::Value;
+use crate::manifest::kinds::Kinds;
+use crate::manifest::load::{LoadedObject, fault_at};
+use crate::manifest::tree::cut;
+
+/// The warnings about a Policy. A kind that is like none here may be one of another source.
+pub(crate) fn slips(policy: &LoadedObject, kinds: &Kinds) -> Vec<Fault> {
+    let spec: PolicySpec = serde_json::from_str(policy.desired.spec.text()).unwrap_or_default();
+    let mut found = Vec::new();
+    for (index, kind) in spec.about.kinds.iter().enumerate() {
+        if let (None, Some(meant)) = (kinds.get(kind), kinds.nearest(kind)) {
+            let at = format!("/spec/match/kinds/{index}");
+            let message = format!("no kind {kind} is known here, so that it matches nothing");
+            let hint = format!("did you mean {}?", meant.word);
+            found.push(fault_at(policy, &at, Code::Unlikely, message, hint));
+        }
+    }
+    let words = tokens(&spec.rule).unwrap_or_default();
+    if let Some((text, function)) = words.windows(2).find_map(ordered_amount) {
+        let message = format!("'{text}' is a text, and is compared letter by letter");
+        let hint = format!("write {function}(…) on both sides: {function}('{text}')");
+        let at = "/spec/rule";
+        found.push(fault_at(policy, at, Code::Unlikely, message, hint));
+    }
+    found
+}
+
+/// An amount in quotes beside a sign of order, and the function that makes a number of it.
+fn ordered_amount(pair: &[(usize, Token)]) -> Option<(String, &'static str)> {
+    let is_order = |token: &Token| matches!(token, Token::Sign("<" | "<=" | ">" | ">="));
+    let text = match pair {
+        [(_, Token::Literal(Value::Text(text))), (_, sign)] if is_order(sign) => text,
+        [(_, sign), (_, Token::Literal(Value::Text(text)))] if is_order(sign) => text,
+        _ => return None,
+    };
+    let function = if Value::number(text).is_some() || text.parse::<Bytes>().is_ok() {
+        "quantity"
+    } else {
+        text.parse::<Millis>().ok().map(|_| "duration")?
+    };
+    Some((cut(text), function))
+}
