@@ -337,9 +337,15 @@ impl SourceRecord {
         }
     }
 
-    /// What may be so of one that is off trial, behind its name: the kernel keeps no more.
-    pub const OFF_TRIAL: &str = "is pinned, or at a commit that is not known to be on its branch, \
-        or has what `kelson drift` lists as changed by hand";
+    /// What is so of one that is off trial and has these overrides, behind its name. Of other
+    /// causes than a pin the kernel does not keep which it is.
+    pub fn off_trial(overrides: &[Override]) -> String {
+        let other = "is at a commit that is not known to be on its branch, \
+            or has what `kelson drift -A` lists as changed by hand";
+        let mut orders = overrides.iter().map(|it| &it.order);
+        let pin = orders.find(|it| matches!(it, Order::Pin(_)));
+        pin.map_or_else(|| other.to_owned(), |pin| format!("is {pin}"))
+    }
 
     /// Whether it does well, but not as its branch asks, so that nothing soaks in it.
     pub fn is_off_trial(&self) -> bool {

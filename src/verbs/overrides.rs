@@ -290,7 +290,7 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
         }
     };
     if from.is_off_trial && !arguments.force {
-        let message = format!("{} {}", from.name, SourceRecord::OFF_TRIAL);
+        let message = format!("{} {}", from.name, SourceRecord::off_trial(&from.overrides));
         let hint = "end that, or say --force";
         return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     }

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
 use kelson_model::object::{DesiredObject, Lifecycle, ObjectKey, Origin, is_valid_name};
+use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
 use kelson_model::report::SourceStatus;
 use kelson_model::request::{DeclareSource, RemoveObject, Request};
@@ -313,11 +314,16 @@ fn table(sources: &[SourceStatus], palette: Palette) -> String {
             .errors
             .iter()
             .map(|it| format!("{} {} {}", it.file, it.code, it.message));
-        let overrides = source.overrides.iter().map(ToString::to_string);
+        let (pins, others): (Vec<&Override>, Vec<&Override>) =
+            (source.overrides.iter()).partition(|it| matches!(it.order, Order::Pin(_)));
+        let overrides = others.iter().map(ToString::to_string);
         let kept = source
             .kept
             .iter()
             .map(|it| format!("{}: {}", it.object, it.message));
+        // A pin says why this revision is applied, whatever else is so.
+        let mut words: Vec<String> = pins.iter().map(ToString::to_string).collect();
+        words.extend(held.chain(errors).chain(overrides).chain(kept).next());
         table.push([
             Cell::plain(&source.name),
             Cell::plain(&source.branch),
@@ -325,7 +331,7 @@ fn table(sources: &[SourceStatus], palette: Palette) -> String {
             Cell::maybe(source.applied_by.as_deref()),
             Cell::new(source.sync.to_string(), tint_of_sync(source.sync)),
             Cell::new(source.health.to_string(), tint_of_health(source.health)),
-            Cell::maybe(held.chain(errors).chain(overrides).chain(kept).next()),
+            Cell::maybe((!words.is_empty()).then(|| words.join("; "))),
         ]);
     }
     table.render(palette)
@@ -333,7 +339,30 @@ fn table(sources: &[SourceStatus], palette: Palette) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kelson_model::principal::Principal;
+    use kelson_model::time::WallTime;
+
     use super::*;
+
+    #[test]
+    fn a_pin_stands_before_the_promotion_that_it_takes_back() {
+        let said = |order: Order| Override {
+            order,
+            by: Principal::new("ada", "cli"),
+            reason: String::new(),
+            at: WallTime(0),
+            lasts: None,
+        };
+        let orders = [Order::Promote, Order::Pin].into_iter();
+        let orders = orders.filter_map(|order| "a".repeat(40).parse().ok().map(order));
+        let source = SourceStatus {
+            overrides: orders.map(said).collect(),
+            ..SourceStatus::default()
+        };
+        let table = table(&[source], Palette::plain());
+        let both = "pinned to aaaaaaa by ada (cli); promoted to";
+        assert!(table.contains(both), "{table}");
+    }
 
     #[test]
     fn a_source_is_named_in_full_or_by_its_end_where_that_is_clear() {

@@ -165,8 +165,9 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     let ok = |line: &str| clone.ok(&line.split(' ').collect::<Vec<_>>()).unwrap();
     ok(&format!("pin {good} --env staging --reason bisecting"));
     comes_to(&cluster, "Environment/staging", &good, "Healthy");
-    assert!(ok("why Environment/prod").contains("is pinned, or"));
+    assert!(ok("why Environment/prod").contains("is pinned to"));
     let refused = clone.run(&tag).unwrap();
+    assert!(refused.stderr.contains("is pinned to"), "{refused}");
     assert_eq!(refused.code, Some(5), "{refused}");
     assert_eq!(tagged(), [mended.as_str(); 2]);
     ok("wait Environment/staging");

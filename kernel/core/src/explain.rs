@@ -8,6 +8,7 @@ mod glance;
 mod limits;
 mod promotion;
 mod reservations;
+mod sources;
 mod together;
 mod volumes;
 
@@ -34,6 +35,9 @@ pub use self::limits::explain_limits;
 pub(crate) use self::promotion::explain_promotion;
 use self::reservations::explain_keepers;
 pub(crate) use self::reservations::explain_reservations;
+pub(crate) use self::sources::explain_hands;
+use self::sources::explain_source;
+pub use self::sources::explain_unwell;
 use self::together::explain_held_back;
 pub(crate) use self::volumes::explain_small;
 use self::volumes::explain_volumes;
@@ -179,6 +183,9 @@ pub fn explain_glanced(
             let said = status.reason.zip(status.message);
             lines.extend(said.map(|(reason, message)| line(&reason, message)));
             lines.extend(explain_enforcement(state, key).unwrap_or_default());
+            let mut more = explain_source(state, key);
+            more.retain(|it| !lines.contains(it));
+            lines.extend(more);
         }
         None if key.kind != "Framework" => lines.push(line(
             "NoFramework",

@@ -23,7 +23,8 @@ use kelson_model::time::WallTime;
 
 use crate::command::place_objection;
 use crate::explain::{
-    Explanation, explain_limits, explain_promotion, explain_reservations, explain_small,
+    Explanation, explain_hands, explain_limits, explain_promotion, explain_reservations,
+    explain_small,
 };
 use crate::leaving::why_it_stays;
 use crate::lifecycle::holding_up;
@@ -143,8 +144,10 @@ fn declared_health(
             said(waiting, held.reason.word(), held.message.clone())
         }
         (Some(held), _) => said(Health::Degraded, held.reason.word(), held.message.clone()),
-        (None, Some(next)) => said(health, &next.reason, next.message),
-        (None, None) => (health, None, None, None),
+        (None, next) => match explain_hands(record).next().or(next) {
+            Some(first) => said(health, &first.reason, first.message),
+            None => (health, None, None, None),
+        },
     }
 }
 

@@ -11,7 +11,9 @@ use futures_util::StreamExt;
 use kelson_kernel_core::access::Who;
 use kelson_kernel_core::object::Object;
 use kelson_kernel_core::rebalance::{Wish, plan_moves};
-use kelson_kernel_core::{Explanation, Glance, State, explain_absent, explain_glanced, report};
+use kelson_kernel_core::{
+    Explanation, Glance, State, explain_absent, explain_glanced, explain_unwell, report,
+};
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::id::{AgentId, Index};
@@ -475,9 +477,14 @@ async fn why(
             let (key, now) = (object.clone(), kernel.now());
             // Rounds wait for this, and not for the look at all agents and tasks.
             let glance = Glance::of(&state, &kernel.memory(), &key, now);
-            let lines = blocking(move || explain_glanced(&state, &glance, &key, now)).await;
+            let limit = (!reads::reads_all(&kernel, &who)).then_some(namespace);
+            let explain = move || {
+                let mut lines = explain_glanced(&state, &glance, &key, now).unwrap_or_default();
+                lines.extend(explain_unwell(&state, &key, limit.as_ref()));
+                lines
+            };
+            let lines = blocking(explain).await;
             let lines = lines.map_err(|error| Failure::unavailable(error.to_string()))?;
-            let lines = lines.unwrap_or_default();
             return reply(WhyReport {
                 object,
                 lines: blocked(&kernel).chain(lines).collect(),

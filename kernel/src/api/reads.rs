@@ -75,9 +75,14 @@ pub(super) fn as_seen_by(
     state: State,
     namespace: Option<&Namespace>,
 ) -> State {
-    let reads_all = kernel.allow(who, &[Role::Reader], &Place::Everywhere);
-    match namespace.filter(|_| reads_all.is_err()) {
+    match namespace.filter(|_| !reads_all(kernel, who)) {
         Some(namespace) => state.narrowed_to(namespace),
         None => state,
     }
+}
+
+/// Whether somebody may read every namespace.
+pub(super) fn reads_all(kernel: &Kernel, who: &Who) -> bool {
+    let allowed = kernel.allow(who, &[Role::Reader], &Place::Everywhere);
+    allowed.is_ok()
 }

@@ -155,7 +155,9 @@ fn check_promotion(
     }
     let message = match healthy {
         Some(_) => format!("{short} has not been healthy in {before} for {soak}"),
-        None if record.is_off_trial() => format!("{before} {}", SourceRecord::OFF_TRIAL),
+        None if record.is_off_trial() => {
+            format!("{before} {}", SourceRecord::off_trial(&record.overrides))
+        }
         None => format!("{short} is not healthy in {before}"),
     };
     Err(refused(message, "wait for it, or say --force"))

@@ -33,7 +33,7 @@ pub(crate) fn explain_promotion(state: &State, source: &str) -> Option<Explanati
         None if before.is_off_trial() => {
             format!(
                 "{short} is not promoted while {name} {}",
-                SourceRecord::OFF_TRIAL
+                SourceRecord::off_trial(&before.overrides)
             )
         }
         None => format!(

@@ -2,6 +2,7 @@
 
 use kelson_kernel_core::access::Place;
 use kelson_kernel_core::command::{Command, RecordBlobs, RecordTold, SetClusterVersion};
+use kelson_kernel_core::explain::{explain_object, explain_unwell};
 use kelson_kernel_core::report::{object_status, status_report};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
@@ -17,7 +18,7 @@ use kelson_model::request::{
     Accept, DeclareSource, RecordFate, RemoveObject, SetField, SkipWorkload, SourceReport, StopTask,
 };
 use kelson_model::source::Kept;
-use kelson_model::time::WallTime;
+use kelson_model::time::{ClusterTime, WallTime};
 use serde_json::{Value, json};
 
 use crate::world::{
@@ -548,4 +549,25 @@ fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
         world.done(Command::RecordTold(RecordTold { number }));
     }
     assert_eq!(through_snapshot(&world.state).told, 2);
+}
+
+#[test]
+fn a_source_is_explained_by_its_pin_and_by_the_objects_that_one_may_read() {
+    let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    let key = declaring(KIND, "shop", json!({})).key;
+    let reasons = |world: &World| -> Vec<String> {
+        let lines = explain_object(&world.state, &Default::default(), &key, ClusterTime(0));
+        lines.unwrap().into_iter().map(|it| it.reason).collect()
+    };
+    assert_eq!(reasons(&world), ["NotHealthy"]);
+    let unwell = explain_unwell(&world.state, &key, None);
+    let cause = "Service shop/web is Progressing: its scheduler has not looked";
+    assert!(unwell[0].message.starts_with(cause), "{unwell:?}");
+    assert!(explain_unwell(&world.state, &key, Some(&ns("default"))).is_empty());
+    let pin = Order::Pin(world.applied(SHOP).unwrap());
+    world.done(Command::SetOverride(order(SHOP, pin)));
+    assert_eq!(reasons(&world), ["Overridden", "NotHealthy"]);
+    let row = object_status(&world.state, &world.object(&key));
+    assert!(row.message.unwrap().starts_with("pinned to"));
 }
