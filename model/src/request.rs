@@ -262,8 +262,15 @@ pub struct SetField {
     pub object: ObjectKey,
     /// A JSON pointer, `/spec/instances`.
     pub path: String,
-    /// The new value; null removes.
+    /// The new value; null removes. At `/spec` itself it removes all that was set by hand.
     pub value: Value,
+}
+
+impl SetField {
+    /// Whether it puts the object back to what was accepted from git.
+    pub fn is_revert(&self) -> bool {
+        self.path == "/spec" && self.value.is_null()
+    }
 }
 
 /// Ends one task by hand.

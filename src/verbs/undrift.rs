@@ -8,7 +8,7 @@ use kelson_model::report::{DriftReport, ObjectStatus};
 use kelson_model::request::{RemoveObject, Request, SetField};
 use kelson_model::view::{List, ObjectView};
 use kelson_reconciler::source::{ManifestSource as _, WorkTree};
-use kelson_reconciler_core::manifest::{amended, patch_of, pointer_join};
+use kelson_reconciler_core::manifest::{amended, patch_of};
 use serde_json::{Value, json};
 
 use super::manifests::{Schedulers, of_overlay};
@@ -62,7 +62,12 @@ impl Undrift {
             }
             Self::Revert { object } => {
                 let object = object.find(&client, context).await?;
-                revert(&client, &object).await?;
+                let revert = SetField {
+                    object: object.clone(),
+                    path: "/spec".to_owned(),
+                    value: Value::Null,
+                };
+                client.submit(Request::SetField(revert)).await?;
                 (object, "is as git asks")
             }
         };
@@ -84,37 +89,10 @@ async fn differing(client: &Client, key: &ObjectKey) -> Result<Vec<FieldDrift>> 
     let fields: Vec<FieldDrift> = open.flat_map(|item| item.fields).collect();
     if fields.is_empty() {
         let hint = "what is enforced is put back at once; `kelson suspend` leaves it as it is set";
-        return Err(nothing_differs(key).with_hint(hint).into());
+        let message = format!("no field of {key} differs from git");
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     }
     Ok(fields)
-}
-
-fn nothing_differs(key: &ObjectKey) -> Failure {
-    Failure::new(Exit::Refused, format!("no field of {key} differs from git"))
-}
-
-/// Sets each part of the specification that differs to what was accepted from git.
-async fn revert(client: &Client, key: &ObjectKey) -> Result<()> {
-    let mirror = observe(client).await?;
-    let Some(object) = mirror.objects().get(key).filter(|it| it.by_hand.is_some()) else {
-        return Err(nothing_differs(key).into());
-    };
-    let (live, accepted) = (object.spec.value(), object.accepted_spec().value());
-    let names = [&accepted, &live]
-        .into_iter()
-        .filter_map(Value::as_object)
-        .flat_map(|it| it.keys());
-    for name in names.collect::<std::collections::BTreeSet<_>>() {
-        if live.get(name) != accepted.get(name) {
-            let set = SetField {
-                object: key.clone(),
-                path: pointer_join("/spec", name),
-                value: accepted.get(name).cloned().unwrap_or_default(),
-            };
-            client.submit(Request::SetField(set)).await?;
-        }
-    }
-    Ok(())
 }
 
 async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<Exit> {

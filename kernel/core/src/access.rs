@@ -441,6 +441,16 @@ fn not_known(message: String) -> Refusal {
     refusal(Code::NotKnown, message, hint)
 }
 
+/// Whether a change by hand is of the part of a specification at a pointer.
+fn touches(state: &State, set: &SetField, part: &str) -> bool {
+    if set.is_revert() {
+        let object = state.objects.get(&set.object);
+        return object.is_some_and(|it| it.spec.pointer(part) != it.accepted_spec().pointer(part));
+    }
+    let path = set.path.strip_prefix("/spec");
+    path.is_some_and(|path| path.starts_with(part))
+}
+
 impl Command {
     /// The role that it wants of whoever asks for it, and where; `None`: somebody joins by a token,
     /// which decides itself.
@@ -481,13 +491,13 @@ impl Command {
             },
             // What is reserved for a namespace is kept from the whole cluster.
             Self::SetField(set)
-                if set.object.kind == NAMESPACE && set.path.starts_with("/spec/reservations") =>
+                if set.object.kind == NAMESPACE && touches(state, set, "/reservations") =>
             {
                 (Role::Admin, Place::Everywhere)
             }
             // Whoever may take signers away needs none.
             Self::SetField(set)
-                if set.object.kind == "Framework" && set.path.starts_with("/spec/certified") =>
+                if set.object.kind == "Framework" && touches(state, set, "/certified") =>
             {
                 (Role::Admin, Place::Everywhere)
             }

@@ -113,14 +113,15 @@ pub(super) fn apply(
         ));
     }
     let is_new = source.applied.as_ref() != Some(&command.revision);
-    let is_by_hand = |key| {
-        state
-            .objects
-            .get(key)
-            .is_some_and(|it| it.by_hand.is_some())
+    // After a suspension, the applied revision may ask for something that is new to an object.
+    let goes_back = |it: &Arc<DesiredObject>| {
+        let object = state.objects.get(&it.key);
+        let by_hand = object.and_then(|object| object.by_hand.as_ref());
+        let accepted = by_hand.map(|by_hand| &by_hand.accepted);
+        accepted.is_some_and(|spec| it.lifecycle.keeping_ignored(&it.spec, spec) == *spec)
     };
-    let mut touched = staged.objects.iter().map(|it| &it.key).chain(going());
-    let outcome = match !is_new && touched.all(is_by_hand) {
+    let only_goes_back = staged.objects.iter().all(goes_back) && going().next().is_none();
+    let outcome = match !is_new && only_goes_back {
         true => Outcome::Restored,
         false => Outcome::Applied,
     };

@@ -2,7 +2,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::drift::HandField;
-use kelson_model::history::{Change, Operation};
+use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{Refusal, SetField};
 use kelson_model::spec::{Spec, list_place, plain_numbers};
@@ -39,6 +39,9 @@ pub(super) fn apply(
         ));
     };
     let mut object = Object::clone(object);
+    if command.is_revert() {
+        return revert(state, context, object);
+    }
     let pointer = command
         .path
         .strip_prefix("/spec")
@@ -144,6 +147,41 @@ pub(super) fn apply(
     state.put_object(object);
     grow_volumes(state, context, &command.object);
     settle_reservations(state, context, &command.object);
+    Ok(context.done(Some(generation)))
+}
+
+/// Puts back all that was set by hand in one generation: one field alone may make no sense.
+fn revert(state: &mut State, context: &Context, mut object: Object) -> Result<Reply, Refusal> {
+    let key = object.key.clone();
+    let Some(by_hand) = object.by_hand.take() else {
+        let message = format!("no field of {key} differs from git");
+        let hint = "see `kelson drift`";
+        return Err(refusal(Code::UnsettableField, message, hint));
+    };
+    let spec = &by_hand.accepted;
+    state.check_blobs(&key, spec)?;
+    state.check_declared(&key, spec)?;
+    let fields = changed_fields(&object.spec, spec);
+    let (pointers, by) = (state.template_pointers(&key), &context.principal);
+    object.put_spec(spec, &pointers, context.now, by, context.wall);
+    let generation = object.generation;
+    let message = format!("{key} is put back to what git asks: generation {generation}");
+    if let Some(source) = &object.source {
+        let revision = object.revision.as_ref();
+        state.push_history(Happening {
+            changes: vec![Change {
+                object: key.clone(),
+                operation: Operation::Changed,
+                generation,
+                fields,
+            }],
+            ..context.happening(source, revision, Outcome::Restored, &message)
+        });
+    }
+    state.push_event(context.event("ObjectChanged", Some(&key), message));
+    state.put_object(object);
+    grow_volumes(state, context, &key);
+    settle_reservations(state, context, &key);
     Ok(context.done(Some(generation)))
 }
 

@@ -46,6 +46,9 @@ pub(super) fn allow_templates(command: &Command, state: &State) -> Result<(), Re
     {
         return Err(not_yet(state, deed.name()));
     }
+    if matches!(command, Command::SetField(set) if set.is_revert()) {
+        return Err(not_yet(state, "'drift revert'"));
+    }
     if let Command::SetField(set) = command
         && let Some(spec) = spec_after(state, set)
     {

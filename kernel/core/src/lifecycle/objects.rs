@@ -52,7 +52,7 @@ pub(crate) fn set_object(
             new_object(desired, workload, context)
         }
     };
-    let earlier = object.spec.clone();
+    let (earlier, asked) = (object.spec.clone(), object.accepted_spec().clone());
     if is_back {
         // A new generation, so that it is looked at again: others may have taken its kinds.
         object.is_removed = false;
@@ -99,7 +99,9 @@ pub(crate) fn set_object(
         grow_volumes(state, context, &desired.key);
         settle_reservations(state, context, &desired.key);
     }
-    is_changed.then(|| Change {
+    // Where git takes over what was set by hand no generation is made, and this one is git's now.
+    let earlier = if is_changed { earlier } else { asked };
+    (is_changed || earlier != spec).then(|| Change {
         object: desired.key.clone(),
         operation: if is_new {
             Operation::Created

@@ -15,7 +15,8 @@ use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::quantity::Millis;
 use kelson_model::reason::KeptReason;
 use kelson_model::request::{
-    Accept, DeclareSource, RecordFate, RemoveObject, SetField, SkipWorkload, SourceReport, StopTask,
+    Accept, DeclareSource, RecordFate, RemoveObject, SetField, SkipWorkload, SourceReport, Stage,
+    StopTask,
 };
 use kelson_model::source::Kept;
 use kelson_model::time::{ClusterTime, WallTime};
@@ -570,4 +571,78 @@ fn a_source_is_explained_by_its_pin_and_by_the_objects_that_one_may_read() {
     assert_eq!(reasons(&world), ["Overridden", "NotHealthy"]);
     let row = object_status(&world.state, &world.object(&key));
     assert!(row.message.unwrap().starts_with("pinned to"));
+}
+
+#[test]
+fn the_revision_that_takes_over_what_was_set_by_hand_has_the_change_also_after_a_suspension() {
+    let key = web("a").key;
+    for is_late in [false, true] {
+        let mut world = with_shop(json!({}));
+        accept(&mut world, SHOP, vec![web("a")]);
+        world.set_by_hand(&key, "/spec/instances", json!(2));
+        let taking = world.stage(SHOP, vec![desired(&key, spec("a", 2))], Vec::new());
+        let Command::Accept(mut taking) = taking else {
+            unreachable!()
+        };
+        if is_late {
+            // The revision is applied without the object first.
+            world.done(Command::Accept(Accept {
+                parts: 0,
+                objects: 0,
+                ..taking.clone()
+            }));
+            world.done(Command::Stage(Stage {
+                source: SHOP.to_owned(),
+                revision: taking.revision.clone(),
+                part: 0,
+                objects: vec![desired(&key, spec("a", 2))],
+                prune: Vec::new(),
+            }));
+            taking.previous = world.applied(SHOP);
+        }
+        world.done(Command::Accept(taking));
+        let row = newest(&world);
+        assert_eq!(
+            (row.outcome, row.changes[0].generation),
+            (Outcome::Applied, 2)
+        );
+        assert_eq!(row.changes[0].fields, ["/spec/instances"]);
+    }
+}
+
+#[test]
+fn a_revert_is_one_generation_with_one_row_and_wants_the_role_of_what_it_changes() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    accept(&mut world, SHOP, vec![web("a")]);
+    world.set_by_hand(&key, "/spec/instances", json!(2));
+    world.set_by_hand(&key, "/spec/run/command", json!("b"));
+    let revert = |object: &ObjectKey| {
+        Command::SetField(SetField {
+            object: object.clone(),
+            path: "/spec".to_owned(),
+            value: Value::Null,
+        })
+    };
+    world.done(revert(&key));
+    let (object, row) = (world.object(&key), newest(&world));
+    assert_eq!((object.sync(), object.generation), (Sync::Synced, 4));
+    assert_eq!(object.spec.value(), spec("a", 1));
+    assert_eq!(row.outcome, Outcome::Restored);
+    assert_eq!(
+        row.changes[0].fields,
+        ["/spec/instances", "/spec/run/command"]
+    );
+    assert_eq!(world.refused(revert(&key)).code, Code::UnsettableField);
+
+    let birds = declaring("Framework", "birds", json!({}));
+    let key = birds.key.clone();
+    world.commit(vec![birds], Vec::new());
+    for (path, role) in [
+        ("/spec/digest", Role::Operator),
+        ("/spec/certified", Role::Admin),
+    ] {
+        world.set_by_hand(&key, path, json!({}));
+        assert_eq!(revert(&key).wants(&world.state).unwrap().0, role);
+    }
 }
