@@ -502,7 +502,7 @@ async fn follow(member: Member, config: Config, own: Dialer) -> DutyEnd {
 }
 
 /// Says something to whoever started this, who may not care.
-fn tell(message: String) {
+pub(super) fn tell(message: String) {
     if let Ok(line) = serde_json::to_string(&Note { message }) {
         drop(emit(&format!("{line}\n")));
     }

@@ -135,11 +135,12 @@ fn done_with(state: &State, now: WallTime) -> u64 {
     state.told.max(old.map_or(0, |row| row.number))
 }
 
-/// Writes down the number of a row once all notices up to it have settled.
+/// Writes down the number of a row once all notices up to it have settled, and tells a person at a
+/// terminal of those that are dropped.
 async fn record_told(tenure: &Tenure, mut tellings: mpsc::UnboundedReceiver<(u64, Vec<Telling>)>) {
     while let Some((number, begun)) = tellings.recv().await {
         for telling in begun {
-            telling.settled().await;
+            telling.settled(super::kernel::tell).await;
         }
         let told = Command::RecordTold(RecordTold { number });
         if let Err(error) = tenure.propose(told).await {

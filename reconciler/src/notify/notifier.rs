@@ -104,14 +104,14 @@ impl Notifier {
     pub fn tell(&self, recipients: &[Recipient], happening: &Happening) -> Option<Telling> {
         let wants = |it: &&Recipient| it.on.is_empty() || it.on.contains(&happening.outcome);
         let mut shared = None;
-        let (under_way, telling) = mpsc::channel(1);
+        let (under_way, telling) = mpsc::unbounded_channel();
         for (at, recipient) in recipients.iter().filter(wants).enumerate() {
             let notice = Notice {
                 recipient: recipient.clone(),
                 happening: Arc::clone(shared.get_or_insert_with(|| Arc::new(happening.clone()))),
                 told: Instant::now(),
                 is_settled: false,
-                _under_way: under_way.clone(),
+                under_way: under_way.clone(),
             };
             if at == MAX_RECIPIENTS {
                 notice.give_up("its source has too many recipients, from this one on");
@@ -125,12 +125,15 @@ impl Notifier {
 
 /// The notices of one happening, on their way.
 #[derive(Debug)]
-pub struct Telling(mpsc::Receiver<()>);
+pub struct Telling(mpsc::UnboundedReceiver<String>);
 
 impl Telling {
-    /// Waits until each has arrived, was given up, or has gone with the notifier.
-    pub async fn settled(mut self) {
-        self.0.recv().await;
+    /// Waits until each has arrived, was given up, or has gone with the notifier. `on_drop` gets a
+    /// sentence about each that has not arrived.
+    pub async fn settled(mut self, on_drop: impl Fn(String)) {
+        while let Some(sentence) = self.0.recv().await {
+            on_drop(sentence);
+        }
     }
 }
 
@@ -148,8 +151,8 @@ struct Notice {
     told: Instant,
     /// Whether it has arrived, or it was said why not.
     is_settled: bool,
-    /// Nothing is sent: its [`Telling`] waits until all of these are dropped.
-    _under_way: mpsc::Sender<()>,
+    /// Takes why it has not arrived. Its [`Telling`] waits until all of these are dropped.
+    under_way: mpsc::UnboundedSender<String>,
 }
 
 impl Notice {
@@ -165,6 +168,10 @@ impl Notice {
 
     fn log(&mut self, why: &str) {
         self.is_settled = true;
+        let (to, source) = (cut(&self.recipient.to, 100), &self.happening.source);
+        let sentence = format!("a notification of {source} to {to} is dropped: {why}");
+        // Nobody has to wait for it.
+        drop(self.under_way.send(sentence));
         tracing::warn!(
             receiver = cut(&self.recipient.to, 100),
             source = self.happening.source,

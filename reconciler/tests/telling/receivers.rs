@@ -199,7 +199,7 @@ async fn a_telling_has_settled_once_each_receiver_has_answered() {
     );
     assert!(notifier.tell(&[], &row).is_none());
     let telling = notifier.tell(&[to("slow"), to("quick")], &row).unwrap();
-    let mut settled = Box::pin(telling.settled());
+    let mut settled = Box::pin(telling.settled(drop));
     assert_eq!(quick.hear(200).await, 1);
     let hanging = slow.next().await;
     assert!(settled.as_mut().now_or_never().is_none());
@@ -215,4 +215,20 @@ async fn a_source_without_a_manifest_is_heard_by_those_who_name_it_in_full() {
     member.holds("chat", &[]);
     member.holds("any", &[("sources", "*")]);
     assert_eq!(notifier.recipients_of("dev").await, [to("chat")]);
+}
+
+#[tokio::test]
+async fn a_telling_says_what_is_dropped_and_why() {
+    let member = Member::start(brisk());
+    member.holds("chat", &[("sources", "shop")]);
+    let notifier = member.notifier.as_ref().unwrap();
+    let telling = notifier.tell(&[to("chat")], &happening(1, Outcome::Applied));
+    let said = std::cell::RefCell::new(String::new());
+    let settled = telling
+        .unwrap()
+        .settled(|it| said.borrow_mut().push_str(&it));
+    timeout(DEADLINE, settled).await.unwrap();
+    let said = said.into_inner();
+    assert!(said.contains("Source/shop to chat is dropped"), "{said}");
+    assert!(said.contains("does not name this source"), "{said}");
 }

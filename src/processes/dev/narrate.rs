@@ -198,7 +198,7 @@ fn errors_line(record: &SourceRecord) -> String {
 }
 
 /// Repeats what the kernel's process has to say to a person: manifests that were changed and not
-/// committed.
+/// committed, and notifications that are dropped.
 pub(crate) async fn run_notes(mut lines: mpsc::Receiver<String>, voice: Arc<Voice>) {
     while let Some(line) = lines.recv().await {
         if let Ok(note) = serde_json::from_str::<Note>(&line) {
