@@ -1,5 +1,7 @@
 //! `kelson drift`: what differs from git without a commit.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_model::drift::{DriftState, FieldDrift, Plane, Severity};
@@ -9,6 +11,7 @@ use kelson_model::text::number;
 use serde_json::Value;
 
 use super::freshness::Freshness;
+use super::source::objects_of;
 use super::target::{Target, keys, scope, status};
 use super::undrift::Undrift;
 use super::watching::Watching;
@@ -45,6 +48,9 @@ struct List {
     /// Only these objects
     #[arg(value_name = "[KIND/]NAME")]
     objects: Vec<Target>,
+    /// Only the objects of this source or environment, in any namespace unless -n names one
+    #[arg(long, visible_alias = "env", value_name = "SOURCE")]
+    source: Option<String>,
     /// Exit with 1 when something differs now, in any namespace unless -n names one
     #[arg(long)]
     exit_code: bool,
@@ -68,7 +74,7 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
     let is_whole = matches!(verb, Some(DriftVerb::Show(_)));
     let client = arguments.freshness.of(context.client().await?);
     // A script that asks for a verdict means everything, unless a namespace was named.
-    let limit = if arguments.exit_code {
+    let limit = if arguments.exit_code || arguments.source.is_some() {
         context.explicit_limit()?
     } else {
         context.limit()?
@@ -97,6 +103,10 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
                 return Err(target.missing(limit.as_ref(), &keys).into());
             }
         }
+        if let Some(typed) = &arguments.source {
+            let own = BTreeSet::from_iter(objects_of(typed, &client, limit.as_ref()).await?);
+            report.items.retain(|item| own.contains(&item.object));
+        }
         report
             .items
             .retain(|item| item.severity >= arguments.severity);
@@ -121,10 +131,11 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
         )
         .await?;
     if report.items.is_empty() {
-        let place = limit.map_or_else(
-            || "anywhere".to_owned(),
-            |namespace| format!("in namespace {namespace}"),
-        );
+        let place = match (&arguments.source, &limit) {
+            (_, Some(namespace)) => format!("in namespace {namespace}; -A shows all namespaces"),
+            (Some(source), None) => format!("in {source}"),
+            (None, None) => "anywhere".to_owned(),
+        };
         say(&format!("no drift {place}"));
     }
     if arguments.exit_code && report.summary.open > 0 {
@@ -213,10 +224,14 @@ fn whole(item: &DriftRow) -> String {
             .iter()
             .map(|at| format!("  in git at {}:{}", at.file, at.line)),
     );
+    let is = match item.state {
+        DriftState::Open => "it is: ",
+        DriftState::Healed => "it was:",
+    };
     for field in &item.fields {
         lines.push(format!("  {} ({})", field_path(&field.path), field.op));
         lines.push(format!("    git asks: {}", field.desired));
-        lines.push(format!("    it is:    {}", field.live));
+        lines.push(format!("    {is}   {}", field.live));
     }
     lines.iter().map(|line| plain(line) + "\n").collect()
 }
@@ -330,6 +345,12 @@ STATE   OBJECT            TASK  WHAT                  BY           SEEN  GIT
 healed  Service shop/web  -     spec.instances 3 → 5  alice (cli)  -     web.yaml:8:14
 "
         );
+    }
+
+    #[test]
+    fn of_what_is_healed_it_is_said_how_it_was() {
+        let shown = whole(report().items.first().unwrap());
+        assert!(shown.ends_with("git asks: 3\n    it was:   5\n"), "{shown}");
     }
 
     #[test]

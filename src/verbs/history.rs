@@ -1,7 +1,7 @@
 //! `kelson history`: what has become of each revision; and `kelson trace`: from what runs to the
 //! commit that has asked for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Result;
@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::manifests::open_repository;
 use super::source::Which;
 use super::status::short;
-use super::target::{Target, query_of, task};
+use super::target::{Target, query_of, status, task};
 use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -158,20 +158,32 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         ),
         None => None,
     };
-    let limit = context.limit()?;
+    let limit = match &arguments.object {
+        Some(_) => context.limit()?,
+        None => context.explicit_limit()?,
+    };
+    // A row that names no object is of the namespaces in which its source has some.
+    let mut sources: Option<BTreeSet<String>> = None;
+    if limit.is_some() && arguments.object.is_none() && source.is_none() {
+        let objects = status(&client, limit.as_ref()).await?.objects;
+        sources = Some(objects.into_iter().filter_map(|it| it.source).collect());
+    }
     let mut formers = Formers::of(match &arguments.object {
         Some(target) => former(target, &client, context).await,
         None => None,
     });
     let is_named = |key: &ObjectKey| {
         let is_here = limit.as_ref().is_none_or(|limit| key.namespace == *limit);
-        let is_it = |it: &Target| is_here && it.is(&key.kind, &key.name);
-        arguments.object.as_ref().is_none_or(is_it)
+        let is_it = |it: &Target| it.is(&key.kind, &key.name);
+        is_here && arguments.object.as_ref().is_none_or(is_it)
     };
     let is_wanted = |row: &Happening| {
         formers.learn(row, is_named);
         let is_meant = |it: &Change| is_named(&it.object) || formers.has(&it.object, row.number);
-        arguments.asks_for(row) && (arguments.object.is_none() || row.changes.iter().any(is_meant))
+        let is_of_all = arguments.object.is_none()
+            && row.changes.is_empty()
+            && sources.as_ref().is_none_or(|it| it.contains(&row.source));
+        arguments.asks_for(row) && (is_of_all || row.changes.iter().any(is_meant))
     };
     let most = Some(arguments.last)
         .filter(|last| *last > 0)

@@ -10,7 +10,7 @@ use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, ObjectKey};
-use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::overrides::{Order, Override, SetOverride};
 use kelson_model::quantity::Millis;
 use kelson_model::request::Request;
 use kelson_model::source::SourceRecord;
@@ -18,9 +18,9 @@ use kelson_model::view::ObjectView;
 
 use super::history;
 use super::manifests::{open_repository, resolve_revision};
-use super::source::{Which, done};
+use super::source::{Which, done, objects_of};
 use super::status::short;
-use super::target::{Target, query_of};
+use super::target::{Target, query_of, status};
 use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -40,7 +40,7 @@ struct Terms {
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
     /// One object; without it, the whole source
-    #[arg(value_name = "[KIND/]NAME", conflicts_with = "source")]
+    #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
     #[command(flatten)]
     which: Which,
@@ -81,7 +81,16 @@ pub(crate) struct Rollback {
 pub(crate) struct Promote {
     /// The environment that gets the revision of the one before it; with --git, the one whose
     /// revision is tagged
-    environment: String,
+    #[arg(required_unless_present = "source")]
+    environment: Option<String>,
+    /// The same, as other verbs take it
+    #[arg(
+        long,
+        visible_alias = "env",
+        value_name = "ENVIRONMENT",
+        conflicts_with = "environment"
+    )]
+    source: Option<String>,
     /// Also where the revision is not healthy there
     #[arg(long)]
     force: bool,
@@ -144,7 +153,14 @@ impl Resume {
         let Some(target) = &self.object else {
             return Ok((self.which.find(client).await?.name, Order::Suspend(None)));
         };
-        let key = target.find(client, context).await?;
+        let key = match &self.which.source {
+            Some(typed) => {
+                let own = objects_of(typed, client, context.explicit_limit()?.as_ref()).await?;
+                let missing = || Failure::new(Exit::Refused, format!("{typed} has no {target}"));
+                target.among(own)?.ok_or_else(missing)?
+            }
+            None => target.find(client, context).await?,
+        };
         // Who names a Source means what it follows.
         if declared::declares(&key.kind) {
             return Ok((declared::name_of(&key), Order::Suspend(None)));
@@ -154,6 +170,36 @@ impl Resume {
             view.status.source.unwrap_or_default(),
             Order::Suspend(Some(key)),
         ))
+    }
+}
+
+/// Why a commit alone does not reach a source with these overrides, where that is so.
+pub(crate) fn detour(overrides: &[Override]) -> Option<String> {
+    let orders = || overrides.iter().map(|it| &it.order);
+    let pin = orders().find(|it| matches!(it, Order::Pin(_)));
+    let promotion = orders().find(|it| matches!(it, Order::Promote(_)));
+    let verbs = match (promotion, pin) {
+        (Some(_), Some(_)) => "`kelson promote` and `kelson unpin`",
+        (Some(_), None) => "`kelson promote`",
+        (None, _) => "`kelson unpin`",
+    };
+    let order = pin.or(promotion)?;
+    Some(format!(
+        "it is {order}, and a newer commit counts only after {verbs}"
+    ))
+}
+
+/// What follows from a suspension or its end, with the [`detour`] of its source.
+async fn with_detour(client: &Client, set: &SetOverride, follows: &str) -> String {
+    let limit = match &set.order {
+        Order::Suspend(object) => object.as_ref().map(|key| &key.namespace),
+        Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => None,
+    };
+    let sources = status(client, limit).await.map(|it| it.sources);
+    let source = sources.iter().flatten().find(|it| it.name == set.source);
+    match source.and_then(|it| detour(&it.overrides)) {
+        Some(detour) => format!("{follows}; {detour}"),
+        None => follows.to_owned(),
     }
 }
 
@@ -169,6 +215,7 @@ pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Ex
     let set = begun(&source, order, Some(&arguments.terms));
     let follows =
         format!("tasks run on, and nothing is applied or put back until `kelson resume {what}`");
+    let follows = with_detour(&client, &set, &follows).await;
     submit(&client, context, set, &follows).await
 }
 
@@ -179,7 +226,8 @@ pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit
         lifts: true,
         ..begun(&source, order, None)
     };
-    submit(&client, context, set, "git's word holds again").await
+    let follows = with_detour(&client, &set, "git's word holds again").await;
+    submit(&client, context, set, &follows).await
 }
 
 fn pinned(source: &str) -> String {
@@ -280,7 +328,10 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
     let named = |source: String| Which {
         source: Some(source),
     };
-    let source = named(arguments.environment.clone()).find(&client).await?;
+    let typed = arguments.environment.as_ref().or(arguments.source.as_ref());
+    let source = named(typed.cloned().unwrap_or_default())
+        .find(&client)
+        .await?;
     let from = match (&arguments.git, declared::key_of(&source.name)) {
         (Some(_), _) => source.clone(),
         (None, key) => {
@@ -400,6 +451,8 @@ mod tests {
         assert_eq!(given, Some(("urgent".to_owned(), Some(Millis(1000)))));
         let plain = terms("promote prod");
         assert_eq!(plain, Some(("from staging".to_owned(), None)));
+        assert_eq!(terms("promote --env prod"), plain);
+        assert_eq!([terms("promote"), terms("promote a --env b")], [None, None]);
         assert_eq!(terms("promote prod --git prod --for 1s"), None);
     }
 

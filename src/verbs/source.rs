@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
-use kelson_model::object::{DesiredObject, Lifecycle, ObjectKey, Origin, is_valid_name};
+use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin, is_valid_name};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::quantity::Millis;
 use kelson_model::report::SourceStatus;
@@ -153,6 +153,23 @@ pub(crate) fn meant<'a>(
         (None, several) => Err(Failure::usage("which source is meant?")
             .with_hint(format!("name one of {}", several.join(", ")))),
     }
+}
+
+/// The objects of the source that was typed, in one namespace or in all.
+///
+/// # Errors
+/// When the kernel does not answer, or it is not clear which is meant.
+pub(crate) async fn objects_of(
+    typed: &str,
+    client: &Client,
+    limit: Option<&Namespace>,
+) -> Result<Vec<ObjectKey>> {
+    let mut report = status(client, limit).await?;
+    let name = meant(Some(typed), report.sources.iter().map(|it| &*it.name))?.to_owned();
+    report
+        .objects
+        .retain(|it| it.source.as_ref() == Some(&name));
+    super::target::keys(&report)
 }
 
 /// Says in a sentence what was done to a source.

@@ -12,6 +12,7 @@ use kelson_reconciler_core::manifest::{amended, patch_of};
 use serde_json::{Value, json};
 
 use super::manifests::{Schedulers, of_overlay};
+use super::overrides::detour;
 use super::plan::observe;
 use super::target::{Target, query_of, scope, status};
 use crate::client::Client;
@@ -151,6 +152,11 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
         &json!({"file": file, "patch": patch}),
         |_| patch.clone(),
     )?;
+    if let Some(detour) = mirror.source(&source).and_then(|it| detour(&it.overrides)) {
+        say(&format!(
+            "{source}: {detour}; do that before any `kelson resume`"
+        ));
+    }
     Ok(Exit::Done)
 }
 

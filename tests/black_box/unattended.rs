@@ -190,6 +190,14 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
         .matches("overridden")
         .count();
     assert_eq!(promotions, 2);
+    let history = ok("history -n prod -o json");
+    for (source, is_told) in [("Environment/prod", true), ("Environment/staging", false)] {
+        let is_there = history.contains(&format!("\"{source}\""));
+        assert_eq!(is_there, is_told, "{history}");
+    }
+    for line in ["suspend web --env prod --reason x", "resume web --env prod"] {
+        assert!(ok(line).contains("only after `kelson promote`"), "{line}");
+    }
     let reporting = service("web")
         .instances(0)
         .text("reports")
@@ -217,6 +225,8 @@ fn only_a_healthy_revision_is_promoted_by_itself_after_its_soak_or_by_a_tag() {
     let patch = wait_for("it is drift", DEADLINE, accepted).unwrap();
     assert!(patch.starts_with("--- a/kelson/staging.yaml\n"), "{patch}");
     assert!(patch.contains("{stop: {grace: \"7s\"}}"), "{patch}");
+    assert!(ok("drift --env staging").contains("staging/web"));
+    assert!(!ok("drift --env prod").contains("staging/web"));
 
     // A branch that goes back takes staging with it, and not prod.
     repo.rewind(&mended).unwrap();

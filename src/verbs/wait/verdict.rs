@@ -213,8 +213,9 @@ fn of_revision(
         .filter(|observed| *observed == wanted || (!is_applied && (question.is_in)(observed)));
     // A history that goes back has been applied once, and is held all the same.
     let is_current = source.applied.as_deref() == Some(wanted);
+    // So is the applied revision where it would take away too much, as under another overlay.
     if let (Some(seen), Some(held)) = (seen, &source.held)
-        && (!is_applied || seen == wanted && !is_current)
+        && (!is_applied || seen == wanted && (!is_current || held.reason == HoldReason::PruneGuard))
     {
         return Some(Verdict::Held(
             format!("revision {} is held: {}", short(seen), held.message),

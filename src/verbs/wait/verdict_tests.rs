@@ -433,3 +433,13 @@ fn an_error_of_a_newer_revision_in_another_file_does_not_concern_an_object() {
     let verdict = asked(&report(source, drifted), Some("web"), Wanted::Synced);
     assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
 }
+
+#[test]
+fn the_applied_revision_is_held_where_it_would_now_take_away_too_much() {
+    for (reason, is_held) in [("PruneGuard", true), ("Unreachable", false)] {
+        let held = json!({"reason": reason, "confirm": null, "message": ""});
+        let report = report(json!({"held": held}), json!({}));
+        let verdict = asked(&report, None, Wanted::Healthy);
+        assert_eq!(matches!(verdict, Verdict::Held(..)), is_held, "{reason}");
+    }
+}
