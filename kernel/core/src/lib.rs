@@ -50,7 +50,7 @@ pub use apply::{Entry, apply, apply_form};
 pub use context::Context;
 pub use explain::{
     Absent, Explanation, Glance, explain_absent, explain_demand, explain_glanced, explain_limits,
-    explain_object, explain_waiting,
+    explain_object, explain_unwell, explain_waiting,
 };
 pub use invariant::broken_invariants;
 pub use reply::Reply;

@@ -2,8 +2,8 @@
 
 use kelson_kernel_core::access::Place;
 use kelson_kernel_core::command::{Command, RecordBlobs, RecordTold, SetClusterVersion};
-use kelson_kernel_core::explain::{explain_object, explain_unwell};
 use kelson_kernel_core::report::{object_status, status_report};
+use kelson_kernel_core::{explain_object, explain_unwell};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared::{MAX_SOURCES, SOURCE as KIND};
