@@ -3,6 +3,7 @@
 use kelson_kernel_core::access::Place;
 use kelson_kernel_core::command::{Command, RecordBlobs, RecordTold, SetClusterVersion};
 use kelson_kernel_core::report::{object_status, status_report};
+use kelson_kernel_core::{explain_object, explain_unwell};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared::{MAX_SOURCES, SOURCE as KIND};
@@ -14,10 +15,11 @@ use kelson_model::overrides::{Order, SetOverride};
 use kelson_model::quantity::Millis;
 use kelson_model::reason::KeptReason;
 use kelson_model::request::{
-    Accept, DeclareSource, RecordFate, RemoveObject, SetField, SkipWorkload, SourceReport, StopTask,
+    Accept, DeclareSource, RecordFate, RemoveObject, SetField, SkipWorkload, SourceReport, Stage,
+    StopTask,
 };
 use kelson_model::source::Kept;
-use kelson_model::time::WallTime;
+use kelson_model::time::{ClusterTime, WallTime};
 use serde_json::{Value, json};
 
 use crate::world::{
@@ -548,4 +550,99 @@ fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
         world.done(Command::RecordTold(RecordTold { number }));
     }
     assert_eq!(through_snapshot(&world.state).told, 2);
+}
+
+#[test]
+fn a_source_is_explained_by_its_pin_and_by_the_objects_that_one_may_read() {
+    let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    let key = declaring(KIND, "shop", json!({})).key;
+    let reasons = |world: &World| -> Vec<String> {
+        let lines = explain_object(&world.state, &Default::default(), &key, ClusterTime(0));
+        lines.unwrap().into_iter().map(|it| it.reason).collect()
+    };
+    assert_eq!(reasons(&world), ["NotHealthy"]);
+    let unwell = explain_unwell(&world.state, &key, None);
+    let cause = "Service shop/web is Progressing: its scheduler has not looked";
+    assert!(unwell[0].message.starts_with(cause), "{unwell:?}");
+    assert!(explain_unwell(&world.state, &key, Some(&ns("default"))).is_empty());
+    let pin = Order::Pin(world.applied(SHOP).unwrap());
+    world.done(Command::SetOverride(order(SHOP, pin)));
+    assert_eq!(reasons(&world), ["Overridden", "NotHealthy"]);
+    let row = object_status(&world.state, &world.object(&key));
+    assert!(row.message.unwrap().starts_with("pinned to"));
+}
+
+#[test]
+fn the_revision_that_takes_over_what_was_set_by_hand_has_the_change_also_after_a_suspension() {
+    let key = web("a").key;
+    for is_late in [false, true] {
+        let mut world = with_shop(json!({}));
+        accept(&mut world, SHOP, vec![web("a")]);
+        world.set_by_hand(&key, "/spec/instances", json!(2));
+        let taking = world.stage(SHOP, vec![desired(&key, spec("a", 2))], Vec::new());
+        let Command::Accept(mut taking) = taking else {
+            unreachable!()
+        };
+        if is_late {
+            // The revision is applied without the object first.
+            world.done(Command::Accept(Accept {
+                parts: 0,
+                objects: 0,
+                ..taking.clone()
+            }));
+            world.done(Command::Stage(Stage {
+                source: SHOP.to_owned(),
+                revision: taking.revision.clone(),
+                part: 0,
+                objects: vec![desired(&key, spec("a", 2))],
+                prune: Vec::new(),
+            }));
+            taking.previous = world.applied(SHOP);
+        }
+        world.done(Command::Accept(taking));
+        let row = newest(&world);
+        assert_eq!(
+            (row.outcome, row.changes[0].generation),
+            (Outcome::Applied, 2)
+        );
+        assert_eq!(row.changes[0].fields, ["/spec/instances"]);
+    }
+}
+
+#[test]
+fn a_revert_is_one_generation_with_one_row_and_wants_the_role_of_what_it_changes() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    accept(&mut world, SHOP, vec![web("a")]);
+    world.set_by_hand(&key, "/spec/instances", json!(2));
+    world.set_by_hand(&key, "/spec/run/command", json!("b"));
+    let revert = |object: &ObjectKey| {
+        Command::SetField(SetField {
+            object: object.clone(),
+            path: "/spec".to_owned(),
+            value: Value::Null,
+        })
+    };
+    world.done(revert(&key));
+    let (object, row) = (world.object(&key), newest(&world));
+    assert_eq!((object.sync(), object.generation), (Sync::Synced, 4));
+    assert_eq!(object.spec.value(), spec("a", 1));
+    assert_eq!(row.outcome, Outcome::Restored);
+    assert_eq!(
+        row.changes[0].fields,
+        ["/spec/instances", "/spec/run/command"]
+    );
+    assert_eq!(world.refused(revert(&key)).code, Code::UnsettableField);
+
+    let birds = declaring("Framework", "birds", json!({}));
+    let key = birds.key.clone();
+    world.commit(vec![birds], Vec::new());
+    for (path, role) in [
+        ("/spec/digest", Role::Operator),
+        ("/spec/certified", Role::Admin),
+    ] {
+        world.set_by_hand(&key, path, json!({}));
+        assert_eq!(revert(&key).wants(&world.state).unwrap().0, role);
+    }
 }
