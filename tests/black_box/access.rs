@@ -118,6 +118,7 @@ fn each_command_wants_the_role_that_the_page_says_and_prometheus_scrapes_as_a_re
             assert_eq!(is_denied, is_of_all, "{command:?} in default: {outcome}");
         }
     }
+    assert!(folder.path().join("kelson/seal").exists());
     if let Some(scraper) = scraper {
         scraper.wait_for_turns();
         scraper.check_the_page();

@@ -42,6 +42,8 @@ impl Member {
         let arguments = ["kernel", "--data-dir", data_dir, "--listen", "127.0.0.1:0"];
         let mut command: Command = cli.command(&[&arguments[..], flags].concat());
         let mut process = command
+            // With its first key it makes a seal, which is not to be in anybody's real home.
+            .env("XDG_CONFIG_HOME", cli.folder())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
