@@ -223,6 +223,10 @@ fn read_seal(file: &Path) -> Result<Secret, TrustError> {
 fn make_seal(file: &Path) -> Result<(), TrustError> {
     let folder = file.parent().unwrap_or(Path::new("."));
     files::make_folder(folder)?;
+    // Its folders may be new: no crash may take them away and leave the ring.
+    for above in folder.ancestors().skip(1) {
+        drop(File::open(above).and_then(|it| it.sync_all()));
+    }
     let alone = File::open(folder).map_err(TrustError::io(folder))?;
     alone.lock().map_err(TrustError::io(folder))?;
     if !file.exists() {
