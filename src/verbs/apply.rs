@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use kelson_model::code::Code;
-use kelson_model::declared::Approving;
+use kelson_model::declared::{self, Approving};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, SetOverride};
@@ -21,6 +21,7 @@ use kelson_reconciler_core::plan::{Plan, StepKind};
 use kelson_reconciler_core::window::closed;
 use serde::{Deserialize, Serialize};
 
+use super::manifests::Where;
 use super::overrides::submit;
 use super::plan::{now_wall, observe};
 use super::source::done;
@@ -55,7 +56,8 @@ struct Saved {
     /// In their place, of a source without approval: the revision that it is pinned to.
     pins: Option<Revision>,
     applied: Option<Revision>,
-    /// The objects that it touches, each with its generation where it is there.
+    /// The objects that it touches, each with its generation where it is there. A pin goes by the
+    /// declarations of its source and of its repository, so that those count too.
     touched: Vec<(ObjectKey, Option<u64>)>,
     /// The component in force of each framework.
     components: BTreeMap<String, Option<Digest>>,
@@ -76,6 +78,23 @@ fn is_manual(mirror: &Mirror, source: &str) -> bool {
     mirror.declaration(source).approve == Approving::Manual
 }
 
+/// Why a pin would not do what is planned of the manifests that were typed, and what to do.
+fn objection_to_pin(typed: &Where, name: &str, mirror: &Mirror) -> Option<(String, &'static str)> {
+    let declaration = mirror.declaration(name);
+    if let Some(before) = declaration.before(name) {
+        let why = format!("{name} gets a commit when it is promoted from {before}");
+        return Some((why, "see `kelson promote`; `kelson pin` does not wait"));
+    }
+    // The folder of the repository that members are started with is not known here.
+    let is_declared = declared::key_of(&mirror.repository(name)).is_some();
+    let is_other_folder = is_declared && typed.path.is_some() && typed.path != mirror.folder(name);
+    let is_other_overlay = typed.overlay.is_some() && typed.overlay != declaration.overlay;
+    (is_other_folder || is_other_overlay).then(|| {
+        let why = format!("{name} declares another folder or overlay");
+        (why, "leave out --path and --overlay")
+    })
+}
+
 /// Saves the plan of a revision, or of a working tree.
 ///
 /// # Errors
@@ -83,7 +102,7 @@ fn is_manual(mirror: &Mirror, source: &str) -> bool {
 pub(crate) fn save(
     file: &Path,
     plan: &Plan,
-    revision: Option<&Revision>,
+    (typed, revision): (&Where, Option<&Revision>),
     record: &SourceRecord,
     mirror: &Mirror,
 ) -> Result<()> {
@@ -96,8 +115,8 @@ pub(crate) fn save(
         .holds
         .iter()
         .find(|it| it.reason == HoldReason::Approval);
-    let (objects, pins): (Vec<&ObjectKey>, _) = match (held, revision) {
-        (Some(held), _) => (held.objects.iter().collect(), None),
+    let (objects, pins): (Vec<ObjectKey>, _) = match (held, revision) {
+        (Some(held), _) => (held.objects.clone(), None),
         (None, _) if is_manual(mirror, name) => {
             let why = format!("this plan of {name} waits for no approval");
             return refused(why, "it changes nothing, or is approved already");
@@ -107,8 +126,13 @@ pub(crate) fn save(
             return refused(why, "commit it, and name the commit with --ref");
         }
         (None, Some(revision)) => {
+            if let Some((why, hint)) = objection_to_pin(typed, name, mirror) {
+                return refused(why, hint);
+            }
             let changes = plan.all_steps().filter(|it| it.kind != StepKind::Move);
-            let objects = changes.map(|it| &it.object).collect();
+            let mut objects: Vec<ObjectKey> = changes.map(|it| it.object.clone()).collect();
+            objects.extend(declared::key_of(name));
+            objects.extend(declared::key_of(&mirror.repository(name)));
             (objects, Some(revision.clone()))
         }
     };
@@ -123,7 +147,7 @@ pub(crate) fn save(
         changes: plan.approving.lines().map(str::to_owned).collect(),
         pins,
         applied: record.applied.clone(),
-        touched: objects.into_iter().map(generation).collect(),
+        touched: objects.iter().map(generation).collect(),
         components: components(mirror),
     };
     files::replace(file, &serde_json::to_vec_pretty(&saved)?)
@@ -213,7 +237,7 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
             lasts: arguments.lasts,
             soak: None,
         };
-        let follows = "it is carried out now, and no newer commit before `kelson unpin`";
+        let follows = "it is followed now, and no newer commit before `kelson unpin`";
         return submit(&client, context, set, follows).await;
     }
     // What is shown is what is approved, whoever has made the file.
@@ -261,6 +285,16 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::verbs::narrowed;
+
+    fn here() -> Where {
+        Where {
+            repo: ".".into(),
+            reference: None,
+            path: None,
+            overlay: None,
+        }
+    }
 
     fn key(name: &str) -> ObjectKey {
         ObjectKey::new("Service", "shop".parse().unwrap(), name)
@@ -303,7 +337,14 @@ mod tests {
         };
         let folder = tempfile::tempdir().unwrap();
         let (file, then) = (folder.path().join("plan.json"), rows(&[("web", 1)], "one"));
-        save(&file, &plan, None, &SourceRecord::default(), &then).unwrap();
+        save(
+            &file,
+            &plan,
+            (&here(), None),
+            &SourceRecord::default(),
+            &then,
+        )
+        .unwrap();
         let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
         let why = |services: &[(&str, u64)], component: &str| {
             let stale = saved.staleness(&rows(services, component));
@@ -314,6 +355,40 @@ mod tests {
         assert!(why(&[], "one").contains("shop/web was changed"));
         assert!(why(&[("web", 1), ("new", 1)], "one").contains("shop/new was changed"));
         assert!(why(&[("web", 1)], "two").contains("other frameworks"));
+    }
+
+    #[test]
+    fn a_pin_is_saved_only_for_what_its_source_declares_and_passes_no_promotion() {
+        let record = SourceRecord {
+            name: "Environment/prod".to_owned(),
+            ..SourceRecord::default()
+        };
+        let declaring = |spec: Value, generation: u64| {
+            let key = declared::key_of(&record.name).unwrap();
+            let object = json!({"key": key, "spec": spec, "generation": generation});
+            let mut mirror = rows(&[], "one");
+            narrowed::take_in(&mut mirror, vec![narrowed::row(&key, &object)]);
+            mirror
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("plan.json");
+        let revision: Revision = "a".repeat(40).parse().unwrap();
+        let is_saved = |path: Option<&str>, overlay: &str, mirror: &Mirror| {
+            let mut typed = here();
+            typed.path = path.map(str::to_owned);
+            typed.overlay = Some(overlay.to_owned());
+            let planned = (&typed, Some(&revision));
+            save(&file, &Plan::default(), planned, &record, mirror).is_ok()
+        };
+        let then = declaring(json!({"overlay": "prod"}), 1);
+        let later = declaring(json!({"overlay": "prod", "after": "staging"}), 2);
+        assert!(!is_saved(None, "qa", &then));
+        assert!(!is_saved(Some("other"), "prod", &then));
+        assert!(!is_saved(None, "prod", &later));
+        assert!(is_saved(None, "prod", &then));
+        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        assert_eq!(saved.staleness(&then), None);
+        assert!(saved.staleness(&later).is_some());
     }
 
     #[test]
@@ -329,9 +404,9 @@ mod tests {
         };
         let folder = tempfile::tempdir().unwrap();
         let (file, mut then) = (folder.path().join("plan.json"), rows(&[("web", 1)], "one"));
-        assert!(save(&file, &plan, None, &record, &then).is_err());
+        assert!(save(&file, &plan, (&here(), None), &record, &then).is_err());
         let revision: Revision = "a".repeat(40).parse().unwrap();
-        save(&file, &plan, Some(&revision), &record, &then).unwrap();
+        save(&file, &plan, (&here(), Some(&revision)), &record, &then).unwrap();
         let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
         assert_eq!(saved.pins, Some(revision));
         assert_eq!(saved.staleness(&then), None);

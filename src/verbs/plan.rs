@@ -135,7 +135,8 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         rows.map_or(plan, |rows| plan_by(&rows))
     };
     if let Some(file) = &arguments.out {
-        super::apply::save(file, &plan, desired.revision.as_ref(), &record, &mirror)?;
+        let planned = (&arguments.place, desired.revision.as_ref());
+        super::apply::save(file, &plan, planned, &record, &mirror)?;
     }
     // Who is to approve a plan wants to see what comes of it.
     let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
