@@ -34,8 +34,9 @@ pub(super) fn apply(
         }
         Some(task) => task.object().clone(),
     };
-    let message = format!("{} of {key} is stopped by hand", command.task);
-    state.push_edit(context, &key, None, &message);
-    order_stop(state, context, command.task, StopReason::ByHand);
+    if order_stop(state, context, command.task, StopReason::ByHand) {
+        let message = format!("{} of {key} is stopped by hand", command.task);
+        state.push_edit(context, &key, None, &message);
+    }
     Ok(context.done(None))
 }

@@ -139,7 +139,8 @@ impl State {
 
     /// The numbers of the rows that go for a new one: the oldest of whichever source has most of
     /// what there is too much of, so that none takes the way back of another. All sources that are
-    /// gone count as one.
+    /// gone count as one. What people do by hand counts apart from its source: whoever operates one
+    /// namespace could push out the rows that rollbacks and pins go by.
     fn in_the_way_of(&self, new: &Happening) -> BTreeSet<u64> {
         let named: usize = self.history.iter().map(|row| row.named()).sum();
         let (mut rows, mut changes) = (self.history.len() + 1, named + new.named());
@@ -150,10 +151,14 @@ impl State {
         if !is_over(rows, changes) {
             return going;
         }
-        let mut shares: BTreeMap<Option<&str>, Share<'_>> = BTreeMap::new();
+        let mut shares: BTreeMap<(Option<&str>, bool), Share<'_>> = BTreeMap::new();
         for row in &self.history {
             let source = Some(row.source.as_str()).filter(|it| self.sources.contains_key(*it));
-            let share = shares.entry(source).or_default();
+            let is_by_hand = matches!(
+                row.outcome,
+                Outcome::Edited | Outcome::Restored | Outcome::Overridden | Outcome::Lifted
+            );
+            let share = shares.entry((source, is_by_hand)).or_default();
             share.rows.push_back(row.as_ref());
             share.changes += row.named();
         }

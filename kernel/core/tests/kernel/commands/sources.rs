@@ -419,7 +419,10 @@ fn the_history_is_bounded_in_rows_and_in_changes_at_the_cost_of_the_source_that_
         world.done(Command::SetOverride(order(SOURCE, Order::Pin(revision(1)))));
     }
     assert_eq!(world.state.history.len(), Happening::KEPT);
-    assert_eq!(world.state.history[0].source, SHOP);
+    for source in [SOURCE, SHOP] {
+        let applied = world.applied(source).unwrap();
+        assert!(world.state.has_applied(source, &applied), "{source}");
+    }
     let earlier = world.state.hashed();
     let many =
         (0..2 * Happening::MAX_CHANGES).map(|n| declaring("Note", &format!("n{n}"), json!({})));
@@ -540,6 +543,8 @@ fn what_is_done_by_hand_has_a_row_with_who_and_no_value() {
         let row = newest(&world);
         assert_eq!((row.outcome, &*row.by.actor), (Outcome::Edited, who));
     }
+    world.as_person("eve", Command::StopTask(StopTask { task }));
+    assert_eq!(newest(&world).by.actor, "di", "it was asked to end already");
     assert!(through_snapshot(&world.state) == world.state);
 }
 
