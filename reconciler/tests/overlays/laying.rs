@@ -312,6 +312,10 @@ fn what_was_set_by_hand_becomes_the_last_patch_however_the_overlay_is_written() 
         let object = before.loaded.objects.first().unwrap();
         let diff = amended(object, &over, live.clone(), &fields).unwrap();
         assert!(diff.contains("/spec/run/args/1"), "{diff}");
+        assert_eq!(amended(object, &over, live.clone(), &["/spec"]), None);
+        let mut naming = live.clone();
+        naming["run"]["env"]["B"] = json!("$(vars.b)");
+        assert_eq!(amended(object, &over, naming, &fields), None);
         repo.write("diff", &diff);
         repo.git(&["apply", "diff"]);
         assert_eq!(specs(&repo.load(Some("prod"))), wanted, "{diff}");

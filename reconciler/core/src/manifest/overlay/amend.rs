@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::declaration::items;
+use super::variables::OPENING;
 use crate::manifest::lines::Lines;
 use crate::manifest::load::LoadedObject;
 use crate::manifest::patch::unified;
@@ -27,6 +28,10 @@ pub fn amended(
     live: Value,
     pointers: &[&str],
 ) -> Option<String> {
+    // Drift says so where more fields differ than it names.
+    if pointers.contains(&"/spec") {
+        return None;
+    }
     let changes = changes(object, &json!({"spec": live}), pointers)?;
     let (key, mut wanted) = (&object.desired.key, read_value(text).ok()?);
     let spec = wanted.get_mut("spec")?.as_object_mut()?;
@@ -38,6 +43,10 @@ pub fn amended(
     let patches = spec.entry("patches").or_insert_with(|| json!([]));
     let mut new = Vec::new();
     for (how, what) in changes {
+        // The overlay would put a variable there.
+        if what.to_string().contains(OPENING) {
+            return None;
+        }
         new.push([
             format!("target: {}", flow(&target)),
             format!("{how}: {}", flow(&what)),

@@ -11,7 +11,7 @@ use crate::manifest::flaw::Flaw;
 use crate::manifest::nearest::nearest;
 use crate::manifest::tree::{Content, Node, Scalar, cut};
 
-const OPENING: &str = "$(vars.";
+pub(super) const OPENING: &str = "$(vars.";
 
 /// The variables in reach, each with its value and the place of that.
 #[derive(Debug, Clone, Default)]
