@@ -5,7 +5,7 @@
 //! `shim/secrets.rs`. *Guarantees:* no value is written to a disk, or is part of an error.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use kelson_agent_core::TaskOrder;
@@ -26,7 +26,8 @@ use crate::shim::Bundle;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// A kernel that does not answer for this long is asked again.
 const STALL: Duration = Duration::from_secs(20);
-/// Most secrets that are asked for at the same time.
+/// Most secrets of one namespace that are asked for at the same time. Namespaces share no limit,
+/// so that values that hang keep no other tenant waiting.
 const AT_ONCE: usize = 8;
 
 /// Fetches secrets, and keeps them for shims that are yet to be started.
@@ -34,7 +35,8 @@ const AT_ONCE: usize = 8;
 pub(crate) struct Secrets {
     channel: Channel,
     key: AgeKey,
-    fetches: Semaphore,
+    /// Of each namespace that waits for a secret.
+    fetches: Mutex<BTreeMap<String, Weak<Semaphore>>>,
     waiting: Mutex<BTreeMap<TaskId, Bundle>>,
 }
 
@@ -43,13 +45,22 @@ impl Secrets {
         Self {
             channel,
             key: AgeKey::generate(),
-            fetches: Semaphore::new(AT_ONCE),
+            fetches: Mutex::default(),
             waiting: Mutex::default(),
         }
     }
 
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<TaskId, Bundle>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn fetches_of(&self, namespace: &str) -> Arc<Semaphore> {
+        let mut all = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, fetches| fetches.strong_count() > 0);
+        let known = all.get(namespace).and_then(Weak::upgrade);
+        let fetches = known.unwrap_or_else(|| Arc::new(Semaphore::new(AT_ONCE)));
+        all.insert(namespace.to_owned(), Arc::downgrade(&fetches));
+        fetches
     }
 
     /// Keeps what a task's shim is to be given.
@@ -78,8 +89,9 @@ impl Secrets {
             recipient: self.key.public(),
         };
         let (mut backoff, mut left) = (Backoff::default(), DEADLINE);
+        let fetches = self.fetches_of(&order.namespace);
         loop {
-            let permit = self.fetches.acquire().await;
+            let permit = fetches.acquire().await;
             // Only from here does time count: before, others were waited for.
             let begun = Instant::now();
             let mut client = SecretsClient::new(self.channel.clone());
@@ -113,4 +125,18 @@ fn is_final(code: Code) -> bool {
             | Code::PermissionDenied
             | Code::Unimplemented
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_namespace_whose_secrets_hang_takes_no_turn_of_another() {
+        let secrets = Secrets::new(Channel::from_static("http://127.0.0.1:1").connect_lazy());
+        let shop = secrets.fetches_of("shop");
+        assert_eq!(shop.forget_permits(AT_ONCE), AT_ONCE);
+        assert_eq!(secrets.fetches_of("shop").available_permits(), 0);
+        assert_eq!(secrets.fetches_of("bank").available_permits(), AT_ONCE);
+    }
 }
