@@ -388,9 +388,14 @@ fn no_value_is_encrypted_for_a_dropped_key(shop: &Shop, dropped: &str) {
     fs::write(&identity, ring.to_text().expose().replace(' ', "\n")).unwrap();
     let list = |of_cluster: &str| format!("{of_cluster}{}\n", own.public());
     shop.repo
-        .write("secrets/recipients", list(dropped))
+        .write("secrets/recipients", list(&newest))
         .unwrap();
     shop.encrypt("db", b"value");
+    shop.repo
+        .write("secrets/recipients", list(dropped))
+        .unwrap();
+    let refused = shop.cli().run(&words("secret encrypt db -n shop")).unwrap();
+    assert!(refused.stderr.contains("was dropped"), "{refused}");
 
     let mut edit = shop.cli().command(&words("secret edit db -n shop"));
     let refused = edit.env("VISUAL", "echo").output().unwrap();

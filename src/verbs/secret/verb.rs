@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -14,6 +15,7 @@ use kelson_model::secret::{
 };
 use kelson_trust::{AgeKey, Plaintext, encrypt, on_members};
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::folder::{Folder, Recipients};
 use super::typing::{edited, typed};
@@ -24,6 +26,8 @@ use crate::files;
 use crate::output::{Palette, Table, emit, failure, now, plain, print, say};
 
 const KEYS: &str = "/v1/secrets/keys";
+/// How long `encrypt`, which needs no cluster, waits for one to tell its keys.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// What may be typed behind `secret`.
 #[derive(Debug, Args)]
@@ -98,6 +102,7 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
                 mark(&folder, &secret)?
             } else {
                 let recipients = recipients(&folder, &secret, context).await?;
+                refuse_dropped(&recipients, &secret, context).await?;
                 seal(&folder, &secret, &typed(&secret)?, &recipients)?
             };
             let exit = written(&[path], context);
@@ -177,6 +182,15 @@ async fn recipients(folder: &Folder, secret: &SecretName, context: &Context) -> 
         recipients.path.display()
     ));
     Ok(recipients)
+}
+
+/// Refuses a list with a key that the cluster has dropped, where one answers.
+async fn refuse_dropped(list: &Recipients, secret: &SecretName, context: &Context) -> Result<()> {
+    let Ok(Ok(cluster)) = timeout(PATIENCE, keys(None, context)).await else {
+        return Ok(());
+    };
+    let all: Vec<String> = list.keys().iter().map(|key| key_id(key)).collect();
+    admit(list, secret, Some(&cluster), &all)
 }
 
 fn seal(
