@@ -26,6 +26,8 @@ pub(super) struct Census {
     pub(super) lost: u64,
     /// How many do not, and cannot be reached.
     pub(super) away: u64,
+    /// All that cannot be reached, whatever they have said last that they run.
+    pub(super) silent: Vec<AgentId>,
     /// How many have no signer pinned.
     pub(super) by_hand: u64,
 }
@@ -60,8 +62,12 @@ impl Census {
                 (Some(own), AgentState::Unreachable) if is_it(own) => {
                     let since = agent.state_since;
                     census.lost += u64::from(is_brought(since) || since >= target.since);
+                    census.silent.push(agent.id);
                 }
-                (Some(_), AgentState::Unreachable) => census.away += 1,
+                (Some(_), AgentState::Unreachable) => {
+                    census.away += 1;
+                    census.silent.push(agent.id);
+                }
                 (Some(_), AgentState::Ready) => {
                     census.agents.push(agent.id);
                     let is_ahead = is_older(&programs.kernel.version, version);

@@ -416,6 +416,10 @@ impl Plan<'_> {
                 run.push_str(&format!("; {} {others}", number(count, "agent")));
             }
         }
+        let silent = self.silent(census);
+        if !silent.is_empty() {
+            run.push_str(&format!("; not heard from: {silent}"));
+        }
         if let Some(open) = &mut self.next.upgrade.open {
             let since = *open.soaks_since.get_or_insert(self.now);
             let end = since.after(target.spec.soak);
@@ -437,6 +441,15 @@ impl Plan<'_> {
         let known = known.map(|member| member.description.supports.newest).min();
         self.next.version = known.filter(|known| *known > self.state.cluster_version);
         Phase::Settled.because(run)
+    }
+
+    /// Who may run anything. One whose turn was given up may hang in that program, and has never
+    /// said so. Members count only in a soak: after it, the leader does not keep looking at them.
+    fn silent(&self, census: &Census) -> String {
+        let members = self.state.come_members().map(|it| Machine::Member(it.id));
+        let members = members.filter(|it| self.next.upgrade.open.is_some() && !self.is_there(*it));
+        let agents = census.silent.iter().copied().map(Machine::Agent);
+        list(members.chain(agents).map(|it| self.called(it)))
     }
 
     fn drift(&self, census: &Census) -> String {

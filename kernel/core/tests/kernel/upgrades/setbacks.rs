@@ -224,3 +224,28 @@ fn the_version_waits_for_a_member_on_trial_also_where_the_upgrade_is_given_up() 
     fleet.wait(STAY);
     fleet.world.done(raise(3));
 }
+
+#[test]
+fn a_machine_that_hangs_in_a_program_that_was_reverted_is_named() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.prepare(member(2));
+    fleet.sight.present.retain(|id| *id != MemberId(2));
+    fleet.wait(DEADLINE + STAY);
+    fleet.declare(naming(OLD));
+    fleet.assert_says("Soaking", "not heard from: mbr_2 (m2)");
+
+    let mut fleet = Fleet::new(1, 2);
+    fleet.declare(naming(NEW));
+    fleet.replace(member(1));
+    fleet.look();
+    fleet.wait(STAY);
+    fleet.prepare(agent(1));
+    fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
+    fleet.wait(DEADLINE + STAY);
+    fleet.declare(naming(OLD));
+    assert_eq!(fleet.play(), [[member(1)]]);
+    fleet.assert_says("Soaking", "not heard from: agt_1 (machine)");
+    fleet.wait(HOUR);
+    fleet.assert_says("", "not heard from: agt_1 (machine)");
+}
