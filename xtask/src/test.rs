@@ -41,6 +41,12 @@ pub(crate) fn run(root: &Path, filters: &[&str]) -> Result<()> {
                 root,
                 shell::cargo().args(["test", "--quiet", "--workspace", "--doc"]),
             )?;
+            // Nor does it say why it leaves a test out. This runs none, and does.
+            let left_out = ["--test", "black_box", "upgrade_three_members"];
+            shell::run(
+                root,
+                shell::cargo().args(["test", "--workspace"]).args(left_out),
+            )?;
         }
         return Ok(());
     }
