@@ -1,9 +1,11 @@
 //! `kelson shim`, `kelson gate` and `kelson check`: the agent's modes of this executable that hold
-//! a task and look after it. Nobody types them.
+//! a task and look after it; and `kelson watch-trial`. Nobody types them.
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
+
+use super::programs::{WATCH_TRIAL, watch_trial};
 
 /// Runs the mode that the arguments name, if they name one.
 ///
@@ -15,6 +17,9 @@ pub(crate) fn run() -> Option<ExitCode> {
         [mode, directory] if mode == "shim" => Some(kelson_agent::run_shim(Path::new(directory))),
         [mode] if mode == "gate" => Some(kelson_agent::run_gate()),
         [mode] if mode == "check" => Some(kelson_agent::run_check()),
+        [mode, data_dir, parent, millis] if mode == WATCH_TRIAL => {
+            watch_trial(Path::new(data_dir), parent, millis)
+        }
         _ => None,
     }
 }

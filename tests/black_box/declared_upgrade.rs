@@ -11,9 +11,12 @@ use serde_json::json;
 use crate::cluster::{DEADLINE, file, pid, text};
 use crate::upgrade::{SLEEPER, note, running};
 
-/// Says what it is, and dies when it is to be a member.
+/// Says what it is. When it is to be a member it dies, once it has seen that it is watched.
 const DYING: &str = r#"#!/bin/sh
-[ "$1" = cluster ] || exit 1
+while [ "$1" != cluster ]; do
+  read -r children < /proc/$$/task/$$/children
+  for child in $children; do grep -qs watch-trial /proc/$child/cmdline && exit 1; done
+done
 echo '{"version": "7.0.0", "supports": {"oldest": 0, "newest": 2}}'
 "#;
 
@@ -51,7 +54,7 @@ fn a_commit_upgrades_a_member_and_an_agent_in_place_and_a_program_that_fails_hal
 }
 
 #[test]
-#[ignore = "takes minutes of processor time, to hash and send builds that are not optimised"]
+#[ignore = "takes minutes, to hash and send builds that are not optimised; see CONTRIBUTING.md"]
 fn commits_upgrade_three_members_and_take_them_back_until_that_has_soaked() {
     upgrade(3, true);
 }
@@ -78,6 +81,25 @@ fn a_program_on_trial_that_is_not_taken_or_ends_with_an_error_becomes_the_one_be
         assert_eq!(cli.ok(&args).unwrap().trim(), args.join(" "));
         let record = std::fs::read_to_string(folder.join("programs.json")).unwrap();
         assert!(record.contains(why), "{record}");
+    }
+}
+
+#[test]
+fn a_program_that_hangs_on_trial_is_killed_and_one_whose_trial_is_over_is_not() {
+    let desk = tempfile::tempdir().unwrap();
+    std::fs::create_dir(desk.path().join("programs")).unwrap();
+    let digest = format!("sha256:{}", "7".repeat(64));
+    let trial = json!({"digest": digest, "given": 5, "patience": "1s", "former": "/bin/echo"});
+    for (record, code) in [
+        (json!({"trial": trial}), None),
+        (json!({"installed": digest}), Some(7)),
+    ] {
+        let file = desk.path().join("programs/programs.json");
+        std::fs::write(file, record.to_string()).unwrap();
+        let mut parent = Command::new("sh");
+        parent.args(["-c", r#""$0" watch-trial "$1" $$ 1; exit 7"#]);
+        parent.arg(programs::kelson().unwrap()).arg(desk.path());
+        assert_eq!(parent.status().unwrap().code(), code);
     }
 }
 

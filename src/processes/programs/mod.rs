@@ -5,13 +5,16 @@
 //! installed from then on: whatever is started on this data directory becomes it (`running.rs`).
 //! `folder.rs` is what stands on disk. *Guarantees:* nothing is started that the signer who is
 //! pinned on this machine has not signed; a program that ends on trial, or is not counted on in
-//! time, gives way to the one before it. *Assumes:* somebody starts a process again that has died.
+//! time, gives way to the one before it, or is killed by that (`watcher.rs`). *Assumes:* somebody
+//! starts a process again that has died.
 
 mod folder;
 mod replacing;
 mod running;
+mod watcher;
 
 pub(crate) use folder::digest_of;
 pub(crate) use replacing::Abilities;
 pub(super) use replacing::{Cue, Replacing};
 pub(super) use running::Running;
+pub(super) use watcher::{WATCH_TRIAL, watch_trial};

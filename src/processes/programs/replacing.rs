@@ -13,10 +13,11 @@ use kelson_model::cluster::{
 use kelson_model::id::{Digest, Digester, MemberId};
 use kelson_model::member::Supports;
 use kelson_trust::{Dialer, PinnedSigner, TrustFolder};
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -287,6 +288,19 @@ async fn fetch(client: &Client, program: &SignedProgram, to: &Path) -> Result<()
     Ok(file.sync_all().await?)
 }
 
+/// Kills a program and all that it has started, unless it has ended.
+struct Tried(Child);
+
+impl Drop for Tried {
+    fn drop(&mut self) {
+        // It has an id until it was waited for, and so long nobody else can have that.
+        let id = self.0.id().and_then(|id| i32::try_from(id).ok());
+        if let Some(group) = id.and_then(Pid::from_raw) {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
 /// Starts a program beside this one, which reads the arguments of this one and says what it is.
 async fn try_out(file: &Path) -> Result<Abilities, Unready> {
     let unfit = |why: &dyn std::fmt::Display| {
@@ -298,15 +312,20 @@ async fn try_out(file: &Path) -> Result<Abilities, Unready> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .kill_on_drop(true)
+        .process_group(0)
         .spawn();
-    let mut child = started.map_err(|error| match error.kind() {
+    let mut tried = started.map(Tried).map_err(|error| match error.kind() {
         // A child that was being started while the file was written has it open for a moment.
         ErrorKind::ExecutableFileBusy => Unready::ForNow(error.into()),
         _ => unfit(&error),
     })?;
+    let child = &mut tried.0;
     let (out, errors) = (said(child.stdout.take()), said(child.stderr.take()));
-    let ended = timeout(SILENCE, async { tokio::join!(out, errors, child.wait()) }).await;
+    let ending = async {
+        let (out, errors) = tokio::join!(out, errors);
+        (out, errors, child.wait().await)
+    };
+    let ended = timeout(SILENCE, ending).await;
     let (out, errors, status) = ended.map_err(|_| unfit(&"it says nothing"))?;
     let status = status.map_err(|error| unfit(&error))?;
     if !status.success() {
@@ -327,6 +346,7 @@ async fn said(stream: Option<impl AsyncRead + Unpin>) -> String {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use std::os::unix::fs::PermissionsExt;
     use std::sync::Arc;
 
     use futures_util::FutureExt as _;
@@ -334,6 +354,7 @@ mod tests {
     use kelson_kernel_core::record::MemberRecord;
     use kelson_kernel_core::upgrade::Upgrade;
     use kelson_model::member::MemberDescription;
+    use rustix::fs::{CWD, FileType, Mode, mknodat};
 
     use super::*;
 
@@ -367,5 +388,21 @@ mod tests {
         ensure_room(folder.path(), 1).unwrap();
         let error = ensure_room(folder.path(), u64::MAX).unwrap_err();
         assert!(error.to_string().contains("are free"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_program_that_hangs_when_it_is_tried_leaves_no_child_behind() {
+        let folder = tempfile::tempdir().unwrap();
+        let [file, pipe] = ["hangs", "hangs.pipe"].map(|it| folder.path().join(it));
+        std::fs::write(&file, "#!/bin/sh\nsleep 60 > \"$0.pipe\" &\nwait\n").unwrap();
+        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o700)).unwrap();
+        mknodat(CWD, &pipe, FileType::Fifo, Mode::RWXU, 0).unwrap();
+        let trying = async { while let Err(Unready::ForNow(_)) = try_out(&file).await {} };
+        let of_child = tokio::select! {
+            () = trying => None,
+            opened = File::open(&pipe) => opened.ok(),
+        };
+        assert!(of_child.is_some());
+        assert_eq!(timeout(SILENCE, said(of_child)).await.unwrap(), "");
     }
 }

@@ -16,6 +16,7 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 use tracing::{info, warn};
 
 use super::folder::{Folder, Record, Trial};
+use super::watcher;
 use crate::exit::Exit;
 
 /// The file of this process, also where its name has gone to another.
@@ -27,6 +28,7 @@ const REAP: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone)]
 pub(crate) struct Running {
     pub(super) folder: Folder,
+    data_dir: PathBuf,
     path: PathBuf,
     /// Held while the trial ends, which it does once.
     trial: Arc<Mutex<Option<Trial>>>,
@@ -41,6 +43,7 @@ impl Running {
     pub(crate) fn enter(data_dir: &Path) -> Result<Self> {
         let running = Self {
             folder: Folder::of(data_dir),
+            data_dir: data_dir.to_owned(),
             path: std::env::current_exe().context("this program has no path")?,
             trial: Arc::default(),
         };
@@ -148,7 +151,10 @@ impl Running {
     /// Returns only where neither that program nor this one can be started.
     fn go_over(&self, order: &ReplacementOrder) -> anyhow::Error {
         let trial = self.trial_of(order);
-        let why = exec(&self.folder.file(&trial.digest));
+        let why = match watcher::start(&self.data_dir, trial.patience) {
+            Ok(()) => exec(&self.folder.file(&trial.digest)),
+            Err(error) => error,
+        };
         self.note_failure(&trial, &format!("{why:#}"));
         exec(&trial.former)
     }
@@ -176,7 +182,8 @@ impl Running {
     }
 }
 
-fn is_own(file: &Path) -> bool {
+/// Whether a file is the one that this process runs.
+pub(super) fn is_own(file: &Path) -> bool {
     let name = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
     name(file).is_some_and(|file| Some(file) == name(Path::new(OWN)))
 }
