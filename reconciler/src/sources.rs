@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_model::declared::{self, Git, SourceSpec, Tenancy, Verify};
+use futures_util::StreamExt as _;
+use kelson_model::declared::{self, ENVIRONMENT, Git, SourceSpec, Tenancy, Verify};
 use kelson_model::id::Index;
 use kelson_model::object::{self, Health, ObjectKey};
 use kelson_model::reason::HoldReason;
@@ -18,14 +19,15 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 use crate::aim::Upstream;
-use crate::client::KernelPort;
+use crate::client::{KernelPort, RowKind};
 use crate::config::{Config, Hooks};
 use crate::fetching::{News, OnFetch, run_fetches};
 use crate::hold::{self, held};
 use crate::mirroring::Mirroring;
+use crate::observed::Mirror;
 use crate::remote::{Home, Reach, Remote, RemoteError, sweep};
 use crate::source::Limits;
-use crate::sync::run_loop;
+use crate::sync::{now, run_loop};
 use crate::verdict::Verdict;
 
 /// How often it is looked whether all loops go on, and how long after its end one begins again.
@@ -99,8 +101,10 @@ struct Follower {
 /// *Flow*: a loop begins with its declaration, begins anew when that names another repository or
 /// overlay, and ends with it. *Guarantees*: no source waits for another's repository; none is
 /// fetched, or read, beyond the rights that its declarer has now; a loop that cannot begin says
-/// why, and is tried again. All loops share one copy of the kernel's rows, and of its kinds.
+/// why, and is tried again; none promotes what has soaked before this began. All loops share one
+/// copy of the kernel's rows, and of its kinds.
 pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declarations>) {
+    end_soaks((means.port)()).await;
     let mut fetchers: BTreeMap<String, Fetcher> = BTreeMap::new();
     let mut followers: BTreeMap<String, Follower> = BTreeMap::new();
     let mut swept = None;
@@ -175,6 +179,43 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
             return;
         }
     }
+}
+
+/// Ends the soak of every environment; its loop begins the next. Nobody knows for how long nobody
+/// has looked, and agents have yet to tell what has died meanwhile.
+async fn end_soaks(port: Arc<dyn KernelPort>) {
+    let mut mirror = Mirror::default();
+    let mut rows = port.watch(&[RowKind::Source]);
+    while !mirror.is_current() {
+        if let Some(batch) = rows.next().await {
+            mirror.take_in(batch, now());
+        } else {
+            tokio::time::sleep(AGAIN).await;
+            rows = port.watch(&[RowKind::Source]);
+        }
+    }
+    let mut ends: Vec<RecordFate> = mirror.sources().filter_map(end_of_soak).collect();
+    ends.retain(|it| declared::key_of(&it.source).is_some_and(|key| key.kind == ENVIRONMENT));
+    for fate in ends {
+        while port
+            .submit(Request::RecordFate(fate.clone()))
+            .await
+            .is_err()
+        {
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+}
+
+/// What ends the soak of a source, where it has one.
+fn end_of_soak(record: &SourceRecord) -> Option<RecordFate> {
+    let (applied, _) = record.healthy()?;
+    Some(RecordFate {
+        source: record.name.clone(),
+        revision: applied.clone(),
+        health: Health::Progressing,
+        message: String::new(),
+    })
 }
 
 /// How repositories are fetched, or why not, by their Source. That its manifest has passed is not
@@ -284,13 +325,7 @@ async fn follow(
         let record = mirror.source(&source).cloned().unwrap_or_default();
         drop(mirror);
         // Without a loop nobody sees how its objects do, so that nothing may soak.
-        if let Some((applied, _)) = record.healthy() {
-            let fate = RecordFate {
-                source: source.clone(),
-                revision: applied.clone(),
-                health: Health::Progressing,
-                message: String::new(),
-            };
+        if let Some(fate) = end_of_soak(&record) {
             // What does not arrive is said again the next time.
             let _ = port.submit(Request::RecordFate(fate)).await;
         }

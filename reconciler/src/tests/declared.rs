@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 
 use super::clocked::Clocked;
+use super::kernel::State;
 use super::stand::{DEADLINE, Stand};
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
@@ -112,8 +113,8 @@ async fn what_is_the_members_own_is_fetched_only_while_who_declares_it_has_every
 }
 
 #[tokio::test]
-async fn nothing_soaks_in_an_environment_whose_loop_cannot_begin() {
-    let (it, folder) = (
+async fn a_new_leader_ends_a_soak_and_so_does_a_loop_that_cannot_begin() {
+    let (mut it, folder) = (
         Clocked::of_environment().await,
         tempfile::tempdir().unwrap(),
     );
@@ -136,10 +137,16 @@ async fn nothing_soaks_in_an_environment_whose_loop_cannot_begin() {
         asked: Index(0),
     };
     let all = Declarations::from([("Environment/staging".to_owned(), staging)]);
-    let (_sender, declarations) = watch::channel(all);
-    let ended = it.stand.kernel.until("the end of the soak", |state| {
-        state.source.healthy().is_none().then_some(())
-    });
+    let (sender, declarations) = watch::channel(Declarations::new());
+    let kernel = it.stand.kernel.clone();
+    let is_over = |state: &State| state.source.healthy().is_none().then_some(());
+    let ended = async {
+        kernel.until("its end before any loop", is_over).await;
+        it.after(0).await;
+        assert_eq!(kernel.look(is_over), None, "its loop begins it anew");
+        sender.send_replace(all);
+        kernel.until("its end without a loop", is_over).await;
+    };
     tokio::select! {
         () = run_sources(means, declarations) => panic!("the sources are followed no more"),
         () = ended => {}
