@@ -338,13 +338,13 @@ impl SourceRecord {
     }
 
     /// What is so of one that is off trial and has these overrides, behind its name. Of other
-    /// causes than a pin the kernel does not keep which it is.
+    /// causes than a pin or a suspension the kernel does not keep which it is.
     pub fn off_trial(overrides: &[Override]) -> String {
         let other = "is at a commit that is not known to be on its branch, \
             or has what `kelson drift -A` lists as changed by hand";
         let mut orders = overrides.iter().map(|it| &it.order);
-        let pin = orders.find(|it| matches!(it, Order::Pin(_)));
-        pin.map_or_else(|| other.to_owned(), |pin| format!("is {pin}"))
+        let order = orders.find(|it| matches!(it, Order::Pin(_) | Order::Suspend(None)));
+        order.map_or_else(|| other.to_owned(), |order| format!("is {order}"))
     }
 
     /// Whether it does well, but not as its branch asks, so that nothing soaks in it.

@@ -103,8 +103,9 @@ impl Fates {
 }
 
 /// How an environment runs something else than its branch asks for, where it does. Then nothing
-/// soaks: a mend by hand says nothing of the revision, and a pin is no release. That holds also
-/// while none comes after it: one that is declared would promote at once what has soaked.
+/// soaks: a mend by hand says nothing of the revision, a pin is no release, and who suspends it has
+/// doubts. That holds also while none comes after it: one that is declared would promote at once
+/// what has soaked.
 async fn off_trial(
     record: &SourceRecord,
     applied: &Revision,
@@ -115,10 +116,11 @@ async fn off_trial(
     if declared::key_of(&record.name).is_none_or(|key| key.kind != ENVIRONMENT) {
         return Ok(None);
     }
-    let is_pinned = (record.in_force(now)).any(|it| matches!(it.order, Order::Pin(_)));
+    let is_stopped =
+        (record.in_force(now)).any(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(None)));
     let is_changed = (mirror.by_hand().values()).any(|it| is_ours(it, &record.name));
-    if is_pinned || is_changed {
-        return Ok(Some("pinned or changed by hand"));
+    if is_stopped || is_changed {
+        return Ok(Some("pinned, suspended or changed by hand"));
     }
     let off = Some("at a commit that is not known to be on its branch");
     let soaks = record.healthy().is_some();

@@ -189,6 +189,16 @@ pub(crate) fn detour(overrides: &[Override]) -> Option<String> {
     ))
 }
 
+/// What an override does not stop and might be taken to, where `others` are the names of sources.
+fn beside<'a>(set: &SetOverride, mut others: impl Iterator<Item = &'a str>) -> &'static str {
+    let is_environment = |it: &str| declared::key_of(it).is_some_and(|key| key.kind == ENVIRONMENT);
+    let is_whole = set.order == Order::Suspend(None) && !set.lifts;
+    match is_whole && !is_environment(&set.source) && others.any(is_environment) {
+        true => "; an Environment that reads its repository goes on, unless it is suspended too",
+        false => "",
+    }
+}
+
 /// What follows from a suspension or its end, with the [`detour`] of its source.
 async fn with_detour(client: &Client, set: &SetOverride, follows: &str) -> String {
     let limit = match &set.order {
@@ -197,9 +207,10 @@ async fn with_detour(client: &Client, set: &SetOverride, follows: &str) -> Strin
     };
     let sources = status(client, limit).await.map(|it| it.sources);
     let source = sources.iter().flatten().find(|it| it.name == set.source);
+    let beside = beside(set, sources.iter().flatten().map(|it| it.name.as_str()));
     match source.and_then(|it| detour(&it.overrides)) {
-        Some(detour) => format!("{follows}; {detour}"),
-        None => follows.to_owned(),
+        Some(detour) => format!("{follows}; {detour}{beside}"),
+        None => format!("{follows}{beside}"),
     }
 }
 
@@ -454,6 +465,17 @@ mod tests {
         assert_eq!(terms("promote --env prod"), plain);
         assert_eq!([terms("promote"), terms("promote a --env b")], [None, None]);
         assert_eq!(terms("promote prod --git prod --for 1s"), None);
+    }
+
+    #[test]
+    fn who_suspends_a_source_is_told_that_environments_go_on() {
+        let is_told = |source: &str, other: &str| {
+            let set = begun(source, Order::Suspend(None), None);
+            !beside(&set, [source, other].into_iter()).is_empty()
+        };
+        assert!(is_told("Source/shop", "Environment/staging"));
+        assert!(!is_told("Source/shop", "dev"));
+        assert!(!is_told("Environment/prod", "Environment/staging"));
     }
 
     /// The revision to go back to after a story, oldest first: `1+` is applied with changes, `1=`

@@ -213,6 +213,29 @@ async fn what_was_promoted_soaks_only_while_it_is_on_the_branch() {
 }
 
 #[tokio::test]
+async fn nothing_soaks_while_an_environment_is_suspended() {
+    let mut it = Clocked::of_environment().await;
+    let suspension = Override {
+        order: Order::Suspend(None),
+        by: Principal::new("alice", "cli"),
+        reason: String::new(),
+        at: it.now,
+        lasts: Some(Millis(1000)),
+    };
+    it.stand.kernel.change(|state| {
+        state.index += 1;
+        state.source.overrides = vec![suspension];
+        state.tell_source();
+    });
+    it.after(999).await;
+    let record = it.stand.kernel.look(|state| state.source.clone());
+    assert!(record.is_off_trial());
+    assert_eq!(SourceRecord::off_trial(&record.overrides), "is suspended");
+    it.after(1).await;
+    assert!(it.stand.kernel.look(|it| it.source.healthy().is_some()));
+}
+
+#[tokio::test]
 async fn the_end_of_an_override_is_reported_though_nothing_else_comes_of_it() {
     let mut it = Clocked::new().await;
     let approval = Override {
