@@ -512,6 +512,8 @@ mod tests {
             ("1+ 1h 2+ 2h 3= 3h", Some("1")),
             // One that was released in waves.
             ("1+ 1h 2+ 2h 3= 3+", Some("2")),
+            // One that has taken over what was set by hand, or what another source had.
+            ("1+ 1h 2+ 2h 3= 3h 3+ 3h", Some("2")),
             // A second rollback goes further.
             ("1+ 1h 2+ 2h 3+ 2+ 2h", Some("1")),
             ("1+ 1h", None),

@@ -2,7 +2,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::declared;
-use kelson_model::history::{Happening, Outcome};
+use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::object::Health;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{Refusal, SourceReport};
@@ -58,7 +58,7 @@ pub(super) fn apply(
     } else {
         released.clear();
     }
-    let after = SourceRecord {
+    let mut after = SourceRecord {
         name: command.source.clone(),
         branch: command.branch.clone(),
         observed: command.observed.clone(),
@@ -124,6 +124,29 @@ pub(super) fn apply(
         state.push_history(Happening { plan, ..row });
         state.push_event(context.event("RevisionHeld", None, of_source(source, message)));
     }
+    let changes = taken_over(state, &before, &after);
+    if !changes.is_empty() && after.applied.is_some() && after.applied == after.observed {
+        let message = format!("{revision}has taken over from another source");
+        let row = context.happening(source, observed, Outcome::Applied, &message);
+        state.push_history(Happening { changes, ..row });
+        // How other objects have done says nothing of these.
+        after.fate = None;
+    }
     state.put_source(after);
     Ok(context.done(None))
+}
+
+/// What a source claims no more because it has it. That is a change of its revision, which no
+/// accept of its own need show, and a rollback goes by changes.
+fn taken_over(state: &State, before: &SourceRecord, after: &SourceRecord) -> Vec<Change> {
+    let claimed = before.claims().filter_map(|key| state.objects.get(key));
+    let own = claimed.filter(|it| it.source.as_ref() == Some(&after.name));
+    let settled = own.filter(|it| !after.claims().any(|key| *key == it.key));
+    let changes = settled.map(|it| Change {
+        object: it.key.clone(),
+        operation: Operation::Transferred,
+        generation: it.generation,
+        fields: Vec::new(),
+    });
+    changes.collect()
 }

@@ -7,7 +7,7 @@ use kelson_kernel_core::{explain_object, explain_unwell};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::declared::{MAX_SOURCES, SOURCE as KIND};
-use kelson_model::history::{Change, Happening, Outcome};
+use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::Digest;
 use kelson_model::lifecycle::Ignored;
 use kelson_model::object::{DesiredObject, Health, ObjectKey, PrunePolicy, Sync};
@@ -140,6 +140,27 @@ fn no_source_takes_what_another_has_and_it_goes_over_with_its_tasks_once_that_le
     world.commit(Vec::new(), vec![key.clone()]);
     assert_eq!(world.object(&key).source.as_deref(), Some(SHOP));
     assert!(world.task(task).stop.is_none());
+}
+
+#[test]
+fn what_has_gone_over_is_a_change_in_the_history_of_who_takes_it() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    world.commit(vec![web("a")], Vec::new());
+    accept(&mut world, SHOP, vec![desired(&service("a"), spec("a", 1))]);
+    claim(&mut world, SHOP, &key);
+    world.commit(Vec::new(), vec![key.clone()]);
+    let observed = world.applied(SHOP);
+    world.done(Command::ReportSource(SourceReport {
+        source: SHOP.to_owned(),
+        observed: observed.clone(),
+        ..SourceReport::default()
+    }));
+    let row = newest(&world);
+    assert_eq!((row.source.as_str(), &row.revision), (SHOP, &observed));
+    assert_eq!(row.outcome, Outcome::Applied);
+    assert_eq!(row.changes[0].object, key);
+    assert_eq!(row.changes[0].operation, Operation::Transferred);
 }
 
 #[test]
