@@ -59,7 +59,7 @@ pub(crate) fn why_it_stays(state: &State, framework: &ObjectKey) -> Option<Strin
             };
             format!(
                 "no manifest wants it any more; it stays in force for {}{more}: remove those objects first",
-                first.key
+                state.told_name(&first.key)
             )
         }
         None => "no manifest wants it any more; it goes once its last tasks have ended".to_owned(),

@@ -250,6 +250,8 @@ pub struct State {
     audit_bytes: usize,
     /// Derived: which row changed when.
     journal: Shared<Journal>,
+    /// The namespace of whoever this copy is told to; absent in the state itself.
+    reader: Option<Namespace>,
 }
 
 impl Deref for State {
@@ -344,6 +346,7 @@ impl State {
             audit_bytes: records.audit.iter().map(|deed| deed.bytes()).sum(),
             journal: Shared::new(journal),
             records: Shared::new(records),
+            reader: None,
         };
         state.lay_out_changes();
         state

@@ -45,7 +45,7 @@ pub(super) fn explain_leaving(
             );
             return Some(line("Moves", message));
         };
-        let key = state.workloads.get(&workload)?;
+        let key = state.told_name(state.workloads.get(&workload)?);
         let priority = state.priority_of(workload, claim.template);
         let message = format!(
             "{names} on {agent} to give way to {key}, which has priority {priority}; what is left in {left} is ended"
@@ -63,14 +63,23 @@ pub(super) fn explain_claims(state: &State, demand: &Demand) -> Option<Explanati
     let leaving = claims().flat_map(|(_, claim)| &claim.leaving);
     let known = leaving.filter_map(|task| state.tasks.get(*task));
     let objects: BTreeSet<&ObjectKey> = known.map(TaskRef::object).collect();
-    let objects: Vec<String> = objects.iter().map(ToString::to_string).collect();
     let message = format!(
         "{} to start once there is room on {}, where tasks of {} give way",
         number(demand.count.min(count), "task"),
         few(&agents)?,
-        few(&objects)?
+        few_objects(state, &objects)?
     );
     Some(line("MakesRoom", message))
+}
+
+/// [`few`] of these objects; those that may not be named count as one.
+pub(super) fn few_objects(state: &State, objects: &BTreeSet<&ObjectKey>) -> Option<String> {
+    let named = objects.iter().filter(|key| state.may_name(&key.namespace));
+    let mut names: Vec<String> = named.map(ToString::to_string).collect();
+    if names.len() < objects.len() {
+        names.push("objects of other namespaces".to_owned());
+    }
+    few(&names)
 }
 
 /// `a, b, c and 4 more`; nothing where there is none.

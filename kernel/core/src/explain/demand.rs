@@ -194,7 +194,7 @@ pub(super) fn explain_with(
     ) {
         let others = sieve.others();
         let message = no_room(&suiting, &template);
-        let kept = namespace.and_then(|it| partly_kept(&suiting, it, wanted));
+        let kept = namespace.and_then(|it| partly_kept(state, &suiting, it, wanted));
         let kept = kept.unwrap_or_default();
         let stay = who_stays(state, demand, &suiting);
         // Room for one task would not let it start.
@@ -229,7 +229,7 @@ pub(super) fn explain_with(
             |agent| agent.free_for(namespace).fits(wanted),
         )
     {
-        let (others, kept) = (sieve.others(), explain_kept(&with_room, namespace));
+        let (others, kept) = (sieve.others(), explain_kept(state, &with_room, namespace));
         let stay = who_stays(state, demand, &suiting);
         let message = format!("{tasks} of {wanted} {wait}: {kept}{others}{stay}");
         return line("Reserved", message);
@@ -308,6 +308,7 @@ fn absent_company(state: &State, namespace: &Namespace, constraint: &Constraint)
 
 /// That agents which are large enough keep some of their room for other namespaces.
 fn partly_kept(
+    state: &State,
     agents: &[&Arc<Agent>],
     namespace: &Namespace,
     wanted: &Resources,
@@ -317,7 +318,7 @@ fn partly_kept(
         let all = &agent.description.resources;
         all.fits(wanted) && agent.most_for(namespace) != *all
     });
-    (!keepers.is_empty()).then(|| format!("; some of {}", explain_kept(&keepers, namespace)))
+    (!keepers.is_empty()).then(|| format!("; some of {}", explain_kept(state, &keepers, namespace)))
 }
 
 /// Of what no agent has enough left, where it is something that only some have.

@@ -8,7 +8,7 @@ use kelson_model::quantity::Bytes;
 use kelson_model::resources::Resources;
 use kelson_model::text::number;
 
-use super::claims::few;
+use super::claims::{few, few_objects};
 use super::{Explanation, line};
 use crate::enforcement::Choice;
 use crate::state::State;
@@ -47,8 +47,7 @@ pub(super) fn explain_enforcement(state: &State, key: &ObjectKey) -> Option<Vec<
     let beyond: Vec<String> = beyond.collect();
     if let Some(beyond) = few(&beyond) {
         let objects: BTreeSet<&ObjectKey> = choice.spared.iter().map(|it| it.object()).collect();
-        let objects: Vec<String> = objects.iter().map(ToString::to_string).collect();
-        let why = match few(&objects) {
+        let why = match few_objects(state, &objects) {
             Some(objects) => format!(
                 "{objects} can spare no more tasks, by `update.maxUnavailable` or for volumes"
             ),

@@ -15,17 +15,21 @@ use crate::record::Agent;
 use crate::state::{State, kept_from};
 
 /// For whom these agents keep room that a namespace may not have.
-pub(super) fn explain_kept(agents: &[&Arc<Agent>], namespace: &Namespace) -> String {
+pub(super) fn explain_kept(state: &State, agents: &[&Arc<Agent>], namespace: &Namespace) -> String {
     let all = agents.iter().flat_map(|agent| &agent.reservations);
     let others = all.filter(|one| !namespace.is_within(&one.namespace));
+    let others = others.filter(|one| state.may_name(&one.namespace));
     let others: BTreeSet<&str> = others.map(|one| one.namespace.as_str()).collect();
     let others: Vec<String> = others.into_iter().map(str::to_owned).collect();
     let ids: Vec<String> = agents.iter().map(|agent| agent.id.to_string()).collect();
     let (ids, others) = (few(&ids), few(&others));
     format!(
-        "the room on {} is held for namespace {} by a reservation",
+        "the room on {} is held for {} by a reservation",
         ids.unwrap_or_default(),
-        others.unwrap_or_default()
+        others.map_or_else(
+            || "another namespace".to_owned(),
+            |it| format!("namespace {it}")
+        )
     )
 }
 

@@ -52,7 +52,7 @@ pub(super) fn explain_held_back(
     let (demand, until) = glance.held_back.as_ref()?;
     let whom = match state.object_of(demand.workload)? {
         other if other.key == object.key => "it".to_owned(),
-        other => format!("{} first", other.key),
+        other => format!("{} first", state.told_name(&other.key)),
     };
     let seconds = until.since(now).0.div_ceil(1000);
     let message =

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared::key_of;
-use kelson_model::object::Namespace;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::overrides::Order;
 use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::text::number;
@@ -14,15 +14,32 @@ use kelson_model::text::number;
 use super::State;
 
 impl State {
-    /// This state, to be told of and no more: its sources say nothing of other namespaces.
+    /// This state, to be told of and no more: its sources say nothing of other namespaces, and
+    /// explanations name nothing of them.
     #[must_use]
     pub fn narrowed_to(&self, namespace: &Namespace) -> Self {
         let mut narrowed = self.clone();
+        narrowed.reader = Some(namespace.clone());
         for (name, source) in &self.sources {
             let source = Arc::new(self.source_for(source, namespace));
             narrowed.records.sources.insert(name.clone(), source);
         }
         narrowed
+    }
+
+    /// Whether a namespace, and what is in it, may be named to whoever is told of this state.
+    pub(crate) fn may_name(&self, namespace: &Namespace) -> bool {
+        self.reader
+            .as_ref()
+            .is_none_or(|it| namespace.is_within(it))
+    }
+
+    /// What an object is called before whoever is told of this state.
+    pub(crate) fn told_name(&self, key: &ObjectKey) -> String {
+        match self.may_name(&key.namespace) {
+            true => key.to_string(),
+            false => "an object of another namespace".to_owned(),
+        }
     }
 
     /// A source without what is of other namespaces, unless it is declared in this one. That

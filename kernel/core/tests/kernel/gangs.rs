@@ -301,6 +301,11 @@ fn why_says_how_many_of_a_gang_have_a_place_and_for_whom_room_is_held_back() {
         b["RoomHeldBack"].contains("for Service a/web first"),
         "{b:?}"
     );
+    let (world, key) = (&leader.world, service_in("b", "web"));
+    let state = world.state.narrowed_to(&key.namespace);
+    let lines = explain_object(&state, &leader.memory, &key, world.now);
+    let b = format!("{lines:?}");
+    assert!(b.contains("of another namespace first"), "{b}");
 }
 
 #[test]

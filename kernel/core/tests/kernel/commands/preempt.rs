@@ -116,6 +116,12 @@ fn others_give_way_after_a_notice_and_the_room_is_for_whoever_asked() {
         why(world, &shop, "MakesRoom").unwrap(),
         "1 task to start once there is room on agt_1, where tasks of Service data/web give way"
     );
+    for (key, other) in [(&data, "shop"), (&shop, "data")] {
+        let state = world.state.narrowed_to(&key.namespace);
+        let told = explain_object(&state, &RoundMemory::default(), key, world.now);
+        let told = format!("{told:?}");
+        assert!(told.contains("give way") && !told.contains(other), "{told}");
+    }
     let row = task_row(&world.state, world.seen(young));
     assert_eq!(row.message.unwrap(), "gives way to Service shop/web");
     world.wait(9999);
