@@ -5,6 +5,7 @@ use kelson_model::declared;
 use kelson_model::id::Revision;
 use kelson_model::object::Health;
 use kelson_model::overrides::Order;
+use kelson_model::reason::KeptReason;
 use kelson_model::report::{SourceStatus, StatusReport};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
@@ -64,6 +65,7 @@ impl Sources<'_> {
                 self.named.is_some() && question.target.is_none() && question.limit.is_none();
             let is_untold =
                 is_whole && question.what == Wanted::Healthy && source.health != Health::Healthy;
+            let suspended = suspended(&source, &question).filter(|_| is_whole);
             report.source = Some(source);
             verdict = match judge(report, &question)? {
                 Verdict::Yes if is_untold => {
@@ -71,6 +73,9 @@ impl Sources<'_> {
                 }
                 verdict => verdict,
             };
+            if let (Verdict::NotYet(_), Some(why)) = (&verdict, suspended) {
+                verdict = Verdict::No(why);
+            }
             if let (Verdict::NotYet(words), Some(why), Some(_)) = (&mut verdict, why, self.named) {
                 words.push_str(&format!(" ({why})"));
             }
@@ -150,6 +155,26 @@ impl Sources<'_> {
             .is_some_and(|(git, it)| git.commit(&it).is_ok());
         is_known || self.is_implied && declared::key_of(&source.name).is_none()
     }
+}
+
+/// Why the wanted revision is not released as a whole until a person resumes an object.
+fn suspended(source: &SourceStatus, question: &Question<'_>) -> Option<String> {
+    let applied = source.applied.as_deref()?;
+    let is_in = question.revision.is_none() || (question.is_in)(applied);
+    // What is kept is of the revision that was seen last.
+    if question.what == Wanted::Gone || !is_in || source.observed != source.applied {
+        return None;
+    }
+    let kept = source.kept.iter();
+    let mut kept = kept.filter(|it| it.reason == KeptReason::Suspended);
+    // Its line outlasts a suspension by a moment. That of a rename has the old name in its words.
+    let by = kept.find_map(|kept| {
+        source.overrides.iter().find(|it| {
+            matches!(it.order, Order::Suspend(Some(_)))
+                && kept.message.starts_with(&format!("{} ", it.order))
+        })
+    })?;
+    Some(format!("a change waits for `kelson resume`: {by}"))
 }
 
 /// The revision that a source follows in place of the newest.

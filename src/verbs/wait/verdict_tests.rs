@@ -1,6 +1,10 @@
 //! What `kelson wait` takes for yes, no and not yet.
 #![expect(clippy::unwrap_used, reason = "tests")]
 use super::*;
+use crate::verbs::wait::sources::Sources;
+use kelson_model::overrides::{Order, Override};
+use kelson_model::principal::Principal;
+use kelson_model::time::WallTime;
 use serde_json::json;
 
 const OLD: &str = "1111111111111111111111111111111111111111";
@@ -78,6 +82,42 @@ fn what_waits_in_a_release_that_a_window_has_frozen_is_held_and_what_is_released
         assert!(is_held, "{verdict:?}");
     }
     assert_eq!(asked(&report, Some("web"), Wanted::Healthy), Verdict::Yes);
+}
+
+#[test]
+fn a_source_is_not_waited_for_while_a_change_of_a_suspended_object_waits() {
+    let web = ObjectKey::new("Service", "shop".parse().unwrap(), "web");
+    let suspension = Override {
+        order: Order::Suspend(Some(web.clone())),
+        by: Principal::new("alice", "cli"),
+        reason: "load".to_owned(),
+        at: WallTime(0),
+        lasts: None,
+    };
+    let kept = json!([{"object": web, "reason": "Suspended", "message": suspension.to_string()}]);
+    let is_no = |overrides: &[Override], wanted: &str| {
+        let source = json!({"health": "Progressing", "kept": kept, "overrides": overrides});
+        let mut report = report(source, json!({"source": "dev"}));
+        report.sources = report.source.iter().cloned().collect();
+        let sources = Sources {
+            named: Some("dev"),
+            repository: None,
+            is_implied: false,
+        };
+        let question = Question {
+            target: None,
+            what: Wanted::Healthy,
+            revision: Some(wanted),
+            limit: None,
+            is_in: &|other| other == wanted,
+        };
+        let verdict = sources.judge(&mut report, &question).unwrap();
+        matches!(verdict, Verdict::No(why) if why.ends_with("load"))
+    };
+    let suspended = [suspension];
+    assert!(is_no(&suspended, NEW));
+    assert!(!is_no(&suspended, NEWER), "that one may take it back");
+    assert!(!is_no(&[], NEW), "it was resumed a moment ago");
 }
 
 #[test]
