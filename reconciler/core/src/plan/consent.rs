@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use kelson_model::id::{Digest, Digester};
+use kelson_model::lifecycle::Hook;
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
@@ -43,7 +44,13 @@ pub fn consent(
     plan.consent = content.filter(|it| is_asking || Some(it) == terms.consent);
     if terms.is_atomic && !loaded.faults.is_empty() {
         let message = "it has errors, and the source takes all of a revision or nothing";
-        hold(&mut plan, HoldReason::Atomic, message.to_owned(), None);
+        hold(
+            &mut plan,
+            loaded,
+            HoldReason::Atomic,
+            message.to_owned(),
+            None,
+        );
     } else if is_asking && terms.is_manual {
         plan.approving = changes(&plan, loaded, &compared.observed, context);
         let digest = Digest::of(plan.approving.as_bytes());
@@ -53,7 +60,13 @@ pub fn consent(
             plan.released.push(digest);
         } else {
             let message = format!("its plan waits for approval: {}", summary(&plan));
-            hold(&mut plan, HoldReason::Approval, message, Some(digest));
+            hold(
+                &mut plan,
+                loaded,
+                HoldReason::Approval,
+                message,
+                Some(digest),
+            );
             name_releases(&mut plan.holds, context);
         }
     }
@@ -62,7 +75,13 @@ pub fn consent(
     let has_begun = context.applied.is_some() && context.revision == context.applied;
     let is_whole = is_asking && (!has_begun || terms.is_manual);
     if let Some(closed) = terms.closed.filter(|_| is_whole) {
-        hold(&mut plan, HoldReason::Window, closed.to_owned(), None);
+        hold(
+            &mut plan,
+            loaded,
+            HoldReason::Window,
+            closed.to_owned(),
+            None,
+        );
     }
     plan.held = plan.holds.first().cloned();
     for suspension in terms.overrides {
@@ -83,8 +102,22 @@ fn is_asked_for(step: &Step) -> bool {
     step.kind != StepKind::Move && !step.is_drift
 }
 
-fn hold(plan: &mut Plan, reason: HoldReason, message: String, digest: Option<Digest>) {
-    let changes = plan.steps.iter().filter(|step| is_asked_for(step));
+fn hold(
+    plan: &mut Plan,
+    loaded: &Loaded,
+    reason: HoldReason,
+    message: String,
+    digest: Option<Digest>,
+) {
+    // A hook for failures is not made before the first one, and has that step in every plan.
+    let stands_by = |step: &Step| {
+        let hook = loaded
+            .object(&step.object)
+            .map(|it| &it.desired.lifecycle.hook);
+        step.kind == StepKind::Create && hook == Some(&Some(Hook::OnFailure))
+    };
+    let changes = plan.steps.iter();
+    let changes = changes.filter(|step| is_asked_for(step) && !stands_by(step));
     plan.is_blocked = true;
     plan.holds.push(Held {
         reason,

@@ -40,6 +40,17 @@ fn a_fault_keeps_back_all_of_a_revision_only_where_the_source_is_atomic() {
 }
 
 #[test]
+fn a_hold_does_not_list_a_hook_for_failures_that_only_stands_by() {
+    let shop = |version| [("page", "hook: onFailure", 1), ("web", "", version)];
+    let mut world = World::of(&shop(1));
+    world.commit_loaded(beside_a_typo(&shop(2)));
+    world.terms.is_atomic = true;
+    let objects = world.plan().held.unwrap().objects;
+    let names: Vec<&str> = objects.iter().map(|key| key.name.as_str()).collect();
+    assert_eq!(names, ["web"]);
+}
+
+#[test]
 fn a_deletion_that_a_typo_put_off_needs_an_approval_of_its_own() {
     let mut world = World::of(&[("a", "", 1), ("b", "", 1), ("c", "", 1), ("db", "", 1)]);
     (world.terms.is_gated, world.terms.is_manual) = (true, true);
