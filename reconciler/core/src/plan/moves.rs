@@ -69,30 +69,54 @@ pub(super) fn follow_moves(
     replaced
 }
 
-/// The new objects that name a former one which is not there, while one of `lost` has that kind and
-/// namespace: after a typo, or two renames at once, they would begin on empty volumes.
+/// The new objects that may be one of `lost`, by their kind and namespace, since either of the two
+/// names a former one which is not there. After a typo, or two renames at once, forwards or back,
+/// they would begin on empty volumes.
 pub(super) fn doubts<'a>(
     lost: impl Iterator<Item = &'a ObservedObject>,
     loaded: &Loaded,
     observed: &Observed,
     plan: &Plan,
 ) -> BTreeMap<ObjectKey, String> {
-    let lost = lost.filter(|live| live.lifecycle.prune != PrunePolicy::Never);
-    let lost: BTreeMap<_, _> = lost
-        .map(|it| ((&it.key.kind, &it.key.namespace), &it.key))
-        .collect();
+    let (mut going, mut renamed) = (BTreeMap::new(), BTreeMap::new());
+    for live in lost.filter(|live| live.lifecycle.prune != PrunePolicy::Never) {
+        let place = (&live.key.kind, &live.key.namespace);
+        going.insert(place, &live.key);
+        // A typo in its own file keeps nothing new back.
+        let origin = live.origin.as_ref();
+        if !origin.is_some_and(|it| loaded.bad_files.contains(&it.file))
+            && let Some(former) = renamed_from(live, observed)
+        {
+            renamed.insert(place, (&live.key, former));
+        }
+    }
     let doubt = |key: &ObjectKey| {
-        let former = loaded.object(key)?.desired.lifecycle.former(key)?;
-        let going = *lost.get(&(&former.kind, &former.namespace))?;
-        (!observed.contains_key(&former)).then(|| {
-            let message = format!(
-                "{key} says that it was {former}, which is not there, and {going} goes: if it was that one, say so in `movedFrom`"
-            );
-            (key.clone(), message)
-        })
+        let message = match loaded.object(key)?.desired.lifecycle.former(key) {
+            Some(former) if observed.contains_key(&former) => return None,
+            Some(former) => {
+                let old = *going.get(&(&former.kind, &former.namespace))?;
+                format!(
+                    "{key} says that it was {former}, which is not there, and {old} goes: if it was that one, say so in `movedFrom`"
+                )
+            }
+            None => {
+                let (old, former) = renamed.get(&(&key.kind, &key.namespace))?;
+                format!(
+                    "{old} goes, which was {former}, and {key} is new: if it is the same one, go back one rename at a time, or say so in `movedFrom`"
+                )
+            }
+        };
+        Some((key.clone(), message))
     };
     let new = plan.steps.iter().filter(|it| it.kind == StepKind::Create);
     new.filter_map(|step| doubt(&step.object)).collect()
+}
+
+/// The name that an object had in its namespace, where it seems to have been renamed.
+fn renamed_from(live: &ObservedObject, observed: &Observed) -> Option<ObjectKey> {
+    let former = live.lifecycle.former(&live.key)?;
+    let is_left = live.has_left_volumes || observed.contains_key(&former);
+    (former.namespace == live.key.namespace && !is_left).then_some(former)
 }
 
 /// Leaves out what is in doubt while the other one only stays for now: once it is made, nobody
@@ -122,11 +146,8 @@ fn successors(
         .flat_map(|live| moved.get(&live.key).into_iter().flatten().cloned())
         .collect();
     for live in unwanted {
-        if let Some(former) = live.lifecycle.former(&live.key)
-            && former.namespace == live.key.namespace
-            && !live.has_left_volumes
+        if let Some(former) = renamed_from(live, observed)
             && loaded.wants(&former)
-            && !observed.contains_key(&former)
             && !moved.contains_key(&live.key)
             && taken.insert(former.clone())
         {

@@ -134,3 +134,15 @@ fn a_hook_keeps_its_runs_when_it_gets_its_old_name_back() {
     assert_eq!(world.finish(), NOTHING);
     assert_eq!(world.live("old").lifecycle.moved_from, None);
 }
+
+#[test]
+fn a_revision_before_two_renames_is_held_as_one_after_them_is() {
+    let with = |last| [("api", "", 1), ("db", "", 1), last];
+    let mut world = World::of(&with(("c", "movedFrom: {name: b}", 1)));
+    world.commit(&with(("a", "", 1)));
+    let held = world.plan().held.unwrap();
+    assert!(held.message.contains("Service default/c goes"), "{held:?}");
+    assert_eq!(world.finish(), NOTHING);
+    world.commit(&[&with(("a", "", 1))[..], &[("c", "{", 1)]].concat());
+    assert_eq!(world.finish(), ["a"], "a typo takes nothing away");
+}
