@@ -8,6 +8,7 @@ use kelson_reconciler_core::render::summary;
 use serde_json::json;
 
 use super::world::*;
+use crate::support::plans::change_all;
 use crate::support::set_by_hand;
 
 const ALL: [&str; 3] = ["migrate", "web", "smoke"];
@@ -152,4 +153,19 @@ fn a_hook_that_a_person_has_suspended_does_not_run_and_the_rest_waits() {
     assert!(world.why("web").ends_with("the backup runs"));
     world.overrides.clear();
     assert_eq!(world.finish(), ALL);
+}
+
+#[test]
+fn neither_its_adoption_nor_another_lifecycle_runs_a_hook() {
+    let mut world = World::of(&shop(1));
+    change_all(&mut world.observed, |live| {
+        live.source = Some("Source/gone".to_owned());
+    });
+    assert_eq!(world.finish(), NOTHING);
+    assert_eq!(world.live("smoke").source.as_deref(), Some("dev"));
+    let mut commit = shop(1);
+    commit[0].1 = "hook: before, wave: -1";
+    world.commit(&commit);
+    assert_eq!(world.finish(), NOTHING);
+    assert_eq!(world.live("migrate").lifecycle.wave, -1);
 }

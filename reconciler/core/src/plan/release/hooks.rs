@@ -19,6 +19,9 @@ use crate::plan::sum::Sum;
 use crate::plan::transfer::is_orphan;
 use crate::stamp;
 
+/// The fields that say how a hook is treated and whose it is, and not what it does.
+const TREATMENT: [&str; 2] = ["/metadata/lifecycle", "/status/source"];
+
 /// What a plan stages otherwise than it is written: hooks, and what gets its old name back.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stamps {
@@ -54,9 +57,8 @@ pub(super) fn add_steps<'a>(
     for hook in hooks(loaded, compared).filter(|hook| !left.contains(&hook.key)) {
         let key = &hook.key;
         let has_run = (observed.get(key)).is_some_and(|live| stamp::is_for(live, &content));
-        let step = steps.get(key);
-        let is_changed = step.is_some_and(|it| is_change(it) && !is_of_former_name(it));
-        if has_run && !is_changed {
+        let step = steps.get(key).filter(|it| is_change(it));
+        if has_run && step.is_none_or(|it| changes_only(it, &TREATMENT)) {
             continue;
         }
         let order = Order::Suspend(Some(key.clone()));
@@ -66,7 +68,7 @@ pub(super) fn add_steps<'a>(
             continue;
         }
         due.insert(key);
-        if !is_changed {
+        if step.is_none_or(|it| changes_only(it, &[MOVED_FROM])) {
             let before = steps.insert(key.clone(), run(hook));
             let was_counted = before.is_none_or(|step| step.kind == StepKind::Move);
             plan.unchanged = plan.unchanged.saturating_sub(usize::from(was_counted));
@@ -82,10 +84,10 @@ pub(super) fn add_steps<'a>(
     })
 }
 
-/// Whether a step changes `movedFrom` and no more, as the one after a name was given back does.
-fn is_of_former_name(step: &Step) -> bool {
-    let mut fields = step.fields.iter();
-    !step.fields.is_empty() && fields.all(|it| it.path.starts_with(MOVED_FROM))
+/// Whether a step changes something within these fields, and no more.
+fn changes_only(step: &Step, within: &[&str]) -> bool {
+    let is_within = |path: &str| within.iter().any(|it| path.starts_with(*it));
+    !step.fields.is_empty() && step.fields.iter().all(|it| is_within(&it.path))
 }
 
 /// Says how the hooks of a plan are staged, once it is known whose turn it is.
