@@ -140,6 +140,8 @@ words! {
         Transferring,
         /// No manifest wants it, and its source may not touch it any more.
         BeyondRights,
+        /// Another source has it, and this one wanted it before it was pinned.
+        WantedBeforePin,
     }
 }
 
@@ -154,6 +156,11 @@ impl HoldReason {
 }
 
 impl KeptReason {
+    /// Whether the object is another source's, which is not to remove it.
+    pub fn wants(&self) -> bool {
+        matches!(self, Self::OtherSource | Self::WantedBeforePin)
+    }
+
     /// Whether the object waits for a framework of its commit, or for other objects.
     pub fn waits(&self) -> bool {
         matches!(

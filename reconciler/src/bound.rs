@@ -1,14 +1,17 @@
 //! How much one request says: it has to fit into one entry of the kernel's log.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::code::Code;
 use kelson_model::drift::DriftItem;
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::overrides::Order;
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
-use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind};
+use kelson_model::time::WallTime;
+use kelson_reconciler_core::observed::Observed;
+use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind, is_ours};
 use serde::Serialize;
 
 /// All faults of a report together, or all items of an update, as JSON.
@@ -106,6 +109,34 @@ pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
     kept.truncate(KEPT);
     let more = count.saturating_sub(kept.len());
     (kept, u32::try_from(more).unwrap_or(u32::MAX))
+}
+
+/// Adds what a source wanted of others before it was pinned: its branch may still ask for that.
+pub(crate) fn wanted_before_pin(
+    kept: &mut Vec<Kept>,
+    record: &SourceRecord,
+    observed: &Observed,
+    now: WallTime,
+) {
+    let mut overrides = record.in_force(now);
+    if !overrides.any(|it| matches!(it.order, Order::Pin(_))) {
+        return;
+    }
+    let told = kept.iter().filter(|it| it.reason.wants());
+    let told: BTreeSet<ObjectKey> = told.map(|it| it.object.clone()).collect();
+    let is_left_out = |it: &&Kept| {
+        let live = observed.get(&it.object);
+        let is_others = live.is_some_and(|live| !is_ours(live, &record.name));
+        it.reason.wants() && is_others && !told.contains(&it.object)
+    };
+    let own = kept.len();
+    kept.extend(record.kept.iter().filter(is_left_out).map(|it| Kept {
+        object: it.object.clone(),
+        reason: KeptReason::WantedBeforePin,
+        message: "it was wanted before the pin, and stays where it is".to_owned(),
+    }));
+    let fitting = fitting_in(kept.as_slice(), KEPT_BYTES + CAUSES_BYTES);
+    kept.truncate(fitting.min(KEPT).max(own));
 }
 
 /// Of objects that wait, one for all of a namespace that have the same cause; the most first.

@@ -665,6 +665,7 @@ impl Reconciler {
         now: WallTime,
     ) -> Result<(), Trouble> {
         verdict.errors.extend(self.aiming.passed_over.clone());
+        bound::wanted_before_pin(&mut verdict.kept, record, self.mirror.objects(), now);
         self.drifting.tell_pauses(&self.mirror, &mut verdict);
         let makers = Makers {
             observed: self.maker(verdict.observed.as_ref()).await?,

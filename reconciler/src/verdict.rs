@@ -7,7 +7,6 @@ use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::object::Sync;
 use kelson_model::quantity::Millis;
-use kelson_model::reason::KeptReason;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
@@ -47,8 +46,7 @@ impl Verdict {
     /// it cannot read them now: whoever lets go of an object goes by both. So with what waits,
     /// until all of the applied revision is released: nobody should take that for done.
     pub(crate) fn still_wanting(mut self, record: &SourceRecord, is_released: bool) -> Self {
-        let stays =
-            |it: &&Kept| it.reason == KeptReason::OtherSource || it.reason.waits() && !is_released;
+        let stays = |it: &&Kept| it.reason.wants() || it.reason.waits() && !is_released;
         self.kept = record.kept.iter().filter(stays).cloned().collect();
         if !self.kept.is_empty() {
             self.waiting_more = record.waiting_more;

@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::object::Sync;
+use kelson_model::overrides::{Order, Override};
+use kelson_model::principal::Principal;
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, Kept, SourceRecord};
+use kelson_model::time::WallTime;
 
-use super::kernel::{Kernel, framework, service_key};
+use super::kernel::{Kernel, State, framework, service_key};
 use super::stand::{Stand, service};
 use crate::hold;
 use crate::mirroring::Mirroring;
@@ -47,6 +50,45 @@ async fn a_source_that_loses_its_branch_keeps_its_errors() {
         .git(["update-ref", "-d", "refs/heads/main"]);
     stand.held("BranchMissing").await;
     assert_eq!(stand.kernel.look(|state| state.source.errors.len()), 1);
+}
+
+#[tokio::test]
+async fn a_source_that_is_pinned_goes_on_saying_what_it_wanted_of_others() {
+    let stand = Stand::with(&["web"]).await;
+    let kernel = &stand.kernel;
+    let before = kernel.look(|state| state.source.applied.clone().unwrap());
+    let wanting = stand.commit(&[("api.yaml", service("api", 1))]);
+    stand.settled(&wanting).await;
+    let tells = |reason: KeptReason| {
+        move |state: &State| (state.source.kept.first()?.reason == reason).then_some(())
+    };
+    kernel.change(|state| {
+        let key = service_key("api");
+        state.index += 1;
+        state.objects.get_mut(&key).unwrap().source = "other".to_owned();
+        state.tell_object(&key);
+    });
+    kernel
+        .until("a claim", tells(KeptReason::OtherSource))
+        .await;
+    let pin = Override {
+        order: Order::Pin(before),
+        by: Principal::reconciler(),
+        reason: String::new(),
+        at: WallTime(1),
+        lasts: None,
+    };
+    for (overrides, reason) in [
+        (vec![pin], KeptReason::WantedBeforePin),
+        (Vec::new(), KeptReason::OtherSource),
+    ] {
+        kernel.change(|state| {
+            state.index += 1;
+            state.source.overrides = overrides;
+            state.tell_source();
+        });
+        kernel.until("it is still wanted", tells(reason)).await;
+    }
 }
 
 #[test]

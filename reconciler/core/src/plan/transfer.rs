@@ -1,10 +1,13 @@
 //! Transfers: what one source wants no more and another one does changes hands, and runs on.
+//!
+//! Nothing is removed that another source wants, or may want, at the tip of its branch; and nothing
+//! goes over to one whose applied revision would remove it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::declared::{self, Git, SourceSpec, Tenancy, declares};
+use kelson_model::declared::{self, Git, MAX_SOURCES, SourceSpec, Tenancy, declares};
 use kelson_model::object::{ObjectKey, Sync};
-use kelson_model::overrides::Order;
+use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, SourceRecord};
 
@@ -53,6 +56,13 @@ impl<'a> Other<'a> {
             .all(|it| it.objection_to_key(key).is_none())
     }
 
+    /// Whether its claims are those of the revision that it has applied, and stays at.
+    fn has_applied_its_claims(&self) -> bool {
+        let applied = self.record.applied.as_ref();
+        let leads_away = |it: &Override| matches!(&it.order, Order::Pin(to) if Some(to) != applied);
+        self.record.observed.as_ref() == applied && !self.record.overrides.iter().any(leads_away)
+    }
+
     /// What has to happen before it is known what it wants, where that is not known.
     fn awaited(
         &self,
@@ -73,9 +83,20 @@ impl<'a> Other<'a> {
         let mut orders = record.overrides.iter().map(|it| &it.order);
         let follows = !orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_)));
         let is_here = record.observed.is_some() && record.observed.as_ref() == context.revision;
-        let is_earlier = follows && context.terms.earlier.contains(&record.name);
-        let is_beside =
-            follows && branch(&record.name, observed) == branch(context.source, observed);
+        let is_earlier = context.terms.earlier.contains(&record.name);
+        let is_beside = branch(&record.name, observed) == branch(context.source, observed);
+        if !follows && !is_here {
+            // A rollback does not wait for a pin or a promotion, nor a source for those after it.
+            let goes_first = is_pinned(context.terms.overrides)
+                || comes_after(&record.name, context.source, observed);
+            return if !is_beside || goes_first {
+                None
+            } else if is_pinned(&record.overrides) {
+                Some("is unpinned: a commit may give it to that one")
+            } else {
+                is_earlier.then_some("is promoted to this revision, which may give it to that one")
+            };
+        }
         let is_held = |reason| record.holds.iter().any(|it| it.reason == reason);
         // One repository may have two addresses: who cannot look may be on the same branch.
         if (is_here || is_beside || is_earlier) && CUT_OFF.into_iter().any(is_held) {
@@ -95,6 +116,25 @@ impl<'a> Other<'a> {
             is_earlier.then_some("has read this revision, which may give it to that one")
         }
     }
+}
+
+fn is_pinned(overrides: &[Override]) -> bool {
+    overrides.iter().any(|it| matches!(it.order, Order::Pin(_)))
+}
+
+/// Whether revisions are promoted to one source from another, in however many steps.
+fn comes_after(later: &str, source: &str, observed: &Observed) -> bool {
+    let mut at = later.to_owned();
+    for _ in 0..MAX_SOURCES {
+        let live = declared::key_of(&at).and_then(|key| observed.get(&key));
+        let spec = live.and_then(|live| SourceSpec::from_spec(&live.spec).ok());
+        match spec.and_then(|spec| spec.before(&at)) {
+            Some(before) if before == source => return true,
+            Some(before) => at = before,
+            None => break,
+        }
+    }
+    false
 }
 
 /// What tells the branch that a source reads from others.
@@ -127,8 +167,15 @@ pub(super) fn hand_over(
         .collect();
     let claimed = others
         .iter()
+        .filter(|it| it.has_applied_its_claims())
         .flat_map(|it| it.record.claims().filter(|key| it.may_have(key)));
     let claimed: BTreeSet<&ObjectKey> = claimed.collect();
+    let mut wanted: BTreeMap<&ObjectKey, &str> = BTreeMap::new();
+    for other in &others {
+        let wishes = other.record.kept.iter();
+        let wishes = wishes.filter(|it| it.reason.wants() && other.may_have(&it.object));
+        wanted.extend(wishes.map(|it| (&it.object, other.record.name.as_str())));
+    }
     let going: BTreeSet<&ObjectKey> = unwanted.iter().map(|live| &live.key).collect();
     let undecided = others
         .iter()
@@ -146,6 +193,11 @@ pub(super) fn hand_over(
                 is_drift: false,
                 held: None,
             });
+            return false;
+        }
+        if let Some(other) = wanted.get(key) {
+            let message = format!("it stays until {other} has applied a revision that wants it");
+            plan.report.push(line(key, Why::Transferring, message));
             return false;
         }
         // One that may have everything must not keep a broken source from being taken away.

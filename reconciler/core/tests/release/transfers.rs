@@ -1,5 +1,6 @@
 //! What a source lets go of stays while another one may be about to want it.
 
+use kelson_model::declared::key_of;
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey, Sync};
 use kelson_model::overrides::{Order, Override};
@@ -155,13 +156,7 @@ fn the_approval_of_a_transfer_is_none_of_a_removal() {
 
 #[test]
 fn nor_does_it_become_one_while_the_object_is_suspended() {
-    let suspended = [Override {
-        order: Order::Suspend(Some(key("moved"))),
-        by: Principal::new("alice", "cli"),
-        reason: String::new(),
-        at: WallTime(1),
-        lasts: None,
-    }];
+    let suspended = [said(Order::Suspend(Some(key("moved"))))];
     let given = without_moved_under("shop", true, &suspended, None).consent;
     let rest = without_moved_under("shop", true, &suspended, given.as_ref());
     assert!(rest.held.is_none());
@@ -182,4 +177,91 @@ fn what_a_source_may_not_touch_any_more_is_not_removed_and_still_goes_over() {
     };
     assert_eq!(rest.sync(&services(&[])), Sync::Synced);
     assert!(goes_over(&without_moved("bank", true)));
+}
+
+fn said(order: Order) -> Override {
+    Override {
+        order,
+        by: Principal::new("alice", "cli"),
+        reason: String::new(),
+        at: WallTime(1),
+        lasts: None,
+    }
+}
+
+/// A source that has applied revision a, under this order.
+fn at_a(name: &str, order: Option<Order>) -> SourceRecord {
+    SourceRecord {
+        name: name.to_owned(),
+        observed: Some(revision('a')),
+        applied: Some(revision('a')),
+        sync: Sync::Synced,
+        overrides: order.map(said).into_iter().collect(),
+        ..SourceRecord::default()
+    }
+}
+
+/// What becomes of an object that revision b takes from a source; `None`: it stays for the other.
+fn step_beside(source: &str, other: &SourceRecord) -> Option<StepKind> {
+    let mut observed = accepted_all(&services(&["a", "moved"]));
+    let mut declaring = observed[&key("a")].clone();
+    declaring.lifecycle.prune = kelson_model::object::PrunePolicy::Never;
+    change_all(&mut observed, |it| it.source = Some(source.to_owned()));
+    for (name, spec) in [
+        ("Environment/staging", json!({})),
+        ("Environment/prod", json!({"after": "staging"})),
+        ("Source/far", json!({"git": {"url": "file:///far"}})),
+    ] {
+        declaring.key = key_of(name).unwrap();
+        declaring.spec = spec.into();
+        observed.insert(declaring.key.clone(), declaring.clone());
+    }
+    let context = Context {
+        source,
+        revision: Some(&revision('b')),
+        terms: Terms {
+            others: &[other],
+            earlier: std::slice::from_ref(&other.name),
+            ..Terms::default()
+        },
+        ..Context::default()
+    };
+    let plan = plan(&services(&["a"]), &observed, context);
+    let stays = plan.report.iter().any(|it| it.why == Why::Transferring);
+    assert_eq!(stays, plan.steps.is_empty());
+    plan.steps.first().map(|step| step.kind)
+}
+
+#[test]
+fn nothing_goes_while_a_source_of_the_same_branch_is_kept_from_the_revision() {
+    for order in [Order::Pin(revision('a')), Order::Promote(revision('a'))] {
+        let prod = at_a("Environment/prod", Some(order.clone()));
+        assert_eq!(step_beside("dev", &prod), None);
+        let goes = Some(StepKind::Delete);
+        assert_eq!(step_beside("Environment/staging", &prod), goes);
+        assert_eq!(step_beside("dev", &at_a("Source/far", Some(order))), goes);
+    }
+}
+
+#[test]
+fn what_is_wanted_stays_and_goes_over_only_to_a_revision_that_is_applied() {
+    let wanting = |reason, order| SourceRecord {
+        kept: vec![Kept {
+            object: key("moved"),
+            reason,
+            message: String::new(),
+        }],
+        ..at_a("Source/far", order)
+    };
+    let applied = wanting(KeptReason::OtherSource, None);
+    assert_eq!(step_beside("dev", &applied), Some(StepKind::Transfer));
+    let held = SourceRecord {
+        observed: Some(revision('c')),
+        ..applied
+    };
+    let leaving = wanting(KeptReason::OtherSource, Some(Order::Pin(revision('d'))));
+    let pinned = wanting(KeptReason::WantedBeforePin, Some(Order::Pin(revision('a'))));
+    for other in [held, leaving, pinned] {
+        assert_eq!(step_beside("dev", &other), None, "{other:?}");
+    }
 }
