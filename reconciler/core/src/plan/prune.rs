@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use kelson_model::declared::Tenancy;
+use kelson_model::declared::{self, Tenancy, declares};
 use kelson_model::object::{ObjectKey, PrunePolicy};
+use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
 
 use super::comparison::Comparison;
@@ -122,9 +123,12 @@ pub(super) fn prune(
     };
     let is_for_nothing = loaded.objects.is_empty() && loaded.waiting.is_empty();
     let lost = unwanted.iter().filter(is_lost).copied();
-    let too_much = guard::holds(toll).then(|| takes_away(toll, is_for_nothing));
+    // Only the source that the kernel is started with lets its one object go without a word.
+    let empties = is_for_nothing && toll.going > 0 && declared::key_of(context.source).is_some();
+    let too_much = (empties || guard::holds(toll)).then(|| takes_away(toll, is_for_nothing));
     let doubt = doubts(lost, loaded, observed, plan).into_values().next();
-    let reasons: Vec<String> = too_much.into_iter().chain(doubt).collect();
+    let ended = (going.iter().chain(&asking)).find_map(|live| ends_override(&live.key, context));
+    let reasons: Vec<String> = [too_much, doubt, ended].into_iter().flatten().collect();
     let is_guarded = !reasons.is_empty() && {
         let reasons = reasons.join("; ");
         let message = format!("{reasons}; nothing of it is applied before a person confirms");
@@ -150,6 +154,16 @@ pub(super) fn prune(
     for live in asking {
         delete(live, is_asking.then_some(HoldReason::PruneConfirm));
     }
+}
+
+/// Says so where a pin or a suspension would end with the source that an object declares: whichever
+/// source has its objects next would do what a person has ruled out.
+fn ends_override(key: &ObjectKey, context: Context<'_>) -> Option<String> {
+    let name = declares(&key.kind).then(|| declared::name_of(key))?;
+    let record = context.terms.others.iter().find(|it| it.name == name)?;
+    let mut overrides = record.overrides.iter();
+    let said = overrides.find(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(_)))?;
+    Some(format!("{name} goes, and its override with it ({said})"))
 }
 
 /// Whether an object is of a kind that this framework from git brings.

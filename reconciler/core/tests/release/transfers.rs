@@ -265,3 +265,50 @@ fn what_is_wanted_stays_and_goes_over_only_to_a_revision_that_is_applied() {
         assert_eq!(step_beside("dev", &other), None, "{other:?}");
     }
 }
+
+#[test]
+fn a_source_that_is_pinned_or_suspended_goes_only_when_a_person_confirms() {
+    let loaded = services(&["a"]);
+    let mut observed = accepted_all(&loaded);
+    let mut declaring = observed[&key("a")].clone();
+    declaring.key = key_of("Source/far").unwrap();
+    declaring.spec = json!({"git": {"url": "file:///far"}}).into();
+    observed.insert(declaring.key.clone(), declaring);
+    for (order, held) in [
+        (Order::Pin(revision('a')), Some("PruneGuard")),
+        (Order::Suspend(None), Some("PruneGuard")),
+        (Order::Promote(revision('a')), None),
+    ] {
+        let far = at_a("Source/far", Some(order));
+        let context = Context {
+            source: "dev",
+            terms: Terms {
+                others: &[&far],
+                ..Terms::default()
+            },
+            ..Context::default()
+        };
+        let plan = plan(&loaded, &observed, context);
+        assert_eq!(deletions(&plan), [("far", held)]);
+    }
+}
+
+#[test]
+fn an_empty_revision_of_a_declared_source_is_held_for_one_object_too() {
+    let mut observed = accepted_all(&services(&["a"]));
+    let mut declaring = observed[&key("a")].clone();
+    change_all(&mut observed, |it| {
+        it.source = Some("Source/far".to_owned())
+    });
+    declaring.key = key_of("Source/far").unwrap();
+    declaring.spec = json!({"git": {"url": "file:///far"}}).into();
+    observed.insert(declaring.key.clone(), declaring);
+    let context = Context {
+        source: "Source/far",
+        ..Context::default()
+    };
+    for (wanted, held) in [(vec![], Some("PruneGuard")), (vec!["b"], None)] {
+        let plan = plan(&services(&wanted), &observed, context);
+        assert_eq!(deletions(&plan), [("a", held)]);
+    }
+}
