@@ -52,10 +52,13 @@ impl State {
         some(false).chain(some(true))
     }
 
-    /// The objects that other sources want and may have, each with the first of those.
+    /// The objects that other sources want and may have, each with the first of those; one that has
+    /// applied the revision which wants it comes before one that is held.
     pub(crate) fn heirs(&self, of: &str) -> BTreeMap<ObjectKey, String> {
         let mut heirs = BTreeMap::new();
-        for other in self.sources_in_order().filter(|it| it.name != of) {
+        let mut others: Vec<_> = self.sources_in_order().filter(|it| it.name != of).collect();
+        others.sort_by_key(|it| it.observed != it.applied);
+        for other in others {
             let Some(tenancy) = other.claims().next().and(self.tenancy(&other.name)) else {
                 continue;
             };

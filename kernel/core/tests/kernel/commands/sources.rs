@@ -164,6 +164,20 @@ fn what_has_gone_over_is_a_change_in_the_history_of_who_takes_it() {
 }
 
 #[test]
+fn of_two_that_want_an_object_it_does_not_go_to_the_one_that_is_held() {
+    let mut world = with_shop(json!({}));
+    let (key, held) = (web("a").key, "Source/held");
+    let objects = vec![web("a"), declaring(KIND, "held", json!({}))];
+    world.commit(objects, Vec::new());
+    // It has applied another revision than it says that it has seen.
+    accept(&mut world, held, vec![desired(&service("a"), spec("a", 1))]);
+    claim(&mut world, held, &key);
+    claim(&mut world, SHOP, &key);
+    world.commit(Vec::new(), vec![key.clone()]);
+    assert_eq!(world.object(&key).source.as_deref(), Some(SHOP));
+}
+
+#[test]
 fn what_a_source_wants_and_may_not_have_does_not_go_over() {
     let mut world = with_shop(json!({"may": {"namespaces": ["bank"]}}));
     let key = web("a").key;
