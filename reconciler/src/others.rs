@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::id::Revision;
+use kelson_model::overrides::Order;
 use kelson_model::quantity::Millis;
 use kelson_model::request::{AskFetch, Request};
 use kelson_model::source::SourceRecord;
@@ -44,6 +45,9 @@ impl Others {
         }
         let known = self.before.take().filter(|(of, _)| of == revision);
         let known = known.map(|(_, known)| known).unwrap_or_default();
+        // A pin or a promotion may lead back, and nobody follows it there.
+        let is_chosen = (record.overrides.iter())
+            .any(|it| matches!(&it.order, Order::Pin(to) | Order::Promote(to) if to == revision));
         let mut before = BTreeMap::new();
         let mut earlier = Vec::new();
         for other in mirror.sources().filter(|it| it.name != record.name) {
@@ -53,7 +57,7 @@ impl Others {
             let is_earlier = match known.get(theirs).or(before.get(theirs)) {
                 Some(is_earlier) => *is_earlier,
                 // Also where history was rewritten since.
-                None if record.applied.as_ref() == Some(theirs) => true,
+                None if !is_chosen && record.applied.as_ref() == Some(theirs) => true,
                 None => {
                     let (git, old, new) = (Arc::clone(git), theirs.clone(), revision.clone());
                     // Where history cannot be read, it may be so.

@@ -3,17 +3,24 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::id::Index;
 use kelson_model::object::Sync;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::principal::Principal;
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, Kept, SourceRecord};
 use kelson_model::time::WallTime;
+use kelson_reconciler_core::plan::{Plan, Step, StepKind};
+use serde_json::json;
 
 use super::kernel::{Kernel, State, framework, service_key};
 use super::stand::{Stand, service};
+use crate::client::{Batch, Row, RowKind};
 use crate::hold;
 use crate::mirroring::Mirroring;
+use crate::observed::Mirror;
+use crate::others::Others;
+use crate::source::tests::Repository;
 use crate::sources::failure;
 
 #[tokio::test]
@@ -88,6 +95,60 @@ async fn a_source_that_is_pinned_goes_on_saying_what_it_wanted_of_others() {
             state.tell_source();
         });
         kernel.until("it is still wanted", tells(reason)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_does_not_wait_for_a_source_at_the_revision_that_it_leaves() {
+    let repository = Repository::new();
+    let good = repository.commit(&[("a.txt", "good")]);
+    let bad = repository.commit(&[("a.txt", "bad")]);
+    let at_bad = |name: &str| SourceRecord {
+        name: name.to_owned(),
+        observed: Some(bad.clone()),
+        applied: Some(bad.clone()),
+        ..SourceRecord::default()
+    };
+    let row = Row {
+        kind: RowKind::Source,
+        key: "dev".to_owned(),
+        json: Some(json!(at_bad("dev")).to_string()),
+    };
+    let batch = Batch {
+        index: Index(1),
+        is_restart: true,
+        is_current: true,
+        rows: vec![row],
+    };
+    let (mut mirror, mut plan) = (Mirror::default(), Plan::default());
+    mirror.take_in(batch, WallTime(1));
+    plan.steps.push(Step {
+        wave: 2,
+        kind: StepKind::Delete,
+        object: service_key("web"),
+        fields: Vec::new(),
+        origin: None,
+        is_drift: false,
+        held: None,
+    });
+    let git = repository.open();
+    for (order, awaited) in [
+        (Some(Order::Pin(good.clone())), 0),
+        (Some(Order::Promote(good.clone())), 0),
+        // The branch was set back, and the other one has yet to see that.
+        (None, 1),
+    ] {
+        let mut record = at_bad("Environment/prod");
+        record.overrides.extend(order.map(|order| Override {
+            order,
+            by: Principal::reconciler(),
+            reason: String::new(),
+            at: WallTime(1),
+            lasts: None,
+        }));
+        let mut others = Others::default();
+        let earlier = others.earlier((&good, &plan), &record, &mirror, &git);
+        assert_eq!(earlier.await.unwrap().len(), awaited);
     }
 }
 
