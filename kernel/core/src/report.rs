@@ -478,7 +478,7 @@ fn leaving(state: &State, task: TaskRef<'_>) -> Option<String> {
         return Some("moves to a better place".to_owned());
     };
     let key = state.workloads.get(&workload)?;
-    Some(format!("gives way to {key}"))
+    Some(format!("gives way to {}", state.told_name(key)))
 }
 
 /// `GET /v1/drift`; `namespace` absent: all.

@@ -76,6 +76,7 @@ use crate::upgrade::Upgrade;
 pub use self::claims::{Claim, NOTICE};
 pub(crate) use self::claims::{KEPT, MOVING};
 pub(crate) use self::clients::Standing;
+pub(crate) use self::discretion::name_before;
 pub(crate) use self::drift::{brief_healed, open_bytes};
 pub use self::fleet::{LEASE, Losses};
 pub(crate) use self::journal::Farewell;

@@ -323,10 +323,15 @@ async fn readyz(Shared(kernel): Shared<Kernel>) -> Response {
     (status, axum::Json(readiness)).into_response()
 }
 
-async fn tasks(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
+async fn tasks(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    asked: Asked,
+) -> Answered {
+    let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
     reply(report::task_list(
-        &asked.state(&kernel).await?,
-        asked.namespace()?.as_ref(),
+        &reads::as_seen_by(&kernel, &who, state, namespace.as_ref()),
+        namespace.as_ref(),
         asked.all.unwrap_or(false),
     ))
 }

@@ -221,7 +221,10 @@ async fn run_watch(
             leave_out_untouched(&state, &mut keys, restart);
         }
         let mut rows = Lines {
-            state: state.clone(),
+            state: match &wanted.namespace {
+                Some(namespace) => state.told_to(namespace),
+                None => state.clone(),
+            },
             keys: keys.into_iter(),
             namespace: wanted.namespace.clone(),
         }

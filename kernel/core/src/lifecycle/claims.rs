@@ -25,7 +25,7 @@ use crate::context::Context;
 use crate::enforcement::Needed;
 use crate::port::Demand;
 use crate::record::Agent;
-use crate::state::{Claim, KEPT, MOVING, NOTICE, State};
+use crate::state::{Claim, KEPT, MOVING, NOTICE, State, name_before};
 
 /// Has agents make room for tasks of a demand: these give way there. What one of them has is kept
 /// until all have had the time to make theirs.
@@ -64,8 +64,10 @@ fn claim_one(
     let known = leaving.iter().filter_map(|task| state.tasks.get(*task));
     let told: Vec<_> = known
         .map(|task| {
+            // An event has the same words for all who may read its namespace.
+            let whom = name_before(&key, Some(&task.object().namespace));
             let message = format!(
-                "{} gives way to {key}, which has priority {priority}: what is left of it on {id} in {NOTICE} is ended",
+                "{} gives way to {whom}, which has priority {priority}: what is left of it on {id} in {NOTICE} is ended",
                 task.name()
             );
             context.event("GivesWay", Some(task.object()), message)

@@ -13,18 +13,33 @@ use kelson_model::text::number;
 
 use super::State;
 
+/// What an object is called before whoever reads this namespace; absent: all.
+pub(crate) fn name_before(key: &ObjectKey, reader: Option<&Namespace>) -> String {
+    match reader.is_none_or(|it| key.namespace.is_within(it)) {
+        true => key.to_string(),
+        false => "an object of another namespace".to_owned(),
+    }
+}
+
 impl State {
     /// This state, to be told of and no more: its sources say nothing of other namespaces, and
     /// explanations name nothing of them.
     #[must_use]
     pub fn narrowed_to(&self, namespace: &Namespace) -> Self {
-        let mut narrowed = self.clone();
-        narrowed.reader = Some(namespace.clone());
+        let mut narrowed = self.told_to(namespace);
         for (name, source) in &self.sources {
             let source = Arc::new(self.source_for(source, namespace));
             narrowed.records.sources.insert(name.clone(), source);
         }
         narrowed
+    }
+
+    /// The same with its sources as they are, which costs nothing.
+    #[must_use]
+    pub fn told_to(&self, namespace: &Namespace) -> Self {
+        let mut told = self.clone();
+        told.reader = Some(namespace.clone());
+        told
     }
 
     /// Whether a namespace, and what is in it, may be named to whoever is told of this state.
@@ -36,10 +51,7 @@ impl State {
 
     /// What an object is called before whoever is told of this state.
     pub(crate) fn told_name(&self, key: &ObjectKey) -> String {
-        match self.may_name(&key.namespace) {
-            true => key.to_string(),
-            false => "an object of another namespace".to_owned(),
-        }
+        name_before(key, self.reader.as_ref())
     }
 
     /// A source without what is of other namespaces, unless it is declared in this one. That

@@ -124,6 +124,11 @@ fn others_give_way_after_a_notice_and_the_room_is_for_whoever_asked() {
     }
     let row = task_row(&world.state, world.seen(young));
     assert_eq!(row.message.unwrap(), "gives way to Service shop/web");
+    let unnamed = "gives way to an object of another namespace";
+    let row = task_row(&world.state.told_to(&data.namespace), world.seen(young));
+    assert_eq!(row.message.unwrap(), unnamed);
+    let event = world.state.events.iter().find(|it| it.reason == "GivesWay");
+    assert!(event.unwrap().message.contains(unnamed), "{event:?}");
     world.wait(9999);
     settle(world, agent);
     assert_eq!(world.task(young).stop, None);
