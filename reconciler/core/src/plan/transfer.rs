@@ -85,11 +85,13 @@ impl<'a> Other<'a> {
         let is_here = record.observed.is_some() && record.observed.as_ref() == context.revision;
         let is_earlier = context.terms.earlier.contains(&record.name);
         let is_beside = branch(&record.name, observed) == branch(context.source, observed);
+        // A rollback waits only for who is on the way to its revision.
+        let is_on_the_way = is_here || follows && is_earlier;
+        if is_pinned(context.terms.overrides) && !is_on_the_way {
+            return None;
+        }
         if !follows && !is_here {
-            // A rollback does not wait for a pin or a promotion, nor a source for those after it.
-            let goes_first = is_pinned(context.terms.overrides)
-                || comes_after(&record.name, context.source, observed);
-            return if !is_beside || goes_first {
+            return if !is_beside || comes_after(&record.name, context.source, observed) {
                 None
             } else if is_pinned(&record.overrides) {
                 Some("is unpinned: a commit may give it to that one")

@@ -203,6 +203,15 @@ fn at_a(name: &str, order: Option<Order>) -> SourceRecord {
 
 /// What becomes of an object that revision b takes from a source; `None`: it stays for the other.
 fn step_beside(source: &str, other: &SourceRecord) -> Option<StepKind> {
+    let terms = Terms {
+        others: &[other],
+        earlier: std::slice::from_ref(&other.name),
+        ..Terms::default()
+    };
+    step_under(source, terms)
+}
+
+fn step_under(source: &str, terms: Terms<'_>) -> Option<StepKind> {
     let mut observed = accepted_all(&services(&["a", "moved"]));
     let mut declaring = observed[&key("a")].clone();
     declaring.lifecycle.prune = kelson_model::object::PrunePolicy::Never;
@@ -219,11 +228,7 @@ fn step_beside(source: &str, other: &SourceRecord) -> Option<StepKind> {
     let context = Context {
         source,
         revision: Some(&revision('b')),
-        terms: Terms {
-            others: &[other],
-            earlier: std::slice::from_ref(&other.name),
-            ..Terms::default()
-        },
+        terms,
         ..Context::default()
     };
     let plan = plan(&services(&["a"]), &observed, context);
@@ -240,6 +245,24 @@ fn nothing_goes_while_a_source_of_the_same_branch_is_kept_from_the_revision() {
         let goes = Some(StepKind::Delete);
         assert_eq!(step_beside("Environment/staging", &prod), goes);
         assert_eq!(step_beside("dev", &at_a("Source/far", Some(order))), goes);
+    }
+}
+
+#[test]
+fn a_rollback_does_not_wait_for_a_source_that_is_further_and_says_nothing() {
+    let staging = SourceRecord {
+        sync: Sync::Unknown,
+        observed: Some(revision('c')),
+        ..at_a("Environment/staging", None)
+    };
+    let pin = [said(Order::Pin(revision('b')))];
+    for (overrides, step) in [(&pin[..0], None), (&pin[..], Some(StepKind::Delete))] {
+        let terms = Terms {
+            others: &[&staging],
+            overrides,
+            ..Terms::default()
+        };
+        assert_eq!(step_under("Environment/prod", terms), step);
     }
 }
 
