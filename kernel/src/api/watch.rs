@@ -222,7 +222,7 @@ async fn run_watch(
         }
         let mut rows = Lines {
             state: match &wanted.namespace {
-                Some(namespace) => state.told_to(namespace),
+                Some(namespace) => state.read_by(namespace),
                 None => state.clone(),
             },
             keys: keys.into_iter(),

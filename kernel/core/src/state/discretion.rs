@@ -26,7 +26,7 @@ impl State {
     /// explanations name nothing of them.
     #[must_use]
     pub fn narrowed_to(&self, namespace: &Namespace) -> Self {
-        let mut narrowed = self.told_to(namespace);
+        let mut narrowed = self.read_by(namespace);
         for (name, source) in &self.sources {
             let source = Arc::new(self.source_for(source, namespace));
             narrowed.records.sources.insert(name.clone(), source);
@@ -36,7 +36,7 @@ impl State {
 
     /// The same with its sources as they are, which costs nothing.
     #[must_use]
-    pub fn told_to(&self, namespace: &Namespace) -> Self {
+    pub fn read_by(&self, namespace: &Namespace) -> Self {
         let mut told = self.clone();
         told.reader = Some(namespace.clone());
         told
