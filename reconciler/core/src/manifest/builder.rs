@@ -37,6 +37,8 @@ enum OpenContent {
 #[derive(Debug)]
 pub(crate) struct Document {
     pub(crate) root: Node,
+    /// The line in which it begins.
+    pub(crate) line: usize,
     /// Whether it has a flaw that the other reader may stumble over.
     pub(crate) is_flawed: bool,
 }
@@ -370,6 +372,7 @@ impl<'a> Builder<'a> {
         let Some(open) = self.open.last_mut() else {
             self.documents.push(Document {
                 root: node,
+                line: self.document.unwrap_or(self.skipped + 1),
                 is_flawed: self.is_flawed,
             });
             return Ok(());

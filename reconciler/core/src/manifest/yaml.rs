@@ -97,8 +97,8 @@ pub(crate) fn read(text: &str) -> Read {
             Ok(()) => text.len(),
             Err(stop) => lines.start(stop.document),
         };
-        let good = text.get(part..end).unwrap_or_default();
-        compare(good, first - 1, builder.documents, &mut read);
+        let good = text.get(..end).unwrap_or_default();
+        compare_unflawed(good, &lines, first, builder.documents, &mut read);
         let Err(stop) = outcome else { break };
         let conflicts = syntax::conflicts(&lines, stop.document, next_document(&lines, stop.line));
         let mut from = stop.line.max(first.max(stop.document) + 1);
@@ -196,9 +196,37 @@ fn surprises(node: &Node, flaws: &mut Vec<Flaw>) {
     }
 }
 
+/// Shows the other reader the documents from line `first` on, but for those that are flawed: where
+/// it has given up in the middle of one, it panics over the rest.
+fn compare_unflawed(
+    text: &str,
+    lines: &Lines<'_>,
+    mut first: usize,
+    documents: Vec<Document>,
+    read: &mut Read,
+) {
+    let from = |line: usize, end: usize| text.get(lines.start(line)..end).unwrap_or_default();
+    let mut trees = Vec::new();
+    let mut documents = documents.into_iter().peekable();
+    while let Some(document) = documents.next() {
+        if !document.is_flawed {
+            trees.push(document.root);
+            continue;
+        }
+        if !trees.is_empty() {
+            let before = from(first, lines.start(document.line));
+            compare(before, first - 1, std::mem::take(&mut trees), read);
+        }
+        read.documents.push(document.root);
+        let Some(next) = documents.peek() else { return };
+        first = next.line;
+    }
+    compare(from(first, text.len()), first - 1, trees, read);
+}
+
 /// Lays the values of serde_yaml over the trees; fills in what each scalar means. `skipped` lines
 /// of the file stand before `text`.
-fn compare(text: &str, skipped: usize, trees: Vec<Document>, read: &mut Read) {
+fn compare(text: &str, skipped: usize, trees: Vec<Node>, read: &mut Read) {
     let mut trees = trees.into_iter();
     let mut count = 0;
     for value in serde_yaml::Deserializer::from_str(text).map(Yaml::deserialize) {
@@ -208,10 +236,8 @@ fn compare(text: &str, skipped: usize, trees: Vec<Document>, read: &mut Read) {
             // A text without any document counts as one empty document for one reader and as none
             // for the other.
             (None, Ok(Yaml::Null)) if count == 1 => return,
-            // What the other reader makes of it has no meaning.
-            (Some(tree), _) if tree.is_flawed => read.documents.push(tree.root),
-            (Some(mut tree), Ok(value)) => match lay(&mut tree.root, &value) {
-                Ok(()) => read.documents.push(tree.root),
+            (Some(mut tree), Ok(value)) => match lay(&mut tree, &value) {
+                Ok(()) => read.documents.push(tree),
                 Err(position) => {
                     read.flaws.push(disagreement(position));
                     return;
@@ -228,8 +254,7 @@ fn compare(text: &str, skipped: usize, trees: Vec<Document>, read: &mut Read) {
                     format!("this is not YAML: {}", cut(&error.to_string())),
                     "look at the indentation, at quotes and at characters that cannot be seen",
                 ));
-                let unread = tree.into_iter().chain(trees);
-                read.documents.extend(unread.map(|tree| tree.root));
+                read.documents.extend(tree.into_iter().chain(trees));
                 return;
             }
             (None, Ok(_)) => {
@@ -239,7 +264,7 @@ fn compare(text: &str, skipped: usize, trees: Vec<Document>, read: &mut Read) {
         }
     }
     if let Some(tree) = trees.next() {
-        read.flaws.push(disagreement(tree.root.position));
+        read.flaws.push(disagreement(tree.position));
     }
 }
 
