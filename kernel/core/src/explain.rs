@@ -14,6 +14,7 @@ mod volumes;
 
 use kelson_model::declared::is_for_reconciler;
 use kelson_model::framework::FaultCause;
+use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey, Sync};
 use kelson_model::overrides::Order;
@@ -391,7 +392,7 @@ fn explain_seat(glance: &Glance, seat: &SeatId, now: ClusterTime) -> Option<Expl
 /// Most faults of a revision that are told of an object that is not there.
 const MAX_FAULTS: usize = 20;
 
-/// What is known of an object that was never accepted.
+/// What is known of an object that was never accepted, or is removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Absent {
     /// The object, as well as it is known.
@@ -400,9 +401,9 @@ pub struct Absent {
     pub lines: Vec<Explanation>,
 }
 
-/// Why an object that is named by its kind (in any case, where it is known), namespace and name was
-/// never accepted. `None` where there is no such object: no source names it, and every newest
-/// revision is accepted as a whole.
+/// Why an object that is named by its kind (in any case, where it is known), namespace and name is
+/// not there. `None` where there is no such object: no source names it, the history has no removal
+/// of it, and every newest revision is accepted as a whole.
 pub fn explain_absent(
     state: &State,
     kind: Option<&str>,
@@ -414,19 +415,26 @@ pub fn explain_absent(
         is_kind && key.namespace == *namespace && key.name == name
     };
     let mut key = ObjectKey::new(kind.unwrap_or_default(), namespace.clone(), name);
-    let mut is_named = false;
-    let mut lines = Vec::new();
-    for record in state
-        .sources
-        .values()
+    let all = state.sources.values();
+    let told: Vec<_> = all
         .filter(|it| state.is_told_of(&it.name, namespace))
-    {
+        .collect();
+    let is_named = told
+        .iter()
+        .flat_map(|it| &it.kept)
+        .any(|kept| is_meant(&kept.object));
+    let removal = last_removal(state, is_meant).filter(|_| !is_named);
+    let mut lines = Vec::new();
+    for record in told {
         for kept in record.kept.iter().filter(|kept| is_meant(&kept.object)) {
             key = kept.object.clone();
-            is_named = true;
             lines.push(line(kept.reason.word(), kept.message.clone()));
         }
         lines.extend(explain_unlisted(record, namespace, is_meant));
+        if removal.is_some_and(|(row, _)| row.source != record.name) {
+            // Nothing says that this source has to do with it.
+            continue;
+        }
         let Some(observed) = &record.observed else {
             // There is no revision yet that could bring it.
             continue;
@@ -450,11 +458,41 @@ pub fn explain_absent(
             ));
         }
     }
-    if !is_named && !lines.is_empty() {
+    if let Some((row, change)) = removal {
+        key = change.object.clone();
+        lines.insert(0, explain_removal(row));
+    } else if !is_named && !lines.is_empty() {
         let message = "no object that is known has this name; the newest revision may bring it, and is not accepted as a whole";
         lines.insert(0, line("NotKnown", message));
     }
     (!lines.is_empty()).then_some(Absent { key, lines })
+}
+
+/// The last that the history has of an object, where that is its removal.
+fn last_removal(
+    state: &State,
+    is_meant: impl Fn(&ObjectKey) -> bool,
+) -> Option<(&Happening, &Change)> {
+    for row in state.history.iter().rev() {
+        let row: &Happening = row;
+        if let Some(change) = row.changes.iter().find(|it| is_meant(&it.object)) {
+            return (change.operation == Operation::Removed).then_some((row, change));
+        }
+    }
+    None
+}
+
+fn explain_removal(row: &Happening) -> Explanation {
+    let (at, source) = (row.at, &row.source);
+    let revision = row
+        .revision
+        .as_ref()
+        .filter(|_| row.outcome == Outcome::Applied);
+    let how = match revision {
+        Some(revision) => format!("by revision {} of {source}", revision.short()),
+        None => format!("with its source {source}, or as an orphan of it"),
+    };
+    line("Removed", format!("it was removed at {at} {how}"))
 }
 
 /// That an object may wait, where its source lists only some of those that do, and not this one;

@@ -2,14 +2,16 @@ use kelson_kernel_core::command::{Command, SetClusterVersion};
 use kelson_kernel_core::round::RoundMemory;
 use kelson_kernel_core::{Absent, explain_absent, explain_object};
 use kelson_model::code::Code;
+use kelson_model::declared;
 use kelson_model::history::Outcome;
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, ObjectKey, Sync};
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::request::{RecordFate, SourceReport};
 use kelson_model::source::{Fault, Held, Kept};
+use serde_json::{Value, json};
 
-use crate::world::{SOURCE, World, desired, is_unchanged, revision, service, service_in, spec};
+use crate::world::{SOURCE, World, desired, is_unchanged, ns, revision, service, service_in, spec};
 
 fn report(number: u32) -> SourceReport {
     SourceReport {
@@ -214,6 +216,32 @@ fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
         lines.iter().any(|line| line.reason == "DriftReported"),
         "{lines:?}"
     );
+}
+
+/// Declares a Source; gives the key of that.
+fn declare(world: &mut World, name: &str, spec: Value) -> ObjectKey {
+    let key = ObjectKey::new(declared::SOURCE, ns("default"), name);
+    world.commit(vec![desired(&key, spec)], Vec::new());
+    key
+}
+
+#[test]
+fn an_object_that_was_removed_is_explained_by_its_revision_and_by_no_hold_of_another_source() {
+    let (mut world, web) = (with_history(), service("web"));
+    declare(&mut world, "other", json!({}));
+    world.commit(vec![desired(&web, spec("a", 1))], Vec::new());
+    world.commit(Vec::new(), vec![web.clone()]);
+    world.done(Command::ReportSource(SourceReport {
+        source: "Source/other".to_owned(),
+        ..held_for(HoldReason::PruneGuard, Some(revision(9)))
+    }));
+    let told = explain_absent(&world.state, None, &web.namespace, "web").unwrap();
+    assert_eq!(told.key, web);
+    let reasons: Vec<&str> = told.lines.iter().map(|it| it.reason.as_str()).collect();
+    assert_eq!(reasons, ["Removed"]);
+    let applied = world.applied(SOURCE).unwrap();
+    let by = format!("by revision {} of {SOURCE}", applied.short());
+    assert!(told.lines[0].message.ends_with(&by), "{told:?}");
 }
 
 #[test]
