@@ -360,7 +360,11 @@ impl Aiming {
             return self.vouch(target, record).await;
         }
         if let Some(before) = before {
-            let message = format!("no revision has been healthy in {before} for long enough");
+            let mut message = format!("no revision has been healthy in {before} for long enough");
+            if let Some(applied) = &record.applied {
+                let applied = applied.short();
+                message = format!("no promotion is in force, so it stays at {applied}: {message}");
+            }
             let held = missing.unwrap_or(held(HoldReason::Promotion, message));
             return Ok(stand(None, Sync::Unknown, held));
         }

@@ -213,6 +213,23 @@ async fn what_was_promoted_soaks_only_while_it_is_on_the_branch() {
 }
 
 #[tokio::test]
+async fn an_environment_whose_promotion_has_ended_says_where_it_stays() {
+    let mut it = Clocked::of_environment().await;
+    let promoted = it.stand.repository.head();
+    it.stand.kernel.put_after("staging", "test");
+    it.stand.kernel.change(|state| {
+        state.index += 1;
+        state.source.overrides[0].lasts = Some(Millis(1000));
+        state.tell_source();
+    });
+    it.after(0).await;
+    let held = it.stand.kernel.look(|state| state.source.held.clone());
+    let message = held.unwrap().message;
+    let stays = format!("it stays at {}", promoted.short());
+    assert!(message.contains(&stays), "{message}");
+}
+
+#[tokio::test]
 async fn nothing_soaks_while_an_environment_is_suspended() {
     let mut it = Clocked::of_environment().await;
     let suspension = Override {
