@@ -207,7 +207,7 @@ pub(crate) fn remove_object(
 }
 
 /// The source that an object has declared is no more. Its objects stay unless it said otherwise,
-/// and so do those that were suspended, or that it may not touch any more.
+/// and so do those that were suspended, that it may not touch any more, or that wait for a pin.
 fn end_source(state: &mut State, context: &Context, declaring: &Object) {
     let name = declared::name_of(&declaring.key);
     let spec = SourceSpec::from_spec(&declaring.spec).unwrap_or_default();
@@ -219,6 +219,7 @@ fn end_source(state: &mut State, context: &Context, declaring: &Object) {
     let above = above
         .filter(|it| it.orphaned().is_none())
         .unwrap_or_default();
+    let (heirs, awaited) = (state.heirs(&name), state.wanted_before_pins());
     let own = state.objects.values();
     let own = own.filter(|it| it.source.as_ref() == Some(&name) && !it.is_removed);
     let (going, staying): (Vec<_>, Vec<_>) = own.cloned().partition(|it| {
@@ -229,8 +230,8 @@ fn end_source(state: &mut State, context: &Context, declaring: &Object) {
             && !is_suspended(Some(&it.key))
             && rights.lack(&it.key, &it.spec).is_none()
             && above.objection(&it.key, &it.spec).is_none()
+            && (heirs.contains_key(&it.key) || !awaited.contains(&it.key))
     });
-    let heirs = state.heirs(&name);
     let gone = going.iter().filter_map(|it| match heirs.get(&it.key) {
         Some(heir) => hand_over(state, context, &it.key, heir),
         None => remove_object(state, context, &it.key).map(|(_, change)| change),

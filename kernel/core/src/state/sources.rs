@@ -7,6 +7,7 @@ use kelson_model::declared::{self, SourceSpec, Tenancy};
 use kelson_model::history::{Change, Happening, Outcome};
 use kelson_model::id::Revision;
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::reason::KeptReason;
 use kelson_model::source::SourceRecord;
 
 use super::{RowKey, State};
@@ -70,6 +71,24 @@ impl State {
             }
         }
         heirs
+    }
+
+    /// The objects that sources wanted before they were pinned, and may have.
+    pub(crate) fn wanted_before_pins(&self) -> BTreeSet<ObjectKey> {
+        let mut wanted = BTreeSet::new();
+        for source in self.sources.values() {
+            let Some(tenancy) = self.tenancy(&source.name) else {
+                continue;
+            };
+            for kept in &source.kept {
+                if kept.reason == KeptReason::WantedBeforePin
+                    && tenancy.objection_to_key(&kept.object).is_none()
+                {
+                    wanted.insert(kept.object.clone());
+                }
+            }
+        }
+        wanted
     }
 
     /// Whether a source has applied a revision, as far as the history goes back.

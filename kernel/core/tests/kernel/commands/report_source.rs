@@ -245,6 +245,28 @@ fn an_object_that_was_removed_is_explained_by_its_revision_and_by_no_hold_of_ano
 }
 
 #[test]
+fn what_a_source_wanted_before_its_pin_stays_as_an_orphan_of_one_that_deletes() {
+    let (mut world, web, api) = (with_history(), service("web"), service("api"));
+    let old = declare(&mut world, "old", json!({"onRemove": "delete"}));
+    declare(&mut world, "pinned", json!({}));
+    let objects = vec![desired(&web, spec("a", 1)), desired(&api, spec("a", 1))];
+    let accept = world.stage("Source/old", objects, Vec::new());
+    world.done(accept);
+    world.done(Command::ReportSource(SourceReport {
+        source: "Source/pinned".to_owned(),
+        kept: vec![Kept {
+            object: web.clone(),
+            reason: KeptReason::WantedBeforePin,
+            message: String::new(),
+        }],
+        ..SourceReport::default()
+    }));
+    world.commit(Vec::new(), vec![old]);
+    assert!(world.state.is_orphan(&world.object(&web)));
+    assert!(!world.state.objects.contains_key(&api));
+}
+
+#[test]
 fn where_more_objects_wait_than_are_listed_that_is_said_of_each_that_may_be_among_them() {
     let mut world = World::new();
     let web = service("web");
