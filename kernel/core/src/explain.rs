@@ -490,7 +490,7 @@ fn explain_removal(row: &Happening) -> Explanation {
         .filter(|_| row.outcome == Outcome::Applied);
     let how = match revision {
         Some(revision) => format!("by revision {} of {source}", revision.short()),
-        None => format!("with its source {source}, or as an orphan of it"),
+        None => "by hand, or with its source".to_owned(),
     };
     line("Removed", format!("it was removed at {at} {how}"))
 }
