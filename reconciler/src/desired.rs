@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::id::{Digest, Revision};
-use kelson_model::object::ObjectKey;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::secret::KeyView;
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
@@ -30,6 +30,8 @@ pub struct Desired {
     pub revision: Option<Revision>,
     /// Its objects and faults.
     pub loaded: Loaded,
+    /// Its overlays whose objects are all of one namespace, each with that.
+    pub overlays: Vec<(String, Namespace)>,
     /// Whether something could not be read that may be readable the next time.
     pub is_unsure: bool,
     /// What is wrong with components that its frameworks name, where they were asked here. Their
@@ -188,6 +190,7 @@ impl Loader {
             checked = self.check(source, &listing, kinds)?;
         }
         self.terms = checked.terms;
+        let overlays = Overlays::namespaces(&self.shelf);
         let may_rest = |key: &ObjectKey| !self.policies.has_objected(key);
         let may_rest = self.terms.layout.is_some().then_some(may_rest);
         let is_there = |path: &str| checked.pinned.contains_key(path);
@@ -198,6 +201,7 @@ impl Loader {
         Ok(Desired {
             revision: source.revision(),
             loaded,
+            overlays,
             is_unsure: self.is_unsure,
             components: Vec::new(),
             warnings: checked.warnings,

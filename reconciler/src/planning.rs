@@ -88,6 +88,7 @@ pub fn plan_revision(
             overrides: &overrides,
             others: &others,
             earlier: circumstances.earlier,
+            overlays: &desired.overlays,
             is_atomic: spec.apply == Applying::Atomic,
             is_gated: spec.approve == Approving::Manual || !spec.windows.is_empty(),
             consent: record.consent.as_ref(),

@@ -41,6 +41,25 @@ fn bases_are_no_objects_and_an_overlay_counts_where_it_is_named() {
 }
 
 #[test]
+fn the_namespace_of_an_overlay_is_known_to_every_source_where_it_is_sure() {
+    let mut repo = shop();
+    let known = |repo: &mut Repo, selected: Option<&str>| -> Vec<String> {
+        let all = repo.commit(selected).overlays.into_iter();
+        all.map(|(name, of)| format!("{name} in {of}")).collect()
+    };
+    for selected in [None, None, Some("test")] {
+        assert_eq!(known(&mut repo, selected), ["prod in prod"]);
+    }
+    let by_variable = "bases: [other]\nnamespace: $(vars.at)\nvars: {at: qa}";
+    repo.write("test.yaml", &overlay("test", by_variable));
+    repo.write(
+        "again.yaml",
+        &overlay("prod", "bases: [other]\nnamespace: qa"),
+    );
+    assert!(known(&mut repo, None).is_empty());
+}
+
+#[test]
 fn no_slip_in_an_overlay_makes_objects_of_its_bases_or_holds_another_overlay() {
     let text = overlay("prod", "bases: [base]\nnamespace: prod");
     for (right, wrong) in [

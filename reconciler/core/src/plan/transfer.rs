@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::declared::{self, Git, MAX_SOURCES, SourceSpec, Tenancy, declares};
-use kelson_model::object::{ObjectKey, Sync};
+use kelson_model::object::{Namespace, ObjectKey, Sync};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, SourceRecord};
@@ -27,6 +27,10 @@ const CUT_OFF: [HoldReason; 4] = [
 struct Other<'a> {
     record: &'a SourceRecord,
     rights: [Tenancy; 2],
+    /// What declares it.
+    spec: Option<SourceSpec>,
+    /// The one namespace of all that it asks for at this revision, where that is known.
+    namespace: Option<Namespace>,
 }
 
 impl<'a> Other<'a> {
@@ -34,8 +38,9 @@ impl<'a> Other<'a> {
         record: &'a SourceRecord,
         loaded: &Loaded,
         observed: &Observed,
-        source: &str,
+        context: Context<'_>,
     ) -> Option<Self> {
+        let source = context.source;
         let rights = |is_after: bool| {
             Tenancy::of(&record.name, |key| {
                 let live = observed.get(key)?;
@@ -47,7 +52,30 @@ impl<'a> Other<'a> {
             })
         };
         let rights = [rights(false)?, rights(true)?];
-        Some(Self { record, rights })
+        Some(Self {
+            record,
+            rights,
+            spec: declaration(&record.name, observed),
+            namespace: namespace_of(&record.name, loaded, observed, context),
+        })
+    }
+
+    /// Whether this revision may give it an object, by what its overlay says.
+    fn may_make(&self, key: &ObjectKey) -> bool {
+        self.namespace
+            .as_ref()
+            .is_none_or(|it| *it == key.namespace)
+    }
+
+    /// What else ends a wait for it, as the end of a sentence.
+    fn ways_out(&self) -> &'static str {
+        match &self.spec {
+            Some(spec) if spec.overlay.is_some() && self.namespace.is_none() => {
+                "; or until its `may` leaves this object out, or its overlay names another `namespace`"
+            }
+            Some(_) => "; or until its `may` leaves this object out",
+            None => "",
+        }
     }
 
     fn may_have(&self, key: &ObjectKey) -> bool {
@@ -63,25 +91,23 @@ impl<'a> Other<'a> {
         self.record.observed.as_ref() == applied && !self.record.overrides.iter().any(leads_away)
     }
 
-    /// What has to happen before it is known what it wants, where that is not known.
-    fn awaited(
-        &self,
-        going: &BTreeSet<&ObjectKey>,
-        observed: &Observed,
-        context: Context<'_>,
-    ) -> Option<&'static str> {
+    /// A source lists only the first of what it wants. Once it has those, it lists the next.
+    fn wants_more(&self, going: &BTreeSet<&ObjectKey>, observed: &Observed) -> bool {
         let record = self.record;
         let has = |key: &ObjectKey| {
             observed
                 .get(key)
                 .is_some_and(|it| is_ours(it, &record.name))
         };
-        // A source lists only the first of what it wants. Once it has those, it lists the next.
-        if record.waiting_more > 0 && record.claims().any(|it| going.contains(it) || has(it)) {
-            return Some("has taken all that it wants");
-        }
+        record.waiting_more > 0 && record.claims().any(|it| going.contains(it) || has(it))
+    }
+
+    /// What has to happen before it is known what it wants, where that is not known.
+    fn awaited(&self, observed: &Observed, context: Context<'_>) -> Option<&'static str> {
+        let record = self.record;
+        let is_first = self.spec.as_ref().is_none_or(|it| it.after.is_none());
         let mut orders = record.overrides.iter().map(|it| &it.order);
-        let follows = !orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_)));
+        let follows = is_first && !orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_)));
         let is_here = record.observed.is_some() && record.observed.as_ref() == context.revision;
         let is_earlier = context.terms.earlier.contains(&record.name);
         let is_beside = branch(&record.name, observed) == branch(context.source, observed);
@@ -96,7 +122,9 @@ impl<'a> Other<'a> {
             } else if is_pinned(&record.overrides) {
                 Some("is unpinned: a commit may give it to that one")
             } else {
-                is_earlier.then_some("is promoted to this revision, which may give it to that one")
+                // Before its first promotion has arrived, it is at no revision.
+                let is_behind = is_earlier || record.observed.is_none();
+                is_behind.then_some("is promoted to this revision, which may give it to that one")
             };
         }
         let is_held = |reason| record.holds.iter().any(|it| it.reason == reason);
@@ -124,13 +152,37 @@ fn is_pinned(overrides: &[Override]) -> bool {
     overrides.iter().any(|it| matches!(it.order, Order::Pin(_)))
 }
 
+fn declaration(source: &str, observed: &Observed) -> Option<SourceSpec> {
+    let live = observed.get(&declared::key_of(source)?)?;
+    SourceSpec::from_spec(&live.spec).ok()
+}
+
+/// The namespace that the overlay of another source names, where that one reads these manifests,
+/// and is not about to read others.
+fn namespace_of(
+    other: &str,
+    loaded: &Loaded,
+    observed: &Observed,
+    context: Context<'_>,
+) -> Option<Namespace> {
+    let spec = declaration(other, observed)?;
+    let overlay = spec.overlay.as_ref()?;
+    let mut overlays = context.terms.overlays.iter();
+    let (_, namespace) = overlays.find(|(name, _)| name == overlay)?;
+    let next = loaded.object(&declared::key_of(other)?);
+    let next = next.and_then(|it| SourceSpec::from_spec(&it.desired.spec).ok());
+    let is_kept = next.is_none_or(|it| {
+        it.overlay == spec.overlay && it.source == spec.source && it.git == spec.git
+    });
+    let is_same = repository(other, observed).0 == repository(context.source, observed).0;
+    (is_kept && is_same).then(|| namespace.clone())
+}
+
 /// Whether revisions are promoted to one source from another, in however many steps.
 fn comes_after(later: &str, source: &str, observed: &Observed) -> bool {
     let mut at = later.to_owned();
     for _ in 0..MAX_SOURCES {
-        let live = declared::key_of(&at).and_then(|key| observed.get(&key));
-        let spec = live.and_then(|live| SourceSpec::from_spec(&live.spec).ok());
-        match spec.and_then(|spec| spec.before(&at)) {
+        match declaration(&at, observed).and_then(|spec| spec.before(&at)) {
             Some(before) if before == source => return true,
             Some(before) => at = before,
             None => break,
@@ -139,15 +191,20 @@ fn comes_after(later: &str, source: &str, observed: &Observed) -> bool {
     false
 }
 
-/// What tells the branch that a source reads from others.
-fn branch(source: &str, observed: &Observed) -> [Option<String>; 5] {
-    let (at, spec) = declared::repository_of(source, |name| {
+/// The source whose repository and folder one reads, with what declares it.
+fn repository(source: &str, observed: &Observed) -> (String, Option<SourceSpec>) {
+    declared::repository_of(source, |name| {
         let live = observed.get(&declared::key_of(name)?)?;
         Some((
             SourceSpec::from_spec(&live.spec).ok()?,
             live.source.clone()?,
         ))
-    });
+    })
+}
+
+/// What tells the branch that a source reads from others.
+fn branch(source: &str, observed: &Observed) -> [Option<String>; 5] {
+    let (at, spec) = repository(source, observed);
     let git = spec.and_then(|spec| spec.git).unwrap_or(Git {
         url: at,
         ..Git::default()
@@ -165,7 +222,7 @@ pub(super) fn hand_over(
 ) {
     let others = context.terms.others.iter();
     let others: Vec<Other<'_>> = others
-        .filter_map(|it| Other::of(it, loaded, observed, context.source))
+        .filter_map(|it| Other::of(it, loaded, observed, context))
         .collect();
     let claimed = others
         .iter()
@@ -179,10 +236,15 @@ pub(super) fn hand_over(
         wanted.extend(wishes.map(|it| (&it.object, other.record.name.as_str())));
     }
     let going: BTreeSet<&ObjectKey> = unwanted.iter().map(|live| &live.key).collect();
-    let undecided = others
-        .iter()
-        .filter_map(|it| Some((it, it.awaited(&going, observed, context)?)));
-    let undecided: Vec<(&Other<'_>, &str)> = undecided.collect();
+    // Each with whether its overlay counts: what it wants already may be of another revision.
+    let mut undecided: Vec<(&Other<'_>, &str, bool)> = Vec::new();
+    for other in &others {
+        if other.wants_more(&going, observed) {
+            undecided.push((other, "has taken all that it wants", false));
+        } else if let Some(until) = other.awaited(observed, context) {
+            undecided.push((other, until, true));
+        }
+    }
     unwanted.retain(|live| {
         let key = &live.key;
         if claimed.contains(key) {
@@ -205,9 +267,11 @@ pub(super) fn hand_over(
         // One that may have everything must not keep a broken source from being taken away.
         let waits = undecided
             .iter()
-            .find(|(it, _)| it.may_have(key) && !declares(&key.kind));
-        if let Some((other, until)) = waits {
-            let message = format!("it stays until {} {until}", other.record.name);
+            .filter(|(it, _, by_overlay)| !*by_overlay || it.may_make(key))
+            .find(|(it, ..)| it.may_have(key) && !declares(&key.kind));
+        if let Some((other, until, by_overlay)) = waits {
+            let ways_out = if *by_overlay { other.ways_out() } else { "" };
+            let message = format!("it stays until {} {until}{ways_out}", other.record.name);
             plan.report.push(line(key, Why::Transferring, message));
         }
         waits.is_none()

@@ -212,14 +212,25 @@ fn step_beside(source: &str, other: &SourceRecord) -> Option<StepKind> {
 }
 
 fn step_under(source: &str, terms: Terms<'_>) -> Option<StepKind> {
+    plan_under(source, terms).steps.first().map(|it| it.kind)
+}
+
+fn plan_under(source: &str, terms: Terms<'_>) -> Plan {
     let mut observed = accepted_all(&services(&["a", "moved"]));
     let mut declaring = observed[&key("a")].clone();
     declaring.lifecycle.prune = kelson_model::object::PrunePolicy::Never;
     change_all(&mut observed, |it| it.source = Some(source.to_owned()));
     for (name, spec) in [
         ("Environment/staging", json!({})),
-        ("Environment/prod", json!({"after": "staging"})),
+        (
+            "Environment/prod",
+            json!({"after": "staging", "overlay": "prod"}),
+        ),
         ("Source/far", json!({"git": {"url": "file:///far"}})),
+        (
+            "Source/twin",
+            json!({"git": {"url": "dev"}, "overlay": "prod"}),
+        ),
     ] {
         declaring.key = key_of(name).unwrap();
         declaring.spec = spec.into();
@@ -234,7 +245,7 @@ fn step_under(source: &str, terms: Terms<'_>) -> Option<StepKind> {
     let plan = plan(&services(&["a"]), &observed, context);
     let stays = plan.report.iter().any(|it| it.why == Why::Transferring);
     assert_eq!(stays, plan.steps.is_empty());
-    plan.steps.first().map(|step| step.kind)
+    plan
 }
 
 #[test]
@@ -245,6 +256,62 @@ fn nothing_goes_while_a_source_of_the_same_branch_is_kept_from_the_revision() {
         let goes = Some(StepKind::Delete);
         assert_eq!(step_beside("Environment/staging", &prod), goes);
         assert_eq!(step_beside("dev", &at_a("Source/far", Some(order))), goes);
+    }
+}
+
+/// Why an object of `shop` stays for another source, where the overlay `prod` names this namespace.
+fn why_it_stays(other: &SourceRecord, namespace: Option<&str>) -> Option<String> {
+    let named = namespace.map(|it| ("prod".to_owned(), it.parse::<Namespace>().unwrap()));
+    let overlays: Vec<(String, Namespace)> = named.into_iter().collect();
+    let earlier = Vec::from_iter(other.observed.is_some().then(|| other.name.clone()));
+    let terms = Terms {
+        others: &[other],
+        earlier: &earlier,
+        overlays: &overlays,
+        ..Terms::default()
+    };
+    let plan = plan_under("dev", terms);
+    let line = plan.report.iter().find(|it| it.why == Why::Transferring);
+    line.map(|it| it.message.clone())
+}
+
+#[test]
+fn nothing_waits_for_an_environment_whose_overlay_is_for_another_namespace() {
+    let prod = |order: Order| at_a("Environment/prod", Some(order));
+    let suspended = SourceRecord {
+        observed: Some(revision('b')),
+        holds: vec![Held {
+            reason: HoldReason::Suspended,
+            ..Held::default()
+        }],
+        ..prod(Order::Suspend(None))
+    };
+    let pinned = prod(Order::Pin(revision('a')));
+    for other in [pinned, prod(Order::Promote(revision('a'))), suspended] {
+        assert_eq!(why_it_stays(&other, Some("prod")), None);
+        let why = why_it_stays(&other, Some("shop")).unwrap();
+        assert!(why.contains("`may`") && !why.contains("overlay"), "{why}");
+        let why = why_it_stays(&other, None).unwrap();
+        assert!(why.contains("`may`") && why.contains("overlay"), "{why}");
+    }
+    let twin = at_a("Source/twin", Some(Order::Pin(revision('a'))));
+    let why = why_it_stays(&twin, Some("prod"));
+    assert!(why.is_some(), "its folder may have another overlay");
+}
+
+#[test]
+fn nothing_goes_that_an_environment_may_want_before_its_first_promotion_has_arrived() {
+    for order in [None, Some(Order::Promote(revision('b')))] {
+        let prod = SourceRecord {
+            observed: None,
+            applied: None,
+            ..at_a("Environment/prod", order)
+        };
+        let why = why_it_stays(&prod, Some("shop")).unwrap();
+        assert!(why.contains("is promoted"), "{why}");
+        assert_eq!(why_it_stays(&prod, Some("prod")), None);
+        let step = step_beside("Environment/staging", &prod);
+        assert_eq!(step, Some(StepKind::Delete));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::object::Namespace;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
@@ -197,6 +198,12 @@ impl Overlay {
 
     pub(super) fn name(&self) -> Option<&str> {
         self.document.as_ref()?.at("/metadata/name")?.as_text()
+    }
+
+    /// The namespace of all its objects, where it names one beyond doubt: a variable is no name.
+    pub(super) fn namespace(&self) -> Option<Namespace> {
+        let document = self.document.as_ref().filter(|_| self.faults.is_empty())?;
+        document.at("/spec/namespace")?.as_text()?.parse().ok()
     }
 
     /// What it names as its bases; `None` where that cannot be told beyond doubt.

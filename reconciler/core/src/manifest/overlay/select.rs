@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared::POLICY;
+use kelson_model::object::Namespace;
 use kelson_model::source::{Fault, Related};
 
 use super::bases::{Base, Bases, Tree};
@@ -45,6 +46,22 @@ impl Overlays {
     /// Asks for the objects of one overlay from now on; `None`: for the plain ones.
     pub fn select(&mut self, overlay: Option<String>) {
         self.selected = overlay;
+    }
+
+    /// The overlays that were read last, by name, each with the one namespace that it is for.
+    /// Those are left out of which that is not sure.
+    pub fn namespaces(shelf: &Shelf) -> Vec<(String, Namespace)> {
+        let mut all: BTreeMap<&str, Option<Namespace>> = BTreeMap::new();
+        let outcomes = shelf.cache.outcomes.values();
+        for overlay in outcomes.filter_map(|it| it.overlay.as_ref()) {
+            if let Some(name) = overlay.name() {
+                let is_first = !all.contains_key(name);
+                all.insert(name, overlay.namespace().filter(|_| is_first));
+            }
+        }
+        all.into_iter()
+            .filter_map(|(name, namespace)| Some((name.to_owned(), namespace?)))
+            .collect()
     }
 
     /// What the files on the shelf depend on, for what was gathered last and has come to `loaded`
