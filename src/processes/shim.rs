@@ -9,8 +9,8 @@ use super::programs::{WATCH_TRIAL, watch_trial};
 
 /// Runs the mode that the arguments name, if they name one.
 ///
-/// They are not among the verbs: each task starts two of them, one after the other, and to lay out
-/// all that can be typed takes a third of a start.
+/// They are not among the verbs: each task starts two of them, one after the other, and would wait
+/// twice until all that can be typed is laid out.
 pub(crate) fn run() -> Option<ExitCode> {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
     match words.as_slice() {
