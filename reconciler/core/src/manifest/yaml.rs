@@ -54,13 +54,10 @@ pub(crate) fn text_of(bytes: &[u8]) -> Result<&str, Flaw> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
         let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
         let good = String::from_utf8_lossy(good);
-        let lines = Lines::new(&good);
-        let line = lines.count();
-        let column = lines.get(line).chars().count() + 1;
         let wide = bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]);
         Flaw::new(
             Code::NotUtf8,
-            Position::new(line, column),
+            end_of(&good, 0),
             if wide {
                 "the file is UTF-16, not UTF-8"
             } else {
@@ -70,6 +67,13 @@ pub(crate) fn text_of(bytes: &[u8]) -> Result<&str, Flaw> {
         )
     })?;
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+}
+
+/// Where a text ends before which `skipped` lines stand.
+fn end_of(text: &str, skipped: usize) -> Position {
+    let lines = Lines::new(text);
+    let line = lines.count();
+    Position::new(line + skipped, lines.get(line).chars().count() + 1)
 }
 
 /// Reads all documents of a text.
@@ -244,10 +248,9 @@ fn compare(text: &str, skipped: usize, trees: Vec<Node>, read: &mut Read) {
                 }
             },
             (tree, Err(error)) => {
-                let at = error.location();
-                let position = at.map_or(Position::new(skipped + 1, 1), |at| {
-                    Position::new(at.line().max(1) + skipped, at.column().max(1))
-                });
+                // Not by its line: for that reader, U+0085 and U+2028 end one too.
+                let before = error.location().and_then(|at| text.get(..at.index()));
+                let position = end_of(before.unwrap_or_default(), skipped);
                 read.flaws.push(Flaw::new(
                     Code::Syntax,
                     position,
