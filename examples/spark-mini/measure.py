@@ -3,7 +3,7 @@
     kelson framework build && python3 measure.py ~/.cargo/registry/src /usr/share/doc
 
 The folders must have 200 MB of text. Each answer is compared with that of a plain loop, whose time
-is the reference. The results go to bench/results/spark-mini.json and .svg.
+is the reference. The results go to tools/bench/results/spark-mini.json and .svg.
 """
 
 import argparse
@@ -247,7 +247,7 @@ def main():
         "load": round(os.getloadavg()[1], 2),
         "memory": os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
     }
-    kept = PROJECT.parents[1] / "bench/results/spark-mini.json"
+    kept = PROJECT.parents[1] / "tools/bench/results/spark-mini.json"
     kept.write_text(json.dumps(results, indent=2, sort_keys=True) + "\n")
     kept.with_suffix(".svg").write_text(plot(results["measures"] + results["reference"]))
 

@@ -185,7 +185,7 @@ const KERNEL_FOLDERS: &[&str] = &[
     "reconciler/src/",
     "agent/src/",
     "fleet/src/",
-    "bench/src/puts",
+    "tools/bench/src/puts",
 ];
 const GRPC_PACKAGES: &[&str] = &[
     "kelson-proto",
@@ -249,7 +249,7 @@ pub(crate) const KEPT: &[Kept] = &[
         folders: &[
             "reconciler/core/src/manifest",
             "src/output",
-            "bench/src/bin",
+            "tools/bench/src/bin",
         ],
     },
     Kept {
@@ -262,7 +262,7 @@ pub(crate) const KEPT: &[Kept] = &[
         dependency: "tonic-prost",
         path: "tonic_prost",
         packages: &["kelson-proto", "kelson-bench"],
-        folders: &["proto/", "bench/src/puts"],
+        folders: &["proto/", "tools/bench/src/puts"],
     },
     Kept {
         dependency: "prost",
@@ -274,7 +274,7 @@ pub(crate) const KEPT: &[Kept] = &[
         dependency: "rustls",
         path: "rustls",
         packages: &["kelson-trust", "kelson-testkit"],
-        folders: &["trust/", "testkit/src/"],
+        folders: &["trust/", "tools/testkit/src/"],
     },
     Kept {
         dependency: "rcgen",

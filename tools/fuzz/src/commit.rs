@@ -20,7 +20,7 @@ pub(crate) static KINDS: LazyLock<Kinds> = LazyLock::new(|| {
         templates: Vec::new(),
         count: None,
     };
-    let schema = include_str!("../../reconciler/core/tests/fixtures/service.schema.json");
+    let schema = include_str!("../../../reconciler/core/tests/fixtures/service.schema.json");
     let service = KindDescription {
         templates: vec![String::new()],
         count: Some("/instances".to_owned()),

@@ -178,7 +178,8 @@ pub fn path_for(language: &str) -> Result<Option<OsString>> {
 pub fn workspace() -> Result<PathBuf> {
     let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     Ok(here
-        .parent()
+        .ancestors()
+        .nth(2)
         .context("the test support stands in no workspace")?
         .to_owned())
 }

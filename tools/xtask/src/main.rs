@@ -64,11 +64,12 @@ fn run(args: &[String]) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The folder of the workspace, which is the one above this package.
+/// The folder of the workspace, which is two levels above this package.
 fn workspace_root() -> Result<PathBuf> {
     let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     Ok(here
-        .parent()
+        .ancestors()
+        .nth(2)
         .context("xtask stands in no workspace")?
         .to_owned())
 }

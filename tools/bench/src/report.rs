@@ -16,7 +16,7 @@ use crate::measure::{Measure, rounded};
 use crate::options::Options;
 use crate::plot::{Bar, Plot};
 
-/// What a run has found. `bench/results/NAME.json` is its JSON.
+/// What a run has found. `tools/bench/results/NAME.json` is its JSON.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
@@ -89,7 +89,7 @@ impl Report {
     /// # Errors
     /// When they cannot be written.
     pub fn publish(&self, plot: &Plot) -> Result<()> {
-        let folder = programs::workspace()?.join("bench/results");
+        let folder = programs::workspace()?.join("tools/bench/results");
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot make {}", folder.display()))?;
         let name = match (self.is_optimised, self.is_quick) {

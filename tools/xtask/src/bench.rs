@@ -1,6 +1,6 @@
 //! `cargo xtask bench`: runs one workload in a release build. The workloads are the binaries of the
-//! package `kelson-bench`; each writes its figures to `bench/results/NAME.json` and its plot to
-//! `bench/results/NAME.svg`.
+//! package `kelson-bench`; each writes its figures to `tools/bench/results/NAME.json` and its plot to
+//! `tools/bench/results/NAME.svg`.
 
 use std::path::Path;
 use std::process::Command;
