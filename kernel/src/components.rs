@@ -99,6 +99,9 @@ pub async fn run_components(kernel: Kernel) {
     // Whether each is still being loaded.
     let mut begun: BTreeMap<Named, bool> = BTreeMap::new();
     let mut loading: JoinSet<(Named, bool)> = JoinSet::new();
+    // The first built-in scheduler serves most workloads, so the other built-in ones leave it the
+    // processors until its first attempt has ended.
+    let mut deferred = in_the_box.get(1..).unwrap_or_default();
     loop {
         let state = view.newest();
         // Most states differ in tasks only, and there may be a thousand in a second.
@@ -118,7 +121,7 @@ pub async fn run_components(kernel: Kernel) {
         drop(state);
         begun.retain(|named, _| wanted.contains(named));
         for named in &wanted {
-            if !begun.contains_key(named) {
+            if !begun.contains_key(named) && !deferred.contains(named) {
                 begun.insert(named.clone(), true);
                 loading.spawn(load(kernel.clone(), Arc::clone(&places), named.clone()));
             }
@@ -143,6 +146,9 @@ pub async fn run_components(kernel: Kernel) {
                 }
                 Err(error) => warn!(%error, "the loading of a component has ended"),
             },
+        }
+        if in_the_box.first().and_then(|first| begun.get(first)) != Some(&true) {
+            deferred = &[];
         }
     }
 }

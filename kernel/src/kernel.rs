@@ -56,6 +56,8 @@ pub struct BuiltIn {
     pub digest: Digest,
     /// What it may use.
     pub limits: Limits,
+    /// Its answer to `describe`. If known, a new cluster installs it before it is compiled.
+    pub description: Option<kelson_model::framework::Description>,
 }
 
 impl BuiltIn {
@@ -67,6 +69,7 @@ impl BuiltIn {
             component: Arc::from(component),
             digest: Digest::of(component),
             limits: Limits::default(),
+            description: None,
         }
     }
 }
@@ -458,6 +461,14 @@ impl Kernel {
     /// Hears of every component that joins or leaves [`Self::components`].
     pub fn watch_components(&self) -> watch::Receiver<Arc<BTreeSet<Digest>>> {
         self.inner.components.subscribe()
+    }
+
+    /// Returns the names of the built-in schedulers that are still being compiled or loaded.
+    pub fn pending_built_ins(&self) -> Vec<String> {
+        let loaded = self.components();
+        let all = self.config().built_in.iter();
+        let pending = all.filter(|it| !loaded.contains(&it.digest));
+        pending.map(|it| it.name.clone()).collect()
     }
 
     /// Notes a component that is loaded, or cannot be.

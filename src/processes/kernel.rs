@@ -13,8 +13,8 @@ use kelson_kernel::Heart;
 use kelson_kernel::leader::{Duty, DutyEnd, run_leader};
 use kelson_kernel::raft::RaftError;
 use kelson_kernel::{
-    BuiltIn, Kernel as Member, KernelConfig, KernelError, Place, api, run_attendance,
-    run_authorities, run_blobs, run_comparison, run_components, run_keys, run_record,
+    Kernel as Member, KernelConfig, KernelError, Place, api, run_attendance, run_authorities,
+    run_blobs, run_comparison, run_components, run_keys, run_record,
 };
 use kelson_kernel_core::LEASE;
 use kelson_kernel_core::port::SchedulerHost;
@@ -28,7 +28,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::report::LoopReport;
 use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
-use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_plugin_host::{HostConfig, WasmHost, kernel_cache_dir};
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::{Config, Hooks, Problem, Unusable, Validator, before, run_reconciler};
 use kelson_trust::Dialer;
@@ -38,12 +38,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
+use super::built_ins;
 use super::compile::compiler;
 use super::doors;
 use super::ending::Endings;
 use super::founding::{self, Init};
 use super::joining::Invitation;
 use super::log;
+use super::note::Note;
 use super::place::{place_of, settle_at};
 use super::programs::{Cue, Replacing, Running};
 use super::sources;
@@ -159,13 +161,6 @@ pub(crate) struct Listening {
     pub(crate) pid: u32,
 }
 
-/// What the process says on stdout later on: something that a person at a terminal should hear.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Note {
-    /// A sentence.
-    pub(crate) message: String,
-}
-
 pub(crate) async fn run(arguments: Kernel) -> Result<Exit> {
     match (arguments.verb, arguments.run) {
         (Some(KernelVerb::Init(init)), _) => founding::init(init).await,
@@ -278,6 +273,10 @@ async fn serve_as(
     });
     announce(&arguments.data_dir, address, is_secure)?;
     // Only now: where it listens is the first line.
+    if arguments.supervised {
+        // It ends by itself once they are loaded.
+        tokio::spawn(built_ins::report_progress(member.clone()));
+    }
     let own = member.clone();
     parts.spawn(async move {
         run_listening(own).await;
@@ -343,15 +342,12 @@ pub(super) async fn start_member(
 ) -> Result<Member> {
     let host = WasmHost::new(HostConfig {
         compiler: compiler(),
-        ..HostConfig::new(data_dir.join("components"))
+        ..HostConfig::new(kernel_cache_dir(data_dir))
     })?;
     let config = KernelConfig {
         data_dir: data_dir.to_owned(),
         lease: Duration::from_millis(LEASE.0),
-        built_in: kelson_plugins_bundle::ALL
-            .iter()
-            .map(|bundled| BuiltIn::new(bundled.name, bundled.component))
-            .collect(),
+        built_in: built_ins::all()?,
         ceiling,
         repository,
         seal,
@@ -514,9 +510,7 @@ async fn follow(member: Member, config: Config, own: Dialer) -> DutyEnd {
 
 /// Says something to whoever started this, who may not care.
 pub(super) fn tell(message: String) {
-    if let Ok(line) = serde_json::to_string(&Note { message }) {
-        drop(emit(&format!("{line}\n")));
-    }
+    Note::print(message, false);
 }
 
 /// Tells of each loop that is late, once, and that it goes on again.
@@ -572,10 +566,15 @@ struct Frameworks {
 impl Frameworks {
     /// Waits until a component is there, or found to be none; says whether it was in time.
     fn wait_for(&self, component: &Digest) -> bool {
+        let mut built_in = self.member.config().built_in.iter();
+        let patience = match built_in.any(|it| it.digest == *component) {
+            true => built_ins::COMPILATION,
+            false => MISSING,
+        };
         let deadline = {
             let awaited = self.awaited.lock();
             let mut awaited = awaited.unwrap_or_else(PoisonError::into_inner);
-            let begin = || tokio::time::Instant::now() + MISSING;
+            let begin = || tokio::time::Instant::now() + patience;
             *awaited.entry(component.clone()).or_insert_with(begin)
         };
         let components = self.member.watch_components();

@@ -3,6 +3,7 @@
 //! `simulate` lets agents pretend.
 
 pub(crate) mod agent;
+mod built_ins;
 pub(crate) mod compile;
 pub(crate) mod dev;
 mod doors;
@@ -12,6 +13,7 @@ mod joining;
 pub(crate) mod kernel;
 pub(crate) mod log;
 mod loopback;
+mod note;
 mod place;
 pub(crate) mod programs;
 mod ranges;

@@ -44,7 +44,6 @@ use crate::client::{Address, Client};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tint, now};
-use crate::verbs::manifests::cache_dir;
 use crate::verbs::version::VERSION;
 
 /// Before the number in the name of each agent.
@@ -421,8 +420,6 @@ impl Own {
         let program = std::env::current_exe().context("this program has no path")?;
         let mut arguments = vec!["kernel".into(), "--supervised".into()];
         let data = folder.path().join("kernel");
-        // Without it the schedulers are compiled anew, and that is all.
-        let _is_shared = share_cache(&data);
         flag(&mut arguments, "--data-dir", data);
         flag(&mut arguments, "--repo", source.path());
         flag(&mut arguments, "--branch", source.branch());
@@ -476,16 +473,6 @@ impl Own {
         self.kernel.signal(Signal::TERM);
         self.kernel.ended_within(FAREWELL).await;
     }
-}
-
-/// Has the kernel of a new data directory keep compiled components in the user's cache.
-fn share_cache(data: &Path) -> std::io::Result<()> {
-    use std::os::unix::fs::{DirBuilderExt as _, symlink};
-    let (cache, mut folders) = (cache_dir(), std::fs::DirBuilder::new());
-    folders.recursive(true).mode(0o700);
-    folders.create(&cache)?;
-    folders.create(data)?;
-    symlink(cache, data.join("components"))
 }
 
 #[cfg(test)]

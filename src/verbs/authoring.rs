@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use kelson_model::certified::Level;
 use kelson_model::quantity::Bytes;
 use kelson_model::text::number;
-use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::Limits;
 use kelson_trust::Signer;
 use kelson_workbench::{
@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use super::developing;
 use super::init::make_repository;
-use super::manifests::{Schedulers, cache_dir};
+use super::manifests::Schedulers;
 use super::replay::{self, Replay};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -128,7 +128,7 @@ pub(crate) struct Certify {
 pub(crate) fn run(verb: &Authoring, context: &Context) -> Result<Exit> {
     let config = HostConfig {
         compiler: compiler(),
-        ..HostConfig::new(cache_dir())
+        ..HostConfig::new(command_cache_dir()?)
     };
     let host = Arc::new(WasmHost::new(config.patient())?);
     match verb {

@@ -14,7 +14,7 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::report::Validation;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
-use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::{self, GitSource, ManifestSource, SourceError, WorkTree};
 use kelson_reconciler::{
     Components, Foretold, Mirror, Problem, Reading, check_source, check_tree, of_rows,
@@ -117,7 +117,7 @@ impl Schedulers {
     pub(crate) fn open() -> Result<Self> {
         let host = WasmHost::new(HostConfig {
             compiler: compiler(),
-            ..HostConfig::new(cache_dir())
+            ..HostConfig::new(command_cache_dir()?)
         })?;
         let mut components = Sandbox {
             host,
@@ -261,23 +261,6 @@ pub(crate) fn ask(
             message: format!("the framework cannot judge it: {fault}"),
         }],
     }
-}
-
-/// `$XDG_CACHE_HOME/kelson/components`, else `~/.cache/…`, else a folder of this user among the
-/// temporary files.
-pub(crate) fn cache_dir() -> PathBuf {
-    let absolute = |name: &str| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-    };
-    absolute("XDG_CACHE_HOME")
-        .or_else(|| absolute("HOME").map(|home| home.join(".cache")))
-        .unwrap_or_else(|| {
-            let user = rustix::process::getuid().as_raw();
-            std::env::temp_dir().join(format!("kelson-{user}"))
-        })
-        .join("kelson/components")
 }
 
 /// Finds the commit that is meant by 40 hex digits or by anything that the repository here knows.

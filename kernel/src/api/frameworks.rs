@@ -178,6 +178,22 @@ pub(super) async fn reset(
     reply(ResetReport { seats })
 }
 
+/// Waits for the built-in schedulers, which a new cluster installs before they are compiled.
+pub(super) async fn wait_for_built_ins(kernel: &Kernel) -> Result<(), Failure> {
+    let (mut components, all) = (kernel.watch_components(), &kernel.config().built_in);
+    let loaded = components.wait_for(|loaded| all.iter().all(|it| loaded.contains(&it.digest)));
+    if tokio::time::timeout(Duration::from_secs(60), loaded)
+        .await
+        .is_ok()
+    {
+        return Ok(());
+    }
+    Err(Failure::unavailable(format!(
+        "built-in schedulers are still being compiled: {}",
+        kernel.pending_built_ins().join(", ")
+    )))
+}
+
 /// Asks a framework's scheduler a verb that only reads, on an instance of its own.
 pub(super) async fn query(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
     let question: QueryRequest =
@@ -189,6 +205,7 @@ pub(super) async fn query(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answer
             arguments.len()
         )));
     }
+    wait_for_built_ins(&kernel).await?;
     let state = kernel.state();
     let requests = named(&state, &question.framework)?
         .into_iter()

@@ -57,6 +57,7 @@ pub(super) async fn plan(
     if let Some(namespace) = &namespace {
         ensure_within(&kernel, &request, namespace)?;
     }
+    super::frameworks::wait_for_built_ins(&kernel).await?;
     let (candidates, compiling) = candidates(&kernel, &who, &request).await;
     let turn = TURNS.acquire().await;
     reads::state(&kernel, Freshness::Linearizable).await?;

@@ -20,7 +20,7 @@ use kelson_kernel_core::form::waits_for_lists;
 use kelson_kernel_core::port::LoadFault;
 use kelson_kernel_core::round::Standing;
 use kelson_kernel_core::{Reply, State};
-use kelson_model::framework::{FaultCause, FrameworkSpec, Limits};
+use kelson_model::framework::{Description, FaultCause, FrameworkSpec, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::template::list_of;
@@ -205,6 +205,13 @@ async fn install_built_in(kernel: &Tenure, built_in: BuiltIn) -> Result<Looked, 
         is_built_in: true,
     };
     if !kernel.components().contains(&built_in.digest) {
+        // A new cluster learns the kinds now, so that it need not wait for the compiler. Turns
+        // begin once the component is loaded, and a failure to load it is recorded then.
+        let is_new = !kernel.state().frameworks.contains_key(&key);
+        if let Some(description) = built_in.description.filter(|_| is_new) {
+            let install = asked.command(kernel, key, built_in.digest, description);
+            put_in_force(kernel, install).await?;
+        }
         return Ok(Looked::Loading);
     }
     install(kernel, key, built_in.digest, built_in.component, asked).await
@@ -218,6 +225,28 @@ struct Asked {
     /// Of which generation of its object that is.
     generation: Option<u64>,
     is_built_in: bool,
+}
+
+impl Asked {
+    fn command(
+        self,
+        kernel: &Tenure,
+        key: ObjectKey,
+        component: Digest,
+        description: Description,
+    ) -> InstallFramework {
+        InstallFramework {
+            key,
+            component,
+            description,
+            namespaces: self.namespaces,
+            limits: self.limits,
+            config: self.config,
+            is_built_in: self.is_built_in,
+            ceiling: Some(kernel.config().ceiling.clone()),
+            generation: self.generation,
+        }
+    }
 }
 
 async fn install_object(
@@ -304,17 +333,7 @@ async fn install(
     let reason = match loaded {
         Ok(Ok(description)) => {
             info!(framework = %key.name, component = %digest, "component loaded");
-            let install = InstallFramework {
-                key,
-                component: digest,
-                description,
-                namespaces: asked.namespaces,
-                limits: asked.limits,
-                config: asked.config,
-                is_built_in: asked.is_built_in,
-                ceiling: Some(kernel.config().ceiling.clone()),
-                generation: asked.generation,
-            };
+            let install = asked.command(kernel, key, digest, description);
             return put_in_force(kernel, install).await;
         }
         Ok(Err(fault @ LoadFault::NotCompiled(_))) => {

@@ -5,14 +5,17 @@
 //! A file is used only if its checksum holds, and it is compared and used as one reading. The
 //! folder is closed to other users. Nothing here is ever needed: a file that cannot be read or
 //! written costs a compilation.
+//!
+//! All processes of a user share the folder. An exclusive lock on `….lock` lets one of them compile
+//! a component while the others wait. A shared lock on `….cwasm` marks an entry as in use; of the
+//! others, the least recently used are evicted.
 
-use std::fs;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::fs::{self, TryLockError};
+use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::io::{self, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use kelson_kernel_core::port::LoadFault;
 use kelson_model::id::Digest;
@@ -25,6 +28,21 @@ use crate::trusted;
 
 /// Bytes of a file that says why a component cannot be compiled.
 const BAD_BYTES: u64 = 16 << 10;
+/// How long another process's compilation is waited for: that process may be suspended.
+const CLAIM_WAIT: Duration = Duration::from_secs(30);
+
+/// The exclusive right to compile one component, until it is dropped.
+pub(crate) struct Claim {
+    path: PathBuf,
+    _lock: fs::File,
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // A race for the name costs a second compilation at worst.
+        let _removed = fs::remove_file(&self.path);
+    }
+}
 
 /// What is known of a component.
 pub(crate) enum Verdict {
@@ -50,20 +68,18 @@ struct Bad {
 pub(crate) struct CompileCache {
     folder: PathBuf,
     engine: u64,
-    parts: AtomicU64,
 }
 
 impl CompileCache {
     /// Opens the folder, which is made and closed to other users.
     pub(crate) fn open(folder: &Path, engine: &Engine) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
+        create(folder)?;
         fs::set_permissions(folder, fs::Permissions::from_mode(0o700))?;
         let mut hash = DefaultHasher::new();
         engine.precompile_compatibility_hash().hash(&mut hash);
         Ok(Self {
             folder: folder.to_owned(),
             engine: hash.finish(),
-            parts: AtomicU64::new(0),
         })
     }
 
@@ -76,6 +92,32 @@ impl CompileCache {
     pub(crate) fn verdict(&self, engine: &Engine, digest: &Digest, terms: &str) -> Option<Verdict> {
         let good = self.get(engine, digest).map(Verdict::Good);
         good.or_else(|| self.bad(digest, terms).map(Verdict::Bad))
+    }
+
+    /// Waits until no other process compiles this component. `None`: compile without the claim.
+    pub(crate) fn claim(&self, digest: &Digest) -> Option<Claim> {
+        // The user may delete the cache at any time.
+        create(&self.folder).ok()?;
+        let path = self.path(digest, "lock");
+        let lock = fs::File::create(&path).ok()?;
+        let began = Instant::now();
+        while began.elapsed() < CLAIM_WAIT {
+            match lock.try_lock() {
+                Ok(()) => return Some(Claim { path, _lock: lock }),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(20)),
+                Err(TryLockError::Error(_)) => return None,
+            }
+        }
+        tracing::info!(component = %digest, "another process is still compiling this component; compiling it here too");
+        None
+    }
+
+    /// Marks an entry as just used, and protects it from eviction while the file is open.
+    pub(crate) fn pin(&self, digest: &Digest) -> Option<fs::File> {
+        let file = fs::File::open(self.path(digest, "cwasm")).ok()?;
+        let _is_touched = file.set_modified(SystemTime::now());
+        file.try_lock_shared().ok()?;
+        Some(file)
     }
 
     fn bad(&self, digest: &Digest, terms: &str) -> Option<LoadFault> {
@@ -134,9 +176,9 @@ impl CompileCache {
     }
 
     fn part(&self) -> PathBuf {
-        let number = self.parts.fetch_add(1, Ordering::Relaxed);
-        self.folder
-            .join(format!("{}-{number}.part", std::process::id()))
+        // Process ids repeat between containers that share a home.
+        let random = RandomState::new().hash_one(std::process::id());
+        self.folder.join(format!("{random:016x}.part"))
     }
 
     /// Takes the compiled form of a component, if it is there and whole.
@@ -178,31 +220,53 @@ impl CompileCache {
         done
     }
 
-    /// Removes what was written longest ago, beyond the number that is kept, and what a process has
-    /// left that was killed while it compiled.
+    /// Evicts the least recently used entries beyond the limit unless they are in use, and removes
+    /// the leftovers of killed processes.
     fn forget_oldest(&self) -> io::Result<()> {
         let (mut good, mut bad, mut functions) = (Vec::new(), Vec::new(), Vec::new());
         for entry in fs::read_dir(&self.folder)? {
             let entry = entry?;
             let path = entry.path();
+            // Another process may have renamed or removed it since.
+            let Ok(found) = entry.metadata() else {
+                continue;
+            };
             match path.extension().and_then(|ending| ending.to_str()) {
-                Some("cwasm") => good.push((entry.metadata()?.modified()?, path)),
-                Some("bad") => bad.push((entry.metadata()?.modified()?, path)),
+                Some("cwasm") => good.push((found.modified()?, path)),
+                Some("bad") => bad.push((found.modified()?, path)),
                 // One that serves well is only read.
-                Some("functions") => functions.push((entry.metadata()?.accessed()?, path)),
-                Some("part") if is_left(&entry) => fs::remove_file(path)?,
+                Some("functions") => functions.push((found.accessed()?, path)),
+                Some("part" | "lock") if is_left(&entry) => remove(&path)?,
                 Some(_) | None => {}
             }
         }
         for path in oldest(good, limits::CACHED_COMPONENTS) {
-            fs::remove_file(path.with_extension("sum"))?;
-            fs::remove_file(path)?;
+            let lock = fs::File::open(&path).map(|file| file.try_lock());
+            if !matches!(lock, Ok(Err(TryLockError::WouldBlock))) {
+                remove(&path.with_extension("sum"))?;
+                remove(&path)?;
+            }
         }
         let functions = oldest(functions, limits::CACHED_FUNCTIONS);
         for path in oldest(bad, limits::CACHED_COMPONENTS).chain(functions) {
-            fs::remove_file(path)?;
+            remove(&path)?;
         }
         Ok(())
+    }
+}
+
+fn create(folder: &Path) -> io::Result<()> {
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(folder)
+}
+
+/// Removes a file, unless another process has done so.
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 
@@ -267,6 +331,25 @@ mod tests {
         assert!(!folder.path().join("000.sum").exists());
         assert!(folder.path().join("001.cwasm").exists());
         assert!(cache.get(&engine, &digest).is_some());
+    }
+
+    #[test]
+    fn an_entry_that_another_host_uses_is_not_evicted() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = crate::engine::make().unwrap();
+        let [ours, theirs] = [(); 2].map(|()| CompileCache::open(folder.path(), &engine).unwrap());
+        let used = Digest::of(b"used");
+        theirs.put(&used, b"code");
+        let pin = theirs.pin(&used).unwrap();
+        pin.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        for number in 0..limits::CACHED_COMPONENTS {
+            fs::write(folder.path().join(format!("{number}.cwasm")), "").unwrap();
+        }
+        ours.forget_oldest().unwrap();
+        assert!(ours.path(&used, "cwasm").exists());
+        drop(pin);
+        ours.forget_oldest().unwrap();
+        assert!(!ours.path(&used, "cwasm").exists());
     }
 
     #[test]

@@ -40,6 +40,8 @@ pub(crate) struct Loaded {
     pub(crate) description: Description,
     /// Instances that have judged specifications and wait for the next one.
     pub(crate) judges: Mutex<Vec<Instance>>,
+    /// Protects its entry in the compile cache from eviction.
+    pub(crate) _pin: Option<std::fs::File>,
 }
 
 impl Loaded {

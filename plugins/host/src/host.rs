@@ -171,13 +171,24 @@ impl WasmHost {
 
     fn make(&self, digest: &Digest, content: &[u8], limits: &Limits) -> Result<Loaded, LoadFault> {
         let terms = self.compiler.terms();
-        let compiled = match self.cache.verdict(&self.engine, digest, &terms) {
+        let cached = || self.cache.verdict(&self.engine, digest, &terms);
+        let mut claim = None;
+        let verdict = cached().or_else(|| {
+            claim = self.cache.claim(digest);
+            // Another process may have compiled it while this one waited.
+            cached()
+        });
+        let compiled = match verdict {
             Some(Verdict::Good(compiled)) => compiled,
             Some(Verdict::Bad(fault)) => return Err(fault),
             None => self.compile(digest, content, &terms)?,
         };
+        drop(claim);
         let pre = component::link(&self.engine, &compiled)?;
-        self.described(Code::Component(pre), limits)
+        Ok(Loaded {
+            _pin: self.cache.pin(digest),
+            ..self.described(Code::Component(pre), limits)?
+        })
     }
 
     /// Loads a scheduler that runs outside the sandbox, as the component of this digest.
@@ -218,6 +229,7 @@ impl WasmHost {
             limits: limits.clone(),
             description,
             judges: Mutex::default(),
+            _pin: None,
         })
     }
 
@@ -299,6 +311,7 @@ impl WasmHost {
                 "its digest is {held}, not {digest}"
             )));
         }
+        tracing::info!(component = %digest, bytes = content.len(), "compiling a scheduler");
         let (input, output) = self.cache.scratch();
         let functions = self.cache.functions_for(content.len());
         let compiled = self

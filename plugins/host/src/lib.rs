@@ -23,6 +23,7 @@
 
 mod bindings;
 mod cache;
+mod cache_location;
 mod clock;
 mod compiler;
 mod component;
@@ -52,6 +53,7 @@ mod text;
 mod trusted;
 mod usage;
 
+pub use cache_location::{command_cache_dir, kernel_cache_dir};
 pub use compiler::{ChildCompiler, CompileError, CompileLimits, Compiler, compile_file};
 pub use host::{HostConfig, HostError, WasmHost};
 pub use limits::TURN_FUEL;

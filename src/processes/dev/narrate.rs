@@ -15,7 +15,7 @@ use super::voice::Voice;
 use crate::client::{Client, WatchBatch};
 use crate::exit::Failure;
 use crate::output::{Tint, fault, plain};
-use crate::processes::kernel::Note;
+use crate::processes::note::Note;
 use crate::verbs::events::tint_of;
 
 /// Faults shown of one revision.
@@ -202,7 +202,10 @@ fn errors_line(record: &SourceRecord) -> String {
 pub(crate) async fn run_notes(mut lines: mpsc::Receiver<String>, voice: Arc<Voice>) {
     while let Some(line) = lines.recv().await {
         if let Ok(note) = serde_json::from_str::<Note>(&line) {
-            voice.tell(Tint::Warn, "Note", &note.message, Value::Null);
+            match note.is_progress {
+                true => voice.progress(&note.message),
+                false => voice.tell(Tint::Warn, "Note", &note.message, Value::Null),
+            }
         }
     }
 }

@@ -35,7 +35,7 @@ use crate::processes::ranges::{DEFAULT, parse_range};
 use crate::processes::supplies::{parse_devices, parse_resource};
 use crate::verbs::version::VERSION;
 
-/// How long everything may take to come up; the first start compiles the schedulers.
+/// How long startup may go without progress.
 const RAISE: Duration = Duration::from_secs(120);
 /// A part that has died this often before all was ready will not come up; an earlier one that is
 /// about to end is waited for meanwhile.
@@ -133,14 +133,11 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
     let mut told: JoinSet<()> = JoinSet::new();
     told.spawn(run_notes(raised.kernel.more_lines(), Arc::clone(&voice)));
     let (address, agent) = tokio::select! {
-        up = timeout(RAISE, raised.raise()) => match up {
-            Ok(up) => up?,
-            Err(_) => {
-                let why = "not ready in time; a first start compiles the schedulers, which takes \
-                           long on a busy machine: start it again";
-                return Err(raised.give_up(why).await);
-            }
-        },
+        up = raised.raise() => up?,
+        () = voice.stalled(RAISE) => {
+            let why = format!("not ready: startup made no progress for {} s", RAISE.as_secs());
+            return Err(raised.give_up(&why).await);
+        }
         _ = endings.next() => {
             voice.tell(Tint::Warn, "Ending", "ending before it was ready", Value::Null);
             return Ok(raised.end(&mut endings, arguments.keep_tasks).await);
@@ -486,8 +483,8 @@ pub(crate) fn address_of(line: &str) -> Result<SocketAddr> {
         .context("the kernel's address is none")
 }
 
-/// Waits until an agent is registered and the frameworks in the box are loaded; returns the agent's
-/// id.
+/// Waits until an agent is registered and the built-in frameworks are installed, which may be
+/// before they are compiled; returns the agent's id.
 async fn ready(client: &Client) -> String {
     loop {
         if let (Some(agent), true) = (ready_agent(client).await, is_box_loaded(client).await) {

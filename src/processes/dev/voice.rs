@@ -2,9 +2,12 @@
 //! ready line is the first.
 
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::exit::Failure;
 use crate::output::{Format, Palette, Tint, clock, emit, json_line, now, plain, say};
@@ -16,6 +19,7 @@ pub(crate) struct Voice {
     palette: Palette,
     /// JSON lines that wait for the ready line; `None` once it was said.
     waiting: Mutex<Option<Vec<Value>>>,
+    progressed: Notify,
 }
 
 impl Voice {
@@ -35,6 +39,7 @@ impl Voice {
             is_json,
             palette: Palette::of_stderr(),
             waiting: Mutex::new(Some(Vec::new())),
+            progressed: Notify::new(),
         })
     }
 
@@ -71,6 +76,17 @@ impl Voice {
         }
     }
 
+    /// Reports startup progress.
+    pub(crate) fn progress(&self, message: &str) {
+        self.tell(Tint::Plain, "Progress", message, Value::Null);
+        self.progressed.notify_one();
+    }
+
+    /// Returns once no progress has been reported for `patience`.
+    pub(crate) async fn stalled(&self, patience: Duration) {
+        while timeout(patience, self.progressed.notified()).await.is_ok() {}
+    }
+
     /// Adds lines for people below what was just said; scripts have had it.
     pub(crate) fn explain(&self, lines: &str) {
         if !self.is_json {
@@ -100,5 +116,26 @@ impl Voice {
             // Nobody reads it: there is nobody to tell.
             None => drop(json_line(&line).and_then(|line| emit(&line))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_restarts_the_startup_timeout() {
+        let voice = Voice::new(Format::Json).unwrap();
+        let mut stalled = std::pin::pin!(voice.stalled(Duration::from_secs(120)));
+        for _ in 0..5 {
+            assert!(
+                timeout(Duration::from_secs(100), &mut stalled)
+                    .await
+                    .is_err()
+            );
+            voice.progress("compiling");
+        }
+        assert!(timeout(Duration::from_secs(121), stalled).await.is_ok());
     }
 }

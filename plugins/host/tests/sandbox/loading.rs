@@ -224,6 +224,25 @@ fn what_a_child_compiles_is_used_and_kept() {
 }
 
 #[test]
+fn concurrent_hosts_compile_once_even_after_their_cache_was_deleted() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path();
+    let source = folder.join("source");
+    drop(host_in(&source));
+    let ready = compiled(&source, "cwasm").remove(0);
+    let script = format!("cp {} \"$4\"", ready.display());
+    let hosts = [(); 4].map(|()| host_with(folder, &script, LONG));
+    fs::remove_dir_all(folder.join("compiled")).unwrap();
+    let (digest, content) = probe();
+    std::thread::scope(|scope| {
+        for host in &hosts {
+            scope.spawn(move || host.load(digest, content, &Limits::default()).unwrap());
+        }
+    });
+    assert_eq!(starts(folder), 1);
+}
+
+#[test]
 fn a_component_that_cannot_be_compiled_is_tried_once() {
     for (script, words) in [
         ("echo it has no sections >&2; exit 1", "it has no sections"),
