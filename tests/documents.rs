@@ -174,7 +174,7 @@ fn the_page_of_faults_quotes_what_the_sources_say() {
         .iter()
         .filter(|path| !path.iter().any(|folder| folder == "tests"));
     let sources: String = ours.map(read).collect();
-    let page = read("docs/operate/faults.md");
+    let page = read("docs/operate/troubleshooting.md");
     // What somebody is told has blanks, and `…` for what differs.
     let quoted = page.split('`').skip(1).step_by(2);
     let told = quoted.filter(|text| text.contains(' ') && !text.starts_with("kelson "));
@@ -239,7 +239,7 @@ fn every_field_in_the_box_has_a_sentence_and_unknown_ones_are_refused_at_every_l
 #[test]
 fn the_page_about_where_tasks_go_shows_each_rule_as_a_service_takes_it() {
     let kinds = kinds();
-    let page = read("docs/guides/where-tasks-go.md");
+    let page = read("docs/guides/placement.md");
     let (_, block) = page.split_once("```yaml\n").unwrap();
     let manifest = read_value(block.split("```").next().unwrap()).unwrap();
     kinds
@@ -284,8 +284,8 @@ fn the_manifest_reference_is_what_the_schemas_say() {
 
 #[test]
 fn the_reference_of_functions_is_what_the_treaty_says() {
-    let mut page = "# The functions of the treaty\n\nMade from `wit/`. \
-                    [The treaty](treaty.md) is the way through it.\n"
+    let mut page = "# Scheduler API functions\n\nGenerated from `wit/`. \
+                    See [Scheduler API](scheduler-api.md) for an overview.\n"
         .to_owned();
     for interface in [
         "scheduler",

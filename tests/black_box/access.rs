@@ -130,7 +130,7 @@ fn every_command_of_the_page_works() {
     let mut operator = Operator::new();
     let cluster = [
         "kelson kernel init --data-dir /var/lib/kelson/kernel --listen 10.0.0.1:7460 --name one",
-        "kelson kernel --data-dir /var/lib/kelson/kernel # goes on",
+        "kelson kernel --data-dir /var/lib/kelson/kernel # stays up",
     ];
     let typed = PAGE.lines().filter_map(|line| line.strip_prefix("$ "));
     let typed: Vec<&str> = typed.collect();

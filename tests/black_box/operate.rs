@@ -147,11 +147,11 @@ impl Operator {
     pub(crate) fn follow(&mut self, line: &str) {
         let (typed, remark) = line.split_once('#').unwrap_or((line, ""));
         let command = self.here(typed.trim());
-        if command.starts_with("kelson kernel") && remark.trim() == "goes on" {
+        if command.starts_with("kelson kernel") && remark.trim() == "stays up" {
             let mut words = command.split(' ').skip_while(|word| *word != "--data-dir");
             kelson_testkit::compiled::share(Path::new(words.nth(1).unwrap())).unwrap();
         }
-        if remark.trim() == "its machine is dead" {
+        if remark.trim() == "the node has failed" {
             let mut newest = self.running.pop().unwrap();
             newest.kill().unwrap();
             newest.wait().unwrap();
@@ -159,7 +159,7 @@ impl Operator {
                 self.wait_for_agents("unreachable");
             }
         }
-        if ["no member runs any more", "in place of the one before"].contains(&remark.trim()) {
+        if ["stop all members first", "stop the old process first"].contains(&remark.trim()) {
             let mut oldest = self.running.remove(0);
             oldest.kill().unwrap();
             oldest.wait().unwrap();
@@ -171,7 +171,7 @@ impl Operator {
             let value = self.run(asked.strip_suffix(')').unwrap());
             self.set
                 .insert(name.to_owned(), value.trim_end().to_owned());
-        } else if ["goes on", "in place of the one before"].contains(&remark.trim()) {
+        } else if ["stays up", "stop the old process first"].contains(&remark.trim()) {
             let mut shell = self.shell(&command);
             let process = shell.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
             self.running.push(process.unwrap());
@@ -186,9 +186,9 @@ impl Operator {
             self.wait_for_agents("ready");
         } else if remark.trim() == "until all vote" {
             self.wait_for_votes();
-        } else if remark.trim() == "until all have followed" {
+        } else if remark.trim() == "until no node is awaited" {
             self.wait_for_followers();
-        } else if remark.trim() == "the same, from now on" {
+        } else if remark.trim() == "on every later start" {
             // It takes the place of the one that has joined.
             let mut joined = self.running.pop().unwrap();
             wait_for_identity(&self.home.path().join("agent/trust/identity.pem"));

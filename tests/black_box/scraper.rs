@@ -1,4 +1,4 @@
-//! The Prometheus of the distribution, set up as docs/operate/tuning.md says.
+//! The Prometheus of the distribution, set up as docs/operate/monitoring.md says.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::cluster::DEADLINE;
 use crate::founded::Running;
 
-const PAGE: &str = include_str!("../../docs/operate/tuning.md");
+const PAGE: &str = include_str!("../../docs/operate/monitoring.md");
 
 /// The configuration of the page, for one member.
 fn configuration(member: &str) -> String {
