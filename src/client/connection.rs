@@ -11,7 +11,7 @@ use hyper::{HeaderMap, Method, Request, Response, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use kelson_model::request::Refusal;
 use kelson_model::view::ErrorReport;
-use kelson_trust::{Connection, DialError, explain};
+use kelson_trust::{Connection, DialError, explain, is_rejection};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -247,6 +247,11 @@ pub(super) fn lost(member: &str, error: &hyper::Error) -> Failure {
     let why = match cause.and_then(|cause| cause.downcast_ref::<io::Error>()) {
         Some(of_system) if of_system.kind() == io::ErrorKind::UnexpectedEof => {
             "it has ended, or does not let you go on".to_owned()
+        }
+        // In TLS 1.3 a client learns only after its handshake that its certificate was rejected.
+        Some(of_system) if is_rejection(of_system) => {
+            return Failure::usage(format!("no connection to {member}: {}", explain(of_system)))
+                .with_hint("are these the credentials of that cluster?");
         }
         Some(of_system) => explain(of_system),
         None => error.to_string(),

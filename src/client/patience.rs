@@ -32,8 +32,8 @@ impl Patience {
     pub(crate) fn bears(&mut self, error: &anyhow::Error) -> bool {
         let since = *self.since.get_or_insert_with(Instant::now);
         let code = failure_of(error).and_then(|failure| failure.code.clone());
-        let is_away =
-            exit_of(error) == Exit::NothingListens || code == Some(Code::OutputAway.into());
+        let is_away = matches!(exit_of(error), Exit::NothingListens | Exit::TimedOut)
+            || code == Some(Code::OutputAway.into());
         is_away && self.was_heard && since.elapsed() < AWAY
     }
 
@@ -72,6 +72,8 @@ mod tests {
         }
         assert!(rests > 1, "{rests}");
         patience.hear();
+        let rested = patience.rest(failed(Exit::TimedOut)).await;
+        assert!(rested.is_ok(), "a member that hangs is unavailable too");
         let rested = patience.rest(failed(Exit::Refused)).await;
         assert!(rested.is_err(), "a refusal is an answer");
     }

@@ -96,7 +96,7 @@ fn a_program_that_hangs_on_trial_is_killed_and_one_whose_trial_is_over_is_not() 
     ] {
         let file = desk.path().join("programs/programs.json");
         std::fs::write(file, record.to_string()).unwrap();
-        let mut parent = Command::new("sh");
+        let mut parent = kelson_testkit::command("sh");
         parent.args(["-c", r#""$0" watch-trial "$1" $$ 1; exit 7"#]);
         parent.arg(programs::kelson().unwrap()).arg(desk.path());
         assert_eq!(parent.status().unwrap().code(), code);

@@ -42,5 +42,6 @@ mod stateful;
 mod storm;
 mod treaty;
 mod unattended;
+mod unavailable;
 mod upgrade;
 mod volumes;

@@ -68,7 +68,7 @@ impl Operator {
         let mut path = vec![installed, kelson.parent().unwrap().to_owned()];
         let inherited = std::env::var_os("PATH").unwrap_or_default();
         path.extend(std::env::split_paths(&inherited));
-        let mut shell = Command::new("bash");
+        let mut shell = kelson_testkit::command("bash");
         shell
             .args(["-c", &format!("exec {command}")])
             .current_dir(self.home.path())

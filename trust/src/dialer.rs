@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 use crate::addresses::{Address, Addresses};
 use crate::connection::Connection;
 use crate::identity::Certified;
-use crate::tls::{ClientTls, Protocol, explain};
+use crate::tls::{ClientTls, Protocol, explain, is_rejection};
 
 /// How long one address may take to answer a connection.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -27,12 +27,22 @@ const HANDSHAKE: Duration = Duration::from_secs(5);
 /// Why an address was of no use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Why {
-    /// Nobody answers.
+    /// The connection was refused, closed, reset or timed out.
     Silent(String),
-    /// Somebody answers who is not believed, or with whom no handshake comes about.
+    /// TLS rejected a certificate, or the peer does not speak TLS.
     Untrusted(String),
     /// It is not of this machine, and the connection would be plain.
     Plain,
+}
+
+impl Why {
+    fn of_handshake(error: &io::Error) -> Self {
+        if is_rejection(error) {
+            Self::Untrusted(explain(error))
+        } else {
+            Self::Silent(format!("the TLS handshake was interrupted: {error}"))
+        }
+    }
 }
 
 impl fmt::Display for Why {
@@ -249,7 +259,7 @@ impl Dialer {
         let shaken = timeout(HANDSHAKE, shaking)
             .await
             .map_err(|_| late(HANDSHAKE))?
-            .map_err(|error| Why::Untrusted(explain(&error)))?;
+            .map_err(|error| Why::of_handshake(&error))?;
         if let Some((only, _)) = &self.inner.only {
             let shown = shaken.get_ref().1.peer_certificates();
             let shown = shown.and_then(|chain| chain.first());

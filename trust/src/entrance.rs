@@ -10,6 +10,7 @@ use rustls::server::Acceptor;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio_rustls::LazyConfigAcceptor;
 
 use crate::beginnings::Beginnings;
@@ -70,17 +71,27 @@ impl Entrance {
             tokio::select! {
                 came = hellos.next() => match came {
                     Some(Came::Member(member, connection)) => serve(member, connection),
-                    Some(Came::Other(arrival)) => {
-                        if let Err(error) = self.others.try_send(arrival) {
-                            tracing::warn!(%error, "a connection was dropped: too many wait");
-                        }
-                    }
+                    Some(Came::Other(arrival)) => hand_over(&self.others, arrival),
                     None => {}
                 },
                 taken = accept(&tcp), if !is_full => if let Some((stream, address)) = taken {
                     hellos.begin(greet(stream, address, self.tls.clone()));
                 },
             }
+        }
+    }
+}
+
+/// Passes a client's connection to the API listener, or logs why it is dropped.
+fn hand_over(others: &mpsc::Sender<Arrival>, arrival: Arrival) {
+    let address = arrival.address;
+    match others.try_send(arrival) {
+        Ok(()) => {}
+        Err(TrySendError::Full(_)) => {
+            tracing::warn!(%address, "dropped a connection: the accept queue is full");
+        }
+        Err(TrySendError::Closed(_)) => {
+            tracing::info!(%address, "dropped a connection: the API listener has shut down");
         }
     }
 }

@@ -58,5 +58,5 @@ pub use secrets::{
 };
 pub use signer::{Signer, check_certified};
 pub use strangers::{Place, Strangers};
-pub use tls::{ClientTls, Protocol, ServerTls, explain};
+pub use tls::{ClientTls, Protocol, ServerTls, explain, is_rejection};
 pub use token::{ParseTokenError, Token, hash_of, is_same_hash};

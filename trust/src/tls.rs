@@ -303,6 +303,16 @@ impl ServerCertVerifier for PinnedVerifier {
     }
 }
 
+/// Whether TLS rejected a certificate or the protocol, on either side, so that a retry is useless.
+/// A connection that was closed, reset or timed out is not a rejection: the peer is unavailable.
+pub fn is_rejection(error: &std::io::Error) -> bool {
+    use rustls::{AlertDescription as Alert, Error};
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        None | Some(Error::AlertReceived(Alert::CloseNotify | Alert::UserCanceled)) => false,
+        Some(_) => true,
+    }
+}
+
 /// What a handshake failed for, in words.
 pub fn explain(error: &std::io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};

@@ -102,7 +102,7 @@ impl Cli {
     /// The command that [`Cli::run`] would run, for one that is to be started otherwise.
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = crate::command(&self.program);
         isolate(&mut command);
         command.args(args).current_dir(&self.folder);
         if let Some(address) = &self.address {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::ops::Deref;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -173,7 +173,7 @@ impl Dev {
             bail!("kelson dev still runs");
         }
         self.starts += 1;
-        let mut command = Command::new(&self.program);
+        let mut command = crate::command(&self.program);
         isolate(&mut command);
         command
             .arg("dev")

@@ -28,6 +28,7 @@ pub mod provider;
 pub mod registers;
 mod repo;
 mod secure;
+mod signals;
 pub mod status;
 mod visitor;
 
@@ -37,4 +38,5 @@ pub use dev::{Dev, DevBuilder};
 pub use members::Members;
 pub use ports::PortRange;
 pub use repo::TestRepo;
+pub use signals::command;
 pub use visitor::{Visitor, Visits, url};

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -530,7 +530,7 @@ fn start(part: &mut Part, program: &Path, folder: &Path, args: &[&str]) -> Resul
         compiled::share(&part.data)?;
     }
     part.starts += 1;
-    let mut command = Command::new(program);
+    let mut command = crate::command(program);
     isolate(&mut command);
     command
         .arg(part.verb)

@@ -141,3 +141,15 @@ fn a_stopped_dev_starts_again_on_the_same_data() {
     assert_eq!(dev.data_dir(), data);
     assert_ne!(dev.pid(), first);
 }
+
+#[test]
+fn a_dev_is_interrupted_although_the_tests_ignore_sigint() {
+    let output = Command::new("sh")
+        .args(["-c", "trap '' INT QUIT HUP; exec \"$0\" --exact \"$1\""])
+        .arg(std::env::current_exe().unwrap())
+        .arg("a_stopped_dev_starts_again_on_the_same_data")
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("ok. 1 passed"), "{printed}");
+}

@@ -10,5 +10,6 @@
 
 mod certificates;
 mod handshakes;
+mod interruptions;
 mod provider;
 mod stage;

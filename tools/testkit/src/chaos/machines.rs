@@ -233,7 +233,7 @@ impl Machines {
             &std::env::var_os("PATH").unwrap_or_default(),
         ));
         let log = || File::options().append(true).create(true).open(unit.log());
-        let mut command = Command::new(&self.program);
+        let mut command = crate::command(&self.program);
         let machine = self.wires.is_shared().then_some(machine);
         system::stand_in(&mut command, &self.system, &unit.clock(), machine);
         command
