@@ -1,10 +1,11 @@
 //! What a verb has at hand: the common flags, a client, a palette.
 
 use anyhow::Result;
+use kelson_client::Client;
 use kelson_model::object::Namespace;
 
 use crate::arguments::Common;
-use crate::client::{Client, address_here};
+use crate::connect::address_here;
 use crate::exit::Failure;
 use crate::output::{Format, Palette};
 
@@ -32,7 +33,8 @@ impl Context {
     /// would be taken.
     pub(crate) async fn client(&self) -> Result<Client> {
         let credentials = self.common.credentials.as_deref();
-        Client::new(address_here(self.common.addr.as_deref(), credentials).await?)
+        let address = address_here(self.common.addr.as_deref(), credentials).await?;
+        Ok(Client::new(address)?)
     }
 
     /// The namespace that objects are looked up in.

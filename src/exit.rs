@@ -3,6 +3,7 @@
 use std::fmt;
 use std::process::ExitCode;
 
+use kelson_client::{ClientError, ErrorKind};
 use kelson_model::code::ToldCode;
 
 /// How a verb ended, as scripts see it.
@@ -37,14 +38,15 @@ impl Exit {
             Self::Interrupted => 130,
         }
     }
+}
 
-    /// How the failure of a request with this HTTP status ends the verb.
-    pub(crate) fn of_status(status: u16) -> Self {
-        match status {
-            400 | 405 | 413 | 415 | 422 => Self::Usage,
-            408 | 504 => Self::TimedOut,
-            502 | 503 => Self::NothingListens,
-            _ => Self::Refused,
+impl From<ErrorKind> for Exit {
+    fn from(kind: ErrorKind) -> Self {
+        match kind {
+            ErrorKind::Invalid => Self::Usage,
+            ErrorKind::Unavailable => Self::NothingListens,
+            ErrorKind::TimedOut => Self::TimedOut,
+            ErrorKind::Refused => Self::Refused,
         }
     }
 }
@@ -101,6 +103,17 @@ impl Failure {
     }
 }
 
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        Self {
+            exit: error.kind.into(),
+            code: error.code,
+            message: error.message,
+            hint: error.hint,
+        }
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.code {
@@ -131,8 +144,16 @@ pub(crate) fn exit_of(error: &anyhow::Error) -> Exit {
 }
 
 /// The [`Failure`] in an error, whatever was said around it.
-pub(crate) fn failure_of(error: &anyhow::Error) -> Option<&Failure> {
-    error.chain().find_map(|cause| cause.downcast_ref())
+pub(crate) fn failure_of(error: &anyhow::Error) -> Option<Failure> {
+    error.chain().find_map(as_failure)
+}
+
+/// One cause as a [`Failure`], if it determines an exit code.
+pub(crate) fn as_failure(cause: &(dyn std::error::Error + 'static)) -> Option<Failure> {
+    match cause.downcast_ref::<ClientError>() {
+        Some(error) => Some(error.clone().into()),
+        None => cause.downcast_ref().cloned(),
+    }
 }
 
 #[cfg(test)]
@@ -157,10 +178,10 @@ mod tests {
 
     #[test]
     fn not_found_and_conflict_are_refusals_and_a_bad_request_is_usage() {
-        assert_eq!(Exit::of_status(404), Exit::Refused);
-        assert_eq!(Exit::of_status(409), Exit::Refused);
-        assert_eq!(Exit::of_status(400), Exit::Usage);
-        assert_eq!(Exit::of_status(504), Exit::TimedOut);
+        assert_eq!(Exit::from(ErrorKind::of_status(404)), Exit::Refused);
+        assert_eq!(Exit::from(ErrorKind::of_status(409)), Exit::Refused);
+        assert_eq!(Exit::from(ErrorKind::of_status(400)), Exit::Usage);
+        assert_eq!(Exit::from(ErrorKind::of_status(504)), Exit::TimedOut);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! (`dev`, `kernel`, `agent`). `exit.rs` holds all exit codes.
 
 mod arguments;
-mod client;
+mod connect;
 mod context;
 mod dev_directory;
 mod exit;

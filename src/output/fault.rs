@@ -5,7 +5,7 @@ use kelson_reconciler_core::render::{fault_place, replacement_line, shown_source
 
 use super::style::{Palette, Tint};
 use super::text::plain;
-use crate::exit::{Exit, Failure, failure_of};
+use crate::exit::{Exit, as_failure, failure_of};
 
 /// Shows a fault over several lines, each with its end.
 pub(crate) fn fault(fault: &Fault, palette: Palette) -> String {
@@ -54,23 +54,23 @@ pub(crate) fn failure(error: &anyhow::Error, palette: Palette) -> String {
     let mut words = Vec::new();
     for cause in error.chain() {
         words.push(plain(&cause.to_string()));
-        if cause.downcast_ref::<Failure>().is_some() {
+        if as_failure(cause).is_some() {
             break;
         }
     }
     let failure = failure_of(error);
-    let label = match failure.map(|failure| failure.exit) {
+    let label = match failure.as_ref().map(|failure| failure.exit) {
         Some(Exit::TimedOut) => "timed out:",
         Some(Exit::Refused) => "refused:",
         Some(Exit::Done | Exit::No | Exit::Usage | Exit::NothingListens | Exit::Interrupted)
         | None => "error:",
     };
     let mut text = format!("{} {}\n", palette.paint(Tint::Bad, label), words.join(": "));
-    if let Some(hint) = failure.and_then(|failure| failure.hint.as_deref()) {
+    if let Some(hint) = failure.and_then(|failure| failure.hint) {
         text.push_str(&format!(
             "{} {}\n",
             palette.paint(Tint::Dim, "hint:"),
-            plain(hint)
+            plain(&hint)
         ));
     }
     text
@@ -79,6 +79,7 @@ pub(crate) fn failure(error: &anyhow::Error, palette: Palette) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::Failure;
     use kelson_model::code::Code;
     use kelson_model::source::Related;
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use kelson_client::{Address, Client, parse_addresses};
 use kelson_kernel::SUPPORTS;
 use kelson_kernel::raft::claim_directory;
 use kelson_model::access::Role;
@@ -14,7 +15,6 @@ use kelson_trust::{
 
 use super::place::{Certified, LOG};
 use super::whereabouts::Whereabouts;
-use crate::client::{Address, Client, parse_addresses};
 use crate::exit::{Exit, Failure};
 use crate::verbs::version::VERSION;
 

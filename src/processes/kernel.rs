@@ -50,7 +50,7 @@ use super::place::{place_of, settle_at};
 use super::programs::{Cue, Replacing, Running};
 use super::sources;
 use super::whereabouts::Typed;
-use crate::client::own_credentials;
+use crate::connect::own_credentials;
 use crate::exit::{Exit, Failure};
 use crate::files;
 use crate::output::emit;

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
+use kelson_client::{Address, Client};
 use kelson_kernel::{Believed, Trust};
 use kelson_model::enrol::{AuthoritiesAnswer, EnrolAnswer, FollowRequest, RenewRequest};
 use kelson_model::id::Index;
@@ -12,8 +13,6 @@ use kelson_trust::{
     ServerTls, TrustFolder, is_due,
 };
 use tokio::sync::watch;
-
-use crate::client::{Address, Client};
 
 /// How long it rests at most, since clocks are set.
 const LOOK: Duration = Duration::from_secs(3600);
@@ -177,7 +176,7 @@ pub(super) fn client_of(
         proof: Proof::Certificate(Box::new(own)),
     };
     let address = Address::secure(&credentials, &folder.identity_file(), None)?;
-    Client::new(address)
+    Ok(Client::new(address)?)
 }
 
 /// The wall clock.

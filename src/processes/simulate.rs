@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
+use kelson_client::{Address, Client};
 use kelson_fleet::{Admission, Class, Fleet, FleetError, Plan, Script, Share, Span, Tally};
 use kelson_kernel_core::LEASE;
 use kelson_model::access::Role;
@@ -40,7 +41,6 @@ use super::dev::{
     Happened, Part, Voice, address_of, ending, flag, open_source, run_narrator, run_notes,
 };
 use super::ending::Endings;
-use crate::client::{Address, Client};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tint, now};

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
+use kelson_client::user;
 use kelson_model::access::{Role, Subject};
 use kelson_model::enrol::AuthoritiesAnswer;
 use kelson_model::grant::{
@@ -10,7 +11,6 @@ use kelson_model::grant::{
 use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
 
-use crate::client::user;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::files::read_bounded;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use kelson_model::audit::{AuditList, AuditRow, RefusedList, RefusedRow};
 
-use crate::client::Patience;
+use crate::connect::Patience;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Format, Palette, Table, emit, json_line, plain, print, say};

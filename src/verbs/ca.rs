@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
+use kelson_client::{Client, user};
 use kelson_model::authority::{CaChange, CaReport, CaRequest};
 use kelson_model::enrol::AuthoritiesAnswer;
 use kelson_model::principal::Principal;
@@ -10,7 +11,7 @@ use kelson_model::text;
 use kelson_model::token::{TokenAnswer, TokenRequest};
 use kelson_trust::{Addresses, CaBundle, Certified, Credentials, Proof, Token};
 
-use crate::client::{Client, address_here, own_credentials, user};
+use crate::connect::{address_here, own_credentials};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Table, plain, print, say};

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser as _, Subcommand};
+use kelson_client::{Client, user};
 use kelson_kernel::SUPPORTS;
 use kelson_model::cluster::{ClusterChange, ClusterRequest, Program, ProgramName, SignedProgram};
 use kelson_model::id::Digester;
@@ -16,7 +17,6 @@ use serde_json::json;
 
 use super::version::VERSION;
 use crate::arguments::Arguments;
-use crate::client::{Client, user};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files;

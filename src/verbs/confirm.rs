@@ -12,7 +12,7 @@ use kelson_reconciler::source::{GitSource, SourceError};
 use super::manifests::open_repository;
 use super::status::short;
 use super::target::status;
-use crate::client::dev_here;
+use crate::connect::dev_here;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{plain, print, say};

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use kelson_client::Client;
 use kelson_model::id::Digest;
 use kelson_model::object::{DriftPolicy, ObjectKey, Sync};
 use kelson_model::request::{Request, SetField};
@@ -20,7 +21,6 @@ use tokio::time::sleep;
 
 use super::authoring::build;
 use super::target::query_of;
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Palette, plain, say};
@@ -140,7 +140,8 @@ impl Desk {
             path: "/spec/digest".to_owned(),
             value: digest,
         };
-        self.client.submit(Request::SetField(set)).await.map(drop)
+        self.client.submit(Request::SetField(set)).await?;
+        Ok(())
     }
 
     /// Says how the framework does, where that is news.

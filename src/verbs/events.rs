@@ -4,13 +4,14 @@ use std::convert::Infallible;
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::{Client, WatchBatch};
 use kelson_model::object::Namespace;
 use kelson_model::view::{EventView, List};
 use serde_json::Value;
 
 use super::freshness::Freshness;
 use super::target::{Target, scope};
-use crate::client::{Client, Patience, WatchBatch};
+use crate::connect::Patience;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use kelson_client::Client;
 use kelson_model::declared;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
@@ -16,7 +17,7 @@ use kelson_model::request::{AskFetch, Request};
 use super::source::{done, meant};
 use super::status::short;
 use super::target::{query_of, status};
-use crate::client::{Client, Patience};
+use crate::connect::Patience;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 

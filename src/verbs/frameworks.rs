@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use kelson_client::Client;
 use kelson_model::framework::{RecordRequest, SeatUsage};
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_model::request::{CallFramework, CallReport, Request, SkipWorkload};
@@ -18,7 +19,7 @@ use super::authoring::{self, Authoring};
 use super::freshness::Freshness;
 use super::target::Target;
 use super::watching::Watching;
-use crate::client::{Client, Patience};
+use crate::connect::Patience;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, Tint, emit, plain, print, say};

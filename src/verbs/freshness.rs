@@ -1,8 +1,7 @@
 //! `--stale`: what one member has is enough.
 
 use clap::Args;
-
-use crate::client::Client;
+use kelson_client::Client;
 
 /// How new an answer has to be.
 #[derive(Debug, Clone, Copy, Args)]

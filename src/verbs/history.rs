@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
+use kelson_client::Client;
 use kelson_model::code::Code;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::Revision;
@@ -19,7 +20,6 @@ use super::manifests::open_repository;
 use super::source::Which;
 use super::status::short;
 use super::target::{Target, query_of, status, task};
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{

@@ -4,12 +4,13 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use kelson_client::{Address, Client, parse_addresses};
 use kelson_model::enrol::AuthoritiesAnswer;
 use kelson_model::id::Digest;
 use kelson_model::view::MemberInfo;
 use kelson_trust::{Addresses, CaBundle, Credentials, Proof, Token};
 
-use crate::client::{Address, Client, own_credentials, parse_addresses};
+use crate::connect::own_credentials;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::say;

@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
+use kelson_client::{Client, TaskOutput, WatchBatch};
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
@@ -17,7 +18,7 @@ use serde_json::json;
 
 use super::target::{Target, in_order, keys, newest_task, status, task, tasks};
 use super::tasks::{exit_words, state_word};
-use crate::client::{Client, Output, Patience, WatchBatch};
+use crate::connect::Patience;
 use crate::context::Context;
 use crate::exit::{Exit, Failure, failure_of};
 use crate::output::{Format, emit, plain, say};
@@ -216,7 +217,7 @@ impl<'c> Reading<'c> {
                 return Ok(());
             };
             row = task(self.client, self.context, &id).await?;
-            let code = failure_of(&error).and_then(|failure| failure.code.clone());
+            let code = failure_of(&error).and_then(|failure| failure.code);
             let is_to_come = code == Some(Code::OutputAway.into()) && !row.state.is_terminal();
             if !is_to_come {
                 return never_ran(&row, error);
@@ -271,7 +272,7 @@ impl<'c> Reading<'c> {
 
     async fn print(&self, printer: &mut Printer<'_>, tail: Option<u64>) -> Result<()> {
         let (row, stream, follow) = (printer.row, printer.stream.name(), self.arguments.follow);
-        let mut output = Output::new(self.client, &row.id, stream, tail, follow);
+        let mut output = TaskOutput::new(self.client, &row.id, stream, tail, follow);
         while let Some(chunk) = output.chunk().await? {
             printer.take(&chunk)?;
         }
@@ -281,7 +282,7 @@ impl<'c> Reading<'c> {
 
 /// Says of a task without output that it never ran, and why; that of any other is gone.
 fn never_ran(row: &TaskRow, error: anyhow::Error) -> Result<()> {
-    let code = failure_of(&error).and_then(|failure| failure.code.clone());
+    let code = failure_of(&error).and_then(|failure| failure.code);
     let is_gone = code == Some(Code::OutputGone.into());
     if !(is_gone && row.state.is_terminal() && row.started_at.is_none()) {
         return Err(error);

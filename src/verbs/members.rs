@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use kelson_client::user;
 use kelson_model::id::MemberId;
 use kelson_model::member::{
     MemberAnswer, MemberChange, MemberList, MemberRequest, MemberRole, MemberRow, MemberState,
@@ -9,7 +10,6 @@ use kelson_model::member::{
 use kelson_model::principal::Principal;
 
 use super::freshness::Freshness;
-use crate::client::user;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, plain, print, say};

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::Client;
 use kelson_model::namespace::Reservation;
 use kelson_model::resources::Resources;
 use kelson_model::view::{AgentView, List, NamespaceView};
 
 use super::freshness::Freshness;
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Format, Palette, Table, Tint, plain, print, say};

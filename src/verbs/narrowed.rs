@@ -2,6 +2,7 @@
 //! others, so those are taken to be as the manifests say.
 
 use anyhow::Result;
+use kelson_client::Client;
 use kelson_model::code::Code;
 use kelson_model::declared::{self, BY_HAND, ENVIRONMENT, RESERVED_KINDS};
 use kelson_model::object::{Namespace, ObjectKey};
@@ -16,7 +17,6 @@ use kelson_reconciler_core::plan::Plan;
 use serde_json::{Value, json};
 
 use super::plan::{observe, observe_in};
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::Failure;
 
@@ -35,7 +35,7 @@ pub(super) async fn observe_allowed(
         Ok(mirror) => return Ok((mirror, None)),
         Err(error) => error,
     };
-    let failure = error.downcast_ref::<Failure>();
+    let failure = error.downcast_ref::<kelson_client::ClientError>();
     let code = failure.and_then(|it| it.code.as_ref());
     let is_denied = code.is_some_and(|code| *code == Code::Denied);
     let Some(namespace) = context.explicit_limit()?.filter(|_| is_denied) else {

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use kelson_client::Client;
 use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
@@ -21,7 +22,6 @@ use super::manifests::{open_repository, resolve_revision};
 use super::source::{Which, done, objects_of};
 use super::status::short;
 use super::target::{Target, query_of, status};
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::{Client, WatchBatch};
 use kelson_model::code::Code;
 use kelson_model::declared::{self, VerifyMode};
 use kelson_model::id::{Digest, Index, Revision};
@@ -33,7 +34,6 @@ use super::manifests::{Schedulers, Where, open_repository};
 use super::narrowed::observe_allowed;
 use super::source::meant;
 use super::validate::warned;
-use crate::client::{Client, WatchBatch};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Tint, emit, fault, plain, print, reviewed, say};

@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::Client;
 use kelson_model::framework::Description;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Request, SetField};
@@ -13,7 +14,6 @@ use serde_json::Value;
 
 use super::drift::{field_path, short};
 use super::target::{Target, query_of};
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{from_yaml, plain, print, say};

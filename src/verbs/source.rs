@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use kelson_client::Client;
 use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
 use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin, is_valid_name};
@@ -18,7 +19,6 @@ use serde_json::{Map, Value, json};
 
 use super::status::{short, tint_of_health, tint_of_sync};
 use super::target::{query_of, status};
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files::read_bounded;

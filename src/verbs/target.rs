@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use anyhow::Result;
+use kelson_client::Client;
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::object::{Namespace, ObjectKey, is_valid_name};
 use kelson_model::report::{StatusReport, TaskList, TaskRow};
 use kelson_reconciler_core::manifest::nearest;
 
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 
@@ -180,7 +180,7 @@ pub(crate) async fn status(
     client: &Client,
     limit: Option<&Namespace>,
 ) -> Result<StatusReport, Failure> {
-    client.get_as("/v1/status", &scope(limit)).await
+    Ok(client.get_as("/v1/status", &scope(limit)).await?)
 }
 
 /// The task list, ended tasks among them, of one namespace or of all.
@@ -190,7 +190,7 @@ pub(crate) async fn status(
 pub(crate) async fn tasks(client: &Client, limit: Option<&Namespace>) -> Result<TaskList, Failure> {
     let mut query = scope(limit);
     query.push(("all", "true"));
-    client.get_as("/v1/tasks", &query).await
+    Ok(client.get_as("/v1/tasks", &query).await?)
 }
 
 /// The query that limits an answer to a namespace.

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Subcommand;
+use kelson_client::Client;
 use kelson_model::drift::{DriftState, FieldDrift, Plane};
 use kelson_model::object::ObjectKey;
 use kelson_model::report::{DriftReport, ObjectStatus};
@@ -15,7 +16,6 @@ use super::manifests::{Schedulers, of_overlay};
 use super::overrides::detour;
 use super::plan::observe;
 use super::target::{Target, query_of, scope, status};
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Table, print, say};

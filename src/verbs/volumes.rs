@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use kelson_client::Client;
 use kelson_model::id::VolumeId;
 use kelson_model::report::ObjectStatus;
 use kelson_model::request::{DeleteVolume, Request};
@@ -10,7 +11,6 @@ use kelson_model::volume::VolumeState;
 
 use super::freshness::Freshness;
 use super::target::{scope, status};
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, Tint, age, now, plain, print, say};

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::{Client, RETRY_PAUSE};
 use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::object::Namespace;
@@ -26,7 +27,7 @@ use self::verdict::{Question, Verdict, Wanted, is_nothing_asked};
 use self::waiting::{Waiting, absence, ask_why, other_branch};
 use super::manifests::resolve_revision;
 use super::target::{Target, status};
-use crate::client::{Client, PAUSE, Patience, dev_here};
+use crate::connect::{Patience, dev_here};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Palette, fault, print, say};
@@ -175,7 +176,7 @@ async fn ask(
                     return Err(error);
                 }
                 waiting.is_for(error.to_string());
-                waiting.during(tokio::time::sleep(PAUSE)).await;
+                waiting.during(tokio::time::sleep(RETRY_PAUSE)).await;
             }
         }
     }

@@ -4,11 +4,12 @@ use std::convert::Infallible;
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::Client;
 use kelson_model::object::Namespace;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::client::{Client, Patience};
+use crate::connect::Patience;
 use crate::context::Context;
 use crate::output::{Format, emit, json_line, print, to_yaml};
 

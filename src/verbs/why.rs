@@ -2,12 +2,13 @@
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::{ClientError, ErrorKind};
 use kelson_model::view::WhyReport;
 
 use super::freshness::Freshness;
 use super::target::{Target, keys, query_of, status};
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
+use crate::exit::Exit;
 use crate::output::{Palette, Tint, plain, print};
 
 /// What may be typed behind `why`.
@@ -34,13 +35,9 @@ pub(crate) async fn run(arguments: &Why, context: &Context) -> Result<Exit> {
             query.extend(target.kind.as_deref().map(|kind| ("kind", kind)));
             query.extend(limit.iter().map(|limit| ("namespace", limit.as_str())));
             // Whatever the kernel calls it, there is no such object, and no source says why.
-            let nothing = |error: Failure| match error.exit {
-                Exit::Refused | Exit::Usage => missing(),
-                Exit::Done
-                | Exit::No
-                | Exit::NothingListens
-                | Exit::TimedOut
-                | Exit::Interrupted => error,
+            let nothing = |error: ClientError| match error.kind {
+                ErrorKind::Refused | ErrorKind::Invalid => missing(),
+                ErrorKind::Unavailable | ErrorKind::TimedOut => error.into(),
             };
             client.get_as("/v1/why", &query).await.map_err(nothing)?
         }

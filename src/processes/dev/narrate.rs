@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use kelson_client::{Client, WatchBatch};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, Held, SourceRecord};
 use kelson_model::view::EventView;
@@ -12,7 +13,6 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::voice::Voice;
-use crate::client::{Client, WatchBatch};
 use crate::exit::Failure;
 use crate::output::{Tint, fault, plain};
 use crate::processes::note::Note;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use kelson_client::{Address, Client};
 use kelson_model::agent::{AgentState, PortRange};
 use kelson_model::framework::Ceiling;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
@@ -24,7 +25,6 @@ use super::narrate::{run_narrator, run_notes};
 use super::part::{Happened, Part, ending};
 use super::port::ensure_free;
 use super::voice::Voice;
-use crate::client::{Address, Client};
 use crate::context::Context;
 use crate::dev_directory::Ready;
 use crate::exit::{Exit, Failure};

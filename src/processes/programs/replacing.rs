@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use kelson_client::Client;
 use kelson_kernel_core::State;
 use kelson_model::cluster::{
     Machine, ProgramNews, ReplacementAnswer, ReplacementOrder, SignedProgram,
@@ -24,7 +25,6 @@ use tokio::time::{sleep, timeout};
 
 use super::folder::digest_of;
 use super::running::{OWN, Running};
-use crate::client::Client;
 use crate::processes::renewal::client_of;
 
 const REPLACEMENT: &str = "/v1/cluster/replacement";

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::Client;
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::Millis;
@@ -10,7 +11,6 @@ use kelson_model::request::{DeclareGone, DrainAgent, Request, ResumeAgent, SetLo
 use kelson_model::text::number;
 use kelson_model::view::{AgentAnswer, AgentView, List};
 
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{plain, print, say};

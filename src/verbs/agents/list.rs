@@ -1,11 +1,11 @@
 //! The table of machines.
 
 use anyhow::Result;
+use kelson_client::Client;
 use kelson_model::agent::AgentState;
 use kelson_model::text::number;
 use kelson_model::view::{AgentView, List};
 
-use crate::client::Client;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, clock, plain, say};

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use kelson_client::user;
 use kelson_model::code::Code;
 use kelson_model::object::is_valid_name;
 use kelson_model::principal::Principal;
@@ -19,7 +20,6 @@ use tokio::time::timeout;
 
 use super::folder::{Folder, Recipients};
 use super::typing::{edited, typed};
-use crate::client::user;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::files;

@@ -78,6 +78,7 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-agent-core",
         ],
     ),
+    room("kelson-client", &["kelson-model", "kelson-trust"]),
     room(
         "kelson-fleet",
         &["kelson-model", "kelson-proto", "kelson-trust"],

@@ -1,15 +1,12 @@
 //! Which kernel is meant where a verb is run.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hyper::Method;
-use kelson_model::view::MemberInfo;
+use kelson_client::{Address, Client, DEFAULT_ADDRESS, Supervisor, parse_addresses};
 use kelson_reconciler::source::GitSource;
-use serde::Deserialize as _;
 
-use super::address::{Address, DEFAULT, parse_addresses};
-use super::connection;
 use super::credentials::{load, load_if_there, own_file};
 use crate::dev_directory::{self, Living, Ready};
 use crate::exit::{Exit, Failure};
@@ -26,14 +23,14 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The address for the current directory: what `--addr` or KELSON_ADDR says, else what the named
 /// credentials say, else that of the living `dev` named by KELSON_DATA_DIR, else that of the living
 /// `dev` whose repository holds the directory, else what the user's own credentials say, else
-/// [`DEFAULT`]. A `dev` that is starting is waited for.
+/// [`DEFAULT_ADDRESS`]. A `dev` that is starting is waited for.
 ///
 /// *Guarantees*: what was not named is no cluster of another repository than the one that holds
 /// the directory. With credentials, nothing is spoken in plain.
 ///
 /// # Errors
 /// When the given text is no address, the credentials cannot be used, the `dev` is not ready in
-/// time, or what listens at [`DEFAULT`] follows another repository.
+/// time, or what listens at [`DEFAULT_ADDRESS`] follows another repository.
 pub(crate) async fn address_here(
     given: Option<&str>,
     credentials: Option<&Path>,
@@ -41,24 +38,28 @@ pub(crate) async fn address_here(
     let given = given.filter(|text| !text.is_empty());
     if let Some(file) = credentials.filter(|file| !file.as_os_str().is_empty()) {
         let others = given.map(parse_addresses).transpose()?;
-        return Address::secure(&load(file)?, file, others);
+        return Ok(Address::secure(&load(file)?, file, others)?);
     }
     if let Some(text) = given {
         let addresses = parse_addresses(text)?;
         let own = load_if_there(own_file())?;
         return match own.filter(|own| own.are_for(&addresses)) {
-            Some(own) => Address::secure(&own.credentials, &own.file, Some(addresses)),
-            None => text.parse(),
+            Some(own) => Ok(Address::secure(
+                &own.credentials,
+                &own.file,
+                Some(addresses),
+            )?),
+            None => Ok(text.parse()?),
         };
     }
-    let address: Address = DEFAULT.parse()?;
+    let address: Address = DEFAULT_ADDRESS.parse()?;
     let since = Instant::now();
     loop {
         if let Some(ready) = once_ready(living_here, PATIENCE).await? {
-            return Address::of_dev(&ready);
+            return address_of_dev(&ready);
         }
         if let Some(own) = load_if_there(own_file())? {
-            return Address::secure(&own.credentials, &own.file, None);
+            return Ok(Address::secure(&own.credentials, &own.file, None)?);
         }
         let Ok(here) = open_repository(Path::new("."), None) else {
             return Ok(address);
@@ -68,6 +69,24 @@ pub(crate) async fn address_here(
             Err(failure) if since.elapsed() >= UNMARKED => return Err(failure),
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
+    }
+}
+
+fn address_of_dev(ready: &Ready) -> Result<Address, Failure> {
+    let address: Address = ready.address.parse()?;
+    Ok(address.supervised_by(Arc::new(ready.clone())))
+}
+
+impl Supervisor for Ready {
+    fn is_running(&self) -> bool {
+        dev_directory::ready_in(&self.data_dir).is_some_and(|ready| ready.pid == self.pid)
+    }
+
+    fn on_wait(&self) {
+        let pid = self.pid;
+        say(&format!(
+            "the `kelson dev` of this repository (process {pid}) starts its kernel again"
+        ));
     }
 }
 
@@ -141,14 +160,9 @@ async fn once_ready(
 
 /// Refuses a cluster that nobody named and that follows another repository than `here`.
 async fn ensure_not_of_another(address: &Address, here: &GitSource) -> Result<(), Failure> {
-    let response =
-        connection::send(address, Method::GET, "/v1/info", None, connection::TO_READ).await?;
-    let arrived = connection::read(address, response).await?;
-    // What answers otherwise answers the verb itself.
-    let Some(followed) = MemberInfo::deserialize(&arrived.body)
-        .ok()
-        .and_then(|info| info.repository)
-    else {
+    let client = Client::new(address.clone()).map_err(|error| Failure::usage(error.to_string()))?;
+    // Any other response is left for the command itself to report.
+    let Some(followed) = client.member_info().await?.and_then(|info| info.repository) else {
         return Ok(());
     };
     let is_this = open_repository(&followed, None)
@@ -257,6 +271,31 @@ mod tests {
         assert_eq!(refused.exit, Exit::NothingListens);
         assert!(refused.message.contains("process 7"), "{refused}");
         assert_eq!(once_ready(|| None, PATIENCE).await, Ok(None));
+    }
+
+    #[tokio::test]
+    async fn the_kernel_of_a_living_dev_is_waited_for() {
+        let folder = tempfile::tempdir().unwrap();
+        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let place = free.local_addr().unwrap();
+        drop(free);
+        let ready: Ready = serde_json::from_value(json!({"event": "ready", "address": format!("http://{place}"),
+            "pid": std::process::id(), "dataDir": folder.path(), "repository": "/r", "branch": "main", "agent": "agt_1", "version": "0.1.0"}))
+        .unwrap();
+        let file = dev_directory::ready_file(folder.path());
+        std::fs::write(&file, serde_json::to_vec(&ready).unwrap()).unwrap();
+        let client = Client::new(address_of_dev(&ready).unwrap()).unwrap();
+        // The first attempt precedes the listener.
+        let restart = async { TcpListener::bind(place).await.unwrap().accept().await };
+        let is_connected = tokio::select! {
+            biased;
+            _ = client.member_info() => false,
+            accepted = restart => accepted.is_ok(),
+        };
+        assert!(is_connected);
+        std::fs::remove_file(file).unwrap();
+        let failure = Failure::from(client.member_info().await.unwrap_err());
+        assert_eq!(failure.exit, Exit::NothingListens);
     }
 
     #[tokio::test]

@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 
 use tokio::time::timeout;
 
-use super::address::Address;
-use super::api::WatchBatch;
-use super::connection::{ended_early, lost};
-use crate::exit::{Exit, Failure};
+use crate::address::Address;
+use crate::api::WatchBatch;
+use crate::error::{ClientError, ErrorKind};
+use crate::transport::{ended_early, lost};
 
 /// Longest line that is taken.
 const LINE_BYTES: usize = 64 << 20;
@@ -20,7 +20,7 @@ const LINE_BYTES: usize = 64 << 20;
 const TOGETHER: Duration = Duration::from_millis(20);
 
 /// An answer that goes on until either side ends it.
-pub(crate) struct ByteStream {
+pub struct ByteStream {
     address: Address,
     /// The member that answers.
     member: String,
@@ -30,7 +30,7 @@ pub(crate) struct ByteStream {
 }
 
 impl ByteStream {
-    pub(super) fn new(address: Address, body: Incoming) -> Self {
+    pub(crate) fn new(address: Address, body: Incoming) -> Self {
         Self {
             member: address.authority(),
             address,
@@ -44,7 +44,7 @@ impl ByteStream {
     ///
     /// # Errors
     /// When the connection breaks off.
-    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Failure> {
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
             let Some(frame) = self.body.frame().await else {
                 return Ok(None);
@@ -67,7 +67,7 @@ impl ByteStream {
     ///
     /// # Errors
     /// When the connection breaks off, or a line is too long or something else.
-    pub(crate) async fn line<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Failure> {
+    pub async fn line<T: DeserializeOwned>(&mut self) -> Result<Option<T>, ClientError> {
         loop {
             let fresh = self.rest.get(self.scanned..).unwrap_or_default();
             if let Some(at) = fresh.iter().position(|byte| *byte == b'\n') {
@@ -78,8 +78,8 @@ impl ByteStream {
                     continue;
                 }
                 return serde_json::from_slice(&line).map(Some).map_err(|error| {
-                    Failure::new(
-                        Exit::Refused,
+                    ClientError::new(
+                        ErrorKind::Refused,
                         format!(
                             "{} says what this version cannot read: {error}",
                             self.address
@@ -89,8 +89,8 @@ impl ByteStream {
             }
             self.scanned = self.rest.len();
             if self.rest.len() > LINE_BYTES {
-                return Err(Failure::new(
-                    Exit::Refused,
+                return Err(ClientError::new(
+                    ErrorKind::Refused,
                     format!(
                         "{} sent a line of more than {LINE_BYTES} bytes",
                         self.address
@@ -109,7 +109,7 @@ impl ByteStream {
     ///
     /// # Errors
     /// As [`ByteStream::line`].
-    pub(crate) async fn changed(&mut self) -> Result<bool, Failure> {
+    pub async fn changed(&mut self) -> Result<bool, ClientError> {
         if self.line::<WatchBatch>().await?.is_none() {
             return Ok(false);
         }

@@ -16,21 +16,20 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::address::Address;
-use crate::exit::{Exit, Failure};
-use crate::output::say;
+use crate::address::Address;
+use crate::error::{ClientError, ErrorKind};
 
-/// How long the kernel of a living `dev` may be away: longer than the longest wait before it is
+/// How long a supervised kernel may be away: longer than the longest wait before it is
 /// started again.
 const RESTART: Duration = Duration::from_secs(15);
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long an answer may take to begin where the kernel only has to read what it knows: longer
 /// than it waits for a leader.
-pub(super) const TO_READ: Duration = Duration::from_secs(15);
+pub(crate) const TO_READ: Duration = Duration::from_secs(15);
 /// How long any other may take to begin, and each to arrive; a preview of a large cluster takes its
 /// time.
-pub(super) const ANSWER: Duration = Duration::from_secs(120);
+pub(crate) const ANSWER: Duration = Duration::from_secs(120);
 /// Most bytes of an answer.
 const ANSWER_BYTES: usize = 64 << 20;
 
@@ -53,7 +52,7 @@ pub(crate) async fn send(
     target: &str,
     body: Option<&Value>,
     patience: Duration,
-) -> Result<Response<Incoming>, Failure> {
+) -> Result<Response<Incoming>, ClientError> {
     let body = body.map(|body| ("application/json", body.to_string().into()));
     send_bytes(address, method, target, body, patience).await
 }
@@ -62,13 +61,13 @@ pub(crate) async fn send(
 ///
 /// # Errors
 /// As [`send`].
-pub(super) async fn send_bytes(
+pub(crate) async fn send_bytes(
     address: &Address,
     method: Method,
     target: &str,
     body: Option<(&str, Bytes)>,
     patience: Duration,
-) -> Result<Response<Incoming>, Failure> {
+) -> Result<Response<Incoming>, ClientError> {
     let stream = connect(address).await?;
     let member = address.authority();
     let lost = |error: hyper::Error| lost(&member, &error);
@@ -89,7 +88,7 @@ pub(super) async fn send_bytes(
         .header(header::TE, "trailers");
     if let Some(token) = address.bearer() {
         let mut bearer = HeaderValue::try_from(format!("Bearer {}", token.expose()))
-            .map_err(|error| Failure::usage(format!("the token cannot be sent: {error}")))?;
+            .map_err(|error| ClientError::invalid(format!("the token cannot be sent: {error}")))?;
         bearer.set_sensitive(true);
         request = request.header(header::AUTHORIZATION, bearer);
     }
@@ -98,7 +97,7 @@ pub(super) async fn send_bytes(
     }
     let request = request
         .body(Full::new(body.unwrap_or_default().1))
-        .map_err(|error| Failure::usage(format!("cannot ask for {target}: {error}")))?;
+        .map_err(|error| ClientError::invalid(format!("cannot ask for {target}: {error}")))?;
     timeout(patience, sender.send_request(request))
         .await
         .map_err(|_| silent(address, patience))?
@@ -112,15 +111,15 @@ pub(super) async fn send_bytes(
 pub(crate) async fn read(
     address: &Address,
     response: Response<Incoming>,
-) -> Result<Arrived, Failure> {
+) -> Result<Arrived, ClientError> {
     let status = response.status();
     let body = Limited::new(response.into_body(), ANSWER_BYTES).collect();
     let bytes = timeout(ANSWER, body)
         .await
         .map_err(|_| too_late(address))?
         .map_err(|error| {
-            Failure::new(
-                Exit::NothingListens,
+            ClientError::new(
+                ErrorKind::Unavailable,
                 format!("the answer of {address} broke off: {error}"),
             )
         })?
@@ -135,8 +134,8 @@ pub(crate) async fn read(
                 Value::String(String::from_utf8_lossy(&bytes).chars().take(300).collect())
             }
             Err(error) => {
-                return Err(Failure::new(
-                    Exit::Refused,
+                return Err(ClientError::new(
+                    ErrorKind::Refused,
                     format!("what listens at {address} does not answer in JSON: {error}"),
                 )
                 .with_hint("is it a Kelson kernel?"));
@@ -147,18 +146,18 @@ pub(crate) async fn read(
 }
 
 /// Why an answer ends early, as its trailer says.
-pub(crate) fn ended_early(trailers: &HeaderMap) -> Option<Failure> {
+pub(crate) fn ended_early(trailers: &HeaderMap) -> Option<ClientError> {
     let told = trailers.get("kelson-error")?;
     let told: Refusal = serde_json::from_slice(told.as_bytes()).ok()?;
-    let failure = Failure::new(Exit::Refused, told.message);
+    let failure = ClientError::new(ErrorKind::Refused, told.message);
     Some(failure.with_code(told.code).with_hint(told.hint))
 }
 
 /// What a refusal says.
-pub(crate) fn refusal(address: &Address, arrived: &Arrived) -> Failure {
-    let exit = Exit::of_status(arrived.status.as_u16());
+pub(crate) fn refusal(address: &Address, arrived: &Arrived) -> ClientError {
+    let kind = ErrorKind::of_status(arrived.status.as_u16());
     if let Ok(ErrorReport { error }) = ErrorReport::deserialize(&arrived.body) {
-        return Failure::new(exit, error.message)
+        return ClientError::new(kind, error.message)
             .with_code(error.code)
             .with_hint(error.hint);
     }
@@ -168,12 +167,11 @@ pub(crate) fn refusal(address: &Address, arrived: &Arrived) -> Failure {
         }
         _ => format!("{address} says {}", arrived.status),
     };
-    Failure::new(exit, message)
+    ClientError::new(kind, message)
 }
 
-/// Connects. A `dev` by which the address was found, and that lives, starts its kernel again: that
-/// is waited for.
-async fn connect(address: &Address) -> Result<Connection, Failure> {
+/// Connects, and waits for a supervised kernel to restart.
+async fn connect(address: &Address) -> Result<Connection, ClientError> {
     let since = Instant::now();
     let mut is_told = false;
     loop {
@@ -181,30 +179,28 @@ async fn connect(address: &Address) -> Result<Connection, Failure> {
             Ok(stream) => return Ok(stream),
             Err(failure) => failure,
         };
-        let Some(dev) = address.living_dev().filter(|_| since.elapsed() < RESTART) else {
+        let Some(supervisor) = address.supervisor().filter(|_| since.elapsed() < RESTART) else {
             return Err(failure);
         };
         if !is_told {
             is_told = true;
-            say(&format!(
-                "the `kelson dev` of this repository (process {dev}) starts its kernel again"
-            ));
+            supervisor.on_wait();
         }
         sleep(PAUSE).await;
     }
 }
 
-async fn connect_once(address: &Address) -> Result<Connection, Failure> {
+async fn connect_once(address: &Address) -> Result<Connection, ClientError> {
     let connected = address.dialer().connect().await;
     connected
         .map(|(connection, _)| connection)
         .map_err(|error| unconnected(address, &error))
 }
 
-fn unconnected(address: &Address, error: &DialError) -> Failure {
+fn unconnected(address: &Address, error: &DialError) -> ClientError {
     let why = error.why();
     if error.is_of_trust() {
-        let failure = Failure::usage(format!("no connection to {address}: {why}"));
+        let failure = ClientError::invalid(format!("no connection to {address}: {why}"));
         return if address.dialer().is_secure() {
             failure.with_hint("are these the credentials of that cluster?")
         } else {
@@ -217,12 +213,12 @@ fn unconnected(address: &Address, error: &DialError) -> Failure {
         "start `kelson dev` in your repository, or name the kernel with --addr or KELSON_ADDR"
     };
     let told = format!("nothing listens at {address}: {why}");
-    Failure::new(Exit::NothingListens, told).with_hint(hint)
+    ClientError::new(ErrorKind::Unavailable, told).with_hint(hint)
 }
 
-fn silent(address: &Address, patience: Duration) -> Failure {
-    Failure::new(
-        Exit::TimedOut,
+fn silent(address: &Address, patience: Duration) -> ClientError {
+    ClientError::new(
+        ErrorKind::TimedOut,
         format!(
             "the kernel at {address} took the connection and says nothing: no answer within {} s",
             patience.as_secs()
@@ -231,9 +227,9 @@ fn silent(address: &Address, patience: Duration) -> Failure {
     .with_hint("its process may be stopped, or its machine have far too much to do")
 }
 
-fn too_late(address: &Address) -> Failure {
-    Failure::new(
-        Exit::TimedOut,
+fn too_late(address: &Address) -> ClientError {
+    ClientError::new(
+        ErrorKind::TimedOut,
         format!(
             "the answer of {address} did not arrive within {} s",
             ANSWER.as_secs()
@@ -242,7 +238,7 @@ fn too_late(address: &Address) -> Failure {
 }
 
 /// Says that the connection to a member is gone, and why.
-pub(super) fn lost(member: &str, error: &hyper::Error) -> Failure {
+pub(crate) fn lost(member: &str, error: &hyper::Error) -> ClientError {
     let cause = std::error::Error::source(error);
     let why = match cause.and_then(|cause| cause.downcast_ref::<io::Error>()) {
         Some(of_system) if of_system.kind() == io::ErrorKind::UnexpectedEof => {
@@ -250,14 +246,17 @@ pub(super) fn lost(member: &str, error: &hyper::Error) -> Failure {
         }
         // In TLS 1.3 a client learns only after its handshake that its certificate was rejected.
         Some(of_system) if is_rejection(of_system) => {
-            return Failure::usage(format!("no connection to {member}: {}", explain(of_system)))
-                .with_hint("are these the credentials of that cluster?");
+            return ClientError::invalid(format!(
+                "no connection to {member}: {}",
+                explain(of_system)
+            ))
+            .with_hint("are these the credentials of that cluster?");
         }
         Some(of_system) => explain(of_system),
         None => error.to_string(),
     };
-    Failure::new(
-        Exit::NothingListens,
+    ClientError::new(
+        ErrorKind::Unavailable,
         format!("the connection to {member} broke off: {why}"),
     )
 }
@@ -279,8 +278,7 @@ pub(crate) fn percent_encoded(text: &str) -> String {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::client::parse_addresses;
-    use crate::dev_directory::{Ready, ready_file};
+    use crate::parse_addresses;
     use kelson_model::code::Code;
     use kelson_model::id::Digest;
     use serde_json::json;
@@ -301,34 +299,12 @@ mod tests {
         let patience = Duration::from_millis(20);
         let answer = send(&address, Method::GET, "/v1/status", None, patience).await;
         let failure = answer.unwrap_err();
-        assert_eq!(failure.exit, Exit::TimedOut);
+        assert_eq!(failure.kind, ErrorKind::TimedOut);
         let told = failure.to_string();
         assert!(
             told.contains("took the connection and says nothing"),
             "{told}"
         );
-    }
-
-    #[tokio::test]
-    async fn the_kernel_of_a_living_dev_is_waited_for() {
-        let folder = tempfile::tempdir().unwrap();
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let place = free.local_addr().unwrap();
-        drop(free);
-        let ready: Ready = serde_json::from_value(json!({"event": "ready", "address": format!("http://{place}"),
-            "pid": std::process::id(), "dataDir": folder.path(), "repository": "/r", "branch": "main", "agent": "agt_1", "version": "0.1.0"}))
-        .unwrap();
-        let file = ready_file(folder.path());
-        std::fs::write(&file, serde_json::to_vec(&ready).unwrap()).unwrap();
-        let address = Address::of_dev(&ready).unwrap();
-        // The first attempt comes before anybody listens.
-        let listening = async { tokio::net::TcpListener::bind(place).await.unwrap() };
-        let (connected, listening) = tokio::join!(connect(&address), listening);
-        assert!(connected.is_ok(), "{connected:?}");
-        drop((connected, listening));
-        std::fs::remove_file(file).unwrap();
-        let failure = connect(&address).await.unwrap_err();
-        assert_eq!(failure.exit, Exit::NothingListens);
     }
 
     #[tokio::test]
@@ -350,7 +326,7 @@ mod tests {
             body: json!({"error": {"code": Code::NoSuchObject, "message": "there is no Service shop/x", "hint": "look at `kelson status`"}}),
         };
         let failure = refusal(&address, &arrived);
-        assert_eq!(failure.exit, Exit::Refused);
+        assert_eq!(failure.kind, ErrorKind::Refused);
         assert_eq!(failure.to_string(), "K0302: there is no Service shop/x");
         assert_eq!(failure.hint.as_deref(), Some("look at `kelson status`"));
     }
@@ -363,7 +339,7 @@ mod tests {
         trailers.insert("kelson-error", told.to_string().parse().unwrap());
         let failure = ended_early(&trailers).unwrap();
         assert_eq!(failure.to_string(), "K0321: agt_1 cannot be reached");
-        assert_eq!(failure.exit, Exit::Refused);
+        assert_eq!(failure.kind, ErrorKind::Refused);
     }
 
     #[test]

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::api::Client;
-use super::lines::ByteStream;
-use super::patience::{PAUSE, Patience};
-use crate::exit::Failure;
+use crate::api::Client;
+use crate::error::ClientError;
+use crate::retry::{RETRY_PAUSE, RetryWindow};
+use crate::stream::ByteStream;
 
 /// How many bytes of the end are read again, to find there where the output was left.
 const AGAIN: usize = 64 << 10;
@@ -21,9 +20,9 @@ const KNOWN: usize = 4 << 10;
 /// One stream of a task.
 ///
 /// *Guarantees*: one that is followed goes on with another member, and nothing comes twice.
-/// *Caveats*: of lines that are all alike some may be missing then, and of more than [`AGAIN`] that
+/// *Caveats*: of lines that are all alike some may be missing then, and of more than 64 KiB that
 /// were written meanwhile only the end comes.
-pub(crate) struct Output<'a> {
+pub struct TaskOutput<'a> {
     client: &'a Client,
     task: &'a str,
     stream: &'a str,
@@ -32,14 +31,14 @@ pub(crate) struct Output<'a> {
     reading: Option<ByteStream>,
     /// Whether a member has handed it on before.
     was_open: bool,
-    patience: Patience,
+    retries: RetryWindow,
     /// The end of what was given.
     known: Vec<u8>,
 }
 
-impl<'a> Output<'a> {
+impl<'a> TaskOutput<'a> {
     /// Begins with at most so many bytes of the end.
-    pub(crate) fn new(
+    pub fn new(
         client: &'a Client,
         task: &'a str,
         stream: &'a str,
@@ -54,7 +53,7 @@ impl<'a> Output<'a> {
             is_followed,
             reading: None,
             was_open: false,
-            patience: Patience::default(),
+            retries: RetryWindow::default(),
             known: Vec::new(),
         }
     }
@@ -63,19 +62,19 @@ impl<'a> Output<'a> {
     ///
     /// # Errors
     /// There is no such output, or nobody has it for too long.
-    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>> {
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
             let error = match self.read().await {
                 Ok(piece) => {
                     self.note(piece.as_deref().unwrap_or_default());
                     return Ok(piece);
                 }
-                Err(failure) => anyhow::Error::from(failure),
+                Err(error) => error,
             };
-            if !self.patience.bears(&error) {
+            if !self.retries.allows(error.kind, error.code.as_ref()) {
                 return Err(error);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_PAUSE).await;
             self.reading = None;
             if !self.known.is_empty() {
                 self.tail = Some(AGAIN.to_string());
@@ -83,7 +82,7 @@ impl<'a> Output<'a> {
         }
     }
 
-    async fn read(&mut self) -> Result<Option<Bytes>, Failure> {
+    async fn read(&mut self) -> Result<Option<Bytes>, ClientError> {
         if let Some(reading) = &mut self.reading {
             return reading.chunk().await;
         }
@@ -96,13 +95,13 @@ impl<'a> Output<'a> {
         self.was_open = true;
         if self.is_followed {
             // Not before: it may break off at once each time.
-            self.patience.hear();
+            self.retries.reset();
         }
         self.reading = Some(reading);
         Ok(Some(new))
     }
 
-    async fn open(&self) -> Result<ByteStream, Failure> {
+    async fn open(&self) -> Result<ByteStream, ClientError> {
         let mut query = vec![("task", self.task), ("stream", self.stream)];
         query.extend(self.tail.as_deref().map(|tail| ("tail", tail)));
         if self.is_followed {
@@ -113,7 +112,7 @@ impl<'a> Output<'a> {
 
     /// Reads again what is there, and gives what of it is new. It comes in pieces, and a line may
     /// have been written many times: the last place counts at which the output may have been left.
-    async fn go_on(&self, reading: &mut ByteStream) -> Result<Bytes, Failure> {
+    async fn go_on(&self, reading: &mut ByteStream) -> Result<Bytes, ClientError> {
         let mut again = Vec::new();
         let mut until = None;
         while again.len() < AGAIN {
@@ -196,7 +195,7 @@ mod tests {
             format!("{begin}4\r\none\n\r\na\r\ntwo\nthree\n\r\n0\r\n\r\n"),
         ];
         let read = async {
-            let mut output = Output::new(&client, "tsk_1", "stdout", Some(100), true);
+            let mut output = TaskOutput::new(&client, "tsk_1", "stdout", Some(100), true);
             let mut all = Vec::new();
             while let Some(chunk) = output.chunk().await.unwrap() {
                 all.extend_from_slice(&chunk);
@@ -220,7 +219,7 @@ mod tests {
             format!("{begin}5\r\ntick\n\r\na\r\ntick\ntock\n\r\n0\r\n\r\n"),
         ];
         let read = async {
-            let mut output = Output::new(&client, "tsk_1", "stdout", Some(5), true);
+            let mut output = TaskOutput::new(&client, "tsk_1", "stdout", Some(5), true);
             let mut all = Vec::new();
             while let Some(chunk) = output.chunk().await.unwrap() {
                 all.extend_from_slice(&chunk);
@@ -238,9 +237,9 @@ mod tests {
         let client = Client::new(place.parse().unwrap()).unwrap();
         let answers = ["HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\none\n".to_owned()];
         let read = async {
-            let mut output = Output::new(&client, "tsk_1", "stdout", None, false);
+            let mut output = TaskOutput::new(&client, "tsk_1", "stdout", None, false);
             while output.chunk().await?.is_some() {}
-            anyhow::Ok(())
+            Ok::<_, ClientError>(())
         };
         let (_, read) = tokio::join!(answer(&listener, &answers), read);
         assert!(read.is_err(), "what is missing is no end");

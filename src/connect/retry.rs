@@ -1,40 +1,31 @@
-//! Going on where the member that was listened to ends.
+//! Retries of a long-running command during an outage, with a notice on stderr.
 
-use std::time::Duration;
-
-use kelson_model::code::Code;
-use tokio::time::{Instant, sleep};
+use kelson_client::{ErrorKind, RETRY_PAUSE, RetryWindow};
+use tokio::time::sleep;
 
 use crate::exit::{Exit, exit_of, failure_of};
 use crate::output::{plain, say};
 
-/// How long a cluster that was heard may be away: longer than a kernel takes to start again.
-const AWAY: Duration = Duration::from_secs(30);
-/// Between two attempts.
-pub(crate) const PAUSE: Duration = Duration::from_millis(200);
-
-/// Whether a cluster was heard, and since when it is away.
+/// A [`RetryWindow`] for the errors of a command.
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
-    was_heard: bool,
-    since: Option<Instant>,
-}
+pub(crate) struct Patience(RetryWindow);
 
 impl Patience {
     /// Notes that the cluster has answered.
     pub(crate) fn hear(&mut self) {
-        self.was_heard = true;
-        self.since = None;
+        self.0.reset();
     }
 
-    /// Whether to ask again after an error: another member may answer, or the kernel be back, and
-    /// agents come to another member too.
+    /// Whether to retry after an error.
     pub(crate) fn bears(&mut self, error: &anyhow::Error) -> bool {
-        let since = *self.since.get_or_insert_with(Instant::now);
-        let code = failure_of(error).and_then(|failure| failure.code.clone());
-        let is_away = matches!(exit_of(error), Exit::NothingListens | Exit::TimedOut)
-            || code == Some(Code::OutputAway.into());
-        is_away && self.was_heard && since.elapsed() < AWAY
+        let kind = match exit_of(error) {
+            Exit::NothingListens => ErrorKind::Unavailable,
+            Exit::TimedOut => ErrorKind::TimedOut,
+            Exit::Refused => ErrorKind::Refused,
+            Exit::Done | Exit::No | Exit::Usage | Exit::Interrupted => ErrorKind::Invalid,
+        };
+        let code = failure_of(error).and_then(|failure| failure.code);
+        self.0.allows(kind, code.as_ref())
     }
 
     /// Rests before the cluster is asked again, and says why.
@@ -42,14 +33,14 @@ impl Patience {
     /// # Errors
     /// `error`, where asking again is of no use.
     pub(crate) async fn rest(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
-        let is_told = self.since.is_some();
+        let is_told = self.0.is_in_outage();
         if !self.bears(&error) {
             return Err(error);
         }
         if !is_told {
             say(&format!("{}; asking again", plain(&error.to_string())));
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_PAUSE).await;
         Ok(())
     }
 }

@@ -1,30 +1,37 @@
 //! Where a kernel is, and how it is spoken to.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kelson_model::id::Digest;
 use kelson_model::time::WallTime;
 use kelson_trust::{Addresses, ClientTls, Credentials, Dialer, Proof, Protocol, Secret};
 
-use crate::dev_directory::{self, Ready};
-use crate::exit::Failure;
+use crate::error::ClientError;
 
 /// Where a kernel listens when nobody says otherwise.
-pub(crate) const DEFAULT: &str = "127.0.0.1:7460";
+pub const DEFAULT_ADDRESS: &str = "127.0.0.1:7460";
 
 /// The API of a kernel: the addresses of its members, and whether they are spoken to in plain or
 /// over TLS.
 #[derive(Debug, Clone)]
-pub(crate) struct Address {
+pub struct Address {
     dialer: Dialer,
     /// Goes with each request.
     bearer: Option<Secret>,
-    /// The process id and data directory of the `dev` that it was found by.
-    dev: Option<(u32, PathBuf)>,
+    supervisor: Option<Arc<dyn Supervisor>>,
+}
+
+/// A process that restarts the kernel when it exits, such as `kelson dev`.
+pub trait Supervisor: fmt::Debug + Send + Sync {
+    /// Whether it still runs, so that a failed connection is worth retrying.
+    fn is_running(&self) -> bool;
+    /// Called once for each request that waits for the restart.
+    fn on_wait(&self);
 }
 
 impl Address {
@@ -32,33 +39,30 @@ impl Address {
         Self {
             dialer: Dialer::plain(addresses),
             bearer: None,
-            dev: None,
+            supervisor: None,
         }
     }
 
-    /// That of a `dev` that is ready.
-    ///
-    /// # Errors
-    /// When what it has said is no address.
-    pub(crate) fn of_dev(ready: &Ready) -> Result<Self, Failure> {
-        let address: Self = ready.address.parse()?;
-        Ok(Self {
-            dev: Some((ready.pid, ready.data_dir.clone())),
-            ..address
-        })
+    /// Makes requests wait for a kernel that `supervisor` restarts.
+    #[must_use]
+    pub fn supervised_by(self, supervisor: Arc<dyn Supervisor>) -> Self {
+        Self {
+            supervisor: Some(supervisor),
+            ..self
+        }
     }
 
     /// That of the cluster which credentials are for, at the addresses in them, or at `others`.
     ///
     /// # Errors
     /// When their certificate has expired, or TLS cannot be spoken with it.
-    pub(crate) fn secure(
+    pub fn secure(
         credentials: &Credentials,
         file: &Path,
         others: Option<Addresses>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ClientError> {
         let unusable = |why: String| {
-            Failure::usage(format!("the credentials in {} {why}", file.display()))
+            ClientError::invalid(format!("the credentials in {} {why}", file.display()))
                 .with_hint("ask an administrator of the cluster for new ones")
         };
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -77,7 +81,7 @@ impl Address {
         Ok(Self {
             dialer: Dialer::secure(addresses, tls),
             bearer,
-            dev: None,
+            supervisor: None,
         })
     }
 
@@ -86,46 +90,45 @@ impl Address {
     ///
     /// # Errors
     /// TLS cannot be spoken.
-    pub(crate) fn pinned(addresses: Addresses, authority: &Digest) -> Result<Self, Failure> {
+    pub fn pinned(addresses: Addresses, authority: &Digest) -> Result<Self, ClientError> {
         let tls = ClientTls::pinned(authority, Protocol::Http1)
-            .map_err(|error| Failure::usage(error.to_string()))?;
+            .map_err(|error| ClientError::invalid(error.to_string()))?;
         Ok(Self {
             dialer: Dialer::secure(addresses, tls),
             bearer: None,
-            dev: None,
+            supervisor: None,
         })
     }
 
-    /// The process id of the `dev` that this was found by, while it lives and says that it is
-    /// ready: it starts a kernel that has died again.
-    pub(crate) fn living_dev(&self) -> Option<u32> {
-        let (pid, data_dir) = self.dev.as_ref()?;
-        dev_directory::ready_in(data_dir)
-            .is_some_and(|ready| ready.pid == *pid)
-            .then_some(*pid)
+    /// The kernel's supervisor, while it runs.
+    pub(crate) fn supervisor(&self) -> Option<&dyn Supervisor> {
+        self.supervisor.as_deref().filter(|it| it.is_running())
     }
 
     /// `HOST:PORT` of the member that is asked first.
-    pub(crate) fn authority(&self) -> String {
+    pub fn authority(&self) -> String {
         let preferred = self.dialer.preferred();
-        preferred.map_or_else(|| DEFAULT.to_owned(), |one| one.authority().to_owned())
+        preferred.map_or_else(
+            || DEFAULT_ADDRESS.to_owned(),
+            |one| one.authority().to_owned(),
+        )
     }
 
     /// The way there.
-    pub(crate) fn dialer(&self) -> &Dialer {
+    pub fn dialer(&self) -> &Dialer {
         &self.dialer
     }
 
     /// The token that goes with each request, where one is needed.
-    pub(super) fn bearer(&self) -> Option<&Secret> {
+    pub(crate) fn bearer(&self) -> Option<&Secret> {
         self.bearer.as_ref()
     }
 }
 
 /// The token that a command prints. It may ask the person at the terminal.
-fn told_by(command: &str) -> Result<Secret, Failure> {
+fn told_by(command: &str) -> Result<Secret, ClientError> {
     let failed = |why: String| {
-        Failure::usage(format!(
+        ClientError::invalid(format!(
             "the command of your credentials gives no token: {why}"
         ))
         .with_hint(format!("it is: {command}"))
@@ -158,22 +161,22 @@ impl From<std::net::SocketAddr> for Address {
 ///
 /// # Errors
 /// When one is none.
-pub(crate) fn parse_addresses(text: &str) -> Result<Addresses, Failure> {
+pub fn parse_addresses(text: &str) -> Result<Addresses, ClientError> {
     text.parse()
         .map_err(|error: kelson_trust::ParseAddressError| {
-            Failure::usage(error.to_string()).with_hint(format!(
-                "write HOST:PORT, such as {DEFAULT}, or several with commas between"
+            ClientError::invalid(error.to_string()).with_hint(format!(
+                "write HOST:PORT, such as {DEFAULT_ADDRESS}, or several with commas between"
             ))
         })
 }
 
 impl FromStr for Address {
-    type Err = Failure;
+    type Err = ClientError;
 
     /// Reads addresses that are spoken to in plain.
-    fn from_str(text: &str) -> Result<Self, Failure> {
+    fn from_str(text: &str) -> Result<Self, ClientError> {
         if text.trim_start().starts_with("https://") {
-            return Err(Failure::usage(format!("{text} wants credentials"))
+            return Err(ClientError::invalid(format!("{text} wants credentials"))
                 .with_hint("name their file with --credentials or KELSON_CREDENTIALS"));
         }
         parse_addresses(text).map(Self::plain)
@@ -224,7 +227,7 @@ mod tests {
         ] {
             let failure = text.parse::<Address>().unwrap_err();
             assert!(failure.message.contains(why), "{text}: {failure}");
-            assert_eq!(failure.exit, crate::exit::Exit::Usage);
+            assert_eq!(failure.kind, crate::ErrorKind::Invalid);
         }
     }
 }

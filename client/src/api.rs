@@ -11,20 +11,20 @@ use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Answer, Beginning, Request, Submission};
 use kelson_model::time::ClusterTime;
-use kelson_model::view::ErrorReport;
+use kelson_model::view::{ErrorReport, MemberInfo};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::OnceCell;
 use tokio::time::sleep;
 
-use super::address::Address;
-use super::connection::{self, ANSWER, Arrived, TO_READ, percent_encoded};
-use super::lines::ByteStream;
-use crate::exit::{Exit, Failure};
+use crate::address::Address;
+use crate::error::{ClientError, ErrorKind};
+use crate::stream::ByteStream;
+use crate::transport::{self, ANSWER, Arrived, TO_READ, percent_encoded};
 
 /// A client of one kernel. Each request has a connection of its own.
-pub(crate) struct Client {
+pub struct Client {
     address: Address,
     name: String,
     sequence: AtomicU64,
@@ -42,41 +42,41 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// One line of `/v1/watch`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct WatchBatch {
+pub struct WatchBatch {
     /// The state that the client knows after it.
-    pub(crate) index: u64,
+    pub index: u64,
     /// Whether what is known must be dropped first: what has changed since is not known any more.
     #[serde(default)]
-    pub(crate) restart: bool,
+    pub restart: bool,
     /// Whether the client now knows all of it.
     #[serde(default)]
-    pub(crate) current: bool,
+    pub current: bool,
     /// What has changed.
     #[serde(default)]
-    pub(crate) rows: Vec<WatchRow>,
+    pub rows: Vec<WatchRow>,
 }
 
 /// One row that has changed.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct WatchRow {
+pub struct WatchRow {
     /// `object`, `task`, `event`, …
-    pub(crate) kind: String,
+    pub kind: String,
     /// Names it within its kind.
     #[serde(default)]
-    pub(crate) key: String,
+    pub key: String,
     /// The row; null: it is gone.
     #[serde(default)]
-    pub(crate) json: Value,
+    pub json: Value,
 }
 
 /// A change that was made.
 #[derive(Debug, Clone, Copy, Deserialize)]
-pub(crate) struct Done {
+pub struct Done {
     /// The entry that made it.
-    pub(crate) index: Index,
+    pub index: Index,
     /// The generation that came of it, where an object changed.
-    pub(crate) generation: Option<u64>,
+    pub generation: Option<u64>,
 }
 
 impl Client {
@@ -84,7 +84,7 @@ impl Client {
     ///
     /// # Errors
     /// When the system has no random numbers.
-    pub(crate) fn new(address: Address) -> anyhow::Result<Self> {
+    pub fn new(address: Address) -> std::io::Result<Self> {
         let mut random = [0_u8; 12];
         rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
         let hex: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -99,28 +99,38 @@ impl Client {
 
     /// Reads what one member has, once that has come to this index; `None`: what a majority has
     /// confirmed.
-    pub(crate) fn with_stale(self, stale: Option<u64>) -> Self {
+    pub fn with_stale(self, stale: Option<u64>) -> Self {
         Self { stale, ..self }
     }
 
     /// The kernel's address.
-    pub(crate) fn address(&self) -> &Address {
+    pub fn address(&self) -> &Address {
         &self.address
+    }
+
+    /// Asks the server to identify itself; `None` if it refuses or is not a kernel.
+    ///
+    /// # Errors
+    /// When no response can be read.
+    pub async fn member_info(&self) -> Result<Option<MemberInfo>, ClientError> {
+        let sent = transport::send(&self.address, Method::GET, "/v1/info", None, TO_READ);
+        let arrived = transport::read(&self.address, sent.await?).await?;
+        Ok(MemberInfo::deserialize(&arrived.body).ok())
     }
 
     /// Reads what is at a path.
     ///
     /// # Errors
     /// When nothing listens, or the kernel refuses.
-    pub(crate) async fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, Failure> {
+    pub async fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, ClientError> {
         let least = self.stale.map(|index| index.to_string());
         let mut query = query.to_vec();
         if let Some(least) = &least {
             query.extend([("stale", "true"), ("min_index", least.as_str())]);
         }
         let target = target(path, &query);
-        let response = connection::send(&self.address, Method::GET, &target, None, TO_READ).await?;
-        let arrived = connection::read(&self.address, response).await?;
+        let response = transport::send(&self.address, Method::GET, &target, None, TO_READ).await?;
+        let arrived = transport::read(&self.address, response).await?;
         self.accepted(arrived)
     }
 
@@ -128,24 +138,20 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::get`]; also when the kernel answers in a form that this version does not know.
-    pub(crate) async fn get_as<T: DeserializeOwned>(
+    pub async fn get_as<T: DeserializeOwned>(
         &self,
         path: &str,
         query: &[(&str, &str)],
-    ) -> Result<T, Failure> {
+    ) -> Result<T, ClientError> {
         let value = self.get(path, query).await?;
         self.parsed(path, value)
     }
 
     /// Reads a value of the kernel in its form.
-    pub(crate) fn parsed<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        value: Value,
-    ) -> Result<T, Failure> {
+    pub fn parsed<T: DeserializeOwned>(&self, path: &str, value: Value) -> Result<T, ClientError> {
         serde_json::from_value(value).map_err(|error| {
-            Failure::new(
-                Exit::Refused,
+            ClientError::new(
+                ErrorKind::Refused,
                 format!(
                     "{}{path} answers in a form that this version does not know: {error}",
                     self.address
@@ -159,10 +165,10 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::get`].
-    pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<Value, Failure> {
+    pub async fn post(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
         let response =
-            connection::send(&self.address, Method::POST, path, Some(body), ANSWER).await?;
-        let arrived = connection::read(&self.address, response).await?;
+            transport::send(&self.address, Method::POST, path, Some(body), ANSWER).await?;
+        let arrived = transport::read(&self.address, response).await?;
         self.accepted(arrived)
     }
 
@@ -170,13 +176,14 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::get_as`].
-    pub(crate) async fn post_as<T: DeserializeOwned>(
+    pub async fn post_as<T: DeserializeOwned>(
         &self,
         path: &str,
         question: &impl Serialize,
-    ) -> Result<T, Failure> {
-        let body = serde_json::to_value(question)
-            .map_err(|error| Failure::usage(format!("the request cannot be sent: {error}")))?;
+    ) -> Result<T, ClientError> {
+        let body = serde_json::to_value(question).map_err(|error| {
+            ClientError::invalid(format!("the request cannot be sent: {error}"))
+        })?;
         let answer = self.post(path, &body).await?;
         self.parsed(path, answer)
     }
@@ -185,11 +192,11 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::get_as`].
-    pub(crate) async fn store(&self, content: Bytes) -> Result<Digest, Failure> {
+    pub async fn store(&self, content: Bytes) -> Result<Digest, ClientError> {
         const PATH: &str = "/v1/blobs";
         let body = Some(("application/octet-stream", content));
-        let sent = connection::send_bytes(&self.address, Method::POST, PATH, body, ANSWER);
-        let arrived = connection::read(&self.address, sent.await?).await?;
+        let sent = transport::send_bytes(&self.address, Method::POST, PATH, body, ANSWER);
+        let arrived = transport::read(&self.address, sent.await?).await?;
         self.parsed(PATH, self.accepted(arrived)?)
     }
 
@@ -198,11 +205,11 @@ impl Client {
     /// # Errors
     /// When nothing listens, or the kernel refuses; nothing has changed then, unless the outcome is
     /// still not known.
-    pub(crate) async fn submit(&self, request: Request) -> Result<Done, Failure> {
+    pub async fn submit(&self, request: Request) -> Result<Done, ClientError> {
         const PATH: &str = "/v1/requests";
         let since = self.since.get_or_try_init(|| async {
             let told: Beginning = self.get_as("/v1/client", &[]).await?;
-            Ok::<_, Failure>(told.since)
+            Ok::<_, ClientError>(told.since)
         });
         let submission = Submission {
             client: self.name.clone(),
@@ -211,18 +218,19 @@ impl Client {
             principal: Principal::new(&user(), "cli"),
             request,
         };
-        let body = serde_json::to_value(&submission)
-            .map_err(|error| Failure::usage(format!("the request cannot be sent: {error}")))?;
+        let body = serde_json::to_value(&submission).map_err(|error| {
+            ClientError::invalid(format!("the request cannot be sent: {error}"))
+        })?;
         let begun = Instant::now();
         let arrived = loop {
             let attempt = async {
-                let sent = connection::send(&self.address, Method::POST, PATH, Some(&body), ANSWER);
-                connection::read(&self.address, sent.await?).await
+                let sent = transport::send(&self.address, Method::POST, PATH, Some(&body), ANSWER);
+                transport::read(&self.address, sent.await?).await
             };
             let came = attempt.await;
             let is_open = match &came {
                 Ok(arrived) => is_open(arrived),
-                Err(failure) => failure.exit == Exit::NothingListens,
+                Err(failure) => failure.kind == ErrorKind::Unavailable,
             };
             if !is_open || begun.elapsed() >= PERSISTENCE {
                 break came?;
@@ -232,9 +240,11 @@ impl Client {
         let answer: Option<Answer> = serde_json::from_value(arrived.body.clone()).ok();
         match answer {
             Some(Answer::Done { index, generation }) => Ok(Done { index, generation }),
-            Some(Answer::Refused(refusal)) => Err(Failure::new(Exit::Refused, refusal.message)
-                .with_code(refusal.code)
-                .with_hint(refusal.hint)),
+            Some(Answer::Refused(refusal)) => {
+                Err(ClientError::new(ErrorKind::Refused, refusal.message)
+                    .with_code(refusal.code)
+                    .with_hint(refusal.hint))
+            }
             None => {
                 let value = self.accepted(arrived)?;
                 self.parsed(PATH, value)
@@ -246,18 +256,18 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::get`].
-    pub(crate) async fn stream(
+    pub async fn stream(
         &self,
         path: &str,
         query: &[(&str, &str)],
-    ) -> Result<ByteStream, Failure> {
+    ) -> Result<ByteStream, ClientError> {
         let target = target(path, query);
-        let response = connection::send(&self.address, Method::GET, &target, None, ANSWER).await?;
+        let response = transport::send(&self.address, Method::GET, &target, None, ANSWER).await?;
         if response.status().is_success() {
             return Ok(ByteStream::new(self.address.clone(), response.into_body()));
         }
-        let arrived = connection::read(&self.address, response).await?;
-        Err(connection::refusal(&self.address, &arrived))
+        let arrived = transport::read(&self.address, response).await?;
+        Err(transport::refusal(&self.address, &arrived))
     }
 
     /// Watches rows of these kinds, of one namespace or of all; all rows come first, or those after
@@ -265,12 +275,12 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::get`].
-    pub(crate) async fn watch(
+    pub async fn watch(
         &self,
         kinds: &str,
         limit: Option<&Namespace>,
         resume: Option<u64>,
-    ) -> Result<ByteStream, Failure> {
+    ) -> Result<ByteStream, ClientError> {
         let resume = resume.map(|index| index.to_string());
         let mut query = vec![("kinds", kinds)];
         query.extend(limit.map(|namespace| ("namespace", namespace.as_str())));
@@ -279,15 +289,18 @@ impl Client {
     }
 
     /// Says that what goes on has come to its end.
-    pub(crate) fn ended(&self) -> Failure {
-        Failure::new(Exit::NothingListens, format!("{} has ended", self.address))
+    pub fn ended(&self) -> ClientError {
+        ClientError::new(
+            ErrorKind::Unavailable,
+            format!("{} has ended", self.address),
+        )
     }
 
-    fn accepted(&self, arrived: Arrived) -> Result<Value, Failure> {
+    fn accepted(&self, arrived: Arrived) -> Result<Value, ClientError> {
         if arrived.status.is_success() {
             Ok(arrived.body)
         } else {
-            Err(connection::refusal(&self.address, &arrived))
+            Err(transport::refusal(&self.address, &arrived))
         }
     }
 }
@@ -303,7 +316,6 @@ fn target(path: &str, query: &[(&str, &str)]) -> String {
     target
 }
 
-/// Who asks: the user's name, as the environment or the machine's list of users tells it.
 /// Whether the same request may still be answered when it is asked again.
 fn is_open(arrived: &Arrived) -> bool {
     let told = ErrorReport::deserialize(&arrived.body);
@@ -311,7 +323,7 @@ fn is_open(arrived: &Arrived) -> bool {
 }
 
 /// Who types, for what is recorded of a change.
-pub(crate) fn user() -> String {
+pub fn user() -> String {
     let named = ["USER", "LOGNAME"]
         .iter()
         .filter_map(|name| std::env::var(name).ok())
