@@ -8,11 +8,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
+use kelson_node::files;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-
-use crate::files;
 
 /// What `dev` says on its first line of output, and writes to `ready.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,7 +12,6 @@ mod connect;
 mod context;
 mod dev_directory;
 mod exit;
-mod files;
 mod output;
 mod processes;
 mod runtime;

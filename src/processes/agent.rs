@@ -12,6 +12,8 @@ use kelson_model::cluster::{PROGRAM, ReplacementOrder};
 use kelson_model::id::Index;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::Amount;
+use kelson_node::renewal::{Certifier, Renewal};
+use kelson_node::upgrade::{Cue, Replacing, Running};
 use kelson_trust::{ClientTls, Dialer, Protocol, TrustFolder};
 use tokio::sync::watch;
 
@@ -19,9 +21,7 @@ use super::ending::{Ending, Endings};
 use super::joining::{Invitation, join_as_agent};
 use super::log;
 use super::loopback::ensure_loopback;
-use super::programs::{Cue, Replacing, Running};
 use super::ranges::{DEFAULT, parse_range};
-use super::renewal::{Certifier, Renewal};
 use super::supplies::{parse_devices, parse_resource};
 use crate::exit::{Exit, Failure};
 use crate::verbs::login::parse_token;
@@ -218,7 +218,8 @@ pub(crate) async fn run(arguments: Agent) -> Result<Exit> {
 
 async fn go(arguments: Run) -> Result<Exit> {
     let running = Running::enter(&arguments.data_dir)?;
-    running.leave(go_as(&running, arguments).await)
+    running.leave(go_as(&running, arguments).await)?;
+    Ok(Exit::Done)
 }
 
 /// Runs the agent until it is to end, or to become the program of an order.

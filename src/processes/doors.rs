@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use kelson_kernel::Trust;
+use kelson_node::renewal::{Certifier, Renewal};
 use kelson_trust::{
     Addresses, ClientTls, Dialer, Entrance, Limits, Listener, Protocol, ServerTls, TrustFolder,
 };
@@ -15,7 +16,6 @@ use tokio::net::TcpListener;
 use super::joining::{Invitation, join_as_member};
 use super::loopback::{ensure_loopback, reachable};
 use super::place::Certified;
-use super::renewal::{Certifier, Renewal};
 use super::whereabouts::{Typed, Whereabouts, at_port};
 use crate::exit::Failure;
 

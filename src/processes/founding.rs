@@ -8,6 +8,8 @@ use clap::Args;
 use kelson_kernel::Place;
 use kelson_model::access::{FIRST_ADMIN, Role};
 use kelson_model::framework::Ceiling;
+use kelson_node::files;
+use kelson_node::renewal::now;
 use kelson_trust::{
     Addresses, Authority, Credentials, Identity, MACHINE_LIFE, PERSON_LIFE, PinnedSigner, Proof,
     TrustFolder,
@@ -15,10 +17,8 @@ use kelson_trust::{
 
 use super::kernel::start_member;
 use super::log;
-use super::renewal::now;
 use super::whereabouts::{Typed, Whereabouts};
 use crate::exit::{Exit, Failure};
-use crate::files;
 use crate::output::say;
 
 /// Stands in a data directory while a cluster is founded there, and says by what.

@@ -166,7 +166,7 @@ async fn ask(
 fn keep(data_dir: &Path, given: &Given) -> Result<()> {
     let folder = TrustFolder::of(data_dir);
     folder.save_addresses(&given.addresses)?;
-    super::programs::Running::forget(data_dir)?;
+    kelson_node::upgrade::Running::forget(data_dir)?;
     folder.pin_signer(given.signer.as_ref())?;
     folder
         .save(&given.identity, &given.bundle)

@@ -28,6 +28,8 @@ use kelson_model::quantity::Millis;
 use kelson_model::report::LoopReport;
 use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
+use kelson_node::files;
+use kelson_node::upgrade::{Cue, Replacing, Running};
 use kelson_plugin_host::{HostConfig, WasmHost, kernel_cache_dir};
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::{Config, Hooks, Problem, Unusable, Validator, before, run_reconciler};
@@ -47,12 +49,10 @@ use super::joining::Invitation;
 use super::log;
 use super::note::Note;
 use super::place::{place_of, settle_at};
-use super::programs::{Cue, Replacing, Running};
 use super::sources;
 use super::whereabouts::Typed;
 use crate::connect::own_credentials;
 use crate::exit::{Exit, Failure};
-use crate::files;
 use crate::output::emit;
 use crate::verbs::login::parse_token;
 use crate::verbs::manifests::ask;
@@ -181,7 +181,8 @@ pub(crate) async fn run(arguments: Kernel) -> Result<Exit> {
 async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>) -> Result<Exit> {
     log::start()?;
     let running = Running::enter(&arguments.data_dir)?;
-    running.leave(serve_as(&running, arguments, typed, invitation).await)
+    running.leave(serve_as(&running, arguments, typed, invitation).await)?;
+    Ok(Exit::Done)
 }
 
 /// Runs the member until it is to end, or to become the program of an order.

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use super::programs::{WATCH_TRIAL, watch_trial};
+use kelson_node::upgrade::{WATCH_TRIAL, watch_trial};
 
 /// Runs the mode that the arguments name, if they name one.
 ///
@@ -18,7 +18,9 @@ pub(crate) fn run() -> Option<ExitCode> {
         [mode] if mode == "gate" => Some(kelson_agent::run_gate()),
         [mode] if mode == "check" => Some(kelson_agent::run_check()),
         [mode, data_dir, parent, millis] if mode == WATCH_TRIAL => {
-            watch_trial(Path::new(data_dir), parent, millis)
+            watch_trial(Path::new(data_dir), parent, millis, || {
+                drop(super::log::start())
+            })
         }
         _ => None,
     }

@@ -10,10 +10,10 @@ use kelson_model::grant::{
 };
 use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
+use kelson_node::files::read_bounded;
 
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::files::read_bounded;
 use crate::output::{Palette, Table, plain, print, say};
 use crate::verbs::ca::{self, Step};
 

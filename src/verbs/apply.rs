@@ -16,6 +16,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
+use kelson_node::files;
 use kelson_reconciler::Mirror;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 use kelson_reconciler_core::window::closed;
@@ -27,7 +28,6 @@ use super::plan::{now_wall, observe};
 use super::source::done;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::files;
 use crate::output::{plain, say};
 
 /// Most bytes of a saved plan.

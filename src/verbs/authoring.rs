@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use kelson_model::certified::Level;
 use kelson_model::quantity::Bytes;
 use kelson_model::text::number;
+use kelson_node::files;
 use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::Limits;
 use kelson_trust::Signer;
@@ -26,7 +27,6 @@ use super::manifests::Schedulers;
 use super::replay::{self, Replay};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::files;
 use crate::output::{Format, Palette, Tint, emit, plain_lines, print, say};
 use crate::processes::compile::compiler;
 

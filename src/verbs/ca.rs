@@ -9,13 +9,13 @@ use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::text;
 use kelson_model::token::{TokenAnswer, TokenRequest};
+use kelson_node::renewal::now;
 use kelson_trust::{Addresses, CaBundle, Certified, Credentials, Proof, Token};
 
 use crate::connect::{address_here, own_credentials};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Table, plain, print, say};
-use crate::processes::renewal::now;
 
 const PATH: &str = "/v1/ca";
 /// How many machines are named that have not followed.

@@ -12,6 +12,9 @@ use kelson_kernel::SUPPORTS;
 use kelson_model::cluster::{ClusterChange, ClusterRequest, Program, ProgramName, SignedProgram};
 use kelson_model::id::Digester;
 use kelson_model::principal::Principal;
+use kelson_node::files;
+use kelson_node::renewal::now;
+use kelson_node::upgrade::{Abilities, digest_of};
 use kelson_trust::Signer;
 use serde_json::json;
 
@@ -19,10 +22,7 @@ use super::version::VERSION;
 use crate::arguments::Arguments;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::files;
 use crate::output::{emit, print, say};
-use crate::processes::programs::{Abilities, digest_of};
-use crate::processes::renewal::now;
 
 /// Most bytes of a signature's file.
 const SIGNED_BYTES: u64 = 4 << 10;

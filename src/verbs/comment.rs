@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::report::API_VERSION;
+use kelson_node::files;
 use kelson_reconciler::notify::{Dialect, Forge, Posted, Undelivered};
 use kelson_trust::{Fetcher, Secret};
 use serde_json::json;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::files;
 use crate::output::print;
 
 /// Where the token is. It is no flag, which everybody on the machine could read.

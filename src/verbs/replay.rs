@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::text::number;
+use kelson_node::files;
 use kelson_plugin_host::WasmHost;
 use kelson_workbench::{Replayed, Subject};
 use serde_json::json;
@@ -14,7 +15,7 @@ use super::authoring::{is_for_people, meant, no};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Format, Palette, Tint, emit, plain, plain_lines, print, say};
-use crate::{files, runtime};
+use crate::runtime;
 
 /// Most bytes of a recording.
 const MOST_BYTES: usize = 512 << 20;

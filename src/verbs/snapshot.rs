@@ -13,6 +13,7 @@ use kelson_kernel::archive::{
 use kelson_model::archive::{ArchiveReport, ArchiveRestored, ArchiveSaved};
 use kelson_model::report::API_VERSION;
 use kelson_model::text::number;
+use kelson_node::renewal::now as wall;
 use kelson_trust::PinnedSigner;
 
 use crate::context::Context;
@@ -20,7 +21,6 @@ use crate::exit::{Exit, Failure};
 use crate::output::{print, say};
 use crate::processes::founding::Founding;
 use crate::processes::log;
-use crate::processes::renewal::now as wall;
 use crate::processes::whereabouts::Typed;
 
 /// What may be typed behind `snapshot`.

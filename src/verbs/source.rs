@@ -14,6 +14,7 @@ use kelson_model::report::SourceStatus;
 use kelson_model::request::{DeclareSource, RemoveObject, Request};
 use kelson_model::spec::Spec;
 use kelson_model::view::List;
+use kelson_node::files::read_bounded;
 use kelson_reconciler_core::manifest::{Kinds, flaws_of_declaration};
 use serde_json::{Map, Value, json};
 
@@ -21,7 +22,6 @@ use super::status::{short, tint_of_health, tint_of_sync};
 use super::target::{query_of, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::files::read_bounded;
 use crate::output::{Cell, Palette, Table, from_yaml, plain, print, say};
 
 /// What may be typed behind `source`.

@@ -5,6 +5,7 @@ use clap::Args;
 use kelson_model::report::Validation;
 use kelson_model::source::Fault;
 use kelson_model::text::number;
+use kelson_node::files;
 use kelson_reconciler::source::{ManifestSource as _, WorkTree};
 use kelson_reconciler::validation;
 use kelson_reconciler_core::manifest::{Kinds, fix};
@@ -13,7 +14,6 @@ use kelson_reconciler_core::render::replacement;
 use super::manifests::{Schedulers, Where, of_overlay};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::files;
 use crate::output::{Output, Palette, Tint, emit, fault, github, plain, print, sarif, say};
 
 /// What may be typed behind `validate`.

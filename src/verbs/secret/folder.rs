@@ -9,9 +9,9 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use kelson_model::object::{Namespace, is_valid_name};
 use kelson_model::secret::{FOLDER, Kept, KeysReport, MAX_FILE, SecretName, key_id};
+use kelson_node::files;
 
 use crate::exit::Failure;
-use crate::files;
 
 /// The file that lists public keys, one on each line.
 const RECIPIENTS: &str = "recipients";

@@ -14,6 +14,7 @@ use kelson_model::secret::{
     Kept, KeysChange, KeysReport, KeysRequest, MAX_FILE, SecretName, ShowAnswer, ShowRequest,
     key_id,
 };
+use kelson_node::files;
 use kelson_trust::{AgeKey, Plaintext, encrypt, on_members};
 use serde_json::json;
 use tokio::time::timeout;
@@ -22,7 +23,6 @@ use super::folder::{Folder, Recipients};
 use super::typing::{edited, typed};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::files;
 use crate::output::{Palette, Table, emit, failure, now, plain, print, say};
 
 const KEYS: &str = "/v1/secrets/keys";

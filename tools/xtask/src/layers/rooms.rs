@@ -80,6 +80,16 @@ pub(crate) const ROOMS: &[Room] = &[
     ),
     room("kelson-client", &["kelson-model", "kelson-trust"]),
     room(
+        "kelson-node",
+        &[
+            "kelson-model",
+            "kelson-trust",
+            "kelson-client",
+            "kelson-kernel-core",
+            "kelson-kernel",
+        ],
+    ),
+    room(
         "kelson-fleet",
         &["kelson-model", "kelson-proto", "kelson-trust"],
     ),

@@ -22,7 +22,7 @@ const AGAIN: Duration = Duration::from_millis(250);
 const LONGEST: Duration = Duration::from_secs(60);
 
 /// Who certifies a machine, and knows whom to believe.
-pub(super) enum Certifier {
+pub enum Certifier {
     /// A member does so itself; and what hosts its certificate names.
     Own(Trust, Vec<String>),
     /// Members do, for an agent.
@@ -30,17 +30,19 @@ pub(super) enum Certifier {
 }
 
 /// Keeps the certificate of a machine new, and has it believe whom the cluster believes.
-pub(super) struct Renewal {
-    pub(super) folder: TrustFolder,
-    pub(super) certifier: Certifier,
+pub struct Renewal {
+    /// Where the certificate and the CAs are stored.
+    pub folder: TrustFolder,
+    /// The issuer of new certificates.
+    pub certifier: Certifier,
     /// The way to the kernel, wherever its members are by now; of a member, to itself.
-    pub(super) kernel: Dialer,
+    pub kernel: Dialer,
     /// What it is served with, where it is.
-    pub(super) server: Option<ServerTls>,
+    pub server: Option<ServerTls>,
     /// What it is asked with.
-    pub(super) client: ClientTls,
+    pub client: ClientTls,
     /// Hears of each entry that changes the CAs of the cluster.
-    pub(super) authorities: watch::Receiver<Index>,
+    pub authorities: watch::Receiver<Index>,
 }
 
 impl Renewal {
@@ -50,7 +52,7 @@ impl Renewal {
     /// *Guarantees*: connections that stand go on until the old certificate is nearly over; the
     /// next handshake has the new one. What fails is said and tried again, and all stays as it was
     /// until then.
-    pub(super) async fn run(mut self) {
+    pub async fn run(mut self) {
         let mut followed = Index(0);
         let mut pause = AGAIN;
         loop {
@@ -163,7 +165,7 @@ impl Renewal {
 }
 
 /// A client that speaks as the machine whose folder this is.
-pub(super) fn client_of(
+pub(crate) fn client_of(
     folder: &TrustFolder,
     kernel: &Dialer,
     own: &KeyedCertificate,
@@ -180,7 +182,7 @@ pub(super) fn client_of(
 }
 
 /// The wall clock.
-pub(crate) fn now() -> WallTime {
+pub fn now() -> WallTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let ms = since.unwrap_or_default().as_millis();
     WallTime(u64::try_from(ms).unwrap_or(u64::MAX))

@@ -23,9 +23,9 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::folder::digest_of;
-use super::running::{OWN, Running};
-use crate::processes::renewal::client_of;
+use super::process::{OWN, Running};
+use super::store::digest_of;
+use crate::renewal::client_of;
 
 const REPLACEMENT: &str = "/v1/cluster/replacement";
 /// Between two questions while it is this machine's turn.
@@ -40,13 +40,15 @@ const SAID_BYTES: u64 = 4 << 10;
 /// What a program says of itself when it is tried.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Abilities {
-    pub(crate) version: String,
-    pub(crate) supports: Supports,
+pub struct Abilities {
+    /// Its release version.
+    pub version: String,
+    /// The cluster versions that it supports.
+    pub supports: Supports,
 }
 
 /// How a machine hears that its turn has come, without asking.
-pub(crate) enum Cue {
+pub enum Cue {
     /// From its own state.
     Member(MemberId, watch::Receiver<State>),
     /// With its lease.
@@ -95,13 +97,13 @@ impl From<io::Error> for Unready {
 }
 
 /// A machine that has a signer pinned.
-pub(crate) struct Replacing {
+pub struct Replacing {
     running: Running,
     folder: TrustFolder,
     signer: PinnedSigner,
     kernel: Dialer,
     /// The digest of what runs.
-    pub(crate) own: Digest,
+    pub own: Digest,
     /// The order whose program is ready.
     prepared: Option<ReplacementOrder>,
 }
@@ -111,7 +113,7 @@ impl Replacing {
     ///
     /// # Errors
     /// The signer, or the file of this process, cannot be read.
-    pub(crate) fn new(running: &Running, data_dir: &Path, kernel: &Dialer) -> Result<Option<Self>> {
+    pub fn new(running: &Running, data_dir: &Path, kernel: &Dialer) -> Result<Option<Self>> {
         let folder = TrustFolder::of(data_dir);
         let Some(signer) = folder.signer()? else {
             return Ok(None);
@@ -131,7 +133,7 @@ impl Replacing {
     ///
     /// *Guarantees:* an order is given back only right after a majority has confirmed it.
     /// *Caveats:* outside its turn a machine asks nothing.
-    pub(crate) async fn run(this: Option<Self>, mut cue: Cue) -> ReplacementOrder {
+    pub async fn run(this: Option<Self>, mut cue: Cue) -> ReplacementOrder {
         let Some(mut this) = this else {
             return std::future::pending().await;
         };

@@ -122,7 +122,7 @@ impl Folder {
 ///
 /// # Errors
 /// It cannot be read.
-pub(crate) fn digest_of(path: &Path) -> io::Result<(Digest, u64)> {
+pub fn digest_of(path: &Path) -> io::Result<(Digest, u64)> {
     let mut file = File::open(path)?;
     let (mut digester, mut piece) = (Digester::default(), vec![0; 256 << 10]);
     loop {

@@ -15,12 +15,11 @@ use anyhow::{Context as _, Result};
 use kelson_model::quantity::Millis;
 use rustix::process::{Pid, Signal, getppid, kill_process};
 
-use super::folder::Folder;
-use super::running::{OWN, is_own};
-use crate::processes::log;
+use super::process::{OWN, is_own};
+use super::store::Folder;
 
 /// The first argument of a watcher.
-pub(crate) const WATCH_TRIAL: &str = "watch-trial";
+pub const WATCH_TRIAL: &str = "watch-trial";
 /// How much later than its time a program is killed: one that can is to give way by itself.
 const GRACE: Millis = Millis(10_000);
 /// Between two looks.
@@ -40,8 +39,14 @@ pub(super) fn start(data_dir: &Path, patience: Millis) -> Result<()> {
     started.map(drop).context("cannot start its watcher")
 }
 
-/// Kills its parent where that is still on trial after so many milliseconds.
-pub(crate) fn watch_trial(data_dir: &Path, parent: &OsStr, millis: &OsStr) -> Option<ExitCode> {
+/// Kills its parent where that is still on trial after so many milliseconds. `start_log` is called
+/// only then, before the kill is logged.
+pub fn watch_trial(
+    data_dir: &Path,
+    parent: &OsStr,
+    millis: &OsStr,
+    start_log: fn(),
+) -> Option<ExitCode> {
     let id: i32 = parent.to_str()?.parse().ok()?;
     let patience = Duration::from_millis(millis.to_str()?.parse().ok()?);
     let (parent, folder, begun) = (Pid::from_raw(id)?, Folder::of(data_dir), Instant::now());
@@ -55,7 +60,7 @@ pub(crate) fn watch_trial(data_dir: &Path, parent: &OsStr, millis: &OsStr) -> Op
         // It may have given way on a disk that is too full to write that down.
         if !is_own(Path::new(&format!("/proc/{id}/exe"))) {
             let killed = kill_process(parent, Signal::KILL);
-            drop(log::start());
+            start_log();
             tracing::warn!(?killed, "a program hangs on trial, and is killed");
         }
         break;

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail};
 ///
 /// # Errors
 /// When it cannot be written.
-pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
+pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
     let beside = path.with_file_name(name);
@@ -41,7 +41,7 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<()> {
 ///
 /// # Errors
 /// When it cannot be made.
-pub(crate) fn make_own_folder(path: &Path) -> Result<()> {
+pub fn make_own_folder(path: &Path) -> Result<()> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700);
     let made = builder.create(path);
@@ -52,7 +52,7 @@ pub(crate) fn make_own_folder(path: &Path) -> Result<()> {
 ///
 /// # Errors
 /// When it cannot be read, or is longer.
-pub(crate) fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>> {
+pub fn read_bounded(path: &Path, limit: u64) -> Result<Vec<u8>> {
     let mut content = Vec::new();
     let read = File::open(path)
         .and_then(|file| file.take(limit.saturating_add(1)).read_to_end(&mut content))

@@ -15,9 +15,8 @@ use kelson_trust::TrustFolder;
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tracing::{info, warn};
 
-use super::folder::{Folder, Record, Trial};
-use super::watcher;
-use crate::exit::Exit;
+use super::store::{Folder, Record, Trial};
+use super::watchdog;
 
 /// The file of this process, also where its name has gone to another.
 pub(super) const OWN: &str = "/proc/self/exe";
@@ -26,7 +25,7 @@ const REAP: Duration = Duration::from_secs(2);
 
 /// The program that this process is. Clones are the same one.
 #[derive(Debug, Clone)]
-pub(crate) struct Running {
+pub struct Running {
     pub(super) folder: Folder,
     data_dir: PathBuf,
     path: PathBuf,
@@ -40,7 +39,7 @@ impl Running {
     ///
     /// # Errors
     /// The system gives no thread, or does not say what runs.
-    pub(crate) fn enter(data_dir: &Path) -> Result<Self> {
+    pub fn enter(data_dir: &Path) -> Result<Self> {
         let running = Self {
             folder: Folder::of(data_dir),
             data_dir: data_dir.to_owned(),
@@ -80,7 +79,7 @@ impl Running {
     ///
     /// # Errors
     /// That cannot be written.
-    pub(crate) fn forget(data_dir: &Path) -> Result<()> {
+    pub fn forget(data_dir: &Path) -> Result<()> {
         Folder::of(data_dir).clear()
     }
 
@@ -89,9 +88,9 @@ impl Running {
     ///
     /// # Errors
     /// What it has ended with.
-    pub(crate) fn leave(&self, ended: Result<Option<ReplacementOrder>>) -> Result<Exit> {
+    pub fn leave(&self, ended: Result<Option<ReplacementOrder>>) -> Result<()> {
         match ended {
-            Ok(None) => Ok(Exit::Done),
+            Ok(None) => Ok(()),
             Ok(Some(order)) => Err(self.go_over(&order)),
             Err(error) => {
                 self.give_way(&format!("{error:#}"));
@@ -151,7 +150,7 @@ impl Running {
     /// Returns only where neither that program nor this one can be started.
     fn go_over(&self, order: &ReplacementOrder) -> anyhow::Error {
         let trial = self.trial_of(order);
-        let why = match watcher::start(&self.data_dir, trial.patience) {
+        let why = match watchdog::start(&self.data_dir, trial.patience) {
             Ok(()) => exec(&self.folder.file(&trial.digest)),
             Err(error) => error,
         };
