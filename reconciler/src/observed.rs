@@ -182,7 +182,7 @@ impl Mirror {
     fn put(&mut self, row: &Row, now: Option<WallTime>) -> Result<Changes, RowError> {
         let json = row.json.as_deref();
         match row.kind {
-            RowKind::Object => self.put_object(&row.key, json),
+            RowKind::Object => Ok(self.put_object(&row.key, json.map(rows::object).transpose()?)),
             RowKind::Task => self.put_task(&row.key, json, now),
             RowKind::Source => {
                 let record = json.map(serde_json::from_str::<SourceRecord>).transpose()?;
@@ -230,8 +230,15 @@ impl Mirror {
         }
     }
 
-    fn put_object(&mut self, row: &str, json: Option<&str>) -> Result<Changes, RowError> {
-        let object = json.map(rows::object).transpose()?;
+    /// Adds or replaces objects as if the kernel had reported them, for a dry run.
+    pub fn assume(&mut self, objects: Vec<ObservedObject>) {
+        for object in objects {
+            let changes = self.put_object(&object.key.to_string(), Some((object, false)));
+            self.counts.add(changes);
+        }
+    }
+
+    fn put_object(&mut self, row: &str, object: Option<(ObservedObject, bool)>) -> Changes {
         let key = match &object {
             Some((object, _)) => self.object_keys.insert(row.to_owned(), object.key.clone()),
             None => self.object_keys.remove(row),
@@ -247,12 +254,12 @@ impl Mirror {
             ..Changes::default()
         };
         let Some((object, is_leaving)) = object else {
-            return Ok(changes);
+            return changes;
         };
         let key = object.key.clone();
         if is_leaving {
             self.leaving.insert(key, object);
-            return Ok(changes);
+            return changes;
         }
         if is_unwell(&object) {
             let unwell = self.unwell.entry(object.source.clone()).or_default();
@@ -268,7 +275,7 @@ impl Mirror {
         }
         changes.objects = before.as_ref() != Some(&object);
         self.objects.insert(key, object);
-        Ok(changes)
+        changes
     }
 
     fn remove_object(&mut self, key: &ObjectKey) -> Option<ObservedObject> {

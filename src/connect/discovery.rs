@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kelson_client::{Address, Client, DEFAULT_ADDRESS, Supervisor, parse_addresses};
-use kelson_reconciler::source::GitSource;
+use kelson_reconciler::source::{GitSource, open_repository};
 
 use super::credentials::{load, load_if_there, own_file};
 use crate::dev_directory::{self, Living, Ready};
 use crate::exit::{Exit, Failure};
 use crate::output::{plain, say};
-use crate::verbs::manifests::open_repository;
 
 /// How long a `dev` that is starting is waited for.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -285,7 +285,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::verbs::narrowed;
 
     fn here() -> Where {
         Where {
@@ -367,7 +366,7 @@ mod tests {
             let key = declared::key_of(&record.name).unwrap();
             let object = json!({"key": key, "spec": spec, "generation": generation});
             let mut mirror = rows(&[], "one");
-            narrowed::take_in(&mut mirror, vec![narrowed::row(&key, &object)]);
+            mirror.assume(vec![serde_json::from_value(object).unwrap()]);
             mirror
         };
         let folder = tempfile::tempdir().unwrap();

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::developing;
 use super::init::make_repository;
-use super::manifests::Schedulers;
+use super::manifests::open_checker;
 use super::replay::{self, Replay};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -166,7 +166,7 @@ pub(super) fn no(message: String) -> Failure {
 
 /// Says of a word whether a kind or a framework in the box has it as its name.
 fn in_the_box() -> Result<impl Fn(&str) -> bool> {
-    let kinds = Schedulers::open()?.kinds();
+    let kinds = open_checker()?.kinds();
     Ok(move |word: &str| {
         kinds.schema(word).is_some() || kelson_plugins_bundle::component(word).is_some()
     })

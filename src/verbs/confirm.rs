@@ -7,9 +7,8 @@ use clap::Args;
 use kelson_model::request::{Confirm as ConfirmRequest, Request};
 use kelson_model::source::Held;
 use kelson_model::view::ConfirmAnswer;
-use kelson_reconciler::source::{GitSource, SourceError};
+use kelson_reconciler::source::{GitSource, SourceError, open_repository};
 
-use super::manifests::open_repository;
 use super::status::short;
 use super::target::status;
 use crate::connect::dev_here;

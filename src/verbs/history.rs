@@ -14,9 +14,9 @@ use kelson_model::id::Revision;
 use kelson_model::object::{ObjectKey, Origin};
 use kelson_model::quantity::Millis;
 use kelson_model::view::{List, ObjectView};
+use kelson_reconciler::source::open_repository;
 use serde::Serialize;
 
-use super::manifests::open_repository;
 use super::source::Which;
 use super::status::short;
 use super::target::{Target, query_of, status, task};

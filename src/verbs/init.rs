@@ -8,7 +8,7 @@ use clap::Args;
 use kelson_model::view::InitAnswer;
 use kelson_reconciler_core::manifest::editor_schema;
 
-use super::manifests::Schedulers;
+use super::manifests::open_checker;
 use super::schema::pretty;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -124,7 +124,7 @@ pub(super) fn make_repository(folder: &Path) -> Result<()> {
 }
 
 fn files() -> Result<Vec<(&'static str, String)>> {
-    let kinds = Schedulers::open()?.kinds();
+    let kinds = open_checker()?.kinds();
     let schema = pretty(&editor_schema(&kinds))?;
     let has_python = std::env::var_os("PATH").is_some_and(|path| {
         std::env::split_paths(&path).any(|folder| folder.join("python3").is_file())

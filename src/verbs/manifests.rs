@@ -1,5 +1,4 @@
-//! Reading manifests on this side: from the working tree or a commit, checked as the reconciler
-//! checks them, without a kernel.
+//! The arguments that select manifests, and the local sandbox in which schedulers validate them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -11,15 +10,12 @@ use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
-use kelson_model::report::Validation;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
 use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
-use kelson_reconciler::source::{self, GitSource, ManifestSource, SourceError, WorkTree};
-use kelson_reconciler::{
-    Components, Foretold, Mirror, Problem, Reading, check_source, check_tree, of_rows,
-};
-use kelson_reconciler_core::manifest::{FRAMEWORK, Kinds};
+use kelson_reconciler::source::{GitSource, ManifestLocation, ManifestSource, open_repository};
+use kelson_reconciler::{Components, ManifestChecker, Problem, Reading};
+use kelson_reconciler_core::manifest::FRAMEWORK;
 
 use crate::exit::Failure;
 use crate::processes::compile::compiler;
@@ -43,28 +39,28 @@ pub(crate) struct Where {
 }
 
 impl Where {
-    /// Opens what is meant.
+    /// The location that these arguments name.
+    pub(crate) fn location(&self) -> ManifestLocation {
+        let Self {
+            repo,
+            reference,
+            path,
+            overlay,
+        } = self.clone();
+        ManifestLocation {
+            repo,
+            reference,
+            path,
+            overlay,
+        }
+    }
+
+    /// Opens the manifests.
     ///
     /// # Errors
     /// When there is no such folder, repository or commit.
     pub(crate) fn open(&self) -> Result<Arc<dyn ManifestSource>> {
-        self.open_with(source::Limits::default())
-    }
-
-    /// The same within other limits.
-    ///
-    /// # Errors
-    /// Those of [`open`](Self::open).
-    pub(crate) fn open_with(&self, limits: source::Limits) -> Result<Arc<dyn ManifestSource>> {
-        let path = self.path.as_deref();
-        match &self.reference {
-            None => Ok(Arc::new(WorkTree::open_with(&self.repo, path, limits)?)),
-            Some(reference) => {
-                let source = Arc::new(open_within(&self.repo, path, limits)?);
-                let revision = source.resolve(reference)?;
-                Ok(Arc::new(source.at(revision)))
-            }
-        }
+        Ok(self.location().open()?)
     }
 }
 
@@ -76,110 +72,37 @@ pub(crate) fn of_overlay(overlay: Option<&str>) -> Reading {
     }
 }
 
-/// Opens a repository to read any commit of it, whatever is checked out.
+/// Makes the sandbox. What comes in the box is loaded when it is first asked, and compiled
+/// components are kept in the user's cache.
 ///
 /// # Errors
-/// When there is none.
-pub(crate) fn open_repository(
-    repo: &std::path::Path,
-    path: Option<&str>,
-) -> Result<GitSource, SourceError> {
-    open_within(repo, path, source::Limits::default())
-}
-
-fn open_within(
-    repo: &std::path::Path,
-    path: Option<&str>,
-    limits: source::Limits,
-) -> Result<GitSource, SourceError> {
-    match GitSource::open_with(repo, None, path, limits) {
-        // Which branch it would follow does not matter here.
-        Err(SourceError::DetachedHead { .. }) => {
-            GitSource::open_with(repo, Some("main"), path, limits)
-        }
-        other => other,
+/// When the cache cannot be used.
+pub(crate) fn open_checker() -> Result<ManifestChecker> {
+    let host = WasmHost::new(HostConfig {
+        compiler: compiler(),
+        ..HostConfig::new(command_cache_dir()?)
+    })?;
+    let mut components = Sandbox {
+        host,
+        described: Mutex::default(),
+        boxed: BTreeMap::new(),
+    };
+    let mut built_in = Vec::new();
+    for bundled in kelson_plugins_bundle::ALL {
+        let digest = Digest::of(bundled.component);
+        let unloaded = (bundled.component, OnceLock::new());
+        components.boxed.insert(digest.clone(), unloaded);
+        let description = serde_json::from_str(bundled.description)
+            .context("a scheduler in the box cannot be used")?;
+        let namespace = Namespace::default_namespace();
+        built_in.push(FrameworkRow {
+            built_in: true,
+            component: Some(digest),
+            description: Some(description),
+            ..FrameworkRow::new(&ObjectKey::new(FRAMEWORK, namespace, bundled.name))
+        });
     }
-}
-
-/// The sandbox that schedulers are asked in for what they handle.
-pub(crate) struct Schedulers {
-    components: Arc<dyn Components>,
-    /// What came in the box.
-    built_in: Vec<FrameworkRow>,
-}
-
-impl Schedulers {
-    /// Makes the sandbox. What comes in the box is loaded when it is first asked, and compiled
-    /// components are kept in the user's cache.
-    ///
-    /// # Errors
-    /// When the cache cannot be used.
-    pub(crate) fn open() -> Result<Self> {
-        let host = WasmHost::new(HostConfig {
-            compiler: compiler(),
-            ..HostConfig::new(command_cache_dir()?)
-        })?;
-        let mut components = Sandbox {
-            host,
-            described: Mutex::default(),
-            boxed: BTreeMap::new(),
-        };
-        let mut built_in = Vec::new();
-        for bundled in kelson_plugins_bundle::ALL {
-            let digest = Digest::of(bundled.component);
-            let unloaded = (bundled.component, OnceLock::new());
-            components.boxed.insert(digest.clone(), unloaded);
-            let description = serde_json::from_str(bundled.description)
-                .context("a scheduler in the box cannot be used")?;
-            let namespace = Namespace::default_namespace();
-            built_in.push(FrameworkRow {
-                built_in: true,
-                component: Some(digest),
-                description: Some(description),
-                ..FrameworkRow::new(&ObjectKey::new(FRAMEWORK, namespace, bundled.name))
-            });
-        }
-        Ok(Self {
-            components: Arc::new(components),
-            built_in,
-        })
-    }
-
-    /// The kinds that come in the box.
-    pub(crate) fn kinds(&self) -> Kinds {
-        of_rows(&self.built_in).0
-    }
-
-    /// Reads and checks all manifests of a source, those of frameworks that are in it among them.
-    /// `there`: what the kernel has that it is for, as far as that is known.
-    ///
-    /// # Errors
-    /// When the source as a whole cannot be read.
-    pub(crate) fn check(
-        &self,
-        source: &dyn ManifestSource,
-        there: &Mirror,
-        reading: Reading,
-    ) -> Result<Foretold> {
-        let objects = there.changeable();
-        let there = there.frameworks().filter(|row| !row.built_in).cloned();
-        let frameworks = self.built_in.iter().cloned().chain(there).collect();
-        Ok(check_source(
-            source,
-            frameworks,
-            objects,
-            &self.components,
-            reading,
-        )?)
-    }
-
-    /// Checks the plain manifests of a source and each of its overlays.
-    ///
-    /// # Errors
-    /// When the source as a whole cannot be read.
-    pub(crate) fn check_all(&self, source: &dyn ManifestSource) -> Result<(Validation, Kinds)> {
-        Ok(check_tree(source, self.built_in.clone(), &self.components)?)
-    }
+    Ok(ManifestChecker::new(Arc::new(components), built_in))
 }
 
 /// A component in the box, and what came of loading it.

@@ -16,9 +16,10 @@ use kelson_model::quantity::Millis;
 use kelson_model::request::Request;
 use kelson_model::source::SourceRecord;
 use kelson_model::view::ObjectView;
+use kelson_reconciler::source::open_repository;
 
 use super::history;
-use super::manifests::{open_repository, resolve_revision};
+use super::manifests::resolve_revision;
 use super::source::{Which, done, objects_of};
 use super::status::short;
 use super::target::{Target, query_of, status};

@@ -2,37 +2,24 @@
 //! on a fork of the state.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::{Client, WatchBatch};
+use kelson_client::{Client, ClientError, WatchBatch};
 use kelson_model::code::Code;
-use kelson_model::declared::{self, VerifyMode};
-use kelson_model::id::{Digest, Index, Revision};
-use kelson_model::namespace::NAMESPACE;
-use kelson_model::object::{Namespace, ObjectKey};
-use kelson_model::overrides::{Order, Override};
+use kelson_model::id::Index;
+use kelson_model::object::Namespace;
 use kelson_model::preview::{PlanRequest, Preview, Step};
-use kelson_model::report::API_VERSION;
-use kelson_model::secret::Kept;
-use kelson_model::source::{Fault, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_model::view::{List, NamespaceView};
 use kelson_reconciler::client::{Batch, Row, RowKind};
-use kelson_reconciler::source::{GitSource, ManifestSource, Tip};
-use kelson_reconciler::{Desired, Foretold, Lineage, Mirror, plan_source, validation};
-use kelson_reconciler_core::manifest::FRAMEWORK;
-use kelson_reconciler_core::plan::{Plan as CorePlan, StepKind, left_volumes, lowered_limits};
-use kelson_reconciler_core::render::{Mark, Texts, plan_lines, summary};
-use kelson_reconciler_core::review::Review;
-use serde::Serialize;
-use serde_json::Value;
+use kelson_reconciler::{
+    Draft, Mirror, NamespaceScope, PlanError, PlanOptions, PlanReport, Planner,
+};
+use kelson_reconciler_core::plan::Plan as CorePlan;
+use kelson_reconciler_core::render::{Mark, Texts, plan_lines};
 
-use super::declaring::Ahead;
-use super::manifests::{Schedulers, Where, open_repository};
-use super::narrowed::observe_allowed;
-use super::source::meant;
+use super::manifests::{Where, open_checker};
 use super::validate::warned;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -59,172 +46,52 @@ pub(crate) struct Plan {
     exit_code: bool,
 }
 
-/// What would change.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Report {
-    api_version: String,
-    kind: String,
-    revision: Option<Revision>,
-    changes: bool,
-    summary: String,
-    errors: Vec<Fault>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<Fault>,
-    plan: CorePlan,
-    preview: Option<Preview>,
-}
-
 pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
-    let schedulers = Schedulers::open()?;
+    let checker = open_checker()?;
     // What is wrong here is told before a kernel is looked for.
     arguments.place.open()?;
     let client = context.client().await?;
-    let (in_force, narrowed) = observe_allowed(&client, context).await?;
-    let ahead = Ahead {
+    let (in_force, scope) = observe_allowed(&client, context).await?;
+    let planner = Planner {
         in_force: &in_force,
-        narrowed: narrowed.as_ref(),
-        place: &arguments.place,
-        schedulers: &schedulers,
+        scope: scope.as_ref(),
+        location: &arguments.place.location(),
+        checker: &checker,
+        now: now_wall(),
     };
-    let (record, declared) = match (record_of(arguments, &in_force), &arguments.source) {
-        // A saved plan is carried out under the declaration in force.
-        (found, _) if arguments.out.is_some() => (found?, None),
-        (Ok(record), _) => (record.clone(), ahead.known(&record)),
-        (Err(error), typed) => {
-            let added = typed.as_deref().and_then(|typed| ahead.added(typed));
-            added.map(|(record, it)| (record, Some(it))).ok_or(error)?
-        }
+    let options = PlanOptions {
+        source: arguments.source.as_deref(),
+        is_saved: arguments.out.is_some(),
     };
-    let mirror = declared.as_ref().map_or(&in_force, |it| &it.rows).clone();
-    let mut reading = mirror.reading(&record.name).unwrap_or_default();
-    reading.overlay = arguments.place.overlay.clone().or(reading.overlay);
-    let reading_is_plain = reading.overlay.is_none();
-    if let Some(narrowed) = &narrowed {
-        if arguments.out.is_some() {
-            let failure = Failure::new(Exit::Refused, "the plan of one namespace is not saved");
-            let hint = "`--out` wants a reader everywhere";
-            return Err(failure.with_code(Code::Denied).with_hint(hint).into());
-        }
-        if reading_is_plain && let Some(failure) = narrowed.wants_overlay(&record.name) {
-            return Err(failure.into());
-        }
+    let draft = planner.draft(options).map_err(failure)?;
+    if let Some(error) = &draft.history_error {
+        let error = plain(&error.to_string());
+        say(&format!(
+            "whether history was rewritten cannot be told: {error}"
+        ));
     }
-    let namespace = narrowed.as_ref().map(|it| &it.0);
-    let place = &Where {
-        path: arguments
-            .place
-            .path
-            .clone()
-            .or_else(|| mirror.folder(&record.name)),
-        ..arguments.place.clone()
-    };
-    let source = place.open_with(mirror.limits(&record.name))?;
-    let Foretold { desired, kinds } = schedulers.check(source.as_ref(), &mirror, reading)?;
-    let lineage = match is_rewritten(place, &desired, &record) {
-        true => Lineage::Rewritten,
-        false => Lineage::GoesOn,
-    };
-    let plan_by =
-        |rows: &Mirror| plan_source(&desired, rows, &record, Some(&kinds), lineage, now_wall());
-    let plan = if let Some(narrowed) = &narrowed {
-        narrowed.plan((&desired.loaded, record.name.as_str()), &mirror, plan_by)
-    } else {
-        let plan = plan_by(&mirror);
-        let rows = with_claims(&plan, &record, &mirror, place, &schedulers);
-        rows.map_or(plan, |rows| plan_by(&rows))
-    };
     if let Some(file) = &arguments.out {
-        let planned = (&arguments.place, desired.revision.as_ref());
-        super::apply::save(file, &plan, planned, &record, &mirror)?;
+        let planned = (&arguments.place, draft.desired.revision.as_ref());
+        super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
     }
-    // Who is to approve a plan wants to see what comes of it.
-    let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
-    let asker = ahead.asker(&record.name, declared.as_ref());
-    let asker = asker.filter(|_| plan.has_changes() && is_coming);
-    let preview: Option<Preview> = if let Some(asker) = asker {
-        let coming = plan.later.iter();
-        let coming = coming.filter_map(|step| desired.loaded.object(&step.object));
-        // What goes over to another source runs on.
-        let going = plan.all_steps();
-        let going = going.filter(|it| it.kind == StepKind::Delete && it.held.is_none());
-        let objects = plan
-            .to_stage(&desired.loaded)
-            .chain(coming.map(|it| &it.desired))
-            .filter(|it| namespace.is_none_or(|own| it.key.namespace == *own));
-        let request = PlanRequest {
-            source: asker,
-            objects: objects.cloned().collect(),
-            prune: going.map(|it| it.object.clone()).collect(),
-        };
-        store_components(&client, &request, &desired, source.as_ref()).await;
+    let namespace = scope.as_ref().map(NamespaceScope::namespace);
+    let mut preview: Option<Preview> = None;
+    if let Some(request) = planner.preview_request(&draft) {
+        store_components(&client, &request, &draft).await;
         let query = namespace.map(|it| format!("?namespace={it}"));
         let path = format!("/v1/plan{}", query.unwrap_or_default());
-        Some(client.post_as(&path, &request).await?)
-    } else {
-        None
-    };
-    let texts = texts(&plan, &desired, source.as_ref(), place, &record);
-    let mut checked = validation(&desired);
-    let left = left_volumes(&plan, &desired.loaded, mirror.objects(), &kinds);
-    checked.warnings.extend(left);
-    let beside = ahead.warnings(&record, declared.as_ref(), &desired, &plan);
-    checked.warnings.extend(beside);
-    if let Some(narrowed) = &narrowed {
-        let unseen = narrowed.warnings(&record.name, preview.as_ref());
-        checked.warnings.extend(unseen);
+        preview = Some(client.post_as(&path, &request).await?);
     }
-    if plan.all_steps().any(|step| step.object.kind == NAMESPACE) {
+    let mut namespaces = Vec::new();
+    if draft.changes_namespaces() {
         let query = namespace.map(|it| ("namespace", it.as_str()));
         let now: List<NamespaceView> = client.get_as("/v1/namespaces", query.as_slice()).await?;
-        let lowered = lowered_limits(&plan, &desired.loaded, &now.items);
-        checked.warnings.extend(lowered);
+        namespaces = now.items;
     }
-    if arguments.source.is_none() && reading_is_plain && !desired.loaded.overlays.is_empty() {
-        // A change of a base or an overlay is no change of this source.
-        let (all, _) = schedulers.check_all(source.as_ref())?;
-        let is_of_overlay =
-            |it: &Fault| it.code != Code::UnknownKind && !checked.errors.contains(it);
-        let more: Vec<Fault> = all.errors.into_iter().filter(is_of_overlay).collect();
-        checked.errors.extend(more);
-        let message = format!(
-            "this is the plan of {} alone, and not of what its overlays make",
-            record.name
-        );
-        let hint = "`kelson plan --env NAME` shows what would change in an environment";
-        checked
-            .warnings
-            .push(Fault::of_file(Code::Unlikely, "", message, hint));
-    }
-    let is_in_the_way = |it: &&Override| matches!(it.order, Order::Pin(_) | Order::Suspend(None));
-    for by in record.in_force(now_wall()).filter(is_in_the_way) {
-        let (message, hint) = (
-            by.to_string(),
-            "no newer revision is applied before that ends",
-        );
-        let warning = Fault::of_file(Code::Unlikely, "", message, hint);
-        checked.warnings.push(warning);
-    }
-    let verify = mirror.declaration(&mirror.repository(&record.name)).verify;
-    if plan.has_changes() && matches!(verify.mode, VerifyMode::Head | VerifyMode::Strict) {
-        let message = format!("{} takes only signed commits", record.name);
-        let hint = "a plan does not look at signatures: one that fails is held as `Unverified`";
-        let warning = Fault::of_file(Code::Unlikely, "", message, hint);
-        checked.warnings.push(warning);
-    }
-    let report = Report {
-        api_version: API_VERSION.to_owned(),
-        kind: "Plan".to_owned(),
-        revision: desired.revision.clone(),
-        changes: plan.has_changes() || plan.is_blocked,
-        summary: summary(&plan),
-        errors: checked.errors,
-        warnings: checked.warnings,
-        plan,
-        preview,
-    };
+    let (source, texts) = (draft.record.name.clone(), planner.texts(&draft));
+    let report = planner.report(draft, preview, &namespaces)?;
     let palette = context.palette();
-    let review = report.review(&record.name, &texts);
+    let review = report.review(&source, &texts);
     match reviewed(context.common.output, review) {
         Some(text) => emit(&text)?,
         None => print(context.format(), &report, |_| {
@@ -235,99 +102,26 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     Ok(if is_no { Exit::No } else { Exit::Done })
 }
 
-/// The source that the manifests are for: the one that is named, or has that overlay, else the
-/// first that has applied a commit of this repository, or the only one.
-fn record_of(arguments: &Plan, mirror: &Mirror) -> Result<SourceRecord> {
-    let names = mirror.sources().map(|record| record.name.as_str());
-    let overlay = &arguments.place.overlay;
-    let name = match (&arguments.source, overlay) {
-        (Some(typed), _) => meant(Some(typed), names)?,
-        (None, Some(_)) => meant(
-            None,
-            names.filter(|it| mirror.declaration(it).overlay == *overlay),
-        )?,
-        (None, None) => {
-            let here = open_repository(&arguments.place.repo, None).ok();
-            let is_here = |name: &str| {
-                let applied = mirror.source(name).and_then(|it| it.applied.as_ref());
-                here.as_ref()
-                    .zip(applied)
-                    .is_some_and(|(git, it)| git.commit(it).is_ok())
-            };
-            let is_overlay = |name: &str| mirror.declaration(name).overlay.is_some();
-            let (known, others): (Vec<&str>, Vec<&str>) = names.partition(|it| is_here(it));
-            let order = |it: &&str| (is_overlay(it), declared::key_of(it));
-            match known.into_iter().min_by_key(order) {
-                Some(name) => name,
-                None if others.is_empty() => "dev",
-                // No source has applied a commit of this repository: none is guessed.
-                None => meant(None, others.into_iter().filter(|it| !is_overlay(it)))?,
-            }
+fn failure(error: PlanError) -> anyhow::Error {
+    let message = error.to_string();
+    let failure = match error {
+        PlanError::Source(error) => return error.into(),
+        PlanError::SourceName(error) => error.into(),
+        PlanError::ScopedSave => Failure::new(Exit::Refused, message)
+            .with_code(Code::Denied)
+            .with_hint("`--out` wants a reader everywhere"),
+        PlanError::UnreadableEnvironment(..) => {
+            Failure::usage(message).with_hint("name its overlay with --overlay")
         }
     };
-    Ok(mirror.source(name).cloned().unwrap_or(SourceRecord {
-        name: name.to_owned(),
-        ..SourceRecord::default()
-    }))
-}
-
-/// The rows once the other sources of the same branch have read these files too, and said which of
-/// the objects they want that the plan lets go of; `None` where there are none of either.
-fn with_claims(
-    plan: &CorePlan,
-    record: &SourceRecord,
-    mirror: &Mirror,
-    place: &Where,
-    schedulers: &Schedulers,
-) -> Option<Mirror> {
-    let going = plan.all_steps().filter(|step| step.kind.lets_go());
-    let going: Vec<ObjectKey> = going.map(|step| step.object.clone()).collect();
-    if going.is_empty() {
-        return None;
-    }
-    let git = open_repository(&place.repo, None).ok()?;
-    let is_beside = |it: &&SourceRecord| {
-        let is_here = it
-            .observed
-            .as_ref()
-            .is_some_and(|at| git.commit(at).is_ok());
-        let follows = it.branch == record.branch && it.pin(now_wall()).is_none();
-        it.name != record.name && is_here && follows
-    };
-    let claims_of = |name: &str| {
-        let mut theirs = place.clone();
-        if mirror.repository(name) != mirror.repository(&record.name) {
-            theirs.path = mirror.folder(name);
-        }
-        let (files, reading) = (theirs.open().ok()?, mirror.reading(name)?);
-        let read = schedulers.check(files.as_ref(), mirror, reading).ok()?;
-        let mut wanted = going.clone();
-        wanted.retain(|key| read.desired.loaded.object(key).is_some());
-        Some(wanted)
-    };
-    let mut rows: Option<Mirror> = None;
-    for other in mirror.sources().filter(is_beside) {
-        if let Some(wanted) = claims_of(&other.name) {
-            let rows = rows.get_or_insert_with(|| mirror.clone());
-            rows.foresee_claims(&other.name, wanted);
-        }
-    }
-    rows
+    failure.into()
 }
 
 /// Gives the kernel the components that would be new, so that they decide in the preview. Where it
 /// does not take them, those in force do, which is said.
-async fn store_components(
-    client: &Client,
-    request: &PlanRequest,
-    desired: &Desired,
-    source: &dyn ManifestSource,
-) {
-    for object in request.objects.iter().filter(|it| it.key.kind == FRAMEWORK) {
-        let digest = object.spec.pointer("/digest");
-        let digest = digest.and_then(|it| it.as_str()?.parse::<Digest>().ok());
-        let path = digest.and_then(|digest| desired.loaded.named.path(&digest));
-        if let Some(component) = path.and_then(|path| source.read_at(path).ok())
+async fn store_components(client: &Client, request: &PlanRequest, draft: &Draft) {
+    for object in &request.objects {
+        if let Some(component) = draft.component(object)
             && let Err(failure) = client.store(component.bytes).await
         {
             let (key, why) = (&object.key, plain(&failure.to_string()));
@@ -344,7 +138,7 @@ pub(crate) async fn observe(client: &Client) -> Result<Mirror> {
 }
 
 /// The same of one namespace, or of all.
-pub(super) async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mirror> {
+async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mirror> {
     const KINDS: [RowKind; 3] = [RowKind::Object, RowKind::Source, RowKind::Framework];
     let mut mirror = Mirror::default();
     let mut rows = client
@@ -374,34 +168,27 @@ pub(super) async fn observe_in(client: &Client, namespace: Option<&Namespace>) -
     Err(client.ended().into())
 }
 
-/// Whether what is planned is of the branch that is followed, and does not go on from what is
-/// applied.
-fn is_rewritten(place: &Where, desired: &Desired, record: &SourceRecord) -> bool {
-    let newest = || {
-        let git = GitSource::open(&place.repo, Some(&record.branch), None).ok()?;
-        let Tip::Commit(tip) = git.tip().ok()? else {
-            return None;
-        };
-        let is_followed = match &desired.revision {
-            Some(revision) => *revision == tip,
-            None => GitSource::open(&place.repo, None, None)
-                .is_ok_and(|checked_out| checked_out.branch() == git.branch()),
-        };
-        is_followed.then_some((git, tip))
+/// All that the kernel has; where that is denied, what it has in the namespace of `-n`.
+///
+/// # Errors
+/// When the kernel does not answer, or denies that too.
+async fn observe_allowed(
+    client: &Client,
+    context: &Context,
+) -> Result<(Mirror, Option<NamespaceScope>)> {
+    let error = match observe(client).await {
+        Ok(mirror) => return Ok((mirror, None)),
+        Err(error) => error,
     };
-    let Some(((git, tip), applied)) = newest().zip(record.applied.as_ref()) else {
-        return false;
+    let failure = error.downcast_ref::<ClientError>();
+    let code = failure.and_then(|it| it.code.as_ref());
+    let is_denied = code.is_some_and(|code| *code == Code::Denied);
+    let Some(namespace) = context.explicit_limit()?.filter(|_| is_denied) else {
+        return Err(error);
     };
-    match git.is_ancestor(applied, &tip) {
-        Ok(goes_on) => !goes_on,
-        Err(error) => {
-            let error = plain(&error.to_string());
-            say(&format!(
-                "whether history was rewritten cannot be told: {error}"
-            ));
-            false
-        }
-    }
+    let mut mirror = observe_in(client, Some(&namespace)).await?;
+    let scope = NamespaceScope::new(namespace, &mut mirror);
+    Ok((mirror, Some(scope)))
 }
 
 pub(super) fn now_wall() -> WallTime {
@@ -411,62 +198,7 @@ pub(super) fn now_wall() -> WallTime {
     WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// The texts of files that change, before and after, as far as they can be read here.
-fn texts(
-    plan: &CorePlan,
-    desired: &Desired,
-    source: &dyn ManifestSource,
-    place: &Where,
-    record: &SourceRecord,
-) -> Texts {
-    let digest = |value: &Option<Value>| value.as_ref()?.as_str()?.parse::<Digest>().ok();
-    let changes = plan
-        .all_steps()
-        .flat_map(|step| &step.fields)
-        .filter_map(|field| Some((digest(&field.before)?, digest(&field.after)?)));
-    let mut texts = Texts::new();
-    let mut applied = None;
-    for (before, after) in changes {
-        let ciphertext = format!(".{}", Kept::Encrypted.extension());
-        let path = desired.loaded.named.path(&after);
-        let Some(path) = path.filter(|path| !path.ends_with(&ciphertext)) else {
-            continue;
-        };
-        let applied = applied.get_or_insert_with(|| {
-            let git = open_repository(&place.repo, None).ok()?;
-            Some(Arc::new(git).at(record.applied.clone()?))
-        });
-        let old = applied
-            .as_ref()
-            .and_then(|files| files.read_at(path).ok())
-            .filter(|artifact| Digest::of(&artifact.bytes) == before);
-        let (Some(old), Ok(new)) = (old, source.read_at(path)) else {
-            continue;
-        };
-        let text = |bytes: &[u8]| std::str::from_utf8(bytes).map(str::to_owned);
-        if let (Ok(old), Ok(new)) = (text(&old.bytes), text(&new.bytes)) {
-            texts.insert(before.to_string(), old);
-            texts.insert(after.to_string(), new);
-        }
-    }
-    texts
-}
-
-impl Report {
-    fn review<'a>(&'a self, source: &'a str, texts: &'a Texts) -> Review<'a> {
-        Review {
-            source,
-            revision: self.revision.as_ref(),
-            errors: &self.errors,
-            warnings: &self.warnings,
-            plan: &self.plan,
-            preview: self.preview.as_ref(),
-            texts,
-        }
-    }
-}
-
-fn page(report: &Report, texts: &Texts, palette: Palette) -> String {
+fn page(report: &PlanReport, texts: &Texts, palette: Palette) -> String {
     let mut text = String::new();
     for error in &report.errors {
         text.push_str(&fault(error, palette));
@@ -557,7 +289,9 @@ fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use kelson_model::code::Code;
+    use kelson_model::report::API_VERSION;
+    use kelson_model::source::{Fault, SourceRecord};
+    use kelson_reconciler::{Desired, Lineage, plan_source};
     use serde_json::json;
 
     #[test]
@@ -570,7 +304,7 @@ mod tests {
             Lineage::GoesOn,
             WallTime::default(),
         );
-        let report = Report {
+        let report = PlanReport {
             api_version: API_VERSION.to_owned(),
             kind: "Plan".to_owned(),
             revision: None,

@@ -6,7 +6,7 @@ use kelson_model::report::API_VERSION;
 use kelson_reconciler::{Desired, overlay_of};
 use serde_json::{Value, json};
 
-use super::manifests::{Schedulers, Where, of_overlay};
+use super::manifests::{Where, of_overlay, open_checker};
 use super::validate::warned;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -26,7 +26,7 @@ pub(crate) struct Render {
 }
 
 pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
-    let (source, schedulers) = (arguments.place.open()?, Schedulers::open()?);
+    let (source, schedulers) = (arguments.place.open()?, open_checker()?);
     let load = |overlay: Option<&str>| -> Result<Desired> {
         let checked =
             schedulers.check(source.as_ref(), &Default::default(), of_overlay(overlay))?;

@@ -5,7 +5,7 @@ use clap::Args;
 use kelson_reconciler_core::manifest::editor_schema;
 use serde_json::Value;
 
-use super::manifests::Schedulers;
+use super::manifests::open_checker;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Format, emit, print};
@@ -18,7 +18,7 @@ pub(crate) struct Schema {
 }
 
 pub(crate) fn run(arguments: &Schema, context: &Context) -> Result<Exit> {
-    let kinds = Schedulers::open()?.kinds();
+    let kinds = open_checker()?.kinds();
     let schema = match &arguments.kind {
         None => editor_schema(&kinds),
         Some(kind) => match kinds.find(kind).and_then(|kind| kinds.schema(kind)) {

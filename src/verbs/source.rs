@@ -15,6 +15,7 @@ use kelson_model::request::{DeclareSource, RemoveObject, Request};
 use kelson_model::spec::Spec;
 use kelson_model::view::List;
 use kelson_node::files::read_bounded;
+use kelson_reconciler::{SourceNameError, resolve_source};
 use kelson_reconciler_core::manifest::{Kinds, flaws_of_declaration};
 use serde_json::{Map, Value, json};
 
@@ -131,27 +132,26 @@ pub(crate) fn meant<'a>(
     typed: Option<&str>,
     names: impl Iterator<Item = &'a str>,
 ) -> Result<&'a str, Failure> {
-    let names: Vec<&str> = names.collect();
-    let ends_so = |name: &&str| {
-        let (name, typed) = (name.to_lowercase(), typed.map(str::to_lowercase));
-        typed.is_none_or(|typed| name == typed || name.ends_with(&format!("/{typed}")))
-    };
-    let exact = names.iter().find(|name| Some(**name) == typed);
-    let fitting: Vec<&str> = names.iter().copied().filter(ends_so).collect();
-    match (exact, fitting.as_slice()) {
-        (Some(name), _) | (None, [name]) => Ok(name),
-        (None, []) => {
-            let message = format!("there is no source {}", typed.unwrap_or("yet"));
-            let hint = match names.is_empty() {
-                true => "`kelson source add NAME URL` follows a repository".to_owned(),
-                false => format!("there are: {}", names.join(", ")),
-            };
-            Err(Failure::new(Exit::Refused, message)
-                .with_code(Code::NoSuchSource)
-                .with_hint(hint))
+    Ok(resolve_source(typed, names)?)
+}
+
+impl From<SourceNameError> for Failure {
+    fn from(error: SourceNameError) -> Self {
+        let message = error.to_string();
+        match error {
+            SourceNameError::Unknown { known, .. } => {
+                let hint = match known.is_empty() {
+                    true => "`kelson source add NAME URL` follows a repository".to_owned(),
+                    false => format!("there are: {}", known.join(", ")),
+                };
+                Self::new(Exit::Refused, message)
+                    .with_code(Code::NoSuchSource)
+                    .with_hint(hint)
+            }
+            SourceNameError::Ambiguous(names) => {
+                Self::usage(message).with_hint(format!("name one of {}", names.join(", ")))
+            }
         }
-        (None, several) => Err(Failure::usage("which source is meant?")
-            .with_hint(format!("name one of {}", several.join(", ")))),
     }
 }
 

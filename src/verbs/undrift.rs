@@ -12,7 +12,7 @@ use kelson_reconciler::source::{ManifestSource as _, WorkTree};
 use kelson_reconciler_core::manifest::{amended, patch_of};
 use serde_json::{Value, json};
 
-use super::manifests::{Schedulers, of_overlay};
+use super::manifests::{of_overlay, open_checker};
 use super::overrides::detour;
 use super::plan::observe;
 use super::target::{Target, query_of, scope, status};
@@ -117,7 +117,7 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
         Failure::new(Exit::No, message).with_hint(format!("write there: {}", told.join(", ")))
     };
     let tree = WorkTree::open(".".as_ref(), mirror.folder(&source).as_deref())?;
-    let loaded = Schedulers::open()?
+    let loaded = open_checker()?
         .check(&tree, &mirror, of_overlay(spec.overlay.as_deref()))?
         .desired
         .loaded;

@@ -11,7 +11,7 @@ use kelson_reconciler::validation;
 use kelson_reconciler_core::manifest::{Kinds, fix};
 use kelson_reconciler_core::render::replacement;
 
-use super::manifests::{Schedulers, Where, of_overlay};
+use super::manifests::{Where, of_overlay, open_checker};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, Palette, Tint, emit, fault, github, plain, print, sarif, say};
@@ -31,11 +31,11 @@ pub(crate) struct Validate {
 }
 
 pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
-    let schedulers = Schedulers::open()?;
+    let schedulers = open_checker()?;
     let check = || -> Result<(Validation, Kinds)> {
         let source = arguments.place.open()?;
         let Some(overlay) = &arguments.place.overlay else {
-            return schedulers.check_all(source.as_ref());
+            return anyhow::Ok(schedulers.check_all(source.as_ref())?);
         };
         let checked = schedulers.check(
             source.as_ref(),

@@ -70,6 +70,28 @@ pub struct ObservedObject {
 }
 
 impl ObservedObject {
+    /// An object of `source` of which only the key and the specification are known.
+    pub fn assumed(key: ObjectKey, spec: Spec, source: &str) -> Self {
+        Self {
+            key,
+            labels: BTreeMap::new(),
+            lifecycle: Lifecycle::default(),
+            spec,
+            generation: 0,
+            good_generation: 0,
+            origin: None,
+            revision: None,
+            source: Some(source.to_owned()),
+            by_hand: None,
+            written: None,
+            changed_by: None,
+            quarantined: false,
+            is_word_unknown: true,
+            has_left_volumes: false,
+            health: Health::Unknown,
+        }
+    }
+
     /// The specification that was accepted from git, whatever was changed by hand since.
     pub fn accepted_spec(&self) -> &Spec {
         match &self.by_hand {

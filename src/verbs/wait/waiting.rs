@@ -148,7 +148,7 @@ pub(super) fn other_branch(
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::verbs::manifests::open_repository;
+    use kelson_reconciler::source::open_repository;
     use serde_json::{Value, json};
     use std::path::Path;
     use std::process::Command;

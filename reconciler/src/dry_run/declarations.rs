@@ -2,33 +2,26 @@
 //! an object of the source that has its manifest. So it counts once that one applies it, for
 //! whichever commit the declared source is at, and waits for no promotion.
 
-use anyhow::Result;
 use kelson_model::code::Code;
 use kelson_model::declared::{self, declares};
 use kelson_model::object::DesiredObject;
 use kelson_model::source::{Fault, SourceRecord};
-use kelson_reconciler::{Desired, Foretold, Lineage, Mirror, plan_source};
 use kelson_reconciler_core::manifest::Loaded;
+use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, StepKind, Why, is_ours};
 use kelson_reconciler_core::render::summary;
-use serde_json::json;
 
-use super::manifests::{Schedulers, Where, open_repository};
-use super::narrowed::{Narrowed, row, take_in};
-use super::plan::now_wall;
-use super::source::meant;
+use super::planner::Planner;
+use super::source_name::resolve_source;
+use crate::desired::Desired;
+use crate::foretold::Foretold;
+use crate::observed::Mirror;
+use crate::offline::plan_source;
+use crate::planning::Lineage;
+use crate::source::{ManifestLocation, SourceError, open_repository};
 
 /// Most objects that a warning names.
 const MOST_NAMED: usize = 5;
-
-/// Looks from what is in force to the declarations among the files that are planned.
-pub(super) struct Ahead<'a> {
-    pub(super) in_force: &'a Mirror,
-    pub(super) narrowed: Option<&'a Narrowed>,
-    /// As it was typed.
-    pub(super) place: &'a Where,
-    pub(super) schedulers: &'a Schedulers,
-}
 
 /// The source that is planned, as those files declare it.
 pub(super) struct Declared {
@@ -72,7 +65,7 @@ fn warning(message: String, hint: &str) -> Fault {
     Fault::of_file(Code::Unlikely, "", message, hint)
 }
 
-impl Ahead<'_> {
+impl Planner<'_> {
     /// What these files say of a source that is there; `None`: they do not declare it.
     pub(super) fn known(&self, record: &SourceRecord) -> Option<Declared> {
         let key = declared::key_of(&record.name)?;
@@ -82,7 +75,7 @@ impl Ahead<'_> {
             return None;
         }
         let is_typed = self.shares_repository(record, by);
-        let read = self.read(self.in_force, owner, self.place, is_typed);
+        let read = self.read(self.in_force, owner, self.location, is_typed);
         let loaded = read.ok()?.desired.loaded;
         Some(Declared {
             by: by.clone(),
@@ -95,12 +88,12 @@ impl Ahead<'_> {
     pub(super) fn added(&self, typed: &str) -> Option<(SourceRecord, Declared)> {
         let mut here = self.in_force.sources().filter(|it| self.is_here(it));
         here.find_map(|by| {
-            let read = self.read(self.in_force, &by.name, self.place, true);
+            let read = self.read(self.in_force, &by.name, self.location, true);
             let loaded = read.ok()?.desired.loaded;
             let keys = declarations(&loaded).map(|it| &it.key);
             let keys = keys.filter(|key| !self.in_force.objects().contains_key(*key));
             let names: Vec<String> = keys.map(declared::name_of).collect();
-            let name = meant(Some(typed), names.iter().map(String::as_str)).ok()?;
+            let name = resolve_source(Some(typed), names.iter().map(String::as_str)).ok()?;
             let rows = self.rows_after(&by.name, &loaded);
             let read_from = self.in_force.source(&rows.repository(name));
             let record = SourceRecord {
@@ -157,7 +150,7 @@ impl Ahead<'_> {
             warnings.push(warning(message, "merge the change of `may` first"));
         }
         let rows = declared.map_or(self.in_force, |it| &it.rows);
-        let pinned = record.pin(now_wall()).map(|(revision, _)| revision);
+        let pinned = record.pin(self.now).map(|(revision, _)| revision);
         let is_followed = pinned.is_some() && pinned == desired.revision.as_ref();
         if let Some(before) = rows.declaration(name).before(name).filter(|_| !is_followed) {
             let message = format!("{name} gets this commit only when it is promoted");
@@ -171,14 +164,14 @@ impl Ahead<'_> {
     fn at_once(&self, record: &SourceRecord, by: &SourceRecord, then: &Mirror) -> Option<Fault> {
         let name = record.name.as_str();
         let (before, after) = (Reads::of(self.in_force, name), Reads::of(then, name));
-        let pinned = record.pin(now_wall()).map(|(revision, _)| revision);
+        let pinned = record.pin(self.now).map(|(revision, _)| revision);
         let stands = pinned.is_none() && then.declaration(name).after.is_some();
         if before == after || record.applied.is_none() || stands {
             return None;
         }
         let is_same_commit =
             before.repository == after.repository && before.commits == after.commits;
-        let mut place = self.place.clone();
+        let mut place = self.location.clone();
         let own = record.observed.as_ref();
         let at = pinned.or_else(|| own.filter(|_| !self.is_beside(record, by)));
         place.reference = at.map(ToString::to_string).or(place.reference);
@@ -202,10 +195,10 @@ impl Ahead<'_> {
         if let Some(fault) = desired.errors().first() {
             return Some(format!("it would have an error: {}", fault.message));
         }
-        let (lineage, now) = (Lineage::GoesOn, now_wall());
+        let (lineage, now) = (Lineage::GoesOn, self.now);
         let plan_by = |rows: &Mirror| plan_source(desired, rows, record, Some(kinds), lineage, now);
-        let plan = match self.narrowed {
-            Some(narrowed) => narrowed.plan((&desired.loaded, record.name.as_str()), then, plan_by),
+        let plan = match self.scope {
+            Some(scope) => scope.plan((&desired.loaded, record.name.as_str()), then, plan_by),
             None => plan_by(then),
         };
         let deleted = plan.all_steps().filter(|it| it.kind == StepKind::Delete);
@@ -230,27 +223,32 @@ impl Ahead<'_> {
             let live = self.in_force.objects().get(&wanted.key);
             live.is_none_or(|live| is_ours(live, source))
         };
-        let declared = declarations(loaded).filter(is_its).map(|it| {
-            let json = json!({"key": it.key, "spec": it.spec, "source": source});
-            row(&it.key, &json)
-        });
+        let declared = declarations(loaded)
+            .filter(is_its)
+            .map(|it| ObservedObject::assumed(it.key.clone(), it.spec.clone(), source));
         let mut rows = self.in_force.clone();
-        take_in(&mut rows, declared.collect());
+        rows.assume(declared.collect());
         rows
     }
 
     /// The manifests of a source. `is_typed`: a folder that was typed is its folder too.
-    fn read(&self, rows: &Mirror, source: &str, place: &Where, is_typed: bool) -> Result<Foretold> {
+    fn read(
+        &self,
+        rows: &Mirror,
+        source: &str,
+        place: &ManifestLocation,
+        is_typed: bool,
+    ) -> Result<Foretold, SourceError> {
         let mut place = place.clone();
         place.path = rows.folder(source).or(place.path.filter(|_| is_typed));
         let files = place.open_with(rows.limits(source))?;
         let reading = rows.reading(source).unwrap_or_default();
-        self.schedulers.check(files.as_ref(), rows, reading)
+        self.checker.check(files.as_ref(), rows, reading)
     }
 
     /// Whether a source has applied a commit of this repository.
     fn is_here(&self, record: &SourceRecord) -> bool {
-        let git = open_repository(&self.place.repo, None).ok();
+        let git = open_repository(&self.location.repo, None).ok();
         let applied = git.zip(record.applied.as_ref());
         applied.is_some_and(|(git, applied)| git.commit(applied).is_ok())
     }

@@ -1,73 +1,36 @@
-//! The plan of somebody who reads in one namespace only. The kernel tells them nothing of the
-//! others, so those are taken to be as the manifests say.
+//! Plans for a caller who can read only one namespace. The kernel hides the others, so they are
+//! assumed to match the manifests.
 
-use anyhow::Result;
-use kelson_client::Client;
 use kelson_model::code::Code;
 use kelson_model::declared::{self, BY_HAND, ENVIRONMENT, RESERVED_KINDS};
-use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::preview::Preview;
 use kelson_model::source::Fault;
 use kelson_model::text::number;
-use kelson_model::time::WallTime;
-use kelson_reconciler::Mirror;
-use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler_core::manifest::Loaded;
+use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::Plan;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::plan::{observe, observe_in};
-use crate::context::Context;
-use crate::exit::Failure;
+use super::error::PlanError;
+use crate::observed::Mirror;
 
-/// The one namespace that is read.
-pub(super) struct Narrowed(pub(super) Namespace);
+/// The only namespace that the caller can read.
+pub struct NamespaceScope(Namespace);
 
-/// All that the kernel has; where that is denied, what it has in the namespace of `-n`.
-///
-/// # Errors
-/// When the kernel does not answer, or denies that too.
-pub(super) async fn observe_allowed(
-    client: &Client,
-    context: &Context,
-) -> Result<(Mirror, Option<Narrowed>)> {
-    let error = match observe(client).await {
-        Ok(mirror) => return Ok((mirror, None)),
-        Err(error) => error,
-    };
-    let failure = error.downcast_ref::<kelson_client::ClientError>();
-    let code = failure.and_then(|it| it.code.as_ref());
-    let is_denied = code.is_some_and(|code| *code == Code::Denied);
-    let Some(namespace) = context.explicit_limit()?.filter(|_| is_denied) else {
-        return Err(error);
-    };
-    let mut mirror = observe_in(client, Some(&namespace)).await?;
-    let narrowed = Narrowed(namespace);
-    narrowed.assume_declared(&mut mirror);
-    Ok((mirror, Some(narrowed)))
-}
-
-/// The row of an object, as the kernel would tell it.
-pub(super) fn row(key: &ObjectKey, json: &Value) -> Row {
-    Row {
-        kind: RowKind::Object,
-        key: key.to_string(),
-        json: Some(json.to_string()),
+impl NamespaceScope {
+    /// Completes `mirror`, which holds only `namespace`, with the declarations that it lacks.
+    pub fn new(namespace: Namespace, mirror: &mut Mirror) -> Self {
+        let scope = Self(namespace);
+        scope.assume_declared(mirror);
+        scope
     }
-}
 
-/// Takes rows for told.
-pub(super) fn take_in(mirror: &mut Mirror, rows: Vec<Row>) {
-    let batch = Batch {
-        index: mirror.index(),
-        is_restart: false,
-        is_current: true,
-        rows,
-    };
-    mirror.take_in(batch, WallTime::default());
-}
+    /// The namespace.
+    pub fn namespace(&self) -> &Namespace {
+        &self.0
+    }
 
-impl Narrowed {
     fn has(&self, key: &ObjectKey) -> bool {
         key.namespace == self.0
     }
@@ -87,18 +50,17 @@ impl Narrowed {
                 false => json!([key.namespace, self.0]),
             };
             let spec = json!({"may": {"kinds": kinds, "namespaces": namespaces}});
-            row(&key, &json!({"key": key, "spec": spec, "source": BY_HAND}))
+            ObservedObject::assumed(key, spec.into(), BY_HAND)
         };
         let unread = mirror.sources().filter_map(|it| self.unread(&it.name));
-        let rows: Vec<Row> = unread.map(declaration).collect();
-        take_in(mirror, rows);
+        let rows: Vec<ObservedObject> = unread.map(declaration).collect();
+        mirror.assume(rows);
     }
 
     /// Why no plan of a source can be made without `--overlay`.
-    pub(super) fn wants_overlay(&self, source: &str) -> Option<Failure> {
+    pub(super) fn wants_overlay(&self, source: &str) -> Option<PlanError> {
         let key = self.unread(source).filter(|it| it.kind == ENVIRONMENT)?;
-        let message = format!("{key} cannot be read from {}", self.0);
-        Some(Failure::usage(message).with_hint("name its overlay with --overlay"))
+        Some(PlanError::UnreadableEnvironment(key, self.0.clone()))
     }
 
     /// What `plan_by` makes of this namespace, where all others are as the manifests say.
@@ -109,15 +71,19 @@ impl Narrowed {
         plan_by: impl Fn(&Mirror) -> Plan,
     ) -> Plan {
         let wanted = loaded.objects.iter().map(|it| &it.desired);
-        let others = wanted.filter(|it| !self.has(&it.key)).map(|it| {
-            let json = json!({"key": it.key, "labels": it.labels, "lifecycle": it.lifecycle,
-                "origin": it.origin, "spec": it.spec, "source": source, "sync": "Synced",
-                "health": "Healthy"});
-            row(&it.key, &json)
-        });
-        let others: Vec<Row> = others.collect();
+        let others = wanted
+            .filter(|it| !self.has(&it.key))
+            .map(|it| ObservedObject {
+                labels: it.labels.clone(),
+                lifecycle: it.lifecycle.clone(),
+                origin: Some(it.origin.clone()),
+                is_word_unknown: false,
+                health: Health::Healthy,
+                ..ObservedObject::assumed(it.key.clone(), it.spec.clone(), source)
+            });
+        let others: Vec<ObservedObject> = others.collect();
         let (assumed, mut rows) = (others.len(), mirror.clone());
-        take_in(&mut rows, others);
+        rows.assume(others);
         let mut plan = plan_by(&rows);
         plan.unchanged = plan.unchanged.saturating_sub(assumed);
         // The hooks of others seem to be due.
@@ -158,6 +124,7 @@ impl Narrowed {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use crate::client::{Batch, Row, RowKind};
 
     #[test]
     fn a_source_whose_declarer_cannot_be_read_is_no_orphan() {
@@ -174,22 +141,24 @@ mod tests {
                 .to_string(),
             ),
         };
-        let declared = json!({"key": own, "spec": {}, "source": "Source/fleet"});
-        let rows = vec![
-            row(&own, &declared),
-            source("Source/fleet"),
-            source("Source/shop/own"),
-        ];
+        let declared = ObservedObject::assumed(own, json!({}).into(), "Source/fleet");
+        let rows = vec![source("Source/fleet"), source("Source/shop/own")];
         let mut mirror = Mirror::default();
-        take_in(&mut mirror, rows);
+        let batch = Batch {
+            index: mirror.index(),
+            is_restart: false,
+            is_current: true,
+            rows,
+        };
+        mirror.take_in(batch, Default::default());
+        mirror.assume(vec![declared]);
         let web = ObjectKey::new("Service", shop.clone(), "web");
         let objection = |mirror: &Mirror| {
             let reading = mirror.reading("Source/shop/own").unwrap();
             reading.tenancy.objection_to_key(&web)
         };
         assert!(objection(&mirror).is_some());
-        let narrowed = Narrowed(shop);
-        narrowed.assume_declared(&mut mirror);
+        let narrowed = NamespaceScope::new(shop, &mut mirror);
         assert_eq!(objection(&mirror), None);
         assert!(narrowed.wants_overlay("Environment/prod").is_some());
         assert!(narrowed.wants_overlay("Environment/shop/prod").is_none());

@@ -1,0 +1,63 @@
+//! Validates manifests as the sync loop does, without a kernel.
+
+use std::sync::Arc;
+
+use kelson_model::report::Validation;
+use kelson_model::view::FrameworkRow;
+use kelson_reconciler_core::manifest::Kinds;
+
+use crate::desired::Reading;
+use crate::foretold::{Components, Foretold, check_source};
+use crate::kinds::of_rows;
+use crate::observed::Mirror;
+use crate::overlays::check_tree;
+use crate::source::{ManifestSource, SourceError};
+
+/// Validates manifests against the built-in frameworks and those that a source adds.
+pub struct ManifestChecker {
+    components: Arc<dyn Components>,
+    built_in: Vec<FrameworkRow>,
+}
+
+impl ManifestChecker {
+    /// Takes the sandbox that runs scheduler components, and the built-in frameworks.
+    pub fn new(components: Arc<dyn Components>, built_in: Vec<FrameworkRow>) -> Self {
+        Self {
+            components,
+            built_in,
+        }
+    }
+
+    /// The built-in kinds.
+    pub fn kinds(&self) -> Kinds {
+        of_rows(&self.built_in).0
+    }
+
+    /// Reads and checks all manifests of a source, those of frameworks that are in it among them.
+    /// `there`: what the kernel has that it is for, as far as that is known.
+    ///
+    /// # Errors
+    /// When the source as a whole cannot be read.
+    pub fn check(
+        &self,
+        source: &dyn ManifestSource,
+        there: &Mirror,
+        reading: Reading,
+    ) -> Result<Foretold, SourceError> {
+        let objects = there.changeable();
+        let there = there.frameworks().filter(|row| !row.built_in).cloned();
+        let frameworks = self.built_in.iter().cloned().chain(there).collect();
+        check_source(source, frameworks, objects, &self.components, reading)
+    }
+
+    /// Checks the plain manifests of a source and each of its overlays.
+    ///
+    /// # Errors
+    /// When the source as a whole cannot be read.
+    pub fn check_all(
+        &self,
+        source: &dyn ManifestSource,
+    ) -> Result<(Validation, Kinds), SourceError> {
+        check_tree(source, self.built_in.clone(), &self.components)
+    }
+}

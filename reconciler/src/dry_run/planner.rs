@@ -1,0 +1,284 @@
+//! Plans what a set of manifests would change for one source.
+
+use std::sync::Arc;
+
+use kelson_model::declared;
+use kelson_model::id::Digest;
+use kelson_model::namespace::NAMESPACE;
+use kelson_model::object::{DesiredObject, ObjectKey};
+use kelson_model::preview::PlanRequest;
+use kelson_model::source::SourceRecord;
+use kelson_model::time::WallTime;
+use kelson_reconciler_core::manifest::{FRAMEWORK, Kinds};
+use kelson_reconciler_core::plan::{Plan, StepKind};
+
+use super::checker::ManifestChecker;
+use super::declarations::Declared;
+use super::error::PlanError;
+use super::namespace_scope::NamespaceScope;
+use super::source_name::{SourceNameError, resolve_source};
+use crate::desired::Desired;
+use crate::foretold::Foretold;
+use crate::observed::Mirror;
+use crate::offline::plan_source;
+use crate::planning::Lineage;
+use crate::source::{
+    Artifact, GitSource, ManifestLocation, ManifestSource, SourceError, Tip, open_repository,
+};
+
+/// The inputs of a dry run. Its methods block on git and on the sandbox.
+pub struct Planner<'a> {
+    /// The kernel's objects, sources and frameworks.
+    pub in_force: &'a Mirror,
+    /// Set if the caller can read only one namespace.
+    pub scope: Option<&'a NamespaceScope>,
+    /// The manifests, as the caller selected them.
+    pub location: &'a ManifestLocation,
+    /// Validates them.
+    pub checker: &'a ManifestChecker,
+    /// The time at which overrides and sync windows are evaluated.
+    pub now: WallTime,
+}
+
+/// Which plan to make.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PlanOptions<'a> {
+    /// The source or environment, possibly abbreviated; `None` infers it from the repository.
+    pub source: Option<&'a str>,
+    /// Whether the plan is saved to be applied later.
+    pub is_saved: bool,
+}
+
+/// A plan that the kernel has not previewed yet.
+pub struct Draft {
+    /// The source that is planned.
+    pub record: SourceRecord,
+    /// The kernel's state, with the source declared as in the planned files.
+    pub mirror: Mirror,
+    /// The loaded manifests.
+    pub desired: Desired,
+    /// The steps and holds.
+    pub plan: Plan,
+    /// Why the check for a force-push failed. The plan then assumes that there was none.
+    pub history_error: Option<SourceError>,
+    pub(super) declared: Option<Declared>,
+    pub(super) kinds: Kinds,
+    pub(super) files: Arc<dyn ManifestSource>,
+    /// Whether the caller named no source, and no overlay applies.
+    pub(super) is_default: bool,
+}
+
+impl Draft {
+    /// Whether the report needs the current usage of namespaces.
+    pub fn changes_namespaces(&self) -> bool {
+        self.plan.all_steps().any(|it| it.object.kind == NAMESPACE)
+    }
+
+    /// The component of a Framework, which the kernel needs in order to run it in the preview.
+    pub fn component(&self, object: &DesiredObject) -> Option<Artifact> {
+        if object.key.kind != FRAMEWORK {
+            return None;
+        }
+        let digest: Digest = object.spec.pointer("/digest")?.as_str()?.parse().ok()?;
+        let path = self.desired.loaded.named.path(&digest)?;
+        self.files.read_at(path).ok()
+    }
+}
+
+impl Planner<'_> {
+    /// Loads the manifests and plans them.
+    ///
+    /// # Errors
+    /// See [`PlanError`].
+    pub fn draft(&self, options: PlanOptions<'_>) -> Result<Draft, PlanError> {
+        let (record, declared) = match record_of(options.source, self.location, self.in_force) {
+            // A saved plan is carried out under the declaration in force.
+            found if options.is_saved => (found?, None),
+            Ok(record) => (record.clone(), self.known(&record)),
+            Err(error) => {
+                let added = options.source.and_then(|typed| self.added(typed));
+                added.map(|(record, it)| (record, Some(it))).ok_or(error)?
+            }
+        };
+        let mirror = declared
+            .as_ref()
+            .map_or(self.in_force, |it| &it.rows)
+            .clone();
+        let mut reading = mirror.reading(&record.name).unwrap_or_default();
+        reading.overlay = self.location.overlay.clone().or(reading.overlay);
+        let is_plain = reading.overlay.is_none();
+        if let Some(scope) = self.scope {
+            if options.is_saved {
+                return Err(PlanError::ScopedSave);
+            }
+            if is_plain && let Some(error) = scope.wants_overlay(&record.name) {
+                return Err(error);
+            }
+        }
+        let mut place = self.location.clone();
+        place.path = place.path.or_else(|| mirror.folder(&record.name));
+        let files = place.open_with(mirror.limits(&record.name))?;
+        let Foretold { desired, kinds } = self.checker.check(files.as_ref(), &mirror, reading)?;
+        let rewritten = is_rewritten(&place, &desired, &record);
+        let lineage = match rewritten {
+            Ok(true) => Lineage::Rewritten,
+            Ok(false) | Err(_) => Lineage::GoesOn,
+        };
+        let plan_by =
+            |rows: &Mirror| plan_source(&desired, rows, &record, Some(&kinds), lineage, self.now);
+        let plan = if let Some(scope) = self.scope {
+            scope.plan((&desired.loaded, record.name.as_str()), &mirror, plan_by)
+        } else {
+            let plan = plan_by(&mirror);
+            let rows = with_claims(&plan, &record, &mirror, &place, self);
+            rows.map_or(plan, |rows| plan_by(&rows))
+        };
+        Ok(Draft {
+            record,
+            mirror,
+            desired,
+            plan,
+            history_error: rewritten.err(),
+            declared,
+            kinds,
+            files,
+            is_default: is_plain && options.source.is_none(),
+        })
+    }
+
+    /// The request for the kernel's preview of task starts and stops; `None` if none can be shown.
+    pub fn preview_request(&self, draft: &Draft) -> Option<PlanRequest> {
+        let Draft { plan, desired, .. } = draft;
+        // An approver needs to see the effects of a plan that awaits approval.
+        let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
+        let asker = self.asker(&draft.record.name, draft.declared.as_ref());
+        let asker = asker.filter(|_| plan.has_changes() && is_coming)?;
+        let namespace = self.scope.map(NamespaceScope::namespace);
+        let coming = plan.later.iter();
+        let coming = coming.filter_map(|step| desired.loaded.object(&step.object));
+        // What goes over to another source runs on.
+        let going = plan.all_steps();
+        let going = going.filter(|it| it.kind == StepKind::Delete && it.held.is_none());
+        let objects = plan
+            .to_stage(&desired.loaded)
+            .chain(coming.map(|it| &it.desired))
+            .filter(|it| namespace.is_none_or(|own| it.key.namespace == *own));
+        Some(PlanRequest {
+            source: asker,
+            objects: objects.cloned().collect(),
+            prune: going.map(|it| it.object.clone()).collect(),
+        })
+    }
+}
+
+/// The source that the manifests are for: the one that is named, or has that overlay, else the
+/// first that has applied a commit of this repository, or the only one.
+fn record_of(
+    typed: Option<&str>,
+    place: &ManifestLocation,
+    mirror: &Mirror,
+) -> Result<SourceRecord, SourceNameError> {
+    let names = mirror.sources().map(|record| record.name.as_str());
+    let overlay = &place.overlay;
+    let name = match (typed, overlay) {
+        (Some(typed), _) => resolve_source(Some(typed), names)?,
+        (None, Some(_)) => resolve_source(
+            None,
+            names.filter(|it| mirror.declaration(it).overlay == *overlay),
+        )?,
+        (None, None) => {
+            let here = open_repository(&place.repo, None).ok();
+            let is_here = |name: &str| {
+                let applied = mirror.source(name).and_then(|it| it.applied.as_ref());
+                here.as_ref()
+                    .zip(applied)
+                    .is_some_and(|(git, it)| git.commit(it).is_ok())
+            };
+            let is_overlay = |name: &str| mirror.declaration(name).overlay.is_some();
+            let (known, others): (Vec<&str>, Vec<&str>) = names.partition(|it| is_here(it));
+            let order = |it: &&str| (is_overlay(it), declared::key_of(it));
+            match known.into_iter().min_by_key(order) {
+                Some(name) => name,
+                None if others.is_empty() => "dev",
+                // No source has applied a commit of this repository: none is guessed.
+                None => resolve_source(None, others.into_iter().filter(|it| !is_overlay(it)))?,
+            }
+        }
+    };
+    Ok(mirror.source(name).cloned().unwrap_or(SourceRecord {
+        name: name.to_owned(),
+        ..SourceRecord::default()
+    }))
+}
+
+/// The rows once the other sources of the same branch have read these files too, and said which of
+/// the objects they want that the plan lets go of; `None` where there are none of either.
+fn with_claims(
+    plan: &Plan,
+    record: &SourceRecord,
+    mirror: &Mirror,
+    place: &ManifestLocation,
+    planner: &Planner<'_>,
+) -> Option<Mirror> {
+    let going = plan.all_steps().filter(|step| step.kind.lets_go());
+    let going: Vec<ObjectKey> = going.map(|step| step.object.clone()).collect();
+    if going.is_empty() {
+        return None;
+    }
+    let git = open_repository(&place.repo, None).ok()?;
+    let is_beside = |it: &&SourceRecord| {
+        let is_here = it
+            .observed
+            .as_ref()
+            .is_some_and(|at| git.commit(at).is_ok());
+        let follows = it.branch == record.branch && it.pin(planner.now).is_none();
+        it.name != record.name && is_here && follows
+    };
+    let claims_of = |name: &str| {
+        let mut theirs = place.clone();
+        if mirror.repository(name) != mirror.repository(&record.name) {
+            theirs.path = mirror.folder(name);
+        }
+        let (files, reading) = (theirs.open().ok()?, mirror.reading(name)?);
+        let read = planner
+            .checker
+            .check(files.as_ref(), mirror, reading)
+            .ok()?;
+        let mut wanted = going.clone();
+        wanted.retain(|key| read.desired.loaded.object(key).is_some());
+        Some(wanted)
+    };
+    let mut rows: Option<Mirror> = None;
+    for other in mirror.sources().filter(is_beside) {
+        if let Some(wanted) = claims_of(&other.name) {
+            let rows = rows.get_or_insert_with(|| mirror.clone());
+            rows.foresee_claims(&other.name, wanted);
+        }
+    }
+    rows
+}
+
+/// Whether what is planned is of the branch that is followed, and does not go on from what is
+/// applied.
+fn is_rewritten(
+    place: &ManifestLocation,
+    desired: &Desired,
+    record: &SourceRecord,
+) -> Result<bool, SourceError> {
+    let newest = || {
+        let git = GitSource::open(&place.repo, Some(&record.branch), None).ok()?;
+        let Tip::Commit(tip) = git.tip().ok()? else {
+            return None;
+        };
+        let is_followed = match &desired.revision {
+            Some(revision) => *revision == tip,
+            None => GitSource::open(&place.repo, None, None)
+                .is_ok_and(|checked_out| checked_out.branch() == git.branch()),
+        };
+        is_followed.then_some((git, tip))
+    };
+    let Some(((git, tip), applied)) = newest().zip(record.applied.as_ref()) else {
+        return Ok(false);
+    };
+    Ok(!git.is_ancestor(applied, &tip)?)
+}

@@ -1,0 +1,178 @@
+//! The result of a dry run: the plan with its preview, errors and warnings.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::declared::VerifyMode;
+use kelson_model::id::{Digest, Revision};
+use kelson_model::overrides::{Order, Override};
+use kelson_model::preview::Preview;
+use kelson_model::report::API_VERSION;
+use kelson_model::secret::Kept;
+use kelson_model::source::Fault;
+use kelson_model::view::NamespaceView;
+use kelson_reconciler_core::plan::{Plan, left_volumes, lowered_limits};
+use kelson_reconciler_core::render::{Texts, summary};
+use kelson_reconciler_core::review::Review;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::planner::{Draft, Planner};
+use crate::offline::validation;
+use crate::source::{ManifestSource as _, SourceError, open_repository};
+
+/// What would change, as `kelson plan -o json` prints it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlanReport {
+    /// The version of this format.
+    pub api_version: String,
+    /// Always `Plan`.
+    pub kind: String,
+    /// The planned commit; `None` for a working tree.
+    pub revision: Option<Revision>,
+    /// Whether anything would change or is blocked.
+    pub changes: bool,
+    /// The plan in one line.
+    pub summary: String,
+    /// Validation errors.
+    pub errors: Vec<Fault>,
+    /// Likely mistakes, and effects that the plan does not show.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Fault>,
+    /// The steps and holds.
+    pub plan: Plan,
+    /// The tasks that would start and stop.
+    pub preview: Option<Preview>,
+}
+
+impl PlanReport {
+    /// The input for a merge request comment or annotations.
+    pub fn review<'a>(&'a self, source: &'a str, texts: &'a Texts) -> Review<'a> {
+        Review {
+            source,
+            revision: self.revision.as_ref(),
+            errors: &self.errors,
+            warnings: &self.warnings,
+            plan: &self.plan,
+            preview: self.preview.as_ref(),
+            texts,
+        }
+    }
+}
+
+impl Planner<'_> {
+    /// Completes a draft with the kernel's answers. `namespaces` is read only if
+    /// [`Draft::changes_namespaces`].
+    ///
+    /// # Errors
+    /// When the source as a whole cannot be read.
+    pub fn report(
+        &self,
+        draft: Draft,
+        preview: Option<Preview>,
+        namespaces: &[NamespaceView],
+    ) -> Result<PlanReport, SourceError> {
+        let changes_namespaces = draft.changes_namespaces();
+        let Draft {
+            record,
+            mirror,
+            desired,
+            plan,
+            ..
+        } = draft;
+        let mut checked = validation(&desired);
+        let left = left_volumes(&plan, &desired.loaded, mirror.objects(), &draft.kinds);
+        checked.warnings.extend(left);
+        let beside = self.warnings(&record, draft.declared.as_ref(), &desired, &plan);
+        checked.warnings.extend(beside);
+        if let Some(scope) = self.scope {
+            let unseen = scope.warnings(&record.name, preview.as_ref());
+            checked.warnings.extend(unseen);
+        }
+        if changes_namespaces {
+            let lowered = lowered_limits(&plan, &desired.loaded, namespaces);
+            checked.warnings.extend(lowered);
+        }
+        if draft.is_default && !desired.loaded.overlays.is_empty() {
+            // A change of a base or an overlay is no change of this source.
+            let (all, _) = self.checker.check_all(draft.files.as_ref())?;
+            let is_of_overlay =
+                |it: &Fault| it.code != Code::UnknownKind && !checked.errors.contains(it);
+            let more: Vec<Fault> = all.errors.into_iter().filter(is_of_overlay).collect();
+            checked.errors.extend(more);
+            let message = format!(
+                "this is the plan of {} alone, and not of what its overlays make",
+                record.name
+            );
+            let hint = "`kelson plan --env NAME` shows what would change in an environment";
+            checked
+                .warnings
+                .push(Fault::of_file(Code::Unlikely, "", message, hint));
+        }
+        let is_in_the_way =
+            |it: &&Override| matches!(it.order, Order::Pin(_) | Order::Suspend(None));
+        for by in record.in_force(self.now).filter(is_in_the_way) {
+            let (message, hint) = (
+                by.to_string(),
+                "no newer revision is applied before that ends",
+            );
+            let warning = Fault::of_file(Code::Unlikely, "", message, hint);
+            checked.warnings.push(warning);
+        }
+        let verify = mirror.declaration(&mirror.repository(&record.name)).verify;
+        if plan.has_changes() && matches!(verify.mode, VerifyMode::Head | VerifyMode::Strict) {
+            let message = format!("{} takes only signed commits", record.name);
+            let hint = "a plan does not look at signatures: one that fails is held as `Unverified`";
+            let warning = Fault::of_file(Code::Unlikely, "", message, hint);
+            checked.warnings.push(warning);
+        }
+        Ok(PlanReport {
+            api_version: API_VERSION.to_owned(),
+            kind: "Plan".to_owned(),
+            revision: desired.revision.clone(),
+            changes: plan.has_changes() || plan.is_blocked,
+            summary: summary(&plan),
+            errors: checked.errors,
+            warnings: checked.warnings,
+            plan,
+            preview,
+        })
+    }
+
+    /// The old and new contents of changed files, as far as the repository has them.
+    pub fn texts(&self, draft: &Draft) -> Texts {
+        let digest = |value: &Option<Value>| value.as_ref()?.as_str()?.parse::<Digest>().ok();
+        let changes = draft
+            .plan
+            .all_steps()
+            .flat_map(|step| &step.fields)
+            .filter_map(|field| Some((digest(&field.before)?, digest(&field.after)?)));
+        let mut texts = Texts::new();
+        let mut applied = None;
+        for (before, after) in changes {
+            let ciphertext = format!(".{}", Kept::Encrypted.extension());
+            let path = draft.desired.loaded.named.path(&after);
+            let Some(path) = path.filter(|path| !path.ends_with(&ciphertext)) else {
+                continue;
+            };
+            let applied = applied.get_or_insert_with(|| {
+                let git = open_repository(&self.location.repo, None).ok()?;
+                Some(Arc::new(git).at(draft.record.applied.clone()?))
+            });
+            let old = applied
+                .as_ref()
+                .and_then(|files| files.read_at(path).ok())
+                .filter(|artifact| Digest::of(&artifact.bytes) == before);
+            let (Some(old), Ok(new)) = (old, draft.files.read_at(path)) else {
+                continue;
+            };
+            let text = |bytes: &[u8]| std::str::from_utf8(bytes).map(str::to_owned);
+            if let (Ok(old), Ok(new)) = (text(&old.bytes), text(&new.bytes)) {
+                texts.insert(before.to_string(), old);
+                texts.insert(after.to_string(), new);
+            }
+        }
+        texts
+    }
+}
