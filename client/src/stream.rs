@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use kelson_trust::HttpError;
 use serde::de::DeserializeOwned;
 
 use tokio::time::timeout;
@@ -50,7 +51,8 @@ impl ByteStream {
                 return Ok(None);
             };
             let frame = frame.map_err(|error| {
-                lost(&self.member, &error).with_hint("ask again: another member may answer")
+                lost(&self.member, &HttpError::new(error))
+                    .with_hint("ask again: another member may answer")
             })?;
             match frame.into_data() {
                 Ok(data) => return Ok(Some(data)),

@@ -4,14 +4,13 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use kelson_model::request::Refusal;
 use kelson_model::view::ErrorReport;
-use kelson_trust::{Connection, DialError, explain, is_rejection};
+use kelson_trust::{Connection, DialError, HttpClient, HttpError, explain, is_rejection};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
@@ -68,18 +67,8 @@ pub(crate) async fn send_bytes(
     body: Option<(&str, Bytes)>,
     patience: Duration,
 ) -> Result<Response<Incoming>, ClientError> {
-    let stream = connect(address).await?;
+    let client = HttpClient::over(connect(address).await?);
     let member = address.authority();
-    let lost = |error: hyper::Error| lost(&member, &error);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(lost)?;
-    // It ends with the connection: when the answer has been read or dropped.
-    tokio::spawn(async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(%error, "the connection has ended");
-        }
-    });
     let mut request = Request::builder()
         .method(method)
         .uri(target)
@@ -96,12 +85,12 @@ pub(crate) async fn send_bytes(
         request = request.header(header::CONTENT_TYPE, *media_type);
     }
     let request = request
-        .body(Full::new(body.unwrap_or_default().1))
+        .body(body.unwrap_or_default().1)
         .map_err(|error| ClientError::invalid(format!("cannot ask for {target}: {error}")))?;
-    timeout(patience, sender.send_request(request))
+    timeout(patience, client.send(request))
         .await
         .map_err(|_| silent(address, patience))?
-        .map_err(lost)
+        .map_err(|error| lost(&member, &error))
 }
 
 /// Reads an answer to its end.
@@ -238,9 +227,8 @@ fn too_late(address: &Address) -> ClientError {
 }
 
 /// Says that the connection to a member is gone, and why.
-pub(crate) fn lost(member: &str, error: &hyper::Error) -> ClientError {
-    let cause = std::error::Error::source(error);
-    let why = match cause.and_then(|cause| cause.downcast_ref::<io::Error>()) {
+pub(crate) fn lost(member: &str, error: &HttpError) -> ClientError {
+    let why = match error.find::<io::Error>() {
         Some(of_system) if of_system.kind() == io::ErrorKind::UnexpectedEof => {
             "it has ended, or does not let you go on".to_owned()
         }

@@ -5,7 +5,6 @@ use kelson_model::id::AgentId;
 use kelson_trust::{
     Addresses, CaBundle, ClientTls, Dialer, KeyedCertificate, PrivateKey, Protocol, Token,
 };
-use tokio::io::BufStream;
 
 use crate::error::FleetError;
 use crate::exchange::exchange;
@@ -58,8 +57,7 @@ pub(crate) async fn join(
     let token = token.ok_or(FleetError::Nobody)?;
     let pinned = ClientTls::pinned(&token.authority, Protocol::Http1)?;
     let dialer = Dialer::secure(addresses.clone(), pinned);
-    let (connection, _) = dialer.connect().await?;
-    let mut connection = BufStream::new(connection);
+    let client = dialer.into_http_client();
     let key = PrivateKey::generate()?;
     let mut agents = Vec::new();
     let mut first: Option<EnrolAnswer> = None;
@@ -74,11 +72,7 @@ pub(crate) async fn join(
             },
         };
         let body = serde_json::to_string(&request)?;
-        let request = format!(
-            "POST /v1/enrol HTTP/1.1\r\nHost: members\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let answer = exchange(&mut connection, &request).await?;
+        let answer = exchange(&client, "POST", "/v1/enrol", body).await?;
         let answer: EnrolAnswer = serde_json::from_str(&answer)?;
         agents.push((place, answer.id.parse()?));
         first.get_or_insert(answer);

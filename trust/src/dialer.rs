@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use kelson_http::HttpClient;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -205,6 +206,14 @@ impl Dialer {
     /// and cannot be used.
     pub fn turn_away(&self) {
         self.inner.first.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// An HTTP client of the cluster, which keeps its connection alive.
+    pub fn into_http_client(self) -> HttpClient {
+        HttpClient::keep_alive(move || {
+            let dialer = self.clone();
+            async move { dialer.connect().await.map(|(connection, _)| connection) }
+        })
     }
 
     /// Connects.

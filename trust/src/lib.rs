@@ -44,6 +44,7 @@ pub use dialer::{DialError, Dialer};
 pub use entrance::Entrance;
 pub use error::TrustError;
 pub use identity::{Certified, Identity, member_host};
+pub use kelson_http::{HttpClient, HttpError};
 pub use key::PrivateKey;
 pub use keyed::{KeyedCertificate, TrustFolder, is_due};
 pub use listener::{Limits, Listener, Peer, PlainOutsideError};

@@ -1,61 +1,159 @@
-//! One GET, as little of HTTP/1.1 as a health check needs.
+//! The HTTP health check: one GET, without a proxy and without following redirects.
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Uri, header};
+use http_body_util::{BodyExt as _, Limited};
+use kelson_model::quantity::Millis;
+use kelson_trust::HttpClient;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
-/// Longest status line that is read, in bytes.
-const MAX_STATUS_LINE: usize = 1024;
+use super::once::within;
+use super::status_line::{Recorder, is_complete, parse_status};
 
-/// Asks and reads the status line; 200 to 399 is good. The body is not read.
-pub(super) async fn get(address: &str, port: u16, path: &str) -> Result<(), String> {
-    let said = |error: std::io::Error| format!("GET {path} on port {port}: {}", error.kind());
-    let mut stream = TcpStream::connect((address, port)).await.map_err(said)?;
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nHost: {address}:{port}\r\nUser-Agent: kelson-health\r\nAccept: */*\r\nConnection: close\r\n\r\n"
-    );
-    stream.write_all(request.as_bytes()).await.map_err(said)?;
-    let mut line = Vec::new();
-    let mut buffer = [0u8; 256];
-    while !line.contains(&b'\n') {
-        let count = stream.read(&mut buffer).await.map_err(said)?;
-        if count == 0 || line.len() > MAX_STATUS_LINE {
-            break;
+/// How much of a body is read and discarded. Closing a socket with unread data resets the
+/// connection, which servers log as an error.
+const DRAIN_BYTES: usize = 1 << 20;
+/// How long that may take after the status line.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
+
+/// Passes if a status of 200 to 399 arrives within `timeout`, whatever follows it.
+pub(super) async fn get(host: &str, port: u16, path: &str, timeout: Millis) -> Result<(), String> {
+    let failed = |why: &str| format!("GET {path} on port {port}: {why}");
+    let (recorded, mut start) = watch::channel(Vec::new());
+    let mut has_ended = false;
+    let attempt = async {
+        let ended = tokio::select! {
+            ended = exchange(host, port, path, recorded.clone()) => ended,
+            () = drain_deadline(&mut start) => Ok(()),
+        };
+        has_ended = true;
+        match ended.map_err(|error| error.kind()) {
+            Ok(()) | Err(io::ErrorKind::InvalidData) => Ok(()),
+            Err(kind) => Err(failed(&kind.to_string())),
         }
-        line.extend_from_slice(buffer.get(..count).unwrap_or_default());
-    }
-    match parse_status(&line) {
+    };
+    let outcome = within(timeout, attempt).await;
+    let start = start.borrow();
+    match parse_status(&start).filter(|_| has_ended || is_complete(&start)) {
         Some(200..=399) => Ok(()),
-        Some(status) => Err(format!("GET {path} on port {port}: status {status}")),
-        None => Err(format!("GET {path} on port {port}: the answer is not HTTP")),
+        Some(status) => Err(failed(&format!("status {status}"))),
+        None => outcome.and(Err(failed("the answer is not HTTP"))),
     }
 }
 
-fn parse_status(line: &[u8]) -> Option<u16> {
-    let text = std::str::from_utf8(line.split(|byte| *byte == b'\n').next()?).ok()?;
-    let mut words = text.split_ascii_whitespace();
-    words
-        .next()
-        .filter(|version| version.starts_with("HTTP/1."))?;
-    words
-        .next()
-        .filter(|status| status.len() == 3)?
-        .parse()
-        .ok()
+async fn drain_deadline(start: &mut watch::Receiver<Vec<u8>>) {
+    drop(start.wait_for(|start| is_complete(start)).await);
+    tokio::time::sleep(DRAIN_TIME).await;
+}
+
+async fn exchange(
+    host: &str,
+    port: u16,
+    path: &str,
+    recorded: watch::Sender<Vec<u8>>,
+) -> io::Result<()> {
+    let authority = match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    };
+    let request = Request::get(target(path))
+        .header(header::HOST, authority)
+        .header(header::USER_AGENT, "kelson-health")
+        .header(header::ACCEPT, "*/*")
+        .header(header::CONNECTION, "close")
+        .body(Bytes::new())
+        .map_err(|_| io::ErrorKind::InvalidInput)?;
+    let stream = TcpStream::connect((host, port)).await?;
+    let client = HttpClient::lenient(Recorder::new(stream, recorded));
+    let mut body = Limited::new(client.send(request).await?.into_body(), DRAIN_BYTES);
+    while let Some(Ok(_)) = body.frame().await {}
+    Ok(())
+}
+
+/// The path as written if it is a valid URI, else with the offending bytes percent-encoded.
+fn target(path: &str) -> String {
+    if path.parse::<Uri>().is_ok() {
+        return path.to_owned();
+    }
+    let encode = |byte: u8| match byte {
+        b'"' | b'<' | b'>' | b'`' | 0x7f.. => format!("%{byte:02X}"),
+        _ => char::from(byte).to_string(),
+    };
+    path.bytes().map(encode).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
     use super::*;
 
-    #[test]
-    fn only_a_status_line_is_a_status_line() {
-        assert_eq!(
-            parse_status(b"HTTP/1.1 204 No Content\r\nX: y\r\n"),
-            Some(204)
-        );
-        assert_eq!(parse_status(b"HTTP/1.0 503\r\n"), Some(503));
-        assert_eq!(parse_status(b"SSH-2.0-x\r\n"), None);
-        assert_eq!(parse_status(b""), None);
-        assert_eq!(parse_status(b"HTTP/1.1 2000 x\r\n"), None);
+    /// Checks a server that answers before it reads. Returns the verdict and what the server read.
+    async fn check(
+        path: &str,
+        answer: &str,
+        closes: bool,
+    ) -> (Result<(), String>, io::Result<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let server = async {
+            let (mut stream, _) = listener.accept().await?;
+            stream.write_all(answer.as_bytes()).await?;
+            if closes {
+                stream.shutdown().await?;
+            }
+            let mut request = String::new();
+            stream.read_to_string(&mut request).await?;
+            stream.take_error()?.map_or(Ok(request), Err)
+        };
+        tokio::join!(get("127.0.0.1", port, path, Millis(60_000)), server)
+    }
+
+    #[tokio::test]
+    async fn a_good_status_line_passes_whatever_follows_it() {
+        for (answer, closes) in [
+            ("HTTP/1.1 200 OK", true),
+            ("HTTP/1.1 200 OK\n", false),
+            ("HTTP/1.0  204\nnot a header\n\n", true),
+            ("HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", true),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nshort", false),
+            ("HTTP/1.1 302 Found\r\nLocation: /other\r\n\r\n", true),
+        ] {
+            assert_eq!(check("/", answer, closes).await.0, Ok(()), "{answer}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failure_names_the_status_or_the_protocol() {
+        for (answer, why) in [
+            ("HTTP/1.1 503 No\r\n\r\n", "status 503"),
+            ("SSH-2.0-x\r\n", "not HTTP"),
+            ("", "not HTTP"),
+        ] {
+            let error = check("/", answer, true).await.0.unwrap_err();
+            assert!(error.ends_with(why), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_server_sees_no_reset() {
+        let body = "x".repeat(30_000);
+        let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: 30000\r\n\r\n{body}");
+        let (verdict, request) = check("/", &answer, false).await;
+        assert_eq!(verdict, Ok(()));
+        assert!(request.unwrap().contains("\r\nHost: 127.0.0.1:"));
+    }
+
+    #[tokio::test]
+    async fn every_printable_character_may_appear_in_path_and_query() {
+        let all: String = ('!'..='~').filter(|it| !"?#".contains(*it)).collect();
+        let path = format!("/{all}ä?{all}ä");
+        assert_eq!(check(&path, "HTTP/1.1 200 OK\n\n", true).await.0, Ok(()));
     }
 }

@@ -4,6 +4,7 @@ mod command;
 mod http;
 mod once;
 mod prober;
+mod status_line;
 
 pub use once::probe_once;
 pub(crate) use prober::Prober;

@@ -17,16 +17,14 @@ pub async fn probe_once(
     path: Option<&str>,
     timeout: Millis,
 ) -> Result<(), String> {
+    if let Some(path) = path {
+        return http::get(host, port, path, timeout).await;
+    }
     let attempt = async {
-        match path {
-            Some(path) => http::get(host, port, path).await,
-            None => {
-                let connected = TcpStream::connect((host, port)).await;
-                connected
-                    .map(drop)
-                    .map_err(|error| format!("port {port}: {}", error.kind()))
-            }
-        }
+        let connected = TcpStream::connect((host, port)).await;
+        connected
+            .map(drop)
+            .map_err(|error| format!("port {port}: {}", error.kind()))
     };
     within(timeout, attempt).await
 }

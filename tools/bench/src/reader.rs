@@ -2,38 +2,29 @@
 
 use anyhow::Result;
 use kelson_fleet::exchange;
-use kelson_trust::{Connection, Dialer};
-use tokio::io::BufStream;
+use kelson_trust::{Dialer, HttpClient};
 
 use crate::load::Caller;
 
 /// Fetches the same again and again.
 #[derive(Debug)]
 pub struct Reader {
-    dialer: Dialer,
-    request: String,
-    /// Absent before the first call.
-    connection: Option<BufStream<Connection>>,
+    client: HttpClient,
+    path: String,
 }
 
 impl Reader {
     pub(crate) fn new(dialer: Dialer, path: &str) -> Reader {
         Reader {
-            dialer,
-            request: format!("GET {path} HTTP/1.1\r\nHost: members\r\n\r\n"),
-            connection: None,
+            client: dialer.into_http_client(),
+            path: path.to_owned(),
         }
     }
 }
 
 impl Caller for Reader {
     async fn call(&mut self) -> Result<()> {
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => BufStream::new(self.dialer.connect().await?.0),
-        };
-        exchange(&mut connection, &self.request).await?;
-        self.connection = Some(connection);
+        exchange(&self.client, "GET", &self.path, String::new()).await?;
         Ok(())
     }
 }

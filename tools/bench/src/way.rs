@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use kelson_model::id::Digest;
 use kelson_model::principal::Principal;
 use kelson_reconciler::client::{GrpcKernel, KernelPort as _};
 use kelson_testkit::Members;
 use kelson_trust::{ClientTls, Credentials, Dialer, Proof, Protocol};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
@@ -76,28 +75,12 @@ impl Way {
 
     fn exchange(&self, address: &str, method: &str, path: &str, body: &str) -> Result<String> {
         let dialer = Dialer::secure(address.parse()?, self.tls.clone());
-        let request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        let asked = async {
-            let (mut stream, _) = dialer.connect().await?;
-            stream.write_all(request.as_bytes()).await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            anyhow::Ok(answer)
-        };
+        let client = dialer.into_http_client();
+        let asked = kelson_fleet::exchange(&client, method, path, body.to_owned());
         let answer = self
             .runtime
-            .block_on(async { timeout(PATIENCE, asked).await })??;
-        let (head, body) = answer
-            .split_once("\r\n\r\n")
-            .with_context(|| format!("member {address} hung up: {answer}"))?;
-        ensure!(
-            head.starts_with("HTTP/1.1 200"),
-            "{method} {path}: {answer}"
-        );
-        Ok(body.to_owned())
+            .block_on(async { timeout(PATIENCE, asked).await })?;
+        answer.with_context(|| format!("{method} {path} at {address}"))
     }
 
     /// A client that fetches the same from a member again and again.

@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
-use hyper_util::rt::TokioIo;
+use kelson_http::HttpClient;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -182,12 +180,12 @@ impl Fetcher {
         let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
         let tcp = TcpStream::connect((host, port)).await.map_err(failed)?;
         if !is_secure {
-            return ask(tcp, request, most).await;
+            return ask(HttpClient::over(tcp), request, most).await;
         }
         let name = ServerName::try_from(host.to_owned()).map_err(failed)?;
         let connector = TlsConnector::from(Arc::clone(&self.tls));
         let secure = connector.connect(name, tcp).await.map_err(failed)?;
-        ask(secure, request, most).await
+        ask(HttpClient::over(secure), request, most).await
     }
 }
 
@@ -200,7 +198,7 @@ fn is_loopback(host: &str) -> bool {
         .is_ok_and(|host| host.is_loopback())
 }
 
-fn request(call: Call<'_>, uri: &Uri) -> Result<Request<Full<Bytes>>, CallError> {
+fn request(call: Call<'_>, uri: &Uri) -> Result<Request<Bytes>, CallError> {
     let host = uri.authority().map_or("", |authority| authority.as_str());
     if host.contains('@') {
         return Err(CallError::Unfit("an address holds no name or password"));
@@ -217,33 +215,22 @@ fn request(call: Call<'_>, uri: &Uri) -> Result<Request<Full<Bytes>>, CallError>
     for (name, value) in call.headers {
         request = request.header(*name, *value);
     }
-    let request = request.body(Full::from(call.body.unwrap_or_default()));
+    let request = request.body(Bytes::from(call.body.unwrap_or_default()));
     request.map_err(|_| CallError::Unfit("a header holds what none may"))
 }
 
 async fn ask(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Full<Bytes>>,
+    client: HttpClient,
+    request: Request<Bytes>,
     most: usize,
 ) -> Result<Answer, CallError> {
-    let begun = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = begun.map_err(failed)?;
-    let answering = async {
-        let answer = sender.send_request(request).await.map_err(failed)?;
-        let (head, body) = answer.into_parts();
-        let seconds = |value: &HeaderValue| value.to_str().ok()?.parse().ok();
-        let retry_after = head.headers.get(header::RETRY_AFTER).and_then(seconds);
-        let body = Limited::new(body, most).collect().await.map_err(failed)?;
-        Ok(Answer {
-            status: head.status.as_u16(),
-            retry_after: retry_after.map(Duration::from_secs),
-            body: body.to_bytes().into(),
-        })
-    };
-    tokio::pin!(answering);
-    // The connection has to be driven for as long as there is an answer to come.
-    tokio::select! {
-        answer = &mut answering => answer,
-        _ = connection => answering.await,
-    }
+    let answer = client.fetch(request, most).await.map_err(failed)?;
+    let (head, body) = answer.into_parts();
+    let seconds = |value: &HeaderValue| value.to_str().ok()?.parse().ok();
+    let retry_after = head.headers.get(header::RETRY_AFTER).and_then(seconds);
+    Ok(Answer {
+        status: head.status.as_u16(),
+        retry_after: retry_after.map(Duration::from_secs),
+        body: body.into(),
+    })
 }

@@ -47,7 +47,7 @@ const fn above(package: &'static str) -> Room {
 pub(crate) const ROOMS: &[Room] = &[
     core("kelson-model", &[]),
     room("kelson-proto", &["kelson-model"]),
-    room("kelson-trust", &["kelson-model"]),
+    room("kelson-trust", &["kelson-http", "kelson-model"]),
     core("kelson-kernel-core", &["kelson-model"]),
     room(
         "kelson-kernel",
@@ -89,6 +89,7 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-kernel",
         ],
     ),
+    room("kelson-http", &[]),
     room(
         "kelson-fleet",
         &["kelson-model", "kelson-proto", "kelson-trust"],
