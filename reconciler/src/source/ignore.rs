@@ -1,35 +1,26 @@
 //! `.kelsonignore`: the syntax and meaning of `.gitignore`, and nothing of git's own ignore files.
 //!
-//! It is matched by code of this room and not by git2, because git2 looks at the `.gitignore` files
-//! of the working tree when it is asked, and a commit must mean the same wherever it is read. A
-//! test compares it with `git check-ignore`.
+//! The `ignore` crate matches it. git2 would consult the `.gitignore` files of the working tree,
+//! and a commit must mean the same wherever it is read. A test compares the results with
+//! `git check-ignore`.
 
 use std::sync::Arc;
 
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
+
+use super::ignore_syntax::{is_pattern, translate};
 use super::limits::IGNORE_PATTERNS;
 use super::listing::FaultCause;
 use super::object_id::BlobId;
 use super::path::below;
-use super::wildcard::Wildcard;
 
 /// The name of such a file.
 pub(super) const FILE_NAME: &str = ".kelsonignore";
 
 /// Holds the patterns of one file.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct IgnoreFile {
-    patterns: Vec<Pattern>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Pattern {
-    wildcard: Wildcard,
-    /// `!`: what matches is taken back in.
-    includes: bool,
-    /// A `/` at the end: only folders.
-    folders_only: bool,
-    /// A `/` elsewhere: the whole path below the file's folder is matched, not just the name.
-    whole_path: bool,
+    patterns: Gitignore,
 }
 
 /// Why a file cannot be used, and where in it.
@@ -91,73 +82,35 @@ impl IgnoreFile {
             BadIgnore::after("it is not UTF-8", good)
         })?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        let mut patterns = Vec::new();
-        for (before, line) in text.split('\n').enumerate() {
-            let line = line.strip_suffix('\r').unwrap_or(line);
-            if let Some(pattern) = Pattern::parse(line) {
-                if patterns.len() == IGNORE_PATTERNS {
-                    return Err(BadIgnore {
-                        reason: "it has more than 1000 patterns",
-                        line: u32::try_from(before + 1).unwrap_or(u32::MAX),
-                        column: 1,
-                    });
-                }
-                patterns.push(pattern);
+        let lines = text
+            .split('\n')
+            .map(|it| it.strip_suffix('\r').unwrap_or(it));
+        let lines = (1..).zip(lines).filter(|(_, it)| is_pattern(it));
+        let mut builder = GitignoreBuilder::new(".");
+        for (count, (line, pattern)) in lines.enumerate() {
+            let bad = |reason| BadIgnore {
+                reason,
+                line,
+                column: 1,
+            };
+            if count == IGNORE_PATTERNS {
+                return Err(bad("it has more than 1000 patterns"));
+            }
+            if let Some(pattern) = translate(pattern) {
+                let added = builder.add_line(None, &pattern);
+                added.map_err(|_| bad("it has an invalid pattern"))?;
             }
         }
+        let patterns = builder.build();
+        let patterns = patterns.map_err(|_| BadIgnore::whole("its patterns are too complex"))?;
         Ok(Self { patterns })
     }
 
     /// Says whether a path is ignored, if any pattern speaks of it; the last one that does wins.
-    fn verdict(&self, path: &str, is_folder: bool) -> Option<bool> {
-        let name = path.rsplit('/').next().unwrap_or(path);
-        let hit = self.patterns.iter().rev().find(|pattern| {
-            (is_folder || !pattern.folders_only)
-                && pattern
-                    .wildcard
-                    .matches(if pattern.whole_path { path } else { name })
-        })?;
-        Some(!hit.includes)
+    pub(super) fn verdict(&self, path: &str, is_folder: bool) -> Option<bool> {
+        let found = self.patterns.matched(path, is_folder);
+        (!found.is_none()).then(|| found.is_ignore())
     }
-}
-
-impl Pattern {
-    fn parse(line: &str) -> Option<Self> {
-        if line.starts_with('#') {
-            return None;
-        }
-        let line = without_trailing_spaces(line);
-        let (includes, line) = line
-            .strip_prefix('!')
-            .map_or((false, line), |rest| (true, rest));
-        let (folders_only, line) = line
-            .strip_suffix('/')
-            .map_or((false, line), |rest| (true, rest));
-        if line.is_empty() {
-            return None;
-        }
-        let whole_path = line.contains('/');
-        let line = line.strip_prefix('/').unwrap_or(line);
-        Some(Self {
-            wildcard: Wildcard::new(line),
-            includes,
-            folders_only,
-            whole_path,
-        })
-    }
-}
-
-/// Cuts the spaces at the end, but for one that a backslash keeps.
-fn without_trailing_spaces(line: &str) -> &str {
-    let mut end = 0;
-    let mut escaped = false;
-    for (at, letter) in line.char_indices() {
-        if escaped || letter != ' ' {
-            end = at + letter.len_utf8();
-        }
-        escaped = !escaped && letter == '\\';
-    }
-    line.get(..end).unwrap_or(line)
 }
 
 /// Holds the ignore files that speak of one folder: its own, and those of the folders above.

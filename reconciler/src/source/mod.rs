@@ -28,6 +28,7 @@ mod error;
 mod git;
 mod history;
 mod ignore;
+mod ignore_syntax;
 mod limits;
 mod listing;
 mod location;
@@ -38,7 +39,6 @@ mod selection;
 mod tree;
 mod uncommitted;
 mod watch;
-mod wildcard;
 mod work_tree;
 
 #[cfg(test)]
