@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::output::Output;
-use crate::{processes, verbs};
+use crate::{commands, processes};
 
 /// Turns machines into one computer that is operated through git.
 #[derive(Debug, Parser)]
@@ -83,7 +83,7 @@ pub(crate) struct Common {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
     /// Makes a repository with a first service
-    Init(verbs::init::Init),
+    Init(commands::manifests::init::Init),
     /// Runs everything on this machine, following a git repository
     Dev(processes::dev::Dev),
     /// Runs a member of the kernel
@@ -93,103 +93,103 @@ pub(crate) enum Verb {
     /// Lets thousands of agents pretend, to see what a cluster makes of them
     Simulate(processes::simulate::Simulate),
     /// Checks manifests, without a kernel
-    Validate(verbs::validate::Validate),
+    Validate(commands::manifests::validate::Validate),
     /// Prints the manifests that an environment or an overlay comes to
-    Render(verbs::render::Render),
+    Render(commands::manifests::render::Render),
     /// Shows what manifests would change, with real placements
-    Plan(verbs::plan::Plan),
+    Plan(commands::manifests::plan::Plan),
     /// Puts a plan into a merge request, in place of the one before
-    Comment(verbs::comment::Comment),
+    Comment(commands::manifests::comment::Comment),
     /// Shows the source and all objects: sync, health, tasks
-    Status(verbs::status::Status),
+    Status(commands::inspect::status::Status),
     /// Shows an object as the kernel has it
-    Get(verbs::get::Get),
+    Get(commands::inspect::get::Get),
     /// Shows everything about an object, for people
-    Describe(verbs::describe::Describe),
+    Describe(commands::inspect::describe::Describe),
     /// Lists tasks
-    Tasks(verbs::tasks::Tasks),
+    Tasks(commands::inspect::tasks::Tasks),
     /// Lists agents
-    Agents(verbs::agents::Agents),
+    Agents(commands::cluster::agents::Agents),
     /// Lists the members of the kernel, or changes who they are
-    Members(verbs::members::Members),
+    Members(commands::cluster::members::Members),
     /// Lists and asks frameworks; makes, tests and certifies yours
     #[command(visible_alias = "framework")]
-    Frameworks(verbs::frameworks::Frameworks),
+    Frameworks(commands::framework::command::Frameworks),
     /// Promotes, pauses or resumes the rollout of a Service
-    Rollout(verbs::rollout::Rollout),
+    Rollout(commands::workloads::rollout::Rollout),
     /// Runs one of the actions of a Service, once
-    Run(verbs::run::Run),
+    Run(commands::workloads::run::Run),
     /// Runs, cancels or suspends a Job or CronJob, or lists its runs
-    Jobs(verbs::jobs::Jobs),
+    Jobs(commands::workloads::jobs::Jobs),
     /// Lists namespaces, with what each holds and may hold
-    Namespaces(verbs::namespaces::Namespaces),
+    Namespaces(commands::cluster::namespaces::Namespaces),
     /// Lists volumes, or deletes one
-    Volumes(verbs::volumes::Volumes),
+    Volumes(commands::workloads::volumes::Volumes),
     /// Shows what differs from git without a commit
-    Drift(verbs::drift::Drift),
+    Drift(commands::gitops::drift::Drift),
     /// Says why an object is not as it should be
-    Why(verbs::why::Why),
+    Why(commands::inspect::why::Why),
     /// Lists what has happened
-    Events(verbs::events::Events),
+    Events(commands::inspect::events::Events),
     /// Shows what tasks write
-    Logs(verbs::logs::Logs),
+    Logs(commands::inspect::logs::Logs),
     /// Waits for an object, or for all of them
-    Wait(verbs::wait::Wait),
+    Wait(commands::inspect::wait::Wait),
     /// Changes fields of an object by hand (git says otherwise: that is drift)
-    Set(verbs::set::Set),
+    Set(commands::workloads::set::Set),
     /// Ends a task by hand
-    Stop(verbs::stop::Stop),
+    Stop(commands::workloads::stop::Stop),
     /// Moves tasks to where they would stand better
-    Rebalance(verbs::rebalance::Rebalance),
+    Rebalance(commands::workloads::rebalance::Rebalance),
     /// Releases a held revision
-    Confirm(verbs::confirm::Confirm),
+    Confirm(commands::gitops::confirm::Confirm),
     /// Lists, adds or removes the repositories that are followed
     #[command(visible_alias = "sources")]
-    Source(verbs::source::Source),
+    Source(commands::gitops::source::Source),
     /// Encrypts, edits and rotates the secrets of a repository
     #[command(visible_alias = "secrets")]
-    Secret(verbs::secret::Secret),
+    Secret(commands::security::secret::Secret),
     /// Approves a saved plan, for a source that waits for approval
-    Apply(verbs::apply::Apply),
+    Apply(commands::manifests::apply::Apply),
     /// Applies nothing, and puts nothing back, of a source or one object
-    Suspend(verbs::overrides::Suspend),
+    Suspend(commands::gitops::overrides::Suspend),
     /// Ends a suspension
-    Resume(verbs::overrides::Resume),
+    Resume(commands::gitops::overrides::Resume),
     /// Keeps a source at one revision
-    Pin(verbs::overrides::Pin),
+    Pin(commands::gitops::overrides::Pin),
     /// Ends a pin or a rollback
-    Unpin(verbs::source::Which),
+    Unpin(commands::gitops::source::Which),
     /// Pins a source to the revision that was healthy before its last change
-    Rollback(verbs::overrides::Rollback),
+    Rollback(commands::gitops::overrides::Rollback),
     /// Gives an environment the revision of the one before it, now
-    Promote(verbs::overrides::Promote),
+    Promote(commands::gitops::overrides::Promote),
     /// Shows what has become of each revision, by whom and when
-    History(verbs::history::History),
+    History(commands::gitops::history::History),
     /// Goes from a task or an object to its file, commit and author
-    Trace(verbs::history::Trace),
+    Trace(commands::gitops::history::Trace),
     /// Signs and uploads the programs that a Cluster names
-    Cluster(verbs::cluster::Cluster),
+    Cluster(commands::cluster::upgrade::Cluster),
     /// Saves all that a cluster holds, or says what is in such a file
-    Snapshot(verbs::snapshot::Snapshot),
+    Snapshot(commands::cluster::snapshot::Snapshot),
     /// Examines the data directory of a kernel that does not run
-    Doctor(verbs::doctor::Doctor),
+    Doctor(commands::cluster::doctor::Doctor),
     /// Lets machines join a cluster of several machines, and people in
-    Token(verbs::token::Token),
+    Token(commands::security::token::Token),
     /// Says and changes who may do what
-    Access(verbs::access::Access),
+    Access(commands::security::access::Access),
     /// Shows who has changed what, and who was refused what
-    Audit(verbs::audit::Audit),
+    Audit(commands::security::audit::Audit),
     /// Keeps a token, so that you are let into a cluster of several machines
-    Login(verbs::login::Login),
+    Login(commands::security::login::Login),
     /// Prints the JSON Schema of manifests, for editors
-    Schema(verbs::schema::Schema),
+    Schema(commands::manifests::schema::Schema),
     /// Prints completions for a shell
-    Completions(verbs::completions::Completions),
+    Completions(commands::completions::Completions),
     /// Prints the version
-    Version(verbs::version::Version),
+    Version(commands::version::Version),
     /// Probes addresses by HTTP or TCP (started as a gate of a Service)
     #[command(hide = true)]
-    Probe(verbs::probe::Probe),
+    Probe(commands::inspect::probe::Probe),
     /// Compiles one component within limits (started by the sandbox only)
     #[command(hide = true)]
     CompileComponent(processes::compile::CompileComponent),

@@ -1,13 +1,15 @@
-//! `kelson`, the one binary: every verb of the command line, and the processes of a cluster.
+//! `kelson`, the only binary: the CLI and every process of a cluster.
 //!
-//! This room reads arguments, wires the parts together and prints. It decides nothing about a
-//! cluster: what should be is the reconciler's business, what is the kernel's, what runs the
-//! agent's.
+//! This crate parses arguments, wires the other crates together and prints. It decides nothing
+//! about a cluster. `kelson dev` supervises `kelson kernel`, which hosts the reconciler, and
+//! `kelson agent`. Each task's parent is a `kelson shim`, and a binary under verification is
+//! watched by the previous binary's `kelson watch-trial`.
 //!
-//! Read `arguments.rs` first (what can be typed), then `verbs/` (one file each) and `processes/`
-//! (`dev`, `kernel`, `agent`). `exit.rs` holds all exit codes.
+//! Read `arguments.rs` first, then `commands/` and `processes/`. `connect/` selects the cluster,
+//! and `exit.rs` has all exit codes.
 
 mod arguments;
+mod commands;
 mod connect;
 mod context;
 mod dev_directory;
@@ -15,7 +17,6 @@ mod exit;
 mod output;
 mod processes;
 mod runtime;
-mod verbs;
 
 use std::process::ExitCode;
 
@@ -74,54 +75,82 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Simulate(simulate) => {
             runtime::of_process(processes::simulate::run(simulate, context))
         }
-        Verb::Init(init) => verbs::init::run(&init, context),
-        Verb::Validate(validate) => verbs::validate::run(&validate, context),
-        Verb::Render(render) => verbs::render::run(&render, context),
-        Verb::Doctor(doctor) => verbs::doctor::run(&doctor, context),
-        Verb::Schema(schema) => verbs::schema::run(&schema, context),
-        Verb::Completions(completions) => verbs::completions::run(&completions),
-        Verb::Version(version) => verbs::version::run(&version, context),
-        Verb::Plan(plan) => runtime::of_verb(verbs::plan::run(&plan, context)),
-        Verb::Comment(comment) => runtime::of_verb(verbs::comment::run(&comment, context)),
-        Verb::Status(status) => runtime::of_verb(verbs::status::run(&status, context)),
-        Verb::Get(get) => runtime::of_verb(verbs::get::run(&get, context)),
-        Verb::Describe(describe) => runtime::of_verb(verbs::describe::run(&describe, context)),
-        Verb::Tasks(tasks) => runtime::of_verb(verbs::tasks::run(&tasks, context)),
-        Verb::Agents(agents) => runtime::of_verb(verbs::agents::run(&agents, context)),
-        Verb::Members(members) => runtime::of_verb(verbs::members::run(&members, context)),
-        Verb::Frameworks(list) => verbs::frameworks::run(&list, context),
-        Verb::Rollout(rollout) => runtime::of_verb(verbs::rollout::run(&rollout, context)),
-        Verb::Run(run) => runtime::of_verb(verbs::run::run(&run, context)),
-        Verb::Probe(probe) => runtime::of_verb(verbs::probe::run(&probe)),
-        Verb::Jobs(jobs) => runtime::of_verb(verbs::jobs::run(&jobs, context)),
-        Verb::Namespaces(list) => runtime::of_verb(verbs::namespaces::run(&list, context)),
-        Verb::Volumes(volumes) => runtime::of_verb(verbs::volumes::run(&volumes, context)),
-        Verb::Drift(drift) => runtime::of_verb(verbs::drift::run(&drift, context)),
-        Verb::Why(why) => runtime::of_verb(verbs::why::run(&why, context)),
-        Verb::Events(events) => runtime::of_verb(verbs::events::run(&events, context)),
-        Verb::Logs(logs) => runtime::of_verb(verbs::logs::run(&logs, context)),
-        Verb::Wait(wait) => runtime::of_verb(verbs::wait::run(&wait, context)),
-        Verb::Set(set) => runtime::of_verb(verbs::set::run(&set, context)),
-        Verb::Stop(stop) => runtime::of_verb(verbs::stop::run(&stop, context)),
-        Verb::Rebalance(moves) => runtime::of_verb(verbs::rebalance::run(&moves, context)),
-        Verb::Audit(audit) => runtime::of_verb(verbs::audit::run(&audit, context)),
-        Verb::Access(access) => runtime::of_verb(verbs::access::run(&access, context)),
-        Verb::Token(token) => runtime::of_verb(verbs::token::run(&token, context)),
-        Verb::Cluster(cluster) => runtime::of_verb(verbs::cluster::run(&cluster, context)),
-        Verb::Snapshot(snapshot) => runtime::of_verb(verbs::snapshot::run(&snapshot, context)),
-        Verb::Login(login) => runtime::of_verb(verbs::login::run(&login, context)),
-        Verb::Source(source) => runtime::of_verb(verbs::source::run(&source, context)),
-        Verb::Secret(secret) => runtime::of_verb(verbs::secret::run(&secret, context)),
-        Verb::Apply(apply) => runtime::of_verb(verbs::apply::run(&apply, context)),
-        Verb::Suspend(what) => runtime::of_verb(verbs::overrides::suspend(&what, context)),
-        Verb::Resume(what) => runtime::of_verb(verbs::overrides::resume(&what, context)),
-        Verb::Pin(pin) => runtime::of_verb(verbs::overrides::pin(&pin, context)),
-        Verb::Unpin(which) => runtime::of_verb(verbs::overrides::unpin(&which, context)),
-        Verb::Rollback(back) => runtime::of_verb(verbs::overrides::rollback(&back, context)),
-        Verb::Promote(what) => runtime::of_verb(verbs::overrides::promote(&what, context)),
-        Verb::History(history) => runtime::of_verb(verbs::history::run(&history, context)),
-        Verb::Trace(trace) => runtime::of_verb(verbs::history::trace(&trace, context)),
-        Verb::Confirm(confirm) => runtime::of_verb(verbs::confirm::run(&confirm, context)),
+        Verb::Init(init) => commands::manifests::init::run(&init, context),
+        Verb::Validate(validate) => commands::manifests::validate::run(&validate, context),
+        Verb::Render(render) => commands::manifests::render::run(&render, context),
+        Verb::Doctor(doctor) => commands::cluster::doctor::run(&doctor, context),
+        Verb::Schema(schema) => commands::manifests::schema::run(&schema, context),
+        Verb::Completions(completions) => commands::completions::run(&completions),
+        Verb::Version(version) => commands::version::run(&version, context),
+        Verb::Plan(plan) => runtime::of_verb(commands::manifests::plan::run(&plan, context)),
+        Verb::Comment(comment) => {
+            runtime::of_verb(commands::manifests::comment::run(&comment, context))
+        }
+        Verb::Status(status) => runtime::of_verb(commands::inspect::status::run(&status, context)),
+        Verb::Get(get) => runtime::of_verb(commands::inspect::get::run(&get, context)),
+        Verb::Describe(describe) => {
+            runtime::of_verb(commands::inspect::describe::run(&describe, context))
+        }
+        Verb::Tasks(tasks) => runtime::of_verb(commands::inspect::tasks::run(&tasks, context)),
+        Verb::Agents(agents) => runtime::of_verb(commands::cluster::agents::run(&agents, context)),
+        Verb::Members(members) => {
+            runtime::of_verb(commands::cluster::members::run(&members, context))
+        }
+        Verb::Frameworks(list) => commands::framework::command::run(&list, context),
+        Verb::Rollout(rollout) => {
+            runtime::of_verb(commands::workloads::rollout::run(&rollout, context))
+        }
+        Verb::Run(run) => runtime::of_verb(commands::workloads::run::run(&run, context)),
+        Verb::Probe(probe) => runtime::of_verb(commands::inspect::probe::run(&probe)),
+        Verb::Jobs(jobs) => runtime::of_verb(commands::workloads::jobs::run(&jobs, context)),
+        Verb::Namespaces(list) => {
+            runtime::of_verb(commands::cluster::namespaces::run(&list, context))
+        }
+        Verb::Volumes(volumes) => {
+            runtime::of_verb(commands::workloads::volumes::run(&volumes, context))
+        }
+        Verb::Drift(drift) => runtime::of_verb(commands::gitops::drift::run(&drift, context)),
+        Verb::Why(why) => runtime::of_verb(commands::inspect::why::run(&why, context)),
+        Verb::Events(events) => runtime::of_verb(commands::inspect::events::run(&events, context)),
+        Verb::Logs(logs) => runtime::of_verb(commands::inspect::logs::run(&logs, context)),
+        Verb::Wait(wait) => runtime::of_verb(commands::inspect::wait::run(&wait, context)),
+        Verb::Set(set) => runtime::of_verb(commands::workloads::set::run(&set, context)),
+        Verb::Stop(stop) => runtime::of_verb(commands::workloads::stop::run(&stop, context)),
+        Verb::Rebalance(moves) => {
+            runtime::of_verb(commands::workloads::rebalance::run(&moves, context))
+        }
+        Verb::Audit(audit) => runtime::of_verb(commands::security::audit::run(&audit, context)),
+        Verb::Access(access) => runtime::of_verb(commands::security::access::run(&access, context)),
+        Verb::Token(token) => runtime::of_verb(commands::security::token::run(&token, context)),
+        Verb::Cluster(cluster) => {
+            runtime::of_verb(commands::cluster::upgrade::run(&cluster, context))
+        }
+        Verb::Snapshot(snapshot) => {
+            runtime::of_verb(commands::cluster::snapshot::run(&snapshot, context))
+        }
+        Verb::Login(login) => runtime::of_verb(commands::security::login::run(&login, context)),
+        Verb::Source(source) => runtime::of_verb(commands::gitops::source::run(&source, context)),
+        Verb::Secret(secret) => runtime::of_verb(commands::security::secret::run(&secret, context)),
+        Verb::Apply(apply) => runtime::of_verb(commands::manifests::apply::run(&apply, context)),
+        Verb::Suspend(what) => {
+            runtime::of_verb(commands::gitops::overrides::suspend(&what, context))
+        }
+        Verb::Resume(what) => runtime::of_verb(commands::gitops::overrides::resume(&what, context)),
+        Verb::Pin(pin) => runtime::of_verb(commands::gitops::overrides::pin(&pin, context)),
+        Verb::Unpin(which) => runtime::of_verb(commands::gitops::overrides::unpin(&which, context)),
+        Verb::Rollback(back) => {
+            runtime::of_verb(commands::gitops::overrides::rollback(&back, context))
+        }
+        Verb::Promote(what) => {
+            runtime::of_verb(commands::gitops::overrides::promote(&what, context))
+        }
+        Verb::History(history) => {
+            runtime::of_verb(commands::gitops::history::run(&history, context))
+        }
+        Verb::Trace(trace) => runtime::of_verb(commands::gitops::history::trace(&trace, context)),
+        Verb::Confirm(confirm) => {
+            runtime::of_verb(commands::gitops::confirm::run(&confirm, context))
+        }
     };
     exit.map(Into::into)
 }

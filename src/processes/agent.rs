@@ -23,9 +23,9 @@ use super::log;
 use super::loopback::ensure_loopback;
 use super::ranges::{DEFAULT, parse_range};
 use super::supplies::{parse_devices, parse_resource};
+use crate::commands::security::login::parse_token;
+use crate::commands::version::VERSION;
 use crate::exit::{Exit, Failure};
-use crate::verbs::login::parse_token;
-use crate::verbs::version::VERSION;
 
 /// Where the kernel is when nobody says otherwise.
 const KERNEL: &str = "127.0.0.1:7460";

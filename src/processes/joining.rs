@@ -15,8 +15,8 @@ use kelson_trust::{
 
 use super::place::{Certified, LOG};
 use super::whereabouts::Whereabouts;
+use crate::commands::version::VERSION;
 use crate::exit::{Exit, Failure};
-use crate::verbs::version::VERSION;
 
 /// By what a machine joins.
 pub(super) struct Invitation<'a> {

@@ -51,11 +51,11 @@ use super::note::Note;
 use super::place::{place_of, settle_at};
 use super::sources;
 use super::whereabouts::Typed;
+use crate::commands::manifests::local::ask;
+use crate::commands::security::login::parse_token;
 use crate::connect::own_credentials;
 use crate::exit::{Exit, Failure};
 use crate::output::emit;
-use crate::verbs::login::parse_token;
-use crate::verbs::manifests::ask;
 
 /// How long the kernel before this one may take to let go of the data directory.
 const HANDOVER: Duration = Duration::from_secs(3);

@@ -41,10 +41,10 @@ use super::dev::{
     Happened, Part, Voice, address_of, ending, flag, open_source, run_narrator, run_notes,
 };
 use super::ending::Endings;
+use crate::commands::version::VERSION;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tint, now};
-use crate::verbs::version::VERSION;
 
 /// Before the number in the name of each agent.
 const NAME: &str = "simulated";

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::voice::Voice;
+use crate::commands::inspect::events::tint_of;
 use crate::exit::Failure;
 use crate::output::{Tint, fault, plain};
 use crate::processes::note::Note;
-use crate::verbs::events::tint_of;
 
 /// Faults shown of one revision.
 const FAULTS: usize = 20;

@@ -25,6 +25,7 @@ use super::narrate::{run_narrator, run_notes};
 use super::part::{Happened, Part, ending};
 use super::port::ensure_free;
 use super::voice::Voice;
+use crate::commands::version::VERSION;
 use crate::context::Context;
 use crate::dev_directory::Ready;
 use crate::exit::{Exit, Failure};
@@ -33,7 +34,6 @@ use crate::processes::ending::Endings;
 use crate::processes::kernel::Listening;
 use crate::processes::ranges::{DEFAULT, parse_range};
 use crate::processes::supplies::{parse_devices, parse_resource};
-use crate::verbs::version::VERSION;
 
 /// How long startup may go without progress.
 const RAISE: Duration = Duration::from_secs(120);

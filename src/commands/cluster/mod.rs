@@ -1,0 +1,8 @@
+//! Commands that administer kernel members, agents, namespaces, backups and upgrades.
+
+pub(crate) mod agents;
+pub(crate) mod doctor;
+pub(crate) mod members;
+pub(crate) mod namespaces;
+pub(crate) mod snapshot;
+pub(crate) mod upgrade;

@@ -1,0 +1,413 @@
+//! `kelson framework new`, `build`, `test`, `inspect` and `certify`: for who writes a framework.
+//! None of them needs a kernel; `dev` and `replay`, which do, have files of their own.
+
+use std::fmt::Write as _;
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use clap::builder::PossibleValuesParser;
+use clap::{Args, Subcommand};
+use kelson_model::certified::Level;
+use kelson_model::quantity::Bytes;
+use kelson_model::text::number;
+use kelson_node::files;
+use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
+use kelson_reconciler::source::Limits;
+use kelson_trust::Signer;
+use kelson_workbench::{
+    Certificate, Check, Inspection, Project, Scenario, Subject, TEMPLATES, Terms, Verdict,
+};
+use serde_json::{Value, json};
+
+use super::dev;
+use super::replay::{self, Replay};
+use crate::commands::manifests::init::make_repository;
+use crate::commands::manifests::local::open_checker;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Format, Palette, Tint, emit, plain_lines, print, say};
+use crate::processes::compile::compiler;
+
+/// Lines of a transcript that are shown before its failure.
+const LAST_LINES: usize = 20;
+
+/// What the author of a framework does.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Authoring {
+    /// Makes a repository with a framework that builds, passes its tests and runs
+    New {
+        /// The framework's name, and that of its folder
+        name: String,
+        /// Its language
+        #[arg(long, default_value = "rust", value_parser = PossibleValuesParser::new(TEMPLATES.map(|it| it.0)))]
+        lang: String,
+    },
+    /// Builds the project in this folder into frameworks/NAME.wasm
+    Build {
+        /// Build nothing: lay out the SDK in .kelson/, for editors and native tests
+        #[arg(long)]
+        sdk: bool,
+    },
+    /// Plays scenarios in a simulated cluster
+    Test(Test),
+    /// Says what a component is: kinds, imports, size, digest; with -o json its schemas
+    Inspect {
+        /// The component [default: the project in this folder is built]
+        file: Option<PathBuf>,
+    },
+    /// Tries a component as a bad week would, and awards alpha, beta or production
+    Certify(Certify),
+    /// Prints what manifests call the signer of a key, and makes the key where there is none
+    Signer {
+        /// The private key; keep it out of the repository
+        key: PathBuf,
+    },
+    /// Builds the project whenever it is saved, and has that stand in for the committed component
+    Dev,
+    /// Takes the recorded turns of a framework again on this machine, up to the first that differs
+    Replay(Replay),
+}
+
+/// What is tried, and with what.
+#[derive(Debug, Args)]
+struct Tried {
+    /// The scenarios [default: scenarios/*.yaml]
+    #[arg(value_name = "FILE")]
+    scenarios: Vec<PathBuf>,
+    /// The component [default: the project in this folder is built]
+    #[arg(
+        long,
+        env = "KELSON_COMPONENT",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    component: Option<PathBuf>,
+}
+
+/// What may be typed behind `test`.
+#[derive(Debug, Args)]
+pub(crate) struct Test {
+    #[command(flatten)]
+    tried: Tried,
+    /// Write the transcript of each scenario that passes beside it, as what is meant from now on
+    #[arg(long)]
+    bless: bool,
+    /// Print the transcripts
+    #[arg(long)]
+    show: bool,
+    /// Play against a scheduler in the process that has started this one, over stdin and stdout
+    #[arg(long, conflicts_with_all = ["scenarios", "bless", "show"])]
+    serve: bool,
+}
+
+/// What may be typed behind `certify`.
+#[derive(Debug, Args)]
+pub(crate) struct Certify {
+    #[command(flatten)]
+    tried: Tried,
+    /// Check up to this level, and fail where it is not reached: alpha, beta or production
+    #[arg(long)]
+    level: Option<Level>,
+    /// Make this check alone, after `scenarios`, and award nothing
+    #[arg(long, value_name = "CHECK", conflicts_with_all = ["level", "sign"])]
+    #[arg(value_parser = clap::builder::PossibleValuesParser::new(Check::names()))]
+    only: Option<String>,
+    /// With how many seeds it is drawn which turns are restored
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    seeds: u32,
+    /// The version that it is to take over from
+    #[arg(long, value_name = "FILE")]
+    previous: Option<PathBuf>,
+    /// Sign the summary with this key, and write it to frameworks/NAME.certificate.json
+    #[arg(long, value_name = "KEY")]
+    sign: Option<PathBuf>,
+}
+
+pub(crate) fn run(verb: &Authoring, context: &Context) -> Result<Exit> {
+    let config = HostConfig {
+        compiler: compiler(),
+        ..HostConfig::new(command_cache_dir()?)
+    };
+    let host = Arc::new(WasmHost::new(config.patient())?);
+    match verb {
+        Authoring::New { name, lang } => new(name, lang),
+        Authoring::Build { sdk: true } => Project::open(Path::new(".")).map(|_| Exit::Done),
+        Authoring::Build { sdk: false } => build(&host).map(|_| Exit::Done),
+        Authoring::Test(arguments) if arguments.serve => {
+            let component = arguments.tried.component.as_deref();
+            let component = component.map(|file| load(&host, file)).transpose()?;
+            let subject = component.as_ref().map(|(subject, _)| subject);
+            let (input, output) = (BufReader::new(std::io::stdin()), std::io::stdout());
+            kelson_workbench::serve(&host, subject, input, output).map_err(Failure::usage)?;
+            Ok(Exit::Done)
+        }
+        Authoring::Test(arguments) => test(arguments, &host, context),
+        Authoring::Inspect { file } => {
+            let (subject, bytes) = meant(&host, file.as_deref())?;
+            let found = kelson_workbench::inspect(&subject, &bytes).map_err(no)?;
+            print(context.format(), &found, |is_wide| page(&found, is_wide))?;
+            Ok(Exit::Done)
+        }
+        Authoring::Certify(arguments) => certify(arguments, &host, context),
+        Authoring::Signer { key } => {
+            emit(&format!("{}\n", Signer::read_or_make(key)?.name()))?;
+            Ok(Exit::Done)
+        }
+        Authoring::Dev => dev::run(host, context),
+        Authoring::Replay(arguments) => replay::run(arguments, &host, context),
+    }
+}
+
+pub(crate) fn no(message: String) -> Failure {
+    Failure::new(Exit::No, message)
+}
+
+/// Says of a word whether a kind or a framework in the box has it as its name.
+fn in_the_box() -> Result<impl Fn(&str) -> bool> {
+    let kinds = open_checker()?.kinds();
+    Ok(move |word: &str| {
+        kinds.schema(word).is_some() || kelson_plugins_bundle::component(word).is_some()
+    })
+}
+
+fn new(name: &str, template: &str) -> Result<Exit> {
+    let project = kelson_workbench::scaffold(Path::new(name), name, template, in_the_box()?)?;
+    make_repository(Path::new(name))?;
+    let mut next = vec![format!("cd {name}")];
+    next.extend(project.missing().iter().map(|(_, it)| (*it).to_owned()));
+    next.dedup();
+    say(&format!(
+        "made {name}; go on with\n  {}\n  kelson framework test",
+        next.join("\n  ")
+    ));
+    Ok(Exit::Done)
+}
+
+/// A component as a kernel would take it from a commit, and its bytes.
+fn load(host: &Arc<WasmHost>, file: &Path) -> Result<(Subject, Vec<u8>)> {
+    let bytes = files::read_bounded(file, Limits::default().artifact_bytes)?;
+    let subject = Subject::load(host, &bytes);
+    let subject = subject.map_err(|why| no(format!("{}: {why}", file.display())))?;
+    Ok((subject, bytes))
+}
+
+/// Builds the project in this folder. What a kernel would not load is not kept.
+pub(crate) fn build(host: &Arc<WasmHost>) -> Result<(Subject, Vec<u8>)> {
+    let project = Project::open(Path::new("."))?;
+    let bytes = project.build()?;
+    let subject =
+        Subject::load(host, &bytes).map_err(|why| no(format!("what was built: {why}")))?;
+    let (described, is_taken) = (subject.description(), in_the_box()?);
+    let kinds = described.kinds.iter().map(|it| &it.kind);
+    if let Some(word) = kinds.chain([&described.name]).find(|word| is_taken(word)) {
+        return Err(no(format!("Kelson has a {word} of its own; take another name")).into());
+    }
+    let file = project.keep(&subject.description().name, &bytes)?;
+    say(&format!("built {file}, {}", size(bytes.len())));
+    Ok((subject, bytes))
+}
+
+pub(crate) fn meant(host: &Arc<WasmHost>, file: Option<&Path>) -> Result<(Subject, Vec<u8>)> {
+    file.map_or_else(|| build(host), |file| load(host, file))
+}
+
+fn size(bytes: usize) -> String {
+    Bytes(u64::try_from(bytes).unwrap_or(u64::MAX)).for_people()
+}
+
+impl Tried {
+    /// Reads the scenarios before anything is built: that may take a minute.
+    fn open(&self, host: &Arc<WasmHost>) -> Result<(Subject, Vec<Scenario>)> {
+        let mut files = self.scenarios.clone();
+        if files.is_empty() {
+            let entries = std::fs::read_dir("scenarios").into_iter().flatten();
+            files.extend(entries.flatten().map(|entry| entry.path()));
+            files.retain(|file| {
+                file.extension()
+                    .is_some_and(|it| it == "yaml" || it == "yml")
+            });
+            files.sort();
+        }
+        if files.is_empty() {
+            let hint = "run this in the folder of a project, or name the files";
+            return Err(Failure::usage("there is no scenarios/*.yaml")
+                .with_hint(hint)
+                .into());
+        }
+        let scenarios = files.iter().map(|file| Scenario::read(file).map_err(no));
+        let scenarios = scenarios.collect::<Result<_, _>>()?;
+        Ok((meant(host, self.component.as_deref())?.0, scenarios))
+    }
+}
+
+fn test(arguments: &Test, host: &Arc<WasmHost>, context: &Context) -> Result<Exit> {
+    let (subject, scenarios) = arguments.tried.open(host)?;
+    let (format, palette) = (context.format(), context.palette());
+    let (mut items, mut failed) = (Vec::new(), 0_u64);
+    for scenario in &scenarios {
+        let file = scenario.file().context("a scenario has no file")?;
+        let mut verdict = subject.test(scenario);
+        if arguments.bless && verdict.passed {
+            let golden = std::path::absolute(file.with_extension("out"))?;
+            files::replace(&golden, verdict.transcript.as_bytes())?;
+        }
+        verdict = verdict.against_golden(scenario);
+        failed += u64::from(!verdict.passed);
+        if is_for_people(format) {
+            emit(&told(file, &verdict, arguments.show, palette))?;
+        }
+        let mut item = json!(verdict);
+        let fields = item.as_object_mut().into_iter();
+        fields.for_each(|fields| drop(fields.insert("file".to_owned(), json!(file))));
+        items.push(item);
+    }
+    let all = number(u64::try_from(items.len())?, "scenario");
+    let answer = json!({"passed": failed == 0, "items": Value::Array(items)});
+    print(format, &answer, |_| match failed {
+        0 => format!("{all} passed\n"),
+        _ => format!("{failed} of {all} failed\n"),
+    })?;
+    Ok(if failed == 0 { Exit::Done } else { Exit::No })
+}
+
+pub(crate) fn is_for_people(format: Format) -> bool {
+    matches!(format, Format::Table | Format::Wide)
+}
+
+fn told(file: &Path, verdict: &Verdict, shows_all: bool, palette: Palette) -> String {
+    let mark = match verdict.passed {
+        true => palette.paint(Tint::Good, "ok    "),
+        false => palette.paint(Tint::Bad, "FAILED"),
+    };
+    let shown = match (shows_all, verdict.passed) {
+        (true, _) => usize::MAX,
+        (false, true) => 0,
+        (false, false) => LAST_LINES,
+    };
+    let lines = verdict.transcript.lines();
+    let lines = lines.clone().skip(lines.count().saturating_sub(shown));
+    let lines = lines.chain(verdict.failure.iter().flat_map(|it| it.lines()));
+    let lines: String = lines.map(|line| format!("    {line}\n")).collect();
+    format!(
+        "{mark} {}",
+        plain_lines(&format!("{}\n{lines}", file.display()))
+    )
+}
+
+fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Result<Exit> {
+    let signer = arguments.sign.as_deref().map(Signer::read).transpose();
+    let signer = signer.map_err(|error| {
+        Failure::usage(error.to_string()).with_hint("`kelson framework signer KEY` makes a key")
+    })?;
+    // First, since the build may write over it.
+    let previous = arguments.previous.as_deref();
+    let previous = previous.map(|file| load(host, file)).transpose()?;
+    let (subject, scenarios) = arguments.tried.open(host)?;
+    let terms = Terms {
+        scenarios: &scenarios,
+        level: arguments.level.unwrap_or(Level::Production),
+        only: arguments.only.as_deref(),
+        seeds: arguments.seeds,
+        previous: previous.as_ref().map(|(subject, _)| subject),
+    };
+    let (format, palette) = (context.format(), context.palette());
+    let certificate = kelson_workbench::certify(&subject, terms, |check| {
+        if is_for_people(format) {
+            // The end is printed too, and says so where nobody reads.
+            let _is_read = emit(&line(check, palette));
+        }
+    });
+    print(format, &certificate, |_| match terms.only {
+        Some(_) => String::new(),
+        None => award(&certificate),
+    })?;
+    if terms.only.is_some() {
+        let holds = certificate.checks.iter().all(|it| it.holds == Some(true));
+        return Ok(if holds { Exit::Done } else { Exit::No });
+    }
+    let fails = |it: &Check| it.name == Check::UPGRADE && it.holds == Some(false);
+    let is_reached = certificate.level >= arguments.level.or(Some(Level::Alpha))
+        && !certificate.checks.iter().any(fails);
+    if let Some(signer) = signer.filter(|_| is_reached) {
+        let file = format!("frameworks/{}.certificate.json", certificate.framework);
+        std::fs::create_dir_all("frameworks").context("cannot make frameworks/")?;
+        let signed = signer.sign(json!(certificate));
+        files::replace(&std::path::absolute(&file)?, signed.as_bytes())?;
+        say(&format!("{file} is signed by {}", signer.name()));
+    }
+    Ok(if is_reached { Exit::Done } else { Exit::No })
+}
+
+fn line(check: &Check, palette: Palette) -> String {
+    let mark = match check.holds {
+        Some(true) => palette.paint(Tint::Good, "holds"),
+        Some(false) => palette.paint(Tint::Bad, "FAILS"),
+        None => palette.paint(Tint::Warn, "not checked"),
+    };
+    let why = check.why.as_ref().map(|why| format!(": {why}"));
+    let why = plain_lines(&why.unwrap_or_default());
+    format!("{:<10}  {:<18}  {mark}{why}\n", check.level, check.name)
+}
+
+fn award(certificate: &Certificate) -> String {
+    let mut text = "\n".to_owned();
+    if let Some(cost) = certificate.cost {
+        let (rows, fuel, memory) = (cost.rows, cost.fuel_per_task, cost.memory.for_people());
+        let _ = writeln!(
+            text,
+            "{rows} rows: {fuel} fuel for each task (class {} a turn), {memory} of memory",
+            cost.throughput
+        );
+    }
+    let level = certificate.level.map(|level| level.to_string());
+    let level = level.as_deref().unwrap_or("no level");
+    let Certificate {
+        framework,
+        version,
+        component,
+        ..
+    } = certificate;
+    plain_lines(&format!(
+        "{text}{framework} {version} ({component}): {level}\n"
+    ))
+}
+
+fn page(found: &Inspection, is_wide: bool) -> String {
+    let described = &found.description;
+    let memory = found.memory.map(Bytes::for_people);
+    let mut text = format!(
+        "framework  {} {}\ndigest     {}\nsize       {}\nmemory     {} to begin with\n",
+        described.name,
+        described.version,
+        found.digest,
+        size(found.bytes),
+        memory.as_deref().unwrap_or("too much"),
+    );
+    let limits = &found.limits;
+    let _ = writeln!(
+        text,
+        "limits     memory {}, operations {}, stateWrites {}, state {}, unless its manifest says others",
+        limits.memory, limits.operations, limits.state_writes, limits.state
+    );
+    let fields = |schema: &Value| {
+        let fields = schema.get("properties").and_then(Value::as_object);
+        let names = fields.into_iter().flat_map(|fields| fields.keys().cloned());
+        names.collect::<Vec<_>>().join(", ")
+    };
+    for kind in &described.kinds {
+        let _ = writeln!(text, "kind       {}: {}", kind.kind, fields(&kind.schema));
+    }
+    if let Some(schema) = &described.config_schema {
+        let _ = writeln!(text, "config     {}", fields(schema));
+    }
+    for (interface, functions) in &found.imports {
+        let functions = match is_wide {
+            true => functions.join(", "),
+            false => number(u64::try_from(functions.len()).unwrap_or(0), "function"),
+        };
+        let _ = writeln!(text, "imports    {interface}: {functions}");
+    }
+    plain_lines(&text)
+}

@@ -1,0 +1,473 @@
+//! `kelson frameworks`: schedulers and their seats.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use kelson_client::Client;
+use kelson_model::framework::{RecordRequest, SeatUsage};
+use kelson_model::quantity::{Bytes, Millis};
+use kelson_model::request::{CallFramework, CallReport, Request, SkipWorkload};
+use kelson_model::view::{
+    FrameworkView, List, LogLineView, QueryReport, QueryRequest, ResetReport, ResetRequest,
+    SeatState, SeatView,
+};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::authoring::{self, Authoring};
+use crate::commands::options::stale::Freshness;
+use crate::commands::options::target::Target;
+use crate::commands::options::watch::Watching;
+use crate::connect::Patience;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Cell, Palette, Table, Tint, emit, plain, print, say};
+use crate::runtime;
+
+/// How long the answer of a framework in the box is waited for.
+const PATIENCE: Millis = Millis(30_000);
+
+/// What may be typed behind `frameworks`.
+#[derive(Debug, Args)]
+pub(crate) struct Frameworks {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    listing: Listing,
+}
+
+/// How they are listed.
+#[derive(Debug, Clone, Copy, Args)]
+struct Listing {
+    #[command(flatten)]
+    watching: Watching,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+/// What to do with frameworks; otherwise they are listed.
+#[derive(Debug, Subcommand)]
+enum Verb {
+    #[command(flatten)]
+    OfCluster(FrameworkVerb),
+    #[command(flatten)]
+    Authoring(Authoring),
+}
+
+/// What to do with those of a cluster.
+#[derive(Debug, Subcommand)]
+enum FrameworkVerb {
+    /// Lists frameworks and their seats
+    List(Listing),
+    /// Lets a framework's seat that waits after a fault try again at once
+    Reset {
+        /// The framework's name
+        framework: String,
+    },
+    /// Has a scheduler skip a workload that it fails over, until that changes; its tasks run on
+    Skip {
+        /// The workload: [Kind/]name
+        object: Target,
+        /// Have it scheduled again
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Has the leader record the newest turns of a seat, for `replay`
+    Record {
+        /// The framework's name
+        framework: String,
+        /// End that, and drop what was recorded
+        #[arg(long)]
+        stop: bool,
+    },
+    /// Shows what a framework's schedulers wrote, void turns included
+    Logs {
+        /// The framework's name
+        framework: String,
+        /// How many lines
+        #[arg(long, default_value_t = 200, value_name = "LINES")]
+        tail: usize,
+    },
+    /// Shows what each seat's turns have used: time, fuel, memory; and what was void or refused
+    Top,
+    /// Asks a framework's scheduler something; nothing is changed
+    Query {
+        /// The framework's name
+        framework: String,
+        /// The verb, one of the framework's own
+        verb: String,
+        /// Its arguments
+        #[arg(default_value = "null", value_name = "JSON")]
+        arguments: String,
+    },
+    /// Asks a framework's scheduler to change something, and waits for its answer
+    Call {
+        /// The framework's name
+        framework: String,
+        /// The verb, one of the framework's own
+        verb: String,
+        /// Its arguments
+        #[arg(default_value = "null", value_name = "JSON")]
+        arguments: String,
+        /// How long to wait for the answer (100ms, 30s, 10m)
+        #[arg(long, value_name = "DURATION", default_value = "30s")]
+        timeout: Millis,
+    },
+}
+
+pub(crate) fn run(arguments: &Frameworks, context: &Context) -> Result<Exit> {
+    match &arguments.verb {
+        Some(Verb::Authoring(verb)) => authoring::run(verb, context),
+        Some(Verb::OfCluster(verb)) => runtime::of_verb(ask(arguments, Some(verb), context)),
+        None => runtime::of_verb(ask(arguments, None, context)),
+    }
+}
+
+async fn ask(
+    arguments: &Frameworks,
+    verb: Option<&FrameworkVerb>,
+    context: &Context,
+) -> Result<Exit> {
+    let client = context.client().await?;
+    let listing = match verb {
+        Some(FrameworkVerb::Reset { framework }) => {
+            let namespace = context.namespace()?;
+            let question = ResetRequest {
+                framework: framework.clone(),
+                namespace: Some(namespace.clone()),
+            };
+            let _: ResetReport = client.post_as("/v1/frameworks/reset", &question).await?;
+            say(&format!(
+                "framework {framework} tries again in namespace {namespace}"
+            ));
+            return Ok(Exit::Done);
+        }
+        Some(FrameworkVerb::Skip { object, undo }) => {
+            let (object, skips) = (object.find(&client, context).await?, !undo);
+            let said = match skips {
+                true => format!("{object} is skipped until it changes; its tasks run on"),
+                false => format!("{object} is scheduled again"),
+            };
+            let skip = SkipWorkload { object, skips };
+            client.submit(Request::SkipWorkload(skip)).await?;
+            say(&said);
+            return Ok(Exit::Done);
+        }
+        Some(FrameworkVerb::Record { framework, stop }) => {
+            let question = RecordRequest {
+                framework: framework.clone(),
+                namespace: context.namespace()?,
+                records: !stop,
+            };
+            let _: RecordRequest = client
+                .post_as("/v1/frameworks/recording", &question)
+                .await?;
+            let how = if *stop {
+                "no more"
+            } else {
+                "from its next turn on, while this member leads"
+            };
+            say(&format!(
+                "{framework}@{} is recorded {how}",
+                question.namespace
+            ));
+            return Ok(Exit::Done);
+        }
+        Some(FrameworkVerb::Logs { framework, tail }) => {
+            return logs(&client, context, framework, *tail).await;
+        }
+        Some(FrameworkVerb::Top) => {
+            let list: List<SeatUsage> = client.get_as("/v1/frameworks/usage", &[]).await?;
+            print(context.format(), &list, |_| {
+                top(&list.items, context.palette())
+            })?;
+            return Ok(Exit::Done);
+        }
+        Some(FrameworkVerb::Query {
+            framework,
+            verb,
+            arguments,
+        }) => {
+            let arguments = parse_arguments(arguments)?;
+            let answer = query(&client, context, framework, verb, arguments).await?;
+            emit(&format!("{answer}\n"))?;
+            return Ok(Exit::Done);
+        }
+        Some(FrameworkVerb::Call {
+            framework,
+            verb,
+            arguments,
+            timeout,
+        }) => {
+            let request = CallFramework {
+                framework: framework.clone(),
+                namespace: context.namespace()?,
+                verb: verb.clone(),
+                arguments: parse_arguments(arguments)?,
+            };
+            emit(&format!("{}\n", call(&client, request, *timeout).await?))?;
+            return Ok(Exit::Done);
+        }
+        Some(FrameworkVerb::List(listing)) => *listing,
+        None => arguments.listing,
+    };
+    let client = listing.freshness.of(client);
+    let palette = context.palette();
+    let fetch = async || {
+        let list: List<FrameworkView> = client.get_as("/v1/frameworks", &[]).await?;
+        Ok(list)
+    };
+    listing
+        .watching
+        .show(&client, context, None, fetch, |list, is_wide| {
+            table(list, is_wide, palette)
+        })
+        .await?;
+    Ok(Exit::Done)
+}
+
+async fn logs(client: &Client, context: &Context, framework: &str, tail: usize) -> Result<Exit> {
+    let tail = tail.to_string();
+    let mut asked = vec![("name", framework), ("tail", tail.as_str())];
+    let namespace = context.explicit_limit()?;
+    let namespace = namespace.map(|namespace| namespace.to_string());
+    if let Some(namespace) = &namespace {
+        asked.push(("namespace", namespace));
+    }
+    let answer: List<LogLineView> = client.get_as("/v1/frameworks/logs", &asked).await?;
+    print(context.format(), &answer, |_| {
+        answer.items.iter().map(log_line).collect()
+    })?;
+    if answer.items.is_empty() {
+        let place = namespace.map_or_else(String::new, |it| format!(" in namespace {it}"));
+        say(&format!(
+            "no lines: the schedulers of {framework}{place} have written nothing since the kernel \
+             started"
+        ));
+    }
+    Ok(Exit::Done)
+}
+
+fn top(seats: &[SeatUsage], palette: Palette) -> String {
+    let mut table = Table::new([
+        "SEAT",
+        "TURNS",
+        "TIME",
+        "FUEL",
+        "MOST FUEL",
+        "MEMORY",
+        "RESTORES",
+        "VOID",
+        "REFUSALS",
+    ]);
+    for usage in seats {
+        let cells = [
+            usage.seat.clone(),
+            usage.turns.to_string(),
+            Millis(usage.micros.div_ceil(1000)).for_people().to_string(),
+            usage.fuel.to_string(),
+            usage.most_fuel.to_string(),
+            Bytes(usage.memory).for_people(),
+            usage.restores.to_string(),
+            usage.void.to_string(),
+            usage.refusals.to_string(),
+        ];
+        table.push(cells.map(Cell::plain));
+    }
+    table.render(palette)
+}
+
+fn log_line(line: &LogLineView) -> String {
+    let level = line.level.word();
+    format!(
+        "{} {} turn {} {level} {}\n",
+        line.at, line.namespace, line.turn_no, line.text
+    )
+}
+
+/// Asks a scheduler a verb that only reads.
+pub(crate) async fn query(
+    client: &Client,
+    context: &Context,
+    framework: &str,
+    verb: &str,
+    arguments: Value,
+) -> Result<Value> {
+    let namespace = context.namespace()?;
+    let question = QueryRequest {
+        framework: framework.to_owned(),
+        namespace,
+        verb: verb.to_owned(),
+        arguments,
+    };
+    let QueryReport { answer } = client.post_as("/v1/frameworks/query", &question).await?;
+    Ok(answer)
+}
+
+fn parse_arguments(text: &str) -> Result<Value, Failure> {
+    serde_json::from_str(text)
+        .map_err(|error| Failure::usage(format!("the arguments are not JSON: {error}")))
+}
+
+/// Calls a verb of a framework in the box about the workload that the argument `name` names, and
+/// prints the sentence that it answers with.
+pub(crate) async fn call_about(
+    context: &Context,
+    framework: &str,
+    verb: &str,
+    arguments: Value,
+) -> Result<Exit> {
+    let word = |of: &Value, field: &str| plain(of.get(field).and_then(Value::as_str).unwrap_or(""));
+    let name = word(&arguments, "name");
+    let request = CallFramework {
+        framework: framework.to_owned(),
+        namespace: context.namespace()?,
+        verb: verb.to_owned(),
+        arguments,
+    };
+    let answer = call(&context.client().await?, request, PATIENCE).await?;
+    print(context.format(), &answer, |_| {
+        format!("{name} {}\n", word(&answer, "message"))
+    })?;
+    Ok(Exit::Done)
+}
+
+/// Has a call recorded, once, and waits for its answer, whichever member is there to tell it.
+async fn call(client: &Client, request: CallFramework, patience: Millis) -> Result<Value> {
+    let (framework, namespace) = (request.framework.clone(), request.namespace.to_string());
+    let recorded = client.submit(Request::CallFramework(request)).await?;
+    let call = recorded.index.to_string();
+    let asked = [
+        ("framework", framework.as_str()),
+        ("namespace", &namespace),
+        ("call", &call),
+    ];
+    let answer = timeout(Duration::from_millis(patience.0), answer_to(client, &asked));
+    let Ok(answer) = answer.await else {
+        let message = format!("framework {framework} has not answered within {patience}");
+        let late = Failure::new(Exit::TimedOut, message);
+        return Err(late
+            .with_hint("it may still do it within ten minutes, so a second call may double it; `kelson frameworks` says how its scheduler does")
+            .into());
+    };
+    answer
+}
+
+async fn answer_to(client: &Client, asked: &[(&str, &str)]) -> Result<Value> {
+    let mut patience = Patience::default();
+    patience.hear();
+    loop {
+        match client.get_as("/v1/frameworks/call", asked).await {
+            Ok(CallReport {
+                is_waiting: false,
+                answer,
+            }) => return Ok(answer),
+            Ok(_) => patience.hear(),
+            Err(failure) => patience.rest(failure.into()).await?,
+        }
+    }
+}
+
+fn table(list: &List<FrameworkView>, is_wide: bool, palette: Palette) -> String {
+    let mut heads = vec!["FRAMEWORK", "FROM", "KINDS", "VERSION"];
+    if is_wide {
+        heads.push("COMPONENT");
+    }
+    heads.push("STATE");
+    let mut frameworks = Table::new(heads);
+    let mut seats = Table::new(["SEAT", "STATE", "TURNS", "DEMAND", "MESSAGE"]);
+    for framework in &list.items {
+        let mut row: Vec<Cell> = vec![
+            framework.name.as_str().into(),
+            if framework.built_in {
+                "built in".into()
+            } else {
+                framework.namespace.as_str().into()
+            },
+            framework.kinds.join(",").into(),
+            Cell::maybe(framework.version.as_deref()),
+        ];
+        if is_wide {
+            row.push(Cell::maybe(
+                framework.component.as_ref().map(ToString::to_string),
+            ));
+        }
+        row.push(match &framework.fault {
+            Some(fault) => Cell::new(fault, Tint::Bad),
+            None => Cell::new("loaded", Tint::Good),
+        });
+        frameworks.push(row);
+        for seat in &framework.seats {
+            seats.push([
+                format!("{}@{}", framework.name, seat.namespace).into(),
+                Cell::new(seat.state.word(), tint_of_seat(seat)),
+                seat.turn_no.to_string().into(),
+                seat.demand.to_string().into(),
+                Cell::plain(remark(seat)),
+            ]);
+        }
+    }
+    let mut text = frameworks.render(palette);
+    if !seats.is_empty() {
+        text.push('\n');
+        text.push_str(&seats.render(palette));
+    }
+    text
+}
+
+fn tint_of_seat(seat: &SeatView) -> Tint {
+    match seat.state {
+        _ if seat.fault.is_some() => Tint::Bad,
+        SeatState::Paused => Tint::Bad,
+        SeatState::Waiting => Tint::Warn,
+        SeatState::Idle => Tint::Plain,
+    }
+}
+
+fn remark(seat: &SeatView) -> String {
+    let Some(fault) = &seat.fault else {
+        return String::new();
+    };
+    let mut text = fault.clone();
+    if seat.failures > 1 {
+        text.push_str(&format!(" ({} times in a row)", seat.failures));
+    }
+    if let Some(ms) = seat.retry_in_ms {
+        text.push_str(&format!("; tries again in {} s", ms.div_ceil(1000)));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_seat_with_a_fault_is_explained() {
+        let none = json!({"cpus": "0", "memory": "0", "disk": "0"});
+        let answer = json!({"apiVersion": "kelson/v1", "kind": "FrameworkList", "items": [
+            {"name": "service", "namespace": "kelson", "component": null, "version": "0.1.0", "kinds": ["Service"], "builtIn": true,
+             "namespaces": [], "fault": null, "limits": {}, "seats": [{"namespace": "shop", "turnNo": 4, "state": "idle", "demand": 0, "used": none, "refusals": [], "fault": null, "failures": 0, "retryInMs": null}]},
+            {"name": "birds", "namespace": "data", "component": format!("sha256:{}", "0".repeat(64)), "version": "0.1.0", "kinds": ["Flock"], "builtIn": false,
+             "namespaces": ["data"], "fault": null, "limits": {}, "seats": [{"namespace": "data", "turnNo": 2, "state": "paused", "demand": 2, "used": none, "refusals": [], "fault": "trapped: unreachable", "failures": 3, "retryInMs": 1234}]}]});
+        assert_eq!(
+            table(
+                &serde_json::from_value(answer).unwrap(),
+                false,
+                Palette::plain()
+            ),
+            "\
+FRAMEWORK  FROM      KINDS    VERSION  STATE
+service    built in  Service  0.1.0    loaded
+birds      data      Flock    0.1.0    loaded
+
+SEAT          STATE   TURNS  DEMAND  MESSAGE
+service@shop  idle    4      0       -
+birds@data    paused  2      2       trapped: unreachable (3 times in a row); tries again in 2 s
+"
+        );
+    }
+}

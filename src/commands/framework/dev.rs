@@ -1,0 +1,191 @@
+//! `kelson framework dev`: what is saved stands in for the component that is committed.
+//!
+//! *Flow:* build, store the component, and set the Framework's digest by hand; that is an upgrade
+//! like any other, and drift with its author. At the end git's digest is put back.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use kelson_client::Client;
+use kelson_model::id::Digest;
+use kelson_model::object::{DriftPolicy, ObjectKey, Sync};
+use kelson_model::request::{Request, SetField};
+use kelson_model::view::{FrameworkView, List, ObjectView};
+use kelson_plugin_host::WasmHost;
+use kelson_workbench::Project;
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::authoring::build;
+use crate::commands::options::target::query_of;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{self, Palette, plain, say};
+use crate::processes::ending::Endings;
+use crate::runtime;
+
+/// How often files and framework are looked at.
+const LOOK: Duration = Duration::from_millis(250);
+
+pub(crate) fn run(host: Arc<WasmHost>, context: &Context) -> Result<Exit> {
+    let project = Project::open(Path::new("."))?;
+    runtime::of_process(async {
+        let mut endings = Endings::watch(false)?;
+        let client = context.client().await?;
+        // Only `kelson dev` is spoken to in plain.
+        if client.address().dialer().scheme() != "http" {
+            let message = format!(
+                "{} is no `kelson dev`, and a save must not upgrade it",
+                client.address()
+            );
+            return Err(Failure::usage(message)
+                .with_hint("start `kelson dev` in this folder")
+                .into());
+        }
+        let mut desk = Desk {
+            client,
+            host,
+            key: None,
+            committed: None,
+            said: String::new(),
+        };
+        let ended = tokio::select! {
+            ended = desk.follow(&project) => ended,
+            _ = endings.next() => Ok(()),
+        };
+        desk.put_back().await?;
+        ended.map(|()| Exit::Done)
+    })
+}
+
+struct Desk {
+    client: Client,
+    host: Arc<WasmHost>,
+    /// The Framework, once something stands in for its component.
+    key: Option<ObjectKey>,
+    /// The digest that git names, as last seen.
+    committed: Option<Value>,
+    /// What was said last of how it does.
+    said: String,
+}
+
+impl Desk {
+    /// Goes on for ever, once the first component has reached the cluster.
+    async fn follow(&mut self, project: &Project) -> Result<()> {
+        let mut built = Vec::new();
+        loop {
+            let sources = project.sources();
+            if sources != built {
+                built = sources;
+                let host = Arc::clone(&self.host);
+                let made = spawn_blocking(move || {
+                    let (subject, bytes) = build(&host)?;
+                    Ok::<_, anyhow::Error>((subject.description().name.clone(), bytes))
+                });
+                let failure = match made.await? {
+                    Ok((name, bytes)) => match self.stand_in(&name, bytes).await {
+                        Err(error) if self.key.is_none() => return Err(error),
+                        put => put.err(),
+                    },
+                    Err(error) => Some(error),
+                };
+                if let Some(error) = failure {
+                    say(output::failure(&error, Palette::of_stderr()).trim_end());
+                    say("save a file to try again");
+                }
+            }
+            self.tell().await;
+            sleep(LOOK).await;
+        }
+    }
+
+    async fn object(&mut self, key: &ObjectKey) -> Result<ObjectView> {
+        let object: ObjectView = self.client.get_as("/v1/object", &query_of(key)).await?;
+        if object.status.sync == Sync::Synced {
+            self.committed = object.spec.pointer("/digest");
+        }
+        Ok(object)
+    }
+
+    async fn stand_in(&mut self, name: &str, component: Vec<u8>) -> Result<()> {
+        let all: List<FrameworkView> = self.client.get_as("/v1/frameworks", &[]).await?;
+        let Some(known) = all.items.into_iter().find(|it| it.name == name) else {
+            let missing = Failure::new(
+                Exit::Refused,
+                format!("the cluster has no framework {name}"),
+            );
+            return Err(missing
+                .with_hint("commit its manifest and a first component")
+                .into());
+        };
+        let key = ObjectKey::new("Framework", known.namespace, name);
+        if self.object(&key).await?.metadata.lifecycle.drift != DriftPolicy::Report {
+            let message = format!("git would put the component of {key} back at once");
+            let hint = "commit `lifecycle: {drift: report}` in the metadata of its manifest";
+            return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+        }
+        let digest: Digest = self.client.store(component.into()).await?;
+        self.set(&key, json!(digest)).await?;
+        self.key = Some(key);
+        self.said.clear();
+        Ok(())
+    }
+
+    async fn set(&self, key: &ObjectKey, digest: Value) -> Result<(), Failure> {
+        let set = SetField {
+            object: key.clone(),
+            path: "/spec/digest".to_owned(),
+            value: digest,
+        };
+        self.client.submit(Request::SetField(set)).await?;
+        Ok(())
+    }
+
+    /// Says how the framework does, where that is news.
+    async fn tell(&mut self) {
+        let Some(key) = self.key.clone() else { return };
+        let now = match self.object(&key).await {
+            Ok(ObjectView { status, .. }) => {
+                let whose = match status.sync {
+                    Sync::Synced => "as committed",
+                    Sync::OutOfSync | Sync::Unknown => "as saved",
+                };
+                let message = status.message.map(|it| format!(": {it}"));
+                format!(
+                    "{key}, {whose}, is {}{}",
+                    status.health,
+                    message.unwrap_or_default()
+                )
+            }
+            Err(error) => error.to_string(),
+        };
+        if now != self.said {
+            say(&plain(&now));
+            self.said = now;
+        }
+    }
+
+    async fn put_back(&mut self) -> Result<()> {
+        let Some(key) = self.key.take() else {
+            return Ok(());
+        };
+        if self.object(&key).await?.status.sync == Sync::Synced {
+            return Ok(());
+        }
+        match self.committed.take() {
+            Some(digest) => {
+                self.set(&key, digest).await?;
+                say(&format!(
+                    "{key} goes back to the component that is committed"
+                ));
+            }
+            None => say(&format!(
+                "{key} stays as it was saved, until a commit changes it"
+            )),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! `kelson framework replay`: the recorded turns of a live framework, on this machine.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Result;
+use clap::Args;
+use kelson_model::text::number;
+use kelson_node::files;
+use kelson_plugin_host::WasmHost;
+use kelson_workbench::{Replayed, Subject};
+use serde_json::json;
+
+use super::authoring::{is_for_people, meant, no};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Format, Palette, Tint, emit, plain, plain_lines, print, say};
+use crate::runtime;
+
+/// Most bytes of a recording.
+const MOST_BYTES: usize = 512 << 20;
+
+/// What may be typed behind `replay`.
+#[derive(Debug, Args)]
+pub(crate) struct Replay {
+    /// The framework whose seat in the namespace of -n is recorded [default: that of the component]
+    framework: Option<String>,
+    /// The component [default: the one in the box of that name, else the project in this folder is
+    /// built]
+    #[arg(long, value_name = "FILE")]
+    component: Option<PathBuf>,
+    /// Keep the recording in a file
+    #[arg(long, value_name = "FILE", conflicts_with = "from")]
+    save: Option<PathBuf>,
+    /// Take the turns of such a file, without a kernel
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+    /// Show what each turn wishes for, and wait for Enter before the next
+    #[arg(long)]
+    step: bool,
+}
+
+pub(crate) fn run(arguments: &Replay, host: &Arc<WasmHost>, context: &Context) -> Result<Exit> {
+    let boxed = arguments
+        .framework
+        .as_deref()
+        .and_then(kelson_plugins_bundle::component);
+    let subject = match boxed.filter(|_| arguments.component.is_none()) {
+        Some(bytes) => Subject::load(host, bytes).map_err(no)?,
+        None => meant(host, arguments.component.as_deref())?.0,
+    };
+    let name = arguments.framework.as_ref();
+    let name = name.unwrap_or(&subject.description().name);
+    let mut recording = Vec::new();
+    match &arguments.from {
+        Some(file) => recording = files::read_bounded(file, u64::try_from(MOST_BYTES)?)?,
+        None => drop(runtime::of_verb(fetch(name, context, &mut recording))?),
+    }
+    if let Some(file) = &arguments.save {
+        files::replace(&std::path::absolute(file)?, &recording)?;
+    }
+    let turns = kelson_workbench::Replay::new(&subject, &recording);
+    let turns =
+        turns.map_err(|why| Failure::usage(format!("the recording cannot be read: {why}")))?;
+    if let Some(other) = turns.framework().filter(|it| *it != name.as_str()) {
+        let other = plain(other);
+        let message = format!("the recording is of framework {other}, not of {name}");
+        let hint = format!("where the component is that framework's, name it: replay {other}");
+        return Err(Failure::usage(message).with_hint(hint).into());
+    }
+    let (format, mut items) = (context.format(), Vec::new());
+    for turn in turns {
+        if is_for_people(format) {
+            let shows_all = arguments.step || format == Format::Wide;
+            emit(&told(&turn, shows_all, context.palette()))?;
+        }
+        if arguments.step && turn.difference.is_none() {
+            say("Enter takes the next turn");
+            std::io::stdin().read_line(&mut String::new())?;
+        }
+        items.push(turn);
+    }
+    if items.is_empty() {
+        say("the seat has had no turn since it is recorded");
+    }
+    let is_same = items.iter().all(|turn| turn.difference.is_none());
+    let same = u64::try_from(items.len() - usize::from(!is_same))?;
+    let answer = json!({"same": is_same, "items": items});
+    print(format, &answer, |_| {
+        let end = if is_same {
+            ""
+        } else {
+            ", and the next one not"
+        };
+        format!("{} as recorded{end}\n", number(same, "turn"))
+    })?;
+    Ok(if is_same { Exit::Done } else { Exit::No })
+}
+
+async fn fetch(framework: &str, context: &Context, recording: &mut Vec<u8>) -> Result<Exit> {
+    let (client, namespace) = (context.client().await?, context.namespace()?);
+    let asked = [("framework", framework), ("namespace", namespace.as_str())];
+    let mut stream = client.stream("/v1/frameworks/recording", &asked).await?;
+    while let Some(chunk) = stream.chunk().await? {
+        recording.extend_from_slice(&chunk);
+        if recording.len() > MOST_BYTES {
+            return Err(
+                Failure::usage(format!("the recording has over {MOST_BYTES} bytes")).into(),
+            );
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn told(turn: &Replayed, shows_all: bool, palette: Palette) -> String {
+    let mark = match turn.difference {
+        Some(_) => palette.paint(Tint::Bad, "DIFFERS"),
+        None => palette.paint(Tint::Good, "same   "),
+    };
+    let wishes = turn.wishes.iter().filter(|_| shows_all).map(String::as_str);
+    let lines = turn.lines.iter().map(String::as_str).chain(wishes);
+    let lines = lines.chain(turn.difference.iter().flat_map(|it| it.lines()));
+    let lines: String = lines.map(|line| format!("    {line}\n")).collect();
+    let Replayed {
+        turn_no, at, shown, ..
+    } = turn;
+    format!(
+        "{mark} {}",
+        plain_lines(&format!("turn {turn_no} at {at}: {shown}\n{lines}"))
+    )
+}

@@ -1,0 +1,377 @@
+//! `kelson drift`: what differs from git without a commit.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use kelson_model::drift::{DriftState, FieldDrift, Plane, Severity};
+use kelson_model::object::DriftPolicy;
+use kelson_model::report::{DriftReport, DriftRow, DriftSummary};
+use kelson_model::text::number;
+use serde_json::Value;
+
+use super::drift_resolution::Undrift;
+use super::source::objects_of;
+use crate::commands::options::stale::Freshness;
+use crate::commands::options::target::{Target, keys, scope, status};
+use crate::commands::options::watch::Watching;
+use crate::context::Context;
+use crate::exit::Exit;
+use crate::output::{Cell, Palette, Table, Tint, age, now, plain, say};
+
+/// What may be typed behind `drift`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Drift {
+    #[command(subcommand)]
+    verb: Option<DriftVerb>,
+    #[command(flatten)]
+    list: List,
+}
+
+/// What to do about drift; otherwise it is listed.
+#[derive(Debug, Subcommand)]
+enum DriftVerb {
+    /// Lists what differs, and what did
+    List(List),
+    /// The same, with each field on a line and its values whole
+    Show(List),
+    /// Lists it again whenever it has changed
+    Watch(List),
+    #[command(flatten)]
+    Undrift(Undrift),
+}
+
+/// Which drift is meant.
+#[derive(Debug, Args)]
+struct List {
+    /// Only these objects
+    #[arg(value_name = "[KIND/]NAME")]
+    objects: Vec<Target>,
+    /// Only the objects of this source or environment, in any namespace unless -n names one
+    #[arg(long, visible_alias = "env", value_name = "SOURCE")]
+    source: Option<String>,
+    /// Exit with 1 when something differs now, in any namespace unless -n names one
+    #[arg(long)]
+    exit_code: bool,
+    /// Only what matters this much or more: low, medium or high
+    #[arg(long, default_value = "low", value_name = "SEVERITY", value_parser = severity)]
+    severity: Severity,
+    #[command(flatten)]
+    watching: Watching,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
+    let verb = arguments.verb.as_ref();
+    let arguments = match verb {
+        None => &arguments.list,
+        Some(DriftVerb::List(list) | DriftVerb::Show(list) | DriftVerb::Watch(list)) => list,
+        Some(DriftVerb::Undrift(verb)) => return verb.run(context).await,
+    };
+    let watch = arguments.watching.watch || matches!(verb, Some(DriftVerb::Watch(_)));
+    let is_whole = matches!(verb, Some(DriftVerb::Show(_)));
+    let client = arguments.freshness.of(context.client().await?);
+    // A script that asks for a verdict means everything, unless a namespace was named.
+    let limit = if arguments.exit_code || arguments.source.is_some() {
+        context.explicit_limit()?
+    } else {
+        context.limit()?
+    };
+    let palette = context.palette();
+    let fetch = async || {
+        let mut report: DriftReport = client.get_as("/v1/drift", &scope(limit.as_ref())).await?;
+        report.items.retain(|item| {
+            let (object, wanted) = (&item.object, &arguments.objects);
+            let is_it = |target: &Target| target.is(&object.kind, &object.name);
+            wanted.is_empty() || wanted.iter().any(is_it)
+        });
+        let is_told = |target: &&Target| {
+            let mut items = report.items.iter();
+            items.any(|item| target.is(&item.object.kind, &item.object.name))
+        };
+        // Of an object that is gone, its drift may still be told.
+        if !arguments.objects.iter().all(|target| is_told(&target)) {
+            let keys = keys(&status(&client, limit.as_ref()).await?)?;
+            let is_there = |target: &&Target| {
+                let mut keys = keys.iter();
+                keys.any(|key| target.is(&key.kind, &key.name))
+            };
+            let mut wanted = arguments.objects.iter();
+            if let Some(target) = wanted.find(|it| !is_told(it) && !is_there(it)) {
+                return Err(target.missing(limit.as_ref(), &keys).into());
+            }
+        }
+        if let Some(typed) = &arguments.source {
+            let own = BTreeSet::from_iter(objects_of(typed, &client, limit.as_ref()).await?);
+            report.items.retain(|item| own.contains(&item.object));
+        }
+        report
+            .items
+            .retain(|item| item.severity >= arguments.severity);
+        report.summary = summary(&report.items);
+        Ok(report)
+    };
+    let report = Watching { watch }
+        .show(
+            &client,
+            context,
+            limit.as_ref(),
+            fetch,
+            |report, is_wide| match is_whole {
+                true => report
+                    .items
+                    .iter()
+                    .map(whole)
+                    .collect::<Vec<_>>()
+                    .join("\n"),
+                false => table(report, is_wide, palette),
+            },
+        )
+        .await?;
+    if report.items.is_empty() {
+        let place = match (&arguments.source, &limit) {
+            (_, Some(namespace)) => format!("in namespace {namespace}; -A shows all namespaces"),
+            (Some(source), None) => format!("in {source}"),
+            (None, None) => "anywhere".to_owned(),
+        };
+        say(&format!("no drift {place}"));
+    }
+    if arguments.exit_code && report.summary.open > 0 {
+        Ok(Exit::No)
+    } else {
+        Ok(Exit::Done)
+    }
+}
+
+fn summary(items: &[DriftRow]) -> DriftSummary {
+    let count = |state: DriftState| {
+        let found = items.iter().filter(|item| item.state == state).count();
+        u64::try_from(found).unwrap_or(u64::MAX)
+    };
+    DriftSummary {
+        open: count(DriftState::Open),
+        healed: count(DriftState::Healed),
+    }
+}
+
+fn table(report: &DriftReport, is_wide: bool, palette: Palette) -> String {
+    let mut heads = vec!["STATE", "OBJECT", "TASK", "WHAT", "BY", "SEEN"];
+    if is_wide {
+        heads.extend(["SEVERITY", "PLANE", "POLICY", "TIMES"]);
+    }
+    heads.push("GIT");
+    let now = now();
+    let mut table = Table::new(heads);
+    for item in &report.items {
+        let state = match (item.state, item.policy) {
+            (DriftState::Healed, _) => Cell::new("healed", Tint::Good),
+            (DriftState::Open, DriftPolicy::Enforce) => Cell::new("open", Tint::Bad),
+            (DriftState::Open, DriftPolicy::Report) => Cell::new("open", Tint::Warn),
+        };
+        let mut row: Vec<Cell> = vec![
+            state,
+            item.object.to_string().into(),
+            Cell::maybe(item.task.as_deref()),
+            fields(&item.fields).into(),
+            names(item).into(),
+            age(&item.first_seen, now).into(),
+        ];
+        if is_wide {
+            row.push(severity_word(item.severity).into());
+            row.push(plane_word(item.plane).into());
+            row.push(policy_word(item.policy).into());
+            row.push(item.count.to_string().into());
+        }
+        row.push(Cell::maybe(item.origin.as_ref().map(|origin| {
+            let column = origin
+                .column
+                .map_or_else(String::new, |column| format!(":{column}"));
+            format!("{}:{}{column}", origin.file, origin.line)
+        })));
+        table.push(row);
+    }
+    table.render(palette)
+}
+
+/// All that is known of an item.
+fn whole(item: &DriftRow) -> String {
+    let task = item.task.as_ref().map(|task| format!(", {task}"));
+    let healed = item.healed_at.as_ref().map(|at| format!("healed at {at}"));
+    let mut lines = vec![
+        format!(
+            "{}{}: {}",
+            item.object,
+            task.unwrap_or_default(),
+            healed.as_deref().unwrap_or("open")
+        ),
+        format!(
+            "  severity {}, plane {}, policy {}",
+            severity_word(item.severity),
+            plane_word(item.plane),
+            policy_word(item.policy)
+        ),
+        format!(
+            "  by {}, first seen at {}, {}",
+            names(item),
+            item.first_seen,
+            number(item.count, "time")
+        ),
+    ];
+    lines.extend(
+        item.origin
+            .iter()
+            .map(|at| format!("  in git at {}:{}", at.file, at.line)),
+    );
+    let is = match item.state {
+        DriftState::Open => "it is: ",
+        DriftState::Healed => "it was:",
+    };
+    for field in &item.fields {
+        lines.push(format!("  {} ({})", field_path(&field.path), field.op));
+        lines.push(format!("    git asks: {}", field.desired));
+        lines.push(format!("    {is}   {}", field.live));
+    }
+    lines.iter().map(|line| plain(line) + "\n").collect()
+}
+
+fn severity(word: &str) -> Result<Severity, String> {
+    let mut all = [Severity::Low, Severity::Medium, Severity::High].into_iter();
+    let found = all.find(|severity| severity_word(*severity) == word);
+    found.ok_or_else(|| "it is low, medium or high".to_owned())
+}
+
+fn severity_word(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Low => "low",
+        Severity::Medium => "medium",
+        Severity::High => "high",
+    }
+}
+
+/// Who did it: everyone who set one of the fields.
+fn names(item: &DriftRow) -> String {
+    let mut names: Vec<String> = Vec::new();
+    for field in &item.fields {
+        let name = field.changed_by.as_ref().unwrap_or(&item.changed_by);
+        let name = name.to_string();
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names.join(", ")
+}
+
+/// What differs, in a line: `spec.instances 3 → 5`.
+pub(crate) fn fields(fields: &[FieldDrift]) -> String {
+    let words: Vec<String> = fields
+        .iter()
+        .map(|field| {
+            let path = field_path(&field.path);
+            match field.op.as_str() {
+                "added" => format!("{path} + {}", short(&field.live)),
+                "removed" => format!("{path} - {}", short(&field.desired)),
+                "changed" => format!("{path} {} → {}", short(&field.desired), short(&field.live)),
+                other => format!("{path} {other}"),
+            }
+        })
+        .collect();
+    words.join(", ")
+}
+
+/// A JSON pointer as people write it: `/spec/instances` is `spec.instances`.
+pub(crate) fn field_path(pointer: &str) -> String {
+    match pointer.strip_prefix('/') {
+        Some(path) => path
+            .split('/')
+            .map(|part| part.replace("~1", "/").replace("~0", "~"))
+            .collect::<Vec<_>>()
+            .join("."),
+        None => pointer.to_owned(),
+    }
+}
+
+/// A value, short enough for a table.
+pub(crate) fn short(value: &Value) -> String {
+    let text = match value {
+        Value::String(text) => plain(text),
+        Value::Null => "nothing".to_owned(),
+        other => plain(&other.to_string()),
+    };
+    if text.chars().count() > 60 {
+        text.chars().take(57).chain("...".chars()).collect()
+    } else {
+        text
+    }
+}
+
+fn plane_word(plane: Plane) -> &'static str {
+    match plane {
+        Plane::Specification => "specification",
+        Plane::Placement => "placement",
+        Plane::Agent => "agent",
+    }
+}
+
+fn policy_word(policy: DriftPolicy) -> &'static str {
+    match policy {
+        DriftPolicy::Enforce => "enforce",
+        DriftPolicy::Report => "report",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use serde_json::json;
+
+    fn report() -> DriftReport {
+        serde_json::from_value(json!({"apiVersion": "kelson/v1", "kind": "DriftReport", "revision": null, "summary": {"open": 9, "healed": 9},
+            "items": [{"object": {"kind": "Service", "namespace": "shop", "name": "web"}, "task": null, "plane": "specification", "state": "healed",
+                "policy": "enforce", "origin": {"file": "web.yaml", "line": 8, "column": 14},
+                "fields": [{"path": "/spec/instances", "op": "changed", "desired": 3, "live": 5}],
+                "changedBy": {"actor": "alice", "via": "cli"}, "firstSeen": "", "healedAt": "", "count": 1}]}))
+        .unwrap()
+    }
+
+    #[test]
+    fn an_item_is_shown_with_both_values_its_author_and_its_line() {
+        assert_eq!(
+            table(&report(), false, Palette::plain()),
+            "\
+STATE   OBJECT            TASK  WHAT                  BY           SEEN  GIT
+healed  Service shop/web  -     spec.instances 3 → 5  alice (cli)  -     web.yaml:8:14
+"
+        );
+    }
+
+    #[test]
+    fn of_what_is_healed_it_is_said_how_it_was() {
+        let shown = whole(report().items.first().unwrap());
+        assert!(shown.ends_with("git asks: 3\n    it was:   5\n"), "{shown}");
+    }
+
+    #[test]
+    fn two_people_who_set_two_fields_are_two_names() {
+        let mut report = report();
+        let item = report.items.first_mut().unwrap();
+        let mut other = item.fields.first().unwrap().clone();
+        other.changed_by = Some(kelson_model::principal::Principal::new("bob", "api"));
+        item.fields.push(other);
+        assert_eq!(names(item), "alice (cli), bob (api)");
+    }
+
+    #[test]
+    fn the_summary_is_of_what_is_shown() {
+        let summary = summary(&report().items);
+        assert_eq!((summary.open, summary.healed), (0, 1));
+    }
+
+    #[test]
+    fn a_pointer_is_read_as_people_write_it() {
+        assert_eq!(field_path("/metadata/labels/a~1b"), "metadata.labels.a/b");
+        assert_eq!(field_path("cgroup/memory.max"), "cgroup/memory.max");
+    }
+}

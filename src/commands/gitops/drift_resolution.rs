@@ -1,0 +1,181 @@
+//! `kelson drift accept`, `revert` and `orphans`: the ways out of a difference.
+
+use anyhow::Result;
+use clap::Subcommand;
+use kelson_client::Client;
+use kelson_model::drift::{DriftState, FieldDrift, Plane};
+use kelson_model::object::ObjectKey;
+use kelson_model::report::{DriftReport, ObjectStatus};
+use kelson_model::request::{RemoveObject, Request, SetField};
+use kelson_model::view::{List, ObjectView};
+use kelson_reconciler::source::{ManifestSource as _, WorkTree};
+use kelson_reconciler_core::manifest::{amended, patch_of};
+use serde_json::{Value, json};
+
+use super::overrides::detour;
+use crate::commands::manifests::local::{of_overlay, open_checker};
+use crate::commands::manifests::plan::observe;
+use crate::commands::options::target::{Target, query_of, scope, status};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Cell, Table, print, say};
+
+/// The ways out.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Undrift {
+    /// Prints a patch by which the clone here says what was set by hand: `| git apply`
+    Accept {
+        /// The object
+        #[arg(value_name = "[KIND/]NAME")]
+        object: Target,
+    },
+    /// Sets back what was set by hand, where the cluster does not by itself
+    Revert {
+        /// The object
+        #[arg(value_name = "[KIND/]NAME")]
+        object: Target,
+    },
+    /// Lists the objects whose source is gone; any source with a manifest of one takes it over
+    Orphans {
+        /// Removes this one, and ends its tasks
+        #[arg(long, value_name = "[KIND/]NAME")]
+        delete: Option<Target>,
+    },
+}
+
+impl Undrift {
+    pub(crate) async fn run(&self, context: &Context) -> Result<Exit> {
+        let client = context.client().await?;
+        let (object, sentence) = match self {
+            Self::Accept { object } => {
+                return accept(&client, &object.find(&client, context).await?, context).await;
+            }
+            Self::Orphans { delete: None } => return orphans(&client, context).await,
+            Self::Orphans {
+                delete: Some(object),
+            } => {
+                let object = object.find(&client, context).await?;
+                let remove = RemoveObject {
+                    object: object.clone(),
+                };
+                client.submit(Request::RemoveObject(remove)).await?;
+                (object, "is removed")
+            }
+            Self::Revert { object } => {
+                let object = object.find(&client, context).await?;
+                let revert = SetField {
+                    object: object.clone(),
+                    path: "/spec".to_owned(),
+                    value: Value::Null,
+                };
+                client.submit(Request::SetField(revert)).await?;
+                (object, "is as git asks")
+            }
+        };
+        print(context.format(), &json!({"object": object}), |_| {
+            format!("{object} {sentence}\n")
+        })?;
+        Ok(Exit::Done)
+    }
+}
+
+/// The fields of an object that differ from git now.
+async fn differing(client: &Client, key: &ObjectKey) -> Result<Vec<FieldDrift>> {
+    let report: DriftReport = client
+        .get_as("/v1/drift", &scope(Some(&key.namespace)))
+        .await?;
+    let open = report.items.into_iter().filter(|it| {
+        it.object == *key && it.state == DriftState::Open && it.plane == Plane::Specification
+    });
+    let fields: Vec<FieldDrift> = open.flat_map(|item| item.fields).collect();
+    if fields.is_empty() {
+        let hint = "what is enforced is put back at once; `kelson suspend` leaves it as it is set";
+        let message = format!("no field of {key} differs from git");
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+    }
+    Ok(fields)
+}
+
+async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<Exit> {
+    let fields = differing(client, key).await?;
+    let view: ObjectView = client.get_as("/v1/object", &query_of(key)).await?;
+    let source = view.status.source.unwrap_or_default();
+    let mirror = observe(client).await?;
+    let spec = mirror.declaration(&source);
+    let by_hand = |field: &FieldDrift| {
+        let value = view
+            .spec
+            .pointer(field.path.strip_prefix("/spec").unwrap_or_default());
+        (field.path.clone(), value.unwrap_or_default())
+    };
+    let wanted: Vec<(String, Value)> = fields.iter().map(by_hand).collect();
+    let refused = |message: String, left: &[(String, Value)]| {
+        let told: Vec<String> = left
+            .iter()
+            .map(|(path, it)| format!("{path}: {it}"))
+            .collect();
+        Failure::new(Exit::No, message).with_hint(format!("write there: {}", told.join(", ")))
+    };
+    let tree = WorkTree::open(".".as_ref(), mirror.folder(&source).as_deref())?;
+    let loaded = open_checker()?
+        .check(&tree, &mirror, of_overlay(spec.overlay.as_deref()))?
+        .desired
+        .loaded;
+    let Some(object) = loaded.object(key) else {
+        let failure = Failure::usage(format!(
+            "the repository here has no valid manifest of {key}"
+        ));
+        return Err(failure
+            .with_hint(format!("run this in a clone of {source}"))
+            .into());
+    };
+    let file = object
+        .overlay()
+        .unwrap_or(object.desired.origin.file.as_str());
+    let bytes = tree.read_at(file)?.bytes;
+    let text = String::from_utf8_lossy(&bytes);
+    let patch = if object.overlay().is_some() {
+        let pointers: Vec<&str> = fields.iter().map(|it| it.path.as_str()).collect();
+        let message = format!("what was set cannot be added to the patches in {file}");
+        amended(object, &text, view.spec.value(), &pointers)
+            .ok_or_else(|| refused(message, &wanted))?
+    } else {
+        let (patch, left) = patch_of(object, &text, wanted);
+        if !left.is_empty() {
+            let message = format!("{file} does not spell out all that was set as plain values");
+            return Err(refused(message, &left).into());
+        }
+        patch
+    };
+    print(
+        context.format(),
+        &json!({"file": file, "patch": patch}),
+        |_| patch.clone(),
+    )?;
+    if let Some(detour) = mirror.source(&source).and_then(|it| detour(&it.overrides)) {
+        say(&format!(
+            "{source}: {detour}; do that before any `kelson resume`"
+        ));
+    }
+    Ok(Exit::Done)
+}
+
+async fn orphans(client: &Client, context: &Context) -> Result<Exit> {
+    let mut objects = status(client, context.explicit_limit()?.as_ref())
+        .await?
+        .objects;
+    objects.retain(|object| object.is_orphan);
+    let list: List<ObjectStatus> = List::new("OrphanList", objects);
+    print(context.format(), &list, |_| {
+        let mut table = Table::new(["KIND", "NAMESPACE", "NAME", "HEALTH", "LEFT BY"]);
+        for it in &list.items {
+            let (health, by) = (it.health.to_string(), it.source.clone().unwrap_or_default());
+            table.push([&it.kind, &it.namespace, &it.name, &health, &by].map(Cell::plain));
+        }
+        table.render(context.palette())
+    })?;
+    if list.items.is_empty() {
+        say("no orphans");
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,531 @@
+//! `kelson suspend`, `resume`, `pin`, `unpin`, `rollback` and `promote`: where a person says
+//! something else than the branch does.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use kelson_client::Client;
+use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
+use kelson_model::history::{Happening, Outcome};
+use kelson_model::id::Revision;
+use kelson_model::object::{Health, ObjectKey};
+use kelson_model::overrides::{Order, Override, SetOverride};
+use kelson_model::quantity::Millis;
+use kelson_model::request::Request;
+use kelson_model::source::SourceRecord;
+use kelson_model::view::ObjectView;
+use kelson_reconciler::source::open_repository;
+
+use super::history;
+use super::source::{Which, done, objects_of};
+use crate::commands::inspect::status::short;
+use crate::commands::manifests::local::resolve_revision;
+use crate::commands::options::target::{Target, query_of, status};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+
+/// What is said of every override.
+#[derive(Debug, Args)]
+struct Terms {
+    /// Why, for whoever finds it
+    #[arg(long, value_name = "TEXT")]
+    reason: String,
+    /// For how long (30m, 2h) [default: until it is ended]
+    #[arg(long = "for", value_name = "DURATION")]
+    lasts: Option<Millis>,
+}
+
+/// What may be typed behind `resume`.
+#[derive(Debug, Args)]
+pub(crate) struct Resume {
+    /// One object; without it, the whole source
+    #[arg(value_name = "[KIND/]NAME")]
+    object: Option<Target>,
+    #[command(flatten)]
+    which: Which,
+}
+
+/// What may be typed behind `suspend`.
+#[derive(Debug, Args)]
+pub(crate) struct Suspend {
+    #[command(flatten)]
+    what: Resume,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+/// What may be typed behind `pin`.
+#[derive(Debug, Args)]
+pub(crate) struct Pin {
+    /// The first digits of a revision in `kelson history`, all 40 of any other, or anything that
+    /// the repository here knows
+    revision: String,
+    #[command(flatten)]
+    which: Which,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+/// What may be typed behind `rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct Rollback {
+    #[command(flatten)]
+    which: Which,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+/// What may be typed behind `promote`.
+#[derive(Debug, Args)]
+pub(crate) struct Promote {
+    /// The environment that gets the revision of the one before it; with --git, the one whose
+    /// revision is tagged
+    #[arg(required_unless_present = "source")]
+    environment: Option<String>,
+    /// The same, as other verbs take it
+    #[arg(
+        long,
+        visible_alias = "env",
+        value_name = "ENVIRONMENT",
+        conflicts_with = "environment"
+    )]
+    source: Option<String>,
+    /// Also where the revision is not healthy there
+    #[arg(long)]
+    force: bool,
+    /// Moves this tag to the revision, in the repository here and at its origin, for other clusters
+    /// to follow
+    #[arg(long, value_name = "TAG")]
+    git: Option<String>,
+    /// Why, for whoever finds it [default: where it has come from]
+    #[arg(long, value_name = "TEXT", conflicts_with = "git")]
+    reason: Option<String>,
+    /// For how long (30m, 2h); then what has soaked is promoted [default: until the next one]
+    #[arg(long = "for", value_name = "DURATION", conflicts_with = "git")]
+    lasts: Option<Millis>,
+}
+
+impl Promote {
+    /// The override by which `source` gets a revision of the environment `from`.
+    fn order(&self, source: &str, revision: Revision, from: &str) -> SetOverride {
+        let reason = self.reason.clone();
+        SetOverride {
+            reason: reason.unwrap_or_else(|| format!("from {from}")),
+            lasts: self.lasts,
+            soak: (!self.force).then_some(Millis(0)),
+            ..begun(source, Order::Promote(revision), None)
+        }
+    }
+}
+
+fn begun(source: &str, order: Order, terms: Option<&Terms>) -> SetOverride {
+    SetOverride {
+        source: source.to_owned(),
+        order,
+        lifts: false,
+        reason: terms.map(|it| it.reason.clone()).unwrap_or_default(),
+        lasts: terms.and_then(|it| it.lasts),
+        soak: None,
+    }
+}
+
+/// Asks for an override, and says what follows from it.
+pub(crate) async fn submit(
+    client: &Client,
+    context: &Context,
+    set: SetOverride,
+    follows: &str,
+) -> Result<Exit> {
+    let source = set.source.clone();
+    let order = if set.lifts {
+        set.order.ended()
+    } else {
+        set.order.to_string()
+    };
+    client.submit(Request::SetOverride(set)).await?;
+    done(context, &source, &format!("{source}: {order}; {follows}"))
+}
+
+impl Resume {
+    /// The source, and the order that suspends what is meant.
+    async fn find(&self, client: &Client, context: &Context) -> Result<(String, Order)> {
+        let Some(target) = &self.object else {
+            return Ok((self.which.find(client).await?.name, Order::Suspend(None)));
+        };
+        let key = match &self.which.source {
+            Some(typed) => {
+                let own = objects_of(typed, client, context.explicit_limit()?.as_ref()).await?;
+                let missing = || Failure::new(Exit::Refused, format!("{typed} has no {target}"));
+                target.among(own)?.ok_or_else(missing)?
+            }
+            None => target.find(client, context).await?,
+        };
+        // Who names a Source means what it follows.
+        if declared::declares(&key.kind) {
+            return Ok((declared::name_of(&key), Order::Suspend(None)));
+        }
+        let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+        Ok((
+            view.status.source.unwrap_or_default(),
+            Order::Suspend(Some(key)),
+        ))
+    }
+}
+
+/// Why a commit alone does not reach a source with these overrides, where that is so.
+pub(crate) fn detour(overrides: &[Override]) -> Option<String> {
+    let orders = || overrides.iter().map(|it| &it.order);
+    let pin = orders().find(|it| matches!(it, Order::Pin(_)));
+    let promotion = orders().find(|it| matches!(it, Order::Promote(_)));
+    let verbs = match (promotion, pin) {
+        (Some(_), Some(_)) => "`kelson promote` and `kelson unpin`",
+        (Some(_), None) => "`kelson promote`",
+        (None, _) => "`kelson unpin`",
+    };
+    let order = pin.or(promotion)?;
+    Some(format!(
+        "it is {order}, and a newer commit counts only after {verbs}"
+    ))
+}
+
+/// What an override does not stop and might be taken to, where `others` are the names of sources.
+fn beside<'a>(set: &SetOverride, mut others: impl Iterator<Item = &'a str>) -> &'static str {
+    let is_environment = |it: &str| declared::key_of(it).is_some_and(|key| key.kind == ENVIRONMENT);
+    let is_whole = set.order == Order::Suspend(None) && !set.lifts;
+    match is_whole && !is_environment(&set.source) && others.any(is_environment) {
+        true => "; an Environment that reads its repository goes on, unless it is suspended too",
+        false => "",
+    }
+}
+
+/// What follows from a suspension or its end, with the [`detour`] of its source.
+async fn with_detour(client: &Client, set: &SetOverride, follows: &str) -> String {
+    let limit = match &set.order {
+        Order::Suspend(object) => object.as_ref().map(|key| &key.namespace),
+        Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => None,
+    };
+    let sources = status(client, limit).await.map(|it| it.sources);
+    let source = sources.iter().flatten().find(|it| it.name == set.source);
+    let beside = beside(set, sources.iter().flatten().map(|it| it.name.as_str()));
+    match source.and_then(|it| detour(&it.overrides)) {
+        Some(detour) => format!("{follows}; {detour}{beside}"),
+        None => format!("{follows}{beside}"),
+    }
+}
+
+pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let (source, order) = arguments.what.find(&client, context).await?;
+    let what = match &order {
+        Order::Suspend(Some(key)) => format!("{}/{} -n {}", key.kind, key.name, key.namespace),
+        Order::Suspend(None) | Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => {
+            format!("--source {source}")
+        }
+    };
+    let set = begun(&source, order, Some(&arguments.terms));
+    let follows =
+        format!("tasks run on, and nothing is applied or put back until `kelson resume {what}`");
+    let follows = with_detour(&client, &set, &follows).await;
+    submit(&client, context, set, &follows).await
+}
+
+pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let (source, order) = arguments.find(&client, context).await?;
+    let set = SetOverride {
+        lifts: true,
+        ..begun(&source, order, None)
+    };
+    let follows = with_detour(&client, &set, "git's word holds again").await;
+    submit(&client, context, set, &follows).await
+}
+
+fn pinned(source: &str) -> String {
+    format!("new commits wait until `kelson unpin --source {source}`")
+}
+
+pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let source = arguments.which.find(&client).await?.name;
+    let typed = &arguments.revision;
+    let rows = history::read(&client, Some(&source), usize::MAX, |_| true).await?;
+    let mut known = rows.into_iter().filter_map(|row| row.revision);
+    let known = known.find(|it| typed.len() >= 7 && it.as_str().starts_with(typed));
+    let revision = match known {
+        Some(revision) => revision,
+        None => resolve_revision(typed)?.0.parse()?,
+    };
+    let set = begun(&source, Order::Pin(revision), Some(&arguments.terms));
+    submit(&client, context, set, &pinned(&source)).await
+}
+
+pub(crate) async fn unpin(which: &Which, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let source = which.find(&client).await?;
+    let promoted = source
+        .overrides
+        .iter()
+        .find(|it| matches!(it.order, Order::Promote(_)));
+    let follows = promoted.map_or("it follows git again".to_owned(), |it| {
+        format!("it is {} again", it.order)
+    });
+    let mut orders = source.overrides.into_iter().map(|it| it.order);
+    let Some(order) = orders.find(|order| matches!(order, Order::Pin(_))) else {
+        return Err(Failure::new(Exit::Refused, format!("{} is not pinned", source.name)).into());
+    };
+    let set = SetOverride {
+        lifts: true,
+        ..begun(&source.name, order, None)
+    };
+    submit(&client, context, set, &follows).await
+}
+
+pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let source = arguments.which.find(&client).await?.name;
+    let rows = history::read(&client, Some(&source), usize::MAX, |_| true).await?;
+    let Some(revision) = last_good(&rows) else {
+        let message =
+            format!("the history of {source} has no healthy revision before its last change");
+        let hint = "`kelson history` shows what there is, and `kelson pin REVISION` goes there";
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+    };
+    let set = begun(
+        &source,
+        Order::Pin(revision.clone()),
+        Some(&arguments.terms),
+    );
+    submit(&client, context, set, &pinned(&source)).await
+}
+
+/// The newest revision that was healthy before the last change, and has not failed since. `rows`:
+/// the newest first. Going back is no change, so that a second rollback goes further.
+fn last_good(rows: &[Happening]) -> Option<&Revision> {
+    let is_applied = |row: &Happening| row.outcome == Outcome::Applied;
+    let came = |revision: &Option<Revision>| {
+        rows.iter()
+            .rposition(|row| is_applied(row) && row.revision == *revision)
+    };
+    let current = came(&rows.iter().find(|row| is_applied(row))?.revision)?;
+    let has_changed = |(place, row): &(usize, &Happening)| {
+        is_applied(row)
+            && !row.changes.is_empty()
+            && came(&row.revision) >= Some(current.max(*place))
+    };
+    let changed = came(&rows.iter().enumerate().find(has_changed)?.1.revision)?;
+    let is_good = |(place, row): &(usize, &Happening)| {
+        row.outcome == Outcome::Healthy
+            && came(&row.revision) > Some(changed)
+            && !has_failed(row, rows.iter().take(*place).rev())
+    };
+    let (_, good) = rows.iter().enumerate().skip(changed).find(is_good)?;
+    good.revision.as_ref()
+}
+
+/// Whether the revision of a row is degraded in the rows after it, the oldest first: itself, or one
+/// that has taken its place and changed nothing.
+fn has_failed<'a>(row: &Happening, mut later: impl Iterator<Item = &'a Happening>) -> bool {
+    let mut still_runs = true;
+    later.any(|it| {
+        let is_same = it.revision == row.revision;
+        still_runs &= is_same || it.outcome != Outcome::Applied || it.changes.is_empty();
+        it.outcome == Outcome::Degraded && (is_same || still_runs)
+    })
+}
+
+pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let named = |source: String| Which {
+        source: Some(source),
+    };
+    let typed = arguments.environment.as_ref().or(arguments.source.as_ref());
+    let source = named(typed.cloned().unwrap_or_default())
+        .find(&client)
+        .await?;
+    let from = match (&arguments.git, declared::key_of(&source.name)) {
+        (Some(_), _) => source.clone(),
+        (None, key) => {
+            named(before(&client, key, &source.name).await?)
+                .find(&client)
+                .await?
+        }
+    };
+    if from.is_off_trial && !arguments.force {
+        let message = format!("{} {}", from.name, SourceRecord::off_trial(&from.overrides));
+        let hint = "end that, or say --force";
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+    }
+    let applied = from.applied.as_deref();
+    let Some(applied) = applied.filter(|_| arguments.force || from.health == Health::Healthy)
+    else {
+        let message = match applied.map(short) {
+            Some(applied) => format!("{applied} is {} in {}", from.health, from.name),
+            None => format!("{} has applied no revision", from.name),
+        };
+        let hint = format!(
+            "`kelson wait --source {}` waits until it is healthy; --force does not",
+            from.name
+        );
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+    };
+    let revision: Revision = applied.parse()?;
+    if let Some(tag) = &arguments.git {
+        move_tag(tag, &revision)?;
+        return done(
+            context,
+            &from.name,
+            &format!("the tag {tag} is at {}", revision.short()),
+        );
+    }
+    let set = arguments.order(&source.name, revision, &from.name);
+    let is_pinned = source
+        .overrides
+        .iter()
+        .any(|it| matches!(it.order, Order::Pin(_)));
+    let follows = match is_pinned {
+        true => "its pin goes before that, until `kelson unpin`",
+        false => "`kelson source` shows how far that is",
+    };
+    submit(&client, context, set, follows).await
+}
+
+/// The name of the environment before a source.
+async fn before(client: &Client, key: Option<ObjectKey>, name: &str) -> Result<String> {
+    if let Some(key) = key {
+        let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+        if let Some(after) = SourceSpec::from_spec(&view.spec)
+            .ok()
+            .and_then(|it| it.after)
+        {
+            return Ok(declared::name_of(&ObjectKey::new(
+                ENVIRONMENT,
+                key.namespace,
+                &after,
+            )));
+        }
+    }
+    let hint = "name the Environment that is to get the revision: one with `after:`";
+    Err(Failure::usage(format!("{name} comes after no environment"))
+        .with_hint(hint)
+        .into())
+}
+
+/// Moves a tag at the origin, then here, by the person's own git and with their rights.
+fn move_tag(tag: &str, revision: &Revision) -> Result<()> {
+    let known = open_repository(Path::new("."), None).and_then(|git| git.commit(revision));
+    known.map_err(|it| {
+        Failure::usage(it.to_string()).with_hint("run this in a clone, after `git fetch`")
+    })?;
+    let (reference, commit) = (format!("refs/tags/{tag}"), revision.as_str());
+    let pushed = format!("+{commit}:{reference}");
+    for words in [
+        ["push", "origin", &pushed],
+        ["update-ref", &reference, commit],
+    ] {
+        let ended = Command::new("git")
+            .args(words)
+            .status()
+            .context("cannot run git")?;
+        if !ended.success() {
+            return Err(
+                Failure::new(Exit::Refused, format!("git {} has failed", words.join(" "))).into(),
+            );
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Typed {
+        #[command(flatten)]
+        promote: Promote,
+    }
+
+    #[test]
+    fn a_promotion_takes_a_reason_and_an_end_and_a_tag_takes_neither() {
+        let terms = |line: &str| {
+            let typed = Typed::try_parse_from(line.split(' ')).ok()?;
+            let revision = "a".repeat(40).parse().unwrap();
+            let set = typed.promote.order("prod", revision, "staging");
+            Some((set.reason, set.lasts))
+        };
+        let given = terms("promote prod --reason urgent --for 1s");
+        assert_eq!(given, Some(("urgent".to_owned(), Some(Millis(1000)))));
+        let plain = terms("promote prod");
+        assert_eq!(plain, Some(("from staging".to_owned(), None)));
+        assert_eq!(terms("promote --env prod"), plain);
+        assert_eq!([terms("promote"), terms("promote a --env b")], [None, None]);
+        assert_eq!(terms("promote prod --git prod --for 1s"), None);
+    }
+
+    #[test]
+    fn who_suspends_a_source_is_told_that_environments_go_on() {
+        let is_told = |source: &str, other: &str| {
+            let set = begun(source, Order::Suspend(None), None);
+            !beside(&set, [source, other].into_iter()).is_empty()
+        };
+        assert!(is_told("Source/shop", "Environment/staging"));
+        assert!(!is_told("Source/shop", "dev"));
+        assert!(!is_told("Environment/prod", "Environment/staging"));
+    }
+
+    /// The revision to go back to after a story, oldest first: `1+` is applied with changes, `1=`
+    /// without, `1h` is healthy, `1d` degraded.
+    fn back_from(story: &str) -> Option<String> {
+        let row = |word: &str| {
+            let (digit, what) = word.split_at(1);
+            let outcome = match what {
+                "h" => "healthy",
+                "d" => "degraded",
+                _ => "applied",
+            };
+            let object = json!({"kind": "Service", "namespace": "a", "name": "b"});
+            let change = json!({"object": object, "operation": "changed", "generation": 1});
+            serde_json::from_value(json!({
+                "number": 1, "index": 1, "at": "2020-01-01T00:00:00Z", "source": "dev", "more": 0,
+                "by": {"actor": "a", "via": "git"}, "revision": digit.repeat(40), "message": "",
+                "outcome": outcome,
+                "changes": if what == "+" { vec![change] } else { vec![] },
+            }))
+            .unwrap()
+        };
+        let rows: Vec<Happening> = story.split(' ').rev().map(row).collect();
+        last_good(&rows).map(|it| it.short().chars().take(1).collect())
+    }
+
+    #[test]
+    fn a_rollback_goes_to_what_was_healthy_before_the_last_change() {
+        for (story, back) in [
+            ("1+ 1h 2+", Some("1")),
+            ("1+ 1h 2+ 2h", Some("1")),
+            ("1+ 1h 2+ 3+", Some("1")),
+            // A commit that changed nothing is no way back.
+            ("1+ 1h 2+ 2h 3= 3h", Some("1")),
+            // One that was released in waves.
+            ("1+ 1h 2+ 2h 3= 3+", Some("2")),
+            // One that has taken over what was set by hand, or what another source had.
+            ("1+ 1h 2+ 2h 3= 3h 3+ 3h", Some("2")),
+            // A second rollback goes further.
+            ("1+ 1h 2+ 2h 3+ 2+ 2h", Some("1")),
+            ("1+ 1h", None),
+            // What has failed since is no way back, unless it has got well again.
+            ("1+ 1h 2+ 2h 2d 3+", Some("1")),
+            ("1+ 1h 2+ 2h 2d 2h 3+ 3d", Some("2")),
+            ("1+ 1h 2+ 2h 3= 3d 4+", Some("1")),
+            ("1+ 1h 2+ 2h 3+ 2+ 2d 4+", Some("1")),
+            ("1+ 1h 1d 2+", None),
+        ] {
+            assert_eq!(back_from(story).as_deref(), back, "{story}");
+        }
+    }
+}

@@ -1,0 +1,399 @@
+//! `kelson source`: the repositories that the cluster follows.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use kelson_client::Client;
+use kelson_model::code::Code;
+use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
+use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin, is_valid_name};
+use kelson_model::overrides::{Order, Override};
+use kelson_model::quantity::Millis;
+use kelson_model::report::SourceStatus;
+use kelson_model::request::{DeclareSource, RemoveObject, Request};
+use kelson_model::spec::Spec;
+use kelson_model::view::List;
+use kelson_node::files::read_bounded;
+use kelson_reconciler::{SourceNameError, resolve_source};
+use kelson_reconciler_core::manifest::{Kinds, flaws_of_declaration};
+use serde_json::{Map, Value, json};
+
+use crate::commands::inspect::status::{short, tint_of_health, tint_of_sync};
+use crate::commands::options::target::{query_of, status};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Cell, Palette, Table, from_yaml, plain, print, say};
+
+/// What may be typed behind `source`.
+#[derive(Debug, Args)]
+pub(crate) struct Source {
+    #[command(subcommand)]
+    verb: Option<SourceVerb>,
+}
+
+/// What to do with sources; otherwise they are listed.
+#[derive(Debug, Subcommand)]
+enum SourceVerb {
+    /// Lists the sources
+    List,
+    /// Follows a repository, or changes one that was added so
+    Add(Box<Add>),
+    /// Follows a repository that was added so no more; its objects stay, as orphans
+    Remove {
+        /// The source
+        name: String,
+        /// Also where its objects go with it (onRemove: delete)
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Has the repository of a source looked at now, and says what has come of it
+    Fetch {
+        /// The source [default: the only one]
+        name: Option<String>,
+        /// How long to wait for that
+        #[arg(long, default_value = "2m", value_name = "DURATION")]
+        timeout: Millis,
+    },
+}
+
+/// What may be typed behind `source add`.
+#[derive(Debug, Args)]
+struct Add {
+    /// What it is called
+    name: String,
+    /// https://…, ssh://…, git@host:path or file://…
+    url: String,
+    /// The branch [default: the one that its HEAD names]
+    #[arg(long, group = "which")]
+    branch: Option<String>,
+    /// A tag, in place of a branch
+    #[arg(long, group = "which")]
+    tag: Option<String>,
+    /// One commit: 40 hex digits
+    #[arg(long, group = "which")]
+    commit: Option<String>,
+    /// The highest tag in a range, such as '>=1.2, <2'
+    #[arg(long, group = "which", value_name = "RANGE")]
+    semver: Option<String>,
+    /// The folder of the manifests [default: kelson/ if it is there, else the top]
+    #[arg(long, value_name = "FOLDER")]
+    path: Option<String>,
+    /// How often it is asked [default: 30s]
+    #[arg(long, value_name = "DURATION")]
+    interval: Option<String>,
+    /// The name of credentials that the members hold
+    #[arg(long, value_name = "NAME")]
+    login: Option<String>,
+    /// The name of the secret, held by the members, with which its webhooks are signed
+    #[arg(long, value_name = "NAME")]
+    webhook: Option<String>,
+    /// A public key, SSH or OpenPGP, by which the newest commit has to be signed; may be repeated
+    #[arg(long, value_name = "FILE")]
+    signer: Vec<PathBuf>,
+    /// It may also have Sources, Environments, Policies, Frameworks, Namespaces, AgentPools and the
+    /// Cluster
+    #[arg(long)]
+    all_kinds: bool,
+    /// Any other fields of a Source, such as '{approve: manual, may: {namespaces: [shop]}}'
+    #[arg(long, value_name = "YAML")]
+    spec: Option<String>,
+}
+
+/// Which source a verb is about.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct Which {
+    /// The source or environment: its name as `kelson source` shows it, or the last word of that
+    /// [default: the only one]
+    #[arg(long, visible_alias = "env", value_name = "SOURCE")]
+    pub(crate) source: Option<String>,
+}
+
+impl Which {
+    /// The source that is meant, as it stands.
+    ///
+    /// # Errors
+    /// When the kernel does not answer, or it is not clear which is meant.
+    pub(crate) async fn find(&self, client: &Client) -> Result<SourceStatus, Failure> {
+        let mut sources = status(client, None).await?.sources;
+        let name = meant(self.source.as_deref(), sources.iter().map(|it| &*it.name))?.to_owned();
+        sources.retain(|it| it.name == name);
+        sources
+            .pop()
+            .ok_or_else(|| Failure::usage("there is no source"))
+    }
+}
+
+/// The name that is meant: the one that was typed, the only one that ends so, or the only one.
+///
+/// # Errors
+/// When there is none, or several.
+pub(crate) fn meant<'a>(
+    typed: Option<&str>,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<&'a str, Failure> {
+    Ok(resolve_source(typed, names)?)
+}
+
+impl From<SourceNameError> for Failure {
+    fn from(error: SourceNameError) -> Self {
+        let message = error.to_string();
+        match error {
+            SourceNameError::Unknown { known, .. } => {
+                let hint = match known.is_empty() {
+                    true => "`kelson source add NAME URL` follows a repository".to_owned(),
+                    false => format!("there are: {}", known.join(", ")),
+                };
+                Self::new(Exit::Refused, message)
+                    .with_code(Code::NoSuchSource)
+                    .with_hint(hint)
+            }
+            SourceNameError::Ambiguous(names) => {
+                Self::usage(message).with_hint(format!("name one of {}", names.join(", ")))
+            }
+        }
+    }
+}
+
+/// The objects of the source that was typed, in one namespace or in all.
+///
+/// # Errors
+/// When the kernel does not answer, or it is not clear which is meant.
+pub(crate) async fn objects_of(
+    typed: &str,
+    client: &Client,
+    limit: Option<&Namespace>,
+) -> Result<Vec<ObjectKey>> {
+    let mut report = status(client, limit).await?;
+    let name = meant(Some(typed), report.sources.iter().map(|it| &*it.name))?.to_owned();
+    report
+        .objects
+        .retain(|it| it.source.as_ref() == Some(&name));
+    crate::commands::options::target::keys(&report)
+}
+
+/// Says in a sentence what was done to a source.
+///
+/// # Errors
+/// When stdout does not take it.
+pub(crate) fn done(context: &Context, source: &str, sentence: &str) -> Result<Exit> {
+    let answer = json!({"source": source, "message": sentence});
+    print(context.format(), &answer, |_| {
+        format!("{}\n", plain(sentence))
+    })?;
+    Ok(Exit::Done)
+}
+
+pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
+    match &arguments.verb {
+        None | Some(SourceVerb::List) => {
+            let client = context.client().await?;
+            let sources = status(&client, context.explicit_limit()?.as_ref())
+                .await?
+                .sources;
+            let list = List::new("SourceList", sources);
+            print(context.format(), &list, |_| {
+                table(&list.items, context.palette())
+            })?;
+            if list.items.is_empty() {
+                say("no sources; `kelson source add NAME URL` follows a repository");
+            }
+            Ok(Exit::Done)
+        }
+        Some(SourceVerb::Add(add)) => {
+            let object = add.object(context)?;
+            let name = declared::name_of(&object.key);
+            let request = Request::DeclareSource(DeclareSource { object });
+            context.client().await?.submit(request).await?;
+            done(
+                context,
+                &name,
+                &format!("{name} is followed; `kelson source` shows how far"),
+            )
+        }
+        Some(SourceVerb::Remove { name, yes }) => remove(name, *yes, context).await,
+        Some(SourceVerb::Fetch { name, timeout }) => {
+            super::fetch::run(name.as_deref(), *timeout, context).await
+        }
+    }
+}
+
+async fn remove(name: &str, is_sure: bool, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let report = status(&client, None).await?;
+    let keys = crate::commands::options::target::keys(&report)?;
+    let declaring = keys.iter().filter(|key| declared::declares(&key.kind));
+    let names: Vec<String> = declaring.map(declared::name_of).collect();
+    let name = meant(Some(name), names.iter().map(String::as_str))?;
+    let object = declared::key_of(name).ok_or_else(|| Failure::usage("no object declares it"))?;
+    let has = report
+        .objects
+        .iter()
+        .filter(|it| it.source.as_deref() == Some(name))
+        .count();
+    let view = client.get("/v1/object", &query_of(&object)).await?;
+    let deletes = view.pointer("/spec/onRemove") == Some(&json!("delete"));
+    if deletes && has > 0 && !is_sure {
+        let message =
+            format!("up to {has} objects would go with {name}, which has `onRemove: delete`");
+        return Err(Failure::new(Exit::Refused, message)
+            .with_hint("say --yes if they are to")
+            .into());
+    }
+    client
+        .submit(Request::RemoveObject(RemoveObject { object }))
+        .await?;
+    let sentence = format!("{name} is removed; `kelson drift orphans` lists what it has left");
+    done(context, name, &sentence)
+}
+
+impl Add {
+    /// The Source that is meant, checked as a manifest would be.
+    fn object(&self, context: &Context) -> Result<DesiredObject> {
+        if !is_valid_name(&self.name) {
+            let message = format!(
+                "'{}' is no name: a-z, 0-9 and -, 1 to 63 characters",
+                self.name
+            );
+            return Err(Failure::usage(message).into());
+        }
+        let mut spec = match self.spec.as_deref().map(from_yaml) {
+            None => Map::new(),
+            Some(Some(Value::Object(spec))) => spec,
+            Some(_) => return Err(Failure::usage("--spec is no mapping of YAML").into()),
+        };
+        let mut put = |part: &str, field: &str, value: Value| {
+            let part = spec.entry(part).or_insert_with(|| json!({}));
+            part.as_object_mut()
+                .map(|part| part.insert(field.to_owned(), value));
+        };
+        put("git", "url", json!(self.url));
+        for (field, value) in [
+            ("branch", &self.branch),
+            ("tag", &self.tag),
+            ("commit", &self.commit),
+            ("semver", &self.semver),
+            ("path", &self.path),
+            ("interval", &self.interval),
+            ("credentials", &self.login),
+            ("webhook", &self.webhook),
+        ] {
+            value
+                .iter()
+                .for_each(|value| put("git", field, json!(value)));
+        }
+        if !self.signer.is_empty() {
+            let read = |file: &PathBuf| {
+                let bytes = read_bounded(file, 16 << 10)?;
+                Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+            };
+            let signers: Result<Vec<String>> = self.signer.iter().map(read).collect();
+            put("verify", "signers", json!(signers?));
+        }
+        if self.all_kinds {
+            put(
+                "may",
+                "kinds",
+                ["*"].into_iter().chain(RESERVED_KINDS).collect(),
+            );
+        }
+        let spec = Kinds::new([]).0.normalise(SOURCE, &Value::Object(spec));
+        let spec = Spec::from(spec.map_err(|it| Failure::usage(it.message).with_hint(it.hint))?);
+        let read = SourceSpec::from_spec(&spec).map_err(Failure::usage)?;
+        if let Some((_, message, hint)) = flaws_of_declaration(&read).into_iter().next() {
+            return Err(Failure::usage(message).with_hint(hint).into());
+        }
+        Ok(DesiredObject {
+            key: ObjectKey::new(SOURCE, context.namespace()?, &self.name),
+            labels: Default::default(),
+            lifecycle: Lifecycle::default(),
+            spec,
+            origin: Origin {
+                file: String::new(),
+                line: 0,
+                column: None,
+            },
+            written: None,
+        })
+    }
+}
+
+fn table(sources: &[SourceStatus], palette: Palette) -> String {
+    let mut table = Table::new([
+        "SOURCE", "FOLLOWS", "APPLIED", "BY", "SYNC", "HEALTH", "MESSAGE",
+    ]);
+    for source in sources {
+        let held = source
+            .held
+            .iter()
+            .map(|it| format!("{}: {}", it.reason, it.message));
+        let errors = source
+            .errors
+            .iter()
+            .map(|it| format!("{} {} {}", it.file, it.code, it.message));
+        let (pins, others): (Vec<&Override>, Vec<&Override>) =
+            (source.overrides.iter()).partition(|it| matches!(it.order, Order::Pin(_)));
+        let overrides = others.iter().map(ToString::to_string);
+        let kept = source
+            .kept
+            .iter()
+            .map(|it| format!("{}: {}", it.object, it.message));
+        // A pin says why this revision is applied, whatever else is so.
+        let mut words: Vec<String> = pins.iter().map(ToString::to_string).collect();
+        words.extend(held.chain(errors).chain(overrides).chain(kept).next());
+        table.push([
+            Cell::plain(&source.name),
+            Cell::plain(&source.branch),
+            Cell::maybe(source.applied.as_deref().map(short)),
+            Cell::maybe(source.applied_by.as_deref()),
+            Cell::new(source.sync.to_string(), tint_of_sync(source.sync)),
+            Cell::new(source.health.to_string(), tint_of_health(source.health)),
+            Cell::maybe((!words.is_empty()).then(|| words.join("; "))),
+        ]);
+    }
+    table.render(palette)
+}
+
+#[cfg(test)]
+mod tests {
+    use kelson_model::principal::Principal;
+    use kelson_model::time::WallTime;
+
+    use super::*;
+
+    #[test]
+    fn a_pin_stands_before_the_promotion_that_it_takes_back() {
+        let said = |order: Order| Override {
+            order,
+            by: Principal::new("ada", "cli"),
+            reason: String::new(),
+            at: WallTime(0),
+            lasts: None,
+        };
+        let orders = [Order::Promote, Order::Pin].into_iter();
+        let orders = orders.filter_map(|order| "a".repeat(40).parse().ok().map(order));
+        let source = SourceStatus {
+            overrides: orders.map(said).collect(),
+            ..SourceStatus::default()
+        };
+        let table = table(&[source], Palette::plain());
+        let both = "pinned to aaaaaaa by ada (cli); promoted to";
+        assert!(table.contains(both), "{table}");
+    }
+
+    #[test]
+    fn a_source_is_named_in_full_or_by_its_end_where_that_is_clear() {
+        let names = [
+            "dev",
+            "Environment/dev",
+            "Source/shop/web",
+            "Source/bank/web",
+        ];
+        let of = |typed| meant(typed, names.into_iter()).ok();
+        assert_eq!(of(Some("dev")), Some("dev"));
+        assert_eq!(of(Some("environment/dev")), Some("Environment/dev"));
+        assert_eq!(of(Some("shop/web")), Some("Source/shop/web"));
+        assert_eq!([of(Some("web")), of(Some("eb")), of(None)], [None; 3]);
+        assert_eq!(meant(None, ["dev"].into_iter()).ok(), Some("dev"));
+    }
+}

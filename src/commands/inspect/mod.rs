@@ -1,0 +1,12 @@
+//! Read-only commands for objects and tasks.
+
+pub(crate) mod describe;
+pub(crate) mod events;
+pub(crate) mod get;
+pub(crate) mod logs;
+pub(crate) mod probe;
+pub(crate) mod rollup;
+pub(crate) mod status;
+pub(crate) mod tasks;
+pub(crate) mod wait;
+pub(crate) mod why;

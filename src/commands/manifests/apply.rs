@@ -1,0 +1,439 @@
+//! `kelson apply`: lets a plan that was saved be carried out, exactly and once.
+//!
+//! Under `approve: manual` that is an approval. Any other source is pinned to the plan's revision.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::Args;
+use kelson_model::code::Code;
+use kelson_model::declared::{self, Approving};
+use kelson_model::id::{Digest, Revision};
+use kelson_model::object::ObjectKey;
+use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::quantity::Millis;
+use kelson_model::reason::HoldReason;
+use kelson_model::source::SourceRecord;
+use kelson_model::time::WallTime;
+use kelson_node::files;
+use kelson_reconciler::Mirror;
+use kelson_reconciler_core::plan::{Plan, StepKind};
+use kelson_reconciler_core::window::closed;
+use serde::{Deserialize, Serialize};
+
+use super::local::Where;
+use super::plan::{now_wall, observe};
+use crate::commands::gitops::overrides::submit;
+use crate::commands::gitops::source::done;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{plain, say};
+
+/// Most bytes of a saved plan.
+const MAX_BYTES: u64 = 64 << 20;
+/// For how long an approval waits where nobody says.
+const DAY: Millis = Millis(24 * 60 * 60_000);
+
+/// What may be typed behind `apply`.
+#[derive(Debug, Args)]
+pub(crate) struct Apply {
+    /// What `kelson plan --out` has saved
+    file: PathBuf,
+    /// For how long an approval waits for a commit that comes to this plan [default: 24h], or a
+    /// pin holds [default: until it is ended]
+    #[arg(long = "for", value_name = "DURATION")]
+    lasts: Option<Millis>,
+}
+
+/// A plan, and what it was made against.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Saved {
+    source: String,
+    /// A line for each object: its name, a tab, and from what to what. An approval names this.
+    changes: Vec<String>,
+    /// In their place, of a source without approval: the revision that it is pinned to.
+    pins: Option<Revision>,
+    applied: Option<Revision>,
+    /// The objects that it touches, each with its generation where it is there. A pin goes by the
+    /// declarations of its source and of its repository, so that those count too.
+    touched: Vec<(ObjectKey, Option<u64>)>,
+    /// The component in force of each framework.
+    components: BTreeMap<String, Option<Digest>>,
+}
+
+fn components(mirror: &Mirror) -> BTreeMap<String, Option<Digest>> {
+    let all = mirror.frameworks();
+    all.map(|it| {
+        (
+            format!("{}/{}", it.namespace, it.name),
+            it.component.clone(),
+        )
+    })
+    .collect()
+}
+
+fn is_manual(mirror: &Mirror, source: &str) -> bool {
+    mirror.declaration(source).approve == Approving::Manual
+}
+
+/// Why a pin would not do what is planned of the manifests that were typed, and what to do.
+fn objection_to_pin(typed: &Where, name: &str, mirror: &Mirror) -> Option<(String, &'static str)> {
+    let declaration = mirror.declaration(name);
+    if let Some(before) = declaration.before(name) {
+        let why = format!("{name} gets a commit when it is promoted from {before}");
+        return Some((why, "see `kelson promote`; `kelson pin` does not wait"));
+    }
+    // The folder of the repository that members are started with is not known here.
+    let is_declared = declared::key_of(&mirror.repository(name)).is_some();
+    let is_other_folder = is_declared && typed.path.is_some() && typed.path != mirror.folder(name);
+    let is_other_overlay = typed.overlay.is_some() && typed.overlay != declaration.overlay;
+    (is_other_folder || is_other_overlay).then(|| {
+        let why = format!("{name} declares another folder or overlay");
+        (why, "leave out --path and --overlay")
+    })
+}
+
+/// Saves the plan of a revision, or of a working tree.
+///
+/// # Errors
+/// When there is nothing that `apply` could do for it, or the file cannot be written.
+pub(crate) fn save(
+    file: &Path,
+    plan: &Plan,
+    (typed, revision): (&Where, Option<&Revision>),
+    record: &SourceRecord,
+    mirror: &Mirror,
+) -> Result<()> {
+    let name = &record.name;
+    let refused = |why: String, hint: &str| -> Result<()> {
+        let failure = Failure::new(Exit::Refused, format!("nothing is saved: {why}"));
+        Err(failure.with_hint(hint).into())
+    };
+    let held = plan
+        .holds
+        .iter()
+        .find(|it| it.reason == HoldReason::Approval);
+    let (objects, pins): (Vec<ObjectKey>, _) = match (held, revision) {
+        (Some(held), _) => (held.objects.clone(), None),
+        (None, _) if is_manual(mirror, name) => {
+            let why = format!("this plan of {name} waits for no approval");
+            return refused(why, "it changes nothing, or is approved already");
+        }
+        (None, None) => {
+            let why = format!("{name} applies commits, and this is a working tree");
+            return refused(why, "commit it, and name the commit with --ref");
+        }
+        (None, Some(revision)) => {
+            if let Some((why, hint)) = objection_to_pin(typed, name, mirror) {
+                return refused(why, hint);
+            }
+            let changes = plan.all_steps().filter(|it| it.kind != StepKind::Move);
+            let mut objects: Vec<ObjectKey> = changes.map(|it| it.object.clone()).collect();
+            objects.extend(declared::key_of(name));
+            objects.extend(declared::key_of(&mirror.repository(name)));
+            (objects, Some(revision.clone()))
+        }
+    };
+    let generation = |key: &ObjectKey| {
+        (
+            key.clone(),
+            mirror.objects().get(key).map(|it| it.generation),
+        )
+    };
+    let saved = Saved {
+        source: record.name.clone(),
+        changes: plan.approving.lines().map(str::to_owned).collect(),
+        pins,
+        applied: record.applied.clone(),
+        touched: objects.iter().map(generation).collect(),
+        components: components(mirror),
+    };
+    files::replace(file, &serde_json::to_vec_pretty(&saved)?)
+}
+
+impl Saved {
+    /// What is not as it was when the plan was made.
+    fn staleness(&self, mirror: &Mirror) -> Option<String> {
+        let applied = mirror
+            .source(&self.source)
+            .and_then(|it| it.applied.as_ref());
+        if applied != self.applied.as_ref() {
+            let applied = applied.map_or("nothing", Revision::short);
+            return Some(format!("{} has applied {applied} since", self.source));
+        }
+        let has_moved = |(key, generation): &&(ObjectKey, Option<u64>)| {
+            mirror.objects().get(key).map(|it| it.generation) != *generation
+        };
+        if let Some((key, _)) = self.touched.iter().find(has_moved) {
+            return Some(format!("{key} was changed since"));
+        }
+        let is_other = components(mirror) != self.components;
+        is_other.then(|| "other frameworks are in force now".to_owned())
+    }
+
+    /// What keeps the source from carrying out a commit now. A pin would outlast a suspension, by
+    /// when the plan may be stale, and would pass a window.
+    fn obstacle(&self, mirror: &Mirror, now: WallTime) -> Option<Failure> {
+        let source = &self.source;
+        let record = mirror.source(source);
+        let (why, hint) = match record.and_then(|it| it.suspension(None, now)) {
+            Some(by) => (
+                by.to_string(),
+                "`kelson resume` ends that; to keep newer commits out, pin it first",
+            ),
+            None => {
+                let closed = closed(&mirror.declaration(source).windows, now)?;
+                (
+                    closed.message,
+                    "apply it when they open; `kelson pin` does not wait",
+                )
+            }
+        };
+        let message = format!("{source} applies nothing now: {why}");
+        Some(Failure::new(Exit::Refused, message).with_hint(hint))
+    }
+}
+
+pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
+    let bytes = files::read_bounded(&arguments.file, MAX_BYTES)?;
+    let saved: Saved = serde_json::from_slice(&bytes).map_err(|error| {
+        Failure::usage(format!(
+            "{} is no saved plan: {error}",
+            arguments.file.display()
+        ))
+        .with_hint(
+            "manifests are applied by committing them; `kelson plan --out FILE` saves a plan",
+        )
+    })?;
+    let client = context.client().await?;
+    let mirror = observe(&client).await?;
+    let (source, now) = (&saved.source, now_wall());
+    let record = mirror.source(source);
+    let applied = record.and_then(|it| it.applied.as_ref());
+    if let Some(revision) = saved.pins.as_ref().filter(|it| Some(*it) == applied) {
+        let sentence = format!("{source} has applied {} already", revision.short());
+        return done(context, source, &sentence);
+    }
+    let is_other_way = saved.pins.is_some() == is_manual(&mirror, source);
+    let other_way = is_other_way.then(|| format!("{source} has another `approve` now"));
+    if let Some(why) = other_way.or_else(|| saved.staleness(&mirror)) {
+        let stale = Failure::new(Exit::Refused, format!("the plan is stale: {why}"));
+        return Err(stale
+            .with_code(Code::StalePlan)
+            .with_hint("plan again")
+            .into());
+    }
+    if let Some(revision) = &saved.pins {
+        if let Some(obstacle) = saved.obstacle(&mirror, now) {
+            return Err(obstacle.into());
+        }
+        let set = SetOverride {
+            source: source.clone(),
+            order: Order::Pin(revision.clone()),
+            lifts: false,
+            reason: "a saved plan".to_owned(),
+            lasts: arguments.lasts,
+            soak: None,
+        };
+        let follows = "it is followed now, and no newer commit before `kelson unpin`";
+        return submit(&client, context, set, follows).await;
+    }
+    // What is shown is what is approved, whoever has made the file.
+    let text: String = saved
+        .changes
+        .iter()
+        .map(|line| format!("{line}\n"))
+        .collect();
+    let digest = Digest::of(text.as_bytes());
+    let names: Vec<&str> = text
+        .lines()
+        .filter_map(|line| line.split('\t').next())
+        .collect();
+    names
+        .iter()
+        .for_each(|name| say(&plain(&format!("approves the change of {name}"))));
+    let mut holds = record.into_iter().flat_map(|it| &it.holds);
+    let mut overrides = record.into_iter().flat_map(|it| it.in_force(now));
+    let is_stopped = overrides.any(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(None)));
+    let follows = match holds.find(|it| it.reason == HoldReason::Approval) {
+        _ if is_stopped => "it waits while the source is pinned or suspended",
+        Some(held) if held.digest.as_ref() == Some(&digest) => {
+            "the revision that waits comes to just that"
+        }
+        Some(_) => "the revision that waits now comes to another plan, and goes on waiting",
+        None => "it is carried out once a commit comes to just that",
+    };
+    let set = SetOverride {
+        source: source.clone(),
+        order: Order::Approve(digest),
+        lifts: false,
+        reason: names.join(", "),
+        lasts: Some(arguments.lasts.unwrap_or(DAY)),
+        soak: None,
+    };
+    submit(&client, context, set, follows).await
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use kelson_model::id::Index;
+    use kelson_model::source::Held;
+    use kelson_reconciler::client::{Batch, Row, RowKind};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn here() -> Where {
+        Where {
+            repo: ".".into(),
+            reference: None,
+            path: None,
+            overlay: None,
+        }
+    }
+
+    fn key(name: &str) -> ObjectKey {
+        ObjectKey::new("Service", "shop".parse().unwrap(), name)
+    }
+
+    /// Services with their generations, and the component of their framework.
+    fn rows(services: &[(&str, u64)], component: &str) -> Mirror {
+        let row = |kind: RowKind, name: &str, json: Value| Row {
+            kind,
+            key: name.to_owned(),
+            json: Some(json.to_string()),
+        };
+        let component = Digest::of(component.as_bytes());
+        let framework = json!({"name": "service", "namespace": "default", "component": component});
+        let mut rows = vec![row(RowKind::Framework, "service", framework)];
+        for &(name, generation) in services {
+            let object = json!({"key": key(name), "spec": {}, "generation": generation});
+            rows.push(row(RowKind::Object, name, object));
+        }
+        let batch = Batch {
+            index: Index(1),
+            is_restart: true,
+            is_current: true,
+            rows,
+        };
+        let mut mirror = Mirror::default();
+        mirror.take_in(batch, WallTime::default());
+        mirror
+    }
+
+    #[test]
+    fn a_saved_plan_is_stale_by_what_it_touches_and_by_components_and_by_no_other_object() {
+        let plan = Plan {
+            holds: vec![Held {
+                reason: HoldReason::Approval,
+                objects: vec![key("new"), key("web")],
+                ..Held::default()
+            }],
+            ..Plan::default()
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let (file, then) = (folder.path().join("plan.json"), rows(&[("web", 1)], "one"));
+        save(
+            &file,
+            &plan,
+            (&here(), None),
+            &SourceRecord::default(),
+            &then,
+        )
+        .unwrap();
+        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let why = |services: &[(&str, u64)], component: &str| {
+            let stale = saved.staleness(&rows(services, component));
+            stale.unwrap_or_default()
+        };
+        assert_eq!(why(&[("web", 1), ("api", 7)], "one"), "");
+        assert!(why(&[("web", 2)], "one").contains("shop/web was changed"));
+        assert!(why(&[], "one").contains("shop/web was changed"));
+        assert!(why(&[("web", 1), ("new", 1)], "one").contains("shop/new was changed"));
+        assert!(why(&[("web", 1)], "two").contains("other frameworks"));
+    }
+
+    #[test]
+    fn a_pin_is_saved_only_for_what_its_source_declares_and_passes_no_promotion() {
+        let record = SourceRecord {
+            name: "Environment/prod".to_owned(),
+            ..SourceRecord::default()
+        };
+        let declaring = |spec: Value, generation: u64| {
+            let key = declared::key_of(&record.name).unwrap();
+            let object = json!({"key": key, "spec": spec, "generation": generation});
+            let mut mirror = rows(&[], "one");
+            mirror.assume(vec![serde_json::from_value(object).unwrap()]);
+            mirror
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("plan.json");
+        let revision: Revision = "a".repeat(40).parse().unwrap();
+        let is_saved = |path: Option<&str>, overlay: &str, mirror: &Mirror| {
+            let mut typed = here();
+            typed.path = path.map(str::to_owned);
+            typed.overlay = Some(overlay.to_owned());
+            let planned = (&typed, Some(&revision));
+            save(&file, &Plan::default(), planned, &record, mirror).is_ok()
+        };
+        let then = declaring(json!({"overlay": "prod"}), 1);
+        let later = declaring(json!({"overlay": "prod", "after": "staging"}), 2);
+        assert!(!is_saved(None, "qa", &then));
+        assert!(!is_saved(Some("other"), "prod", &then));
+        assert!(!is_saved(None, "prod", &later));
+        assert!(is_saved(None, "prod", &then));
+        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        assert_eq!(saved.staleness(&then), None);
+        assert!(saved.staleness(&later).is_some());
+    }
+
+    #[test]
+    fn without_approval_a_commit_is_saved_to_be_pinned_and_not_while_its_source_is_suspended() {
+        let step = json!({"wave": 1, "kind": "update", "object": key("web")});
+        let plan = Plan {
+            steps: vec![serde_json::from_value(step).unwrap()],
+            ..Plan::default()
+        };
+        let mut record = SourceRecord {
+            name: "dev".to_owned(),
+            ..SourceRecord::default()
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let (file, mut then) = (folder.path().join("plan.json"), rows(&[("web", 1)], "one"));
+        assert!(save(&file, &plan, (&here(), None), &record, &then).is_err());
+        let revision: Revision = "a".repeat(40).parse().unwrap();
+        save(&file, &plan, (&here(), Some(&revision)), &record, &then).unwrap();
+        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        assert_eq!(saved.pins, Some(revision));
+        assert_eq!(saved.staleness(&then), None);
+        assert!(saved.staleness(&rows(&[("web", 2)], "one")).is_some());
+        assert_eq!(saved.obstacle(&then, WallTime(1)), None);
+        record.overrides.push(kelson_model::overrides::Override {
+            order: Order::Suspend(None),
+            by: kelson_model::principal::Principal::new("alice", "cli"),
+            reason: String::new(),
+            at: WallTime(1),
+            lasts: None,
+        });
+        let row = Row {
+            kind: RowKind::Source,
+            key: record.name.clone(),
+            json: Some(json!(record).to_string()),
+        };
+        let batch = Batch {
+            index: Index(2),
+            is_restart: false,
+            is_current: true,
+            rows: vec![row],
+        };
+        then.take_in(batch, WallTime(1));
+        let obstacle = saved.obstacle(&then, WallTime(1)).unwrap();
+        assert!(
+            obstacle.message.contains("suspended by alice"),
+            "{obstacle}"
+        );
+    }
+}

@@ -1,0 +1,10 @@
+//! Commands that create, validate, render and plan manifests.
+
+pub(crate) mod apply;
+pub(crate) mod comment;
+pub(crate) mod init;
+pub(crate) mod local;
+pub(crate) mod plan;
+pub(crate) mod render;
+pub(crate) mod schema;
+pub(crate) mod validate;

@@ -1,0 +1,352 @@
+//! `kelson plan`: what manifests would change, with the placements that the real schedulers decide
+//! on a fork of the state.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use kelson_client::{Client, ClientError, WatchBatch};
+use kelson_model::code::Code;
+use kelson_model::id::Index;
+use kelson_model::object::Namespace;
+use kelson_model::preview::{PlanRequest, Preview, Step};
+use kelson_model::time::WallTime;
+use kelson_model::view::{List, NamespaceView};
+use kelson_reconciler::client::{Batch, Row, RowKind};
+use kelson_reconciler::{
+    Draft, Mirror, NamespaceScope, PlanError, PlanOptions, PlanReport, Planner,
+};
+use kelson_reconciler_core::plan::Plan as CorePlan;
+use kelson_reconciler_core::render::{Mark, Texts, plan_lines};
+
+use super::local::{Where, open_checker};
+use super::validate::warned;
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Palette, Tint, emit, fault, plain, print, reviewed, say};
+
+/// What may be typed behind `plan`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Besides the common forms, -o markdown prints a comment for a merge request, -o \
+sarif a log of SARIF 2.1.0, and -o github commands of a GitHub workflow."
+)]
+pub(crate) struct Plan {
+    #[command(flatten)]
+    place: Where,
+    /// The source or environment that the manifests are for [default: the first that has applied a
+    /// commit of this repository, or the only one]
+    #[arg(long, visible_alias = "env", value_name = "SOURCE")]
+    source: Option<String>,
+    /// Saves the plan for `kelson apply`
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Exit with 1 when something would change
+    #[arg(long)]
+    exit_code: bool,
+}
+
+pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
+    let checker = open_checker()?;
+    // What is wrong here is told before a kernel is looked for.
+    arguments.place.open()?;
+    let client = context.client().await?;
+    let (in_force, scope) = observe_allowed(&client, context).await?;
+    let planner = Planner {
+        in_force: &in_force,
+        scope: scope.as_ref(),
+        location: &arguments.place.location(),
+        checker: &checker,
+        now: now_wall(),
+    };
+    let options = PlanOptions {
+        source: arguments.source.as_deref(),
+        is_saved: arguments.out.is_some(),
+    };
+    let draft = planner.draft(options).map_err(failure)?;
+    if let Some(error) = &draft.history_error {
+        let error = plain(&error.to_string());
+        say(&format!(
+            "whether history was rewritten cannot be told: {error}"
+        ));
+    }
+    if let Some(file) = &arguments.out {
+        let planned = (&arguments.place, draft.desired.revision.as_ref());
+        super::apply::save(file, &draft.plan, planned, &draft.record, &draft.mirror)?;
+    }
+    let namespace = scope.as_ref().map(NamespaceScope::namespace);
+    let mut preview: Option<Preview> = None;
+    if let Some(request) = planner.preview_request(&draft) {
+        store_components(&client, &request, &draft).await;
+        let query = namespace.map(|it| format!("?namespace={it}"));
+        let path = format!("/v1/plan{}", query.unwrap_or_default());
+        preview = Some(client.post_as(&path, &request).await?);
+    }
+    let mut namespaces = Vec::new();
+    if draft.changes_namespaces() {
+        let query = namespace.map(|it| ("namespace", it.as_str()));
+        let now: List<NamespaceView> = client.get_as("/v1/namespaces", query.as_slice()).await?;
+        namespaces = now.items;
+    }
+    let (source, texts) = (draft.record.name.clone(), planner.texts(&draft));
+    let report = planner.report(draft, preview, &namespaces)?;
+    let palette = context.palette();
+    let review = report.review(&source, &texts);
+    match reviewed(context.common.output, review) {
+        Some(text) => emit(&text)?,
+        None => print(context.format(), &report, |_| {
+            page(&report, &texts, palette)
+        })?,
+    }
+    let is_no = !report.errors.is_empty() || (arguments.exit_code && report.changes);
+    Ok(if is_no { Exit::No } else { Exit::Done })
+}
+
+fn failure(error: PlanError) -> anyhow::Error {
+    let message = error.to_string();
+    let failure = match error {
+        PlanError::Source(error) => return error.into(),
+        PlanError::SourceName(error) => error.into(),
+        PlanError::ScopedSave => Failure::new(Exit::Refused, message)
+            .with_code(Code::Denied)
+            .with_hint("`--out` wants a reader everywhere"),
+        PlanError::UnreadableEnvironment(..) => {
+            Failure::usage(message).with_hint("name its overlay with --overlay")
+        }
+    };
+    failure.into()
+}
+
+/// Gives the kernel the components that would be new, so that they decide in the preview. Where it
+/// does not take them, those in force do, which is said.
+async fn store_components(client: &Client, request: &PlanRequest, draft: &Draft) {
+    for object in &request.objects {
+        if let Some(component) = draft.component(object)
+            && let Err(failure) = client.store(component.bytes).await
+        {
+            let (key, why) = (&object.key, plain(&failure.to_string()));
+            say(&format!(
+                "the component of {key} is not tried, which takes an operator: {why}"
+            ));
+        }
+    }
+}
+
+/// What the kernel has, in the form in which the sync loop mirrors it.
+pub(crate) async fn observe(client: &Client) -> Result<Mirror> {
+    observe_in(client, None).await
+}
+
+/// The same of one namespace, or of all.
+async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mirror> {
+    const KINDS: [RowKind; 3] = [RowKind::Object, RowKind::Source, RowKind::Framework];
+    let mut mirror = Mirror::default();
+    let mut rows = client
+        .watch(&KINDS.map(RowKind::name).join(","), namespace, None)
+        .await?;
+    while let Some(batch) = rows.line::<WatchBatch>().await? {
+        let is_current = batch.current;
+        let rows = batch.rows.into_iter().filter_map(|row| {
+            Some(Row {
+                kind: RowKind::of_name(&row.kind)?,
+                key: row.key,
+                json: (!row.json.is_null()).then(|| row.json.to_string()),
+            })
+        });
+        let batch = Batch {
+            index: Index(batch.index),
+            is_restart: batch.restart,
+            is_current,
+            rows: rows.collect(),
+        };
+        // No task is looked at, so that the time does not matter.
+        mirror.take_in(batch, WallTime::default());
+        if is_current {
+            return Ok(mirror);
+        }
+    }
+    Err(client.ended().into())
+}
+
+/// All that the kernel has; where that is denied, what it has in the namespace of `-n`.
+///
+/// # Errors
+/// When the kernel does not answer, or denies that too.
+async fn observe_allowed(
+    client: &Client,
+    context: &Context,
+) -> Result<(Mirror, Option<NamespaceScope>)> {
+    let error = match observe(client).await {
+        Ok(mirror) => return Ok((mirror, None)),
+        Err(error) => error,
+    };
+    let failure = error.downcast_ref::<ClientError>();
+    let code = failure.and_then(|it| it.code.as_ref());
+    let is_denied = code.is_some_and(|code| *code == Code::Denied);
+    let Some(namespace) = context.explicit_limit()?.filter(|_| is_denied) else {
+        return Err(error);
+    };
+    let mut mirror = observe_in(client, Some(&namespace)).await?;
+    let scope = NamespaceScope::new(namespace, &mut mirror);
+    Ok((mirror, Some(scope)))
+}
+
+pub(crate) fn now_wall() -> WallTime {
+    let since = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
+    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn page(report: &PlanReport, texts: &Texts, palette: Palette) -> String {
+    let mut text = String::new();
+    for error in &report.errors {
+        text.push_str(&fault(error, palette));
+    }
+    for warning in &report.warnings {
+        text.push_str(&warned(warning, palette));
+    }
+    for line in plan_lines(&report.plan, texts) {
+        let tint = match line.mark {
+            Mark::Added => Tint::Good,
+            Mark::Changed => Tint::Warn,
+            Mark::Removed | Mark::Held => Tint::Bad,
+            Mark::Kept => Tint::Dim,
+        };
+        text.push_str(&palette.paint(tint, &plain(&line.text)));
+        text.push('\n');
+    }
+    if let Some(preview) = &report.preview {
+        text.push_str(&preview_lines(preview, &report.plan, palette));
+    }
+    let head = if report.changes {
+        palette.paint(Tint::Strong, "would change: ")
+    } else {
+        palette.paint(Tint::Good, "nothing would change: ")
+    };
+    text.push_str(&format!("{head}{}\n", report.summary));
+    text
+}
+
+fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String {
+    let mut text = String::new();
+    let is_shown = |step: &&Step| !(step.launches.is_empty() && step.stops.is_empty());
+    for framework in &preview.tried {
+        let what = match preview.steps.iter().any(|step| is_shown(&step)) {
+            true => "these steps follow",
+            false => "no task starts or ends",
+        };
+        text.push_str(&plain(&format!(
+            "{framework} was tried as it would be: {what}"
+        )));
+        text.push('\n');
+    }
+    for (at, step) in preview.steps.iter().filter(is_shown).enumerate() {
+        // Steps in which nothing starts or ends are not shown, so the kernel's numbers would
+        // mislead.
+        let assumes = match &step.assumes {
+            None if plan.later.is_empty() => "at once:",
+            None => "as if all waves went at once:",
+            Some(_) => "assuming that what has started is healthy, and what was stopped has ended:",
+        };
+        let head = format!("step {}, {assumes}", at + 1);
+        text.push_str(&format!("{}\n", palette.paint(Tint::Strong, &head)));
+        for stop in &step.stops {
+            let line = format!(
+                "  - stop {}/{} ({})",
+                stop.workload.namespace,
+                stop.task,
+                stop.reason.word()
+            );
+            text.push_str(&format!("{}\n", plain(&line)));
+        }
+        for launch in &step.launches {
+            let line = format!(
+                "  + start {}/{} on {}",
+                launch.workload.namespace, launch.task, launch.agent
+            );
+            text.push_str(&format!("{}\n", plain(&line)));
+        }
+    }
+    if preview.truncated {
+        text.push_str("  and more steps\n");
+    }
+    for waiting in &preview.waiting {
+        let line = format!(
+            "{}: {}: {}",
+            waiting.workload, waiting.reason, waiting.message
+        );
+        text.push_str(&format!(
+            "{} {}\n",
+            palette.paint(Tint::Warn, "waits"),
+            plain(&line)
+        ));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use kelson_model::report::API_VERSION;
+    use kelson_model::source::{Fault, SourceRecord};
+    use kelson_reconciler::{Desired, Lineage, plan_source};
+    use serde_json::json;
+
+    #[test]
+    fn warnings_stand_before_what_would_change() {
+        let plan = plan_source(
+            &Desired::default(),
+            &Mirror::default(),
+            &SourceRecord::default(),
+            None,
+            Lineage::GoesOn,
+            WallTime::default(),
+        );
+        let report = PlanReport {
+            api_version: API_VERSION.to_owned(),
+            kind: "Plan".to_owned(),
+            revision: None,
+            changes: false,
+            summary: "as it is".to_owned(),
+            errors: Vec::new(),
+            warnings: vec![Fault::of_file(
+                Code::Unlikely,
+                "web.yaml",
+                "a line",
+                "words",
+            )],
+            plan,
+            preview: None,
+        };
+        let page = page(&report, &Texts::new(), Palette::plain());
+        let first = page.lines().next().unwrap();
+        assert_eq!(
+            first,
+            format!("warning: web.yaml: {} a line", Code::Unlikely)
+        );
+    }
+
+    #[test]
+    fn placements_are_shown_step_by_step_with_what_is_assumed() {
+        let web = json!({"kind": "Service", "namespace": "shop", "name": "web"});
+        let preview = json!({"index": 1, "truncated": false,
+            "steps": [
+                {"step": 1, "assumes": null, "launches": [{"workload": web, "task": "web.0", "agent": "agt_1", "generation": 2}], "stops": [], "statuses": []},
+                {"step": 2, "assumes": "the tasks of step 1 turn healthy", "launches": [],
+                 "stops": [{"workload": web, "task": "web.0", "id": "tsk_3", "reason": "replaced"}], "statuses": []}],
+            "waiting": [{"workload": web, "reason": "NoRoom", "message": "no agent has 4 cpus"}]});
+        let preview: Preview = serde_json::from_value(preview).unwrap();
+        assert_eq!(
+            preview_lines(&preview, &CorePlan::default(), Palette::plain()),
+            "\
+step 1, at once:
+  + start shop/web.0 on agt_1
+step 2, assuming that what has started is healthy, and what was stopped has ended:
+  - stop shop/web.0 (replaced)
+waits Service shop/web: NoRoom: no agent has 4 cpus
+"
+        );
+    }
+}

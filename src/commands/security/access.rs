@@ -1,0 +1,295 @@
+//! `kelson access`: who may do what.
+
+use anyhow::{Context as _, Result};
+use clap::{Args, Subcommand};
+use kelson_client::user;
+use kelson_model::access::{Role, Subject};
+use kelson_model::enrol::AuthoritiesAnswer;
+use kelson_model::grant::{
+    AccessAnswer, AccessChange, AccessCheck, AccessList, AccessRequest, ProviderView,
+};
+use kelson_model::object::Namespace;
+use kelson_model::principal::Principal;
+use kelson_node::files::read_bounded;
+
+use super::ca::{self, Step};
+use crate::context::Context;
+use crate::exit::Exit;
+use crate::output::{Palette, Table, plain, print, say};
+
+/// Most bytes of a file of keys.
+const MAX_KEYS: u64 = 64 << 10;
+const PATH: &str = "/v1/access";
+const CHECK: &str = "/v1/access/check";
+
+/// What may be typed behind `access`.
+#[derive(Debug, Args)]
+pub(crate) struct Access {
+    #[command(subcommand)]
+    verb: AccessVerb,
+}
+
+/// What to do with the rules.
+#[derive(Debug, Subcommand)]
+enum AccessVerb {
+    /// Lists the roles that were granted
+    List,
+    /// Gives somebody a role: everywhere, or with -n in one namespace and below
+    Grant {
+        /// A name as in a token or a certificate, oidc:NAME, or group:NAME
+        who: Subject,
+        /// reader, operator or admin
+        role: Role,
+    },
+    /// Takes back what somebody was granted: everything, or with -n in that namespace
+    Revoke {
+        /// As it was granted
+        who: Subject,
+    },
+    /// Lets nobody of a name in any more, whatever they show: who has left, what was stolen
+    Lock {
+        /// A person as in `grant`, an agent such as agt_7, or group:NAME
+        who: Subject,
+    },
+    /// Lets them in again, with what they had
+    Unlock {
+        /// As they were locked out
+        who: Subject,
+    },
+    /// The identity provider (OpenID Connect) whose tokens let people in, and how they log in
+    Provider {
+        #[command(subcommand)]
+        verb: Option<ProviderVerb>,
+    },
+    /// Says whether somebody has a role, and why; exit 1 where not
+    Check {
+        /// As it is granted
+        who: Subject,
+        /// reader, operator or admin
+        role: Role,
+    },
+    /// Says who you are to the cluster, and which roles you have
+    Whoami,
+    /// The CA of the cluster, and how another one takes its place
+    Ca {
+        #[command(subcommand)]
+        step: Option<Step>,
+    },
+    /// Renews your credentials while a CA is replaced: whom they believe, and their certificate
+    Renew,
+}
+
+/// What to do with the identity provider.
+#[derive(Debug, Subcommand)]
+enum ProviderVerb {
+    /// Lets people in by the tokens of a provider, instead of the one before
+    Set {
+        /// What its tokens say of who has issued them: https://accounts.example.com
+        issuer: String,
+        /// For whom they have to be: the id of the client that is registered there
+        #[arg(long, value_name = "ID")]
+        audience: String,
+        /// The claim that holds a person's name
+        #[arg(long, default_value = "email", value_name = "CLAIM")]
+        name_claim: String,
+        /// The claim that holds their groups
+        #[arg(long, default_value = "groups", value_name = "CLAIM")]
+        groups_claim: String,
+        /// Its keys, a JWK set: an https address or a file [default: where the issuer says]
+        #[arg(long, value_name = "URL|FILE")]
+        keys: Option<String>,
+    },
+    /// Lets nobody in by such tokens any more
+    Remove,
+}
+
+pub(crate) async fn run(arguments: &Access, context: &Context) -> Result<Exit> {
+    let namespace = context.explicit_limit()?;
+    let change = match &arguments.verb {
+        AccessVerb::List => return list(context).await,
+        AccessVerb::Check { who, role } => return check(context, who, *role, namespace).await,
+        AccessVerb::Whoami => return whoami(context).await,
+        AccessVerb::Ca { step } => return ca::run(step.as_ref(), context).await,
+        AccessVerb::Renew => return ca::renew(context).await,
+        AccessVerb::Provider { verb: None } => return provider(context).await,
+        AccessVerb::Provider { verb: Some(verb) } => change_of_provider(verb)?,
+        AccessVerb::Grant { who, role } => AccessChange::Grant {
+            who: who.clone(),
+            role: *role,
+            namespace,
+        },
+        AccessVerb::Revoke { who } => AccessChange::Revoke {
+            who: who.clone(),
+            namespace,
+        },
+        AccessVerb::Lock { who } => AccessChange::Lock { who: who.clone() },
+        AccessVerb::Unlock { who } => AccessChange::Unlock { who: who.clone() },
+    };
+    let done = match &change {
+        AccessChange::Grant {
+            who,
+            role,
+            namespace,
+        } => format!("{who} is {role}{}\n", there(namespace.as_ref())),
+        AccessChange::Revoke { who, namespace } => {
+            let place = there(namespace.as_ref());
+            format!("{who} has nothing granted any more{place}\n")
+        }
+        AccessChange::Lock { who } => format!("{who} is locked out\n"),
+        AccessChange::Unlock { who } => format!("{who} is let in again\n"),
+        AccessChange::Provider(provider) => format!("people of {} are let in\n", provider.issuer),
+        AccessChange::NoProvider => "people of no identity provider are let in\n".to_owned(),
+    };
+    let request = AccessRequest {
+        principal: Principal::new(&user(), "cli"),
+        change,
+    };
+    let client = context.client().await?;
+    let answer: AccessAnswer = client.post_as(PATH, &request).await?;
+    print(context.format(), &answer, |_| done)?;
+    Ok(Exit::Done)
+}
+
+fn there(namespace: Option<&Namespace>) -> String {
+    namespace.map_or_else(String::new, |namespace| format!(" in {namespace}"))
+}
+
+fn change_of_provider(verb: &ProviderVerb) -> Result<AccessChange> {
+    let ProviderVerb::Set {
+        issuer,
+        audience,
+        name_claim,
+        groups_claim,
+        keys,
+    } = verb
+    else {
+        return Ok(AccessChange::NoProvider);
+    };
+    let is_address = |keys: &&String| keys.starts_with("https://") || keys.starts_with("http://");
+    let url = keys.as_ref().filter(is_address);
+    let file = keys.as_ref().filter(|keys| !is_address(keys));
+    let read = |file: &String| {
+        let bytes = read_bounded(file.as_ref(), MAX_KEYS)?;
+        String::from_utf8(bytes).with_context(|| format!("{file} is no JWK set"))
+    };
+    Ok(AccessChange::Provider(ProviderView {
+        issuer: issuer.clone(),
+        audience: audience.clone(),
+        name_claim: name_claim.clone(),
+        groups_claim: groups_claim.clone(),
+        keys: url.cloned(),
+        key_set: file.map(read).transpose()?,
+    }))
+}
+
+async fn provider(context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let list: AccessList = client.get_as(PATH, &[]).await?;
+    let Some(provider) = list.provider else {
+        print(context.format(), &None::<ProviderView>, |_| String::new())?;
+        say("there is none; `kelson access provider set` lets people in by the tokens of one");
+        return Ok(Exit::Done);
+    };
+    let answer: AuthoritiesAnswer = client.get_as("/v1/authorities", &[]).await?;
+    print(context.format(), &provider, |_| {
+        let keys = match (&provider.keys, &provider.key_set) {
+            (Some(url), _) => url.as_str(),
+            (None, Some(_)) => "given in place",
+            (None, None) => "where the issuer says",
+        };
+        format!(
+            "{}\n  audience {}, names in {}, groups in {}, keys {}\n",
+            plain(&provider.issuer),
+            plain(&provider.audience),
+            plain(&provider.name_claim),
+            plain(&provider.groups_claim),
+            plain(keys)
+        )
+    })?;
+    let (at, authority) = (answer.addresses.join(","), answer.certifies);
+    say(&format!(
+        "people log in by `kelson login {at} --authority {authority} --command COMMAND`"
+    ));
+    Ok(Exit::Done)
+}
+
+async fn list(context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let answer: AccessList = client.get_as(PATH, &[]).await?;
+    let palette = context.palette();
+    print(context.format(), &answer, |_| table(&answer, palette))?;
+    if answer.items.is_empty() {
+        say("nothing was granted; tokens and certificates say what they allow themselves");
+    }
+    Ok(Exit::Done)
+}
+
+async fn check(
+    context: &Context,
+    who: &Subject,
+    role: Role,
+    namespace: Option<Namespace>,
+) -> Result<Exit> {
+    let client = context.client().await?;
+    let namespace = namespace.map(String::from);
+    let mut question = vec![("role", role.name()), ("who", who.as_str())];
+    question.extend(
+        namespace
+            .as_deref()
+            .map(|namespace| ("namespace", namespace)),
+    );
+    let answer: AccessCheck = client.get_as(CHECK, &question).await?;
+    print(context.format(), &answer, |_| {
+        let verdict = if answer.allowed { "yes" } else { "no" };
+        format!("{verdict}: {}\n", plain(&answer.reason))
+    })?;
+    Ok(if answer.allowed { Exit::Done } else { Exit::No })
+}
+
+async fn whoami(context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let question = [("role", Role::Reader.name())];
+    let answer: AccessCheck = client.get_as(CHECK, &question).await?;
+    print(context.format(), &answer, |_| {
+        let mut text = format!("{}\n", plain(&answer.who));
+        for right in &answer.rights {
+            let place = there(right.namespace.as_ref());
+            text.push_str(&format!(
+                "  {}{place}, by {}\n",
+                right.role,
+                plain(&right.by)
+            ));
+        }
+        text
+    })?;
+    Ok(Exit::Done)
+}
+
+fn table(list: &AccessList, palette: Palette) -> String {
+    let mut table = Table::new(vec!["WHO", "ROLE", "NAMESPACE", "BY", "SINCE"]);
+    for grant in &list.items {
+        let namespace = grant.namespace.as_ref();
+        table.push(vec![
+            plain(grant.who.as_str()).into(),
+            grant.role.name().into(),
+            namespace
+                .map_or_else(|| "-".to_owned(), ToString::to_string)
+                .into(),
+            plain(&grant.by).into(),
+            grant.at.as_str().into(),
+        ]);
+    }
+    let mut text = table.render(palette);
+    if !list.locked_out.is_empty() {
+        let mut table = Table::new(vec!["LOCKED OUT", "BY", "SINCE"]);
+        for lockout in &list.locked_out {
+            table.push(vec![
+                plain(lockout.who.as_str()).into(),
+                plain(&lockout.by).into(),
+                lockout.at.as_str().into(),
+            ]);
+        }
+        text.push_str(&table.render(palette));
+    }
+    text
+}

@@ -1,0 +1,145 @@
+//! `kelson jobs`: the verbs of the framework `batch`, as people type them.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::commands::framework::command::{call_about, query};
+use crate::context::Context;
+use crate::exit::Exit;
+use crate::output::{Cell, Palette, Table, Tint, print, say};
+
+const BATCH: &str = "batch";
+
+/// What may be typed behind `jobs`.
+#[derive(Debug, Args)]
+pub(crate) struct Jobs {
+    #[command(subcommand)]
+    verb: JobVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum JobVerb {
+    /// Lists the last runs, and what came of them
+    History(Which),
+    /// Begins a run now
+    Run {
+        #[command(flatten)]
+        which: Which,
+        /// Variables for its tasks
+        #[arg(value_name = "NAME=VALUE", value_parser = parameter)]
+        parameters: Vec<(String, String)>,
+    },
+    /// Ends the runs that are under way
+    Cancel(Which),
+    /// Holds a Job where it is, or keeps a CronJob from beginning runs
+    Suspend(Which),
+    /// Lets it go on
+    Resume(Which),
+}
+
+#[derive(Debug, Args)]
+struct Which {
+    /// A Job or CronJob
+    #[arg(value_name = "[KIND/]NAME")]
+    name: String,
+}
+
+/// Reads `NAME=VALUE`.
+pub(crate) fn parameter(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// What is read of the answer to `history`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct History {
+    succeeded: u64,
+    failed: u64,
+    took_ms: u64,
+    items: Vec<Record>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Record {
+    run: Option<u64>,
+    state: String,
+    by: String,
+    planned: Option<String>,
+    until: Option<String>,
+    began: Option<String>,
+    took_ms: Option<u64>,
+    message: String,
+}
+
+pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
+    let (verb, Which { name }, parameters) = match &arguments.verb {
+        JobVerb::History(Which { name }) => {
+            let client = context.client().await?;
+            let answer = query(&client, context, BATCH, "history", json!({"name": name})).await?;
+            let history = History::deserialize(&answer)?;
+            print(context.format(), &answer, |_| {
+                table(&history, context.palette())
+            })?;
+            say(&sum(&history));
+            return Ok(Exit::Done);
+        }
+        JobVerb::Run { which, parameters } => ("run", which, parameters.as_slice()),
+        JobVerb::Cancel(which) => ("cancel", which, &[][..]),
+        JobVerb::Suspend(which) => ("suspend", which, &[][..]),
+        JobVerb::Resume(which) => ("resume", which, &[][..]),
+    };
+    let parameters = parameters.iter().cloned();
+    let parameters: Map<String, Value> = parameters.map(|(name, it)| (name, it.into())).collect();
+    call_about(
+        context,
+        BATCH,
+        verb,
+        json!({"name": name, "parameters": parameters}),
+    )
+    .await
+}
+
+/// A length of time, as exactly as people care.
+fn took(ms: u64) -> String {
+    match ms / 1000 {
+        0..60 => format!("{}.{}s", ms / 1000, ms % 1000 / 100),
+        seconds @ 60..3600 => format!("{}m{}s", seconds / 60, seconds % 60),
+        seconds => format!("{}h{}m", seconds / 3600, seconds / 60 % 60),
+    }
+}
+
+fn sum(history: &History) -> String {
+    let History {
+        succeeded, failed, ..
+    } = history;
+    let mean = history.took_ms.checked_div(*succeeded);
+    let mean = mean.map(|ms| format!(", in {} on average", took(ms)));
+    let mean = mean.unwrap_or_default();
+    format!("of all its runs {succeeded} succeeded{mean}, and {failed} failed")
+}
+
+fn table(history: &History, palette: Palette) -> String {
+    let mut table = Table::new(["RUN", "STATE", "BY", "AT", "TOOK", "MESSAGE"]);
+    for record in &history.items {
+        let tint = match record.state.as_str() {
+            "succeeded" => Tint::Good,
+            "failed" => Tint::Bad,
+            "skipped" | "missed" | "cancelled" => Tint::Warn,
+            _ => Tint::Plain,
+        };
+        let until = record.until.as_ref().map(|at| format!(" (until {at})"));
+        table.push([
+            Cell::maybe(record.run.map(|run| run.to_string())),
+            Cell::new(&record.state, tint),
+            record.by.as_str().into(),
+            Cell::maybe(record.planned.as_deref().or(record.began.as_deref())),
+            Cell::maybe(record.took_ms.map(took)),
+            Cell::plain(format!("{}{}", record.message, until.unwrap_or_default())),
+        ]);
+    }
+    table.render(palette)
+}

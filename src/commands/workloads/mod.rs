@@ -1,0 +1,9 @@
+//! Commands that operate on running workloads and their volumes.
+
+pub(crate) mod jobs;
+pub(crate) mod rebalance;
+pub(crate) mod rollout;
+pub(crate) mod run;
+pub(crate) mod set;
+pub(crate) mod stop;
+pub(crate) mod volumes;

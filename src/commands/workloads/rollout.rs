@@ -1,0 +1,42 @@
+//! `kelson rollout`: the verbs of the framework `service`, as people type them.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::commands::framework::command::call_about;
+use crate::context::Context;
+use crate::exit::Exit;
+
+/// What may be typed behind `rollout`.
+#[derive(Debug, Args)]
+pub(crate) struct Rollout {
+    #[command(subcommand)]
+    verb: RolloutVerb,
+}
+
+#[derive(Debug, Subcommand)]
+enum RolloutVerb {
+    /// Lets the new version go beyond the step at which it waits
+    Promote(Which),
+    /// Begins the new version in no further slot
+    Pause(Which),
+    /// Ends that pause
+    Resume(Which),
+}
+
+#[derive(Debug, Args)]
+struct Which {
+    /// A Service
+    #[arg(value_name = "[KIND/]NAME")]
+    name: String,
+}
+
+pub(crate) async fn run(arguments: &Rollout, context: &Context) -> Result<Exit> {
+    let (verb, Which { name }) = match &arguments.verb {
+        RolloutVerb::Promote(which) => ("promote", which),
+        RolloutVerb::Pause(which) => ("pause", which),
+        RolloutVerb::Resume(which) => ("resume", which),
+    };
+    call_about(context, "service", verb, json!({"name": name})).await
+}

@@ -1,0 +1,31 @@
+//! `kelson run`: has one of the actions of a Service run, once.
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::{Map, Value, json};
+
+use super::jobs::parameter;
+use crate::commands::framework::command::call_about;
+use crate::context::Context;
+use crate::exit::Exit;
+
+/// What may be typed behind `run`.
+#[derive(Debug, Args)]
+pub(crate) struct Run {
+    /// A Service
+    #[arg(value_name = "[KIND/]NAME")]
+    name: String,
+    /// The name of one of its actions
+    action: String,
+    /// Other values for variables of the action's run.env
+    #[arg(value_name = "NAME=VALUE", value_parser = parameter)]
+    parameters: Vec<(String, String)>,
+}
+
+pub(crate) async fn run(arguments: &Run, context: &Context) -> Result<Exit> {
+    let parameters = arguments.parameters.iter().cloned();
+    let parameters: Map<String, Value> = parameters.map(|(name, it)| (name, it.into())).collect();
+    let (name, action) = (&arguments.name, &arguments.action);
+    let asked = json!({"name": name, "action": action, "parameters": parameters});
+    call_about(context, "service", "run", asked).await
+}

@@ -1,0 +1,214 @@
+//! `kelson volumes`: what slots keep when their tasks end, and giving it up.
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use kelson_client::Client;
+use kelson_model::id::VolumeId;
+use kelson_model::report::ObjectStatus;
+use kelson_model::request::{DeleteVolume, Request};
+use kelson_model::view::{List, VolumeAnswer, VolumeView};
+use kelson_model::volume::VolumeState;
+
+use crate::commands::options::stale::Freshness;
+use crate::commands::options::target::{scope, status};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Cell, Palette, Table, Tint, age, now, plain, print, say};
+
+/// What may be typed behind `volumes`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Volumes {
+    #[command(subcommand)]
+    verb: Option<VolumeVerb>,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+/// What to do with volumes; otherwise they are listed.
+#[derive(Debug, Subcommand)]
+enum VolumeVerb {
+    /// Deletes a volume, with all that is in it
+    Delete {
+        /// The volume's id (vol_3)
+        volume: VolumeId,
+        /// Also where an object has it: the task ends, and its slot begins anew
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+pub(crate) async fn run(arguments: &Volumes, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    if let Some(VolumeVerb::Delete { volume, yes }) = &arguments.verb {
+        return delete(&client, context, *volume, *yes).await;
+    }
+    let client = arguments.freshness.of(client);
+    let limit = context.limit()?;
+    let list: List<VolumeView> = client.get_as("/v1/volumes", &scope(limit.as_ref())).await?;
+    print(context.format(), &list, |_| table(&list, context.palette()))?;
+    if list.items.is_empty() {
+        match &limit {
+            Some(namespace) => say(&format!(
+                "no volumes in namespace {namespace}; -A shows all namespaces"
+            )),
+            None => say("no volumes"),
+        }
+    } else {
+        let report = status(&client, limit.as_ref()).await?;
+        for line in report.objects.iter().filter_map(too_small) {
+            say(&line);
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// That volumes of an object could not grow, where its status says so.
+fn too_small(object: &ObjectStatus) -> Option<String> {
+    let is_small = object.reason.as_deref() == Some("VolumeSmall");
+    let message = object.message.as_deref().filter(|_| is_small)?;
+    Some(plain(&format!(
+        "{message}; see `kelson why {}/{} -n {}`",
+        object.kind, object.name, object.namespace
+    )))
+}
+
+/// What an object has is shown before it is given up, and only `--yes` gives it up.
+async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> Result<Exit> {
+    let limit = context.explicit_limit()?;
+    let list: List<VolumeView> = client.get_as("/v1/volumes", &scope(limit.as_ref())).await?;
+    let known = list.items.iter().find(|known| known.id == id.to_string());
+    let Some(volume) = known else {
+        return Err(
+            Failure::new(Exit::Refused, format!("there is no volume {id}"))
+                .with_hint("see `kelson volumes -A`")
+                .into(),
+        );
+    };
+    let is_owned = volume.orphaned_at.is_none();
+    if is_owned {
+        say(&plan(volume));
+    }
+    let done = !is_owned || yes;
+    if done {
+        // An object may have taken it over since it was looked at.
+        let delete = DeleteVolume {
+            volume: id,
+            owned: yes,
+        };
+        let request = Request::DeleteVolume(delete);
+        client.submit(request).await?;
+    } else {
+        say(&format!(
+            "nothing is done yet; `kelson volumes delete {id} --yes` gives it up"
+        ));
+    }
+    let answer = VolumeAnswer {
+        volume: id.to_string(),
+        done,
+    };
+    print(context.format(), &answer, |_| match done {
+        true => format!("{id} is given up; its agent deletes it\n"),
+        false => String::new(),
+    })?;
+    Ok(if done { Exit::Done } else { Exit::No })
+}
+
+/// What is lost with a volume that an object has.
+fn plan(volume: &VolumeView) -> String {
+    let (id, slot) = (&volume.id, volume.slot);
+    let size = volume.size.for_people();
+    let ends = volume.task.as_ref().map(|task| format!("; {task} ends"));
+    plain(&format!(
+        "{id} ({}, {size}) belongs to slot {slot} of {}. All that is in it is lost, and the slot begins anew{}.",
+        volume.name,
+        volume.object,
+        ends.unwrap_or_default()
+    ))
+}
+
+fn table(list: &List<VolumeView>, palette: Palette) -> String {
+    let mut table = Table::new([
+        "ID",
+        "NAME",
+        "SLOT",
+        "NAMESPACE",
+        "SIZE",
+        "AGENT",
+        "STATE",
+        "AGE",
+        "ORPHANED",
+    ]);
+    let now = now();
+    for volume in &list.items {
+        let slot = format!("{}.{}", volume.object.name, volume.slot);
+        let tint = match volume.state {
+            VolumeState::Missing => Tint::Bad,
+            VolumeState::Creating | VolumeState::Ready | VolumeState::Going => Tint::Plain,
+        };
+        table.push([
+            volume.id.as_str().into(),
+            volume.name.as_str().into(),
+            slot.into(),
+            volume.object.namespace.as_str().into(),
+            volume.size.for_people().into(),
+            volume.agent.as_str().into(),
+            Cell::new(volume.state.word(), tint),
+            age(&volume.made_at, now).into(),
+            Cell::maybe(volume.orphaned_at.as_deref().map(|at| age(at, now))),
+        ]);
+    }
+    table.render(palette)
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use serde_json::json;
+
+    use super::*;
+
+    fn volume(id: &str, task: Option<&str>, orphaned: Option<&str>) -> VolumeView {
+        serde_json::from_value(json!({
+            "id": id, "name": "data", "slot": 1, "agent": "agt_2", "size": "10Gi", "state": "ready",
+            "object": {"kind": "Service", "namespace": "shop", "name": "db"},
+            "madeAt": "2999-01-01T00:00:00Z", "orphanedAt": orphaned, "task": task,
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn volumes_are_listed_with_whose_they_are_or_were() {
+        let orphaned = Some("2999-01-01T00:00:00Z");
+        let items = vec![volume("vol_1", None, None), volume("vol_2", None, orphaned)];
+        assert_eq!(
+            table(&List::new("VolumeList", items), Palette::plain()),
+            "\
+ID     NAME  SLOT  NAMESPACE  SIZE  AGENT  STATE  AGE  ORPHANED
+vol_1  data  db.1  shop       10Gi  agt_2  ready  0s   -
+vol_2  data  db.1  shop       10Gi  agt_2  ready  0s   0s
+"
+        );
+    }
+
+    #[test]
+    fn a_volume_that_could_not_grow_is_told_with_where_to_ask() {
+        let told = |reason: &str| {
+            let row = json!({"kind": "Service", "namespace": "shop", "name": "db", "generation": 2,
+                "sync": "Synced", "health": "Healthy", "reason": reason, "message": "vol_1 has 5Gi",
+                "tasks": {"desired": 1, "running": 1, "healthy": 1}});
+            too_small(&serde_json::from_value(row).unwrap())
+        };
+        let line = "vol_1 has 5Gi; see `kelson why Service/db -n shop`";
+        assert_eq!(told("VolumeSmall").as_deref(), Some(line));
+        assert_eq!(told("RolledBack"), None);
+    }
+
+    #[test]
+    fn what_an_object_has_is_told_before_it_is_given_up() {
+        assert_eq!(
+            plan(&volume("vol_1", Some("tsk_7"), None)),
+            "vol_1 (data, 10Gi) belongs to slot 1 of Service shop/db. All that is in it is lost, and the slot begins anew; tsk_7 ends."
+        );
+    }
+}
