@@ -8,8 +8,8 @@ use kelson_model::guard;
 use kelson_model::id::Revision;
 use kelson_model::quantity::Millis;
 
+use crate::load::validator::{SchemaOnly, Validator};
 use crate::source::{GitSource, Limits, RefWatcher, SourceError};
-use crate::validator::{SchemaOnly, Validator};
 
 /// What a reconciler follows.
 #[derive(Debug, Clone)]

@@ -12,8 +12,8 @@ use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Comparison, Context, Plan, Terms, consent, plan, release};
 use kelson_reconciler_core::window::closed;
 
-use crate::desired::Desired;
-use crate::observed::Mirror;
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
 
 /// How a revision stands to the one that is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

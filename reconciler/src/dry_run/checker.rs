@@ -6,11 +6,11 @@ use kelson_model::report::Validation;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::Kinds;
 
-use crate::desired::Reading;
-use crate::foretold::{Components, Foretold, check_source};
-use crate::kinds::of_rows;
-use crate::observed::Mirror;
-use crate::overlays::check_tree;
+use crate::dry_run::overlays::check_tree;
+use crate::dry_run::prediction::{Components, Foretold, check_source};
+use crate::load::desired::Reading;
+use crate::load::kinds::of_rows;
+use crate::observed::mirror::Mirror;
 use crate::source::{ManifestSource, SourceError};
 
 /// Validates manifests against the built-in frameworks and those that a source adds.

@@ -13,10 +13,10 @@ use kelson_reconciler_core::render::summary;
 
 use super::planner::Planner;
 use super::source_name::resolve_source;
-use crate::desired::Desired;
-use crate::foretold::Foretold;
-use crate::observed::Mirror;
-use crate::offline::plan_source;
+use crate::dry_run::offline::plan_source;
+use crate::dry_run::prediction::Foretold;
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;
 use crate::source::{ManifestLocation, SourceError, open_repository};
 

@@ -13,7 +13,7 @@ use kelson_reconciler_core::plan::Plan;
 use serde_json::json;
 
 use super::error::PlanError;
-use crate::observed::Mirror;
+use crate::observed::mirror::Mirror;
 
 /// The only namespace that the caller can read.
 pub struct NamespaceScope(Namespace);

@@ -17,10 +17,10 @@ use super::declarations::Declared;
 use super::error::PlanError;
 use super::namespace_scope::NamespaceScope;
 use super::source_name::{SourceNameError, resolve_source};
-use crate::desired::Desired;
-use crate::foretold::Foretold;
-use crate::observed::Mirror;
-use crate::offline::plan_source;
+use crate::dry_run::offline::plan_source;
+use crate::dry_run::prediction::Foretold;
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;
 use crate::source::{
     Artifact, GitSource, ManifestLocation, ManifestSource, SourceError, Tip, open_repository,

@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::planner::{Draft, Planner};
-use crate::offline::validation;
+use crate::dry_run::offline::validation;
 use crate::source::{ManifestSource as _, SourceError, open_repository};
 
 /// What would change, as `kelson plan -o json` prints it.

@@ -46,7 +46,7 @@ pub(super) async fn post(
     body: String,
     patience: Duration,
 ) -> Result<(), Undelivered> {
-    let now = (crate::sync::now().0 / 1000).to_string();
+    let now = (crate::sync::event_loop::now().0 / 1000).to_string();
     let signed = [now.as_bytes(), b".", body.as_bytes()];
     let signature = key.map(|key| format!("sha256={}", key.mac_of(&signed).expose()));
     let mut headers = vec![("x-kelson-timestamp", now.as_str())];

@@ -135,7 +135,7 @@ impl Door {
             Err(error) if error.is::<LengthLimitError>() => return TOO_LARGE,
             Err(_) => return (StatusCode::BAD_REQUEST, "the body cannot be read\n"),
         };
-        let now = crate::sync::now().0 / 1000;
+        let now = crate::sync::event_loop::now().0 / 1000;
         let secret = self.secret_of(source, now).await;
         // Without a secret the same work is done, and thrown away.
         let none = Secret::new("");

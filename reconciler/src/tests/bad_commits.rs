@@ -92,7 +92,7 @@ async fn a_file_of_another_program_holds_nothing_up_where_kelsonignore_names_it(
 
 #[tokio::test]
 async fn what_a_framework_does_not_accept_is_a_fault_at_its_place() {
-    use crate::validator::{Problem, Validator};
+    use crate::load::validator::{Problem, Validator};
 
     use std::sync::Arc;
 
@@ -127,7 +127,7 @@ async fn what_a_framework_does_not_accept_is_a_fault_at_its_place() {
 #[tokio::test]
 async fn a_change_that_is_refused_is_judged_anew_once_the_object_has_gone() {
     use super::kernel::Kernel;
-    use crate::validator::{Problem, Validator};
+    use crate::load::validator::{Problem, Validator};
 
     struct NoChange(Kernel);
     impl Validator for NoChange {

@@ -9,11 +9,11 @@ use serde_json::json;
 use super::stand::{Stand, service};
 use crate::client::{BatchStream, KernelPort as _};
 use crate::config::{Config, Hooks};
-use crate::observed::{MIRRORED, Mirror};
-use crate::reconciler::Reconciler;
+use crate::observed::mirror::{MIRRORED, Mirror};
+use crate::revision::tip::Beats;
 use crate::source::RefWatcher;
-use crate::tip::Beats;
-use crate::trouble::Trouble;
+use crate::sync::pass::Reconciler;
+use crate::sync::retry::Trouble;
 
 pub(super) struct Clocked {
     pub(super) stand: Stand,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::clocked::Clocked;
 use super::kernel::Mishap;
 use super::stand::manifest;
-use crate::trouble::Trouble;
+use crate::sync::retry::Trouble;
 
 /// The Services, with what their manifests say of drift.
 const SERVICES: [(&str, &str); 2] = [("web", ""), ("api", ", lifecycle: {drift: report}")];

@@ -11,10 +11,10 @@ use super::kernel::State;
 use super::stand::{DEADLINE, Stand};
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
-use crate::fetching::FetchEnd;
 use crate::remote::{Home, Reach, RemoteError};
 use crate::source::Limits;
-use crate::sources::{Declaration, Declarations, Means, reaches, run_sources};
+use crate::sync::fetcher::FetchEnd;
+use crate::sync::supervisor::{Declaration, Declarations, Means, reaches, run_sources};
 
 /// A Source with this address, declared by an Environment with these rights; without any, that one
 /// is gone.

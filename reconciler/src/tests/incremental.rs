@@ -13,7 +13,7 @@ use serde_json::json;
 use super::kernel::service_framework;
 use super::stand::{Stand, service};
 use crate::client::{Batch, Row, RowKind};
-use crate::validator::{Problem, SchemaOnly, Validator};
+use crate::load::validator::{Problem, SchemaOnly, Validator};
 use crate::{Loader, Mirror, of_rows, plan_source, validation};
 
 fn kinds() -> Kinds {

@@ -18,8 +18,8 @@ use kelson_model::time::WallTime;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use crate::apply::stage::Part;
 use crate::client::{Asking, Batch, BatchStream, KernelPort, PortError, Row, RowKind};
-use crate::stage::Part;
 
 const SCHEMA: &str = include_str!("../../core/tests/fixtures/service.schema.json");
 

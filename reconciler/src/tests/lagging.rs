@@ -12,13 +12,13 @@ use tokio::sync::watch;
 
 use super::clocked::Clocked;
 use super::stand::service;
-use crate::aim::Upstream;
 use crate::config::{Config, Hooks};
-use crate::fetching::News;
-use crate::reconciler::Reconciler;
 use crate::remote::{FOLLOWED, Home, Remote};
+use crate::revision::target_revision::Upstream;
+use crate::revision::tip::Beats;
 use crate::source::tests::Repository;
-use crate::tip::Beats;
+use crate::sync::fetcher::News;
+use crate::sync::pass::Reconciler;
 
 /// What a leader has of the repository.
 struct Leader {

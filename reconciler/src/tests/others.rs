@@ -16,12 +16,12 @@ use serde_json::json;
 use super::kernel::{Kernel, State, framework, service_key};
 use super::stand::{Stand, service};
 use crate::client::{Batch, Row, RowKind};
-use crate::hold;
-use crate::mirroring::Mirroring;
-use crate::observed::Mirror;
-use crate::others::Others;
+use crate::observed::mirror::Mirror;
+use crate::observed::watch::Mirroring;
+use crate::revision::hold;
 use crate::source::tests::Repository;
-use crate::sources::failure;
+use crate::sync::sibling_sources::Others;
+use crate::sync::supervisor::failure;
 
 #[tokio::test]
 async fn a_revision_with_a_typo_never_looks_like_one_without() {

@@ -16,14 +16,14 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::clocked::Clocked;
-use crate::aim::{Aiming, Upstream};
 use crate::client::{Batch, Row, RowKind};
-use crate::fetching::News;
-use crate::observed::Mirror;
+use crate::observed::mirror::Mirror;
 use crate::remote::{FOLLOWED, Home, Remote};
+use crate::revision::target_revision::{Aiming, Upstream};
 use crate::source::GitSource;
 use crate::source::tests::Repository;
-use crate::sync::now;
+use crate::sync::event_loop::now;
+use crate::sync::fetcher::News;
 
 /// What finds the aim of prod, on a mirror that is empty at first.
 struct Leader {

@@ -11,10 +11,10 @@ use kelson_model::time::WallTime;
 use super::clocked::Clocked;
 use super::kernel::{Mishap, framework, service_key};
 use super::stand::{manifest, service};
-use crate::aim::{Aim, Aiming};
-use crate::observed::Mirror;
+use crate::observed::mirror::Mirror;
+use crate::revision::target_revision::{Aim, Aiming};
+use crate::revision::tip::Look;
 use crate::source::tests::Repository;
-use crate::tip::Look;
 
 /// With the hook for failures `alarm` in the revision that is applied.
 async fn with_alarm() -> Clocked {

@@ -10,10 +10,10 @@ use tokio::task::JoinHandle;
 
 use super::kernel::Kernel;
 use crate::config::{Config, Hooks};
+use crate::load::validator::{SchemaOnly, Validator};
 use crate::source::SourceError;
 use crate::source::tests::Repository;
-use crate::sync::run_reconciler;
-use crate::validator::{SchemaOnly, Validator};
+use crate::sync::event_loop::run_reconciler;
 
 /// Nothing here takes this long; it bounds what a failing test costs.
 pub(super) const DEADLINE: Duration = Duration::from_secs(60);

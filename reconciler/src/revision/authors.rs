@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::id::Revision;
 
 use crate::source::GitSource;
-use crate::trouble::{Trouble, blocking};
+use crate::sync::retry::{Trouble, blocking};
 
 /// How many commits are remembered: the newest and the applied one.
 const REMEMBERED: usize = 2;

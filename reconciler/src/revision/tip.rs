@@ -5,9 +5,9 @@ use std::sync::Arc;
 use kelson_model::id::Revision;
 use tokio::sync::watch;
 
-use crate::fetching::News;
 use crate::source::{Beat, GitSource, SourceError, Tip};
-use crate::trouble::{Trouble, blocking};
+use crate::sync::fetcher::News;
+use crate::sync::retry::{Trouble, blocking};
 
 /// What the source shows.
 #[derive(Debug, Clone, PartialEq, Eq)]

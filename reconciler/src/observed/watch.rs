@@ -5,9 +5,9 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use tokio::sync::watch;
 
+use super::mirror::{MIRRORED, Mirror};
 use crate::client::KernelPort;
-use crate::observed::{MIRRORED, Mirror};
-use crate::sync::now;
+use crate::sync::event_loop::now;
 
 /// The kernel's rows as they come. A clone is told of the same ones, the newest first.
 ///

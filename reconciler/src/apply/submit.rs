@@ -7,12 +7,12 @@ use kelson_model::id::{Digest, Index, Revision};
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::request::{Accept, Answer, Refusal, Request, Stage};
 
+use super::stage::parts;
 use crate::client::KernelPort;
 #[cfg(doc)]
-use crate::observed::Mirror;
-use crate::stage::parts;
-use crate::tip::Lookout;
-use crate::trouble::Trouble;
+use crate::observed::mirror::Mirror;
+use crate::revision::tip::Lookout;
+use crate::sync::retry::Trouble;
 
 /// Whether a refusal means: look again. Another revision is applied, or what was staged or
 /// stored is not there.

@@ -16,12 +16,12 @@ use kelson_reconciler_core::manifest::{
     check_rights, fault_at, resolve, tidy,
 };
 
-use crate::bases::Bases;
-use crate::judging::Judging;
-use crate::secrets::check_secrets;
-use crate::side_by_side::side_by_side;
+use super::bases::Bases;
+use super::framework_validation::Judging;
+use super::parallel::side_by_side;
+use super::secrets::check_secrets;
+use super::validator::Validator;
 use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault, TreeFile};
-use crate::validator::Validator;
 
 /// What a revision, or a folder, asks for.
 #[derive(Debug, Clone, Default)]

@@ -13,26 +13,26 @@ use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Comparison, Plan, ReportLine, Step, Why};
 use kelson_reconciler_core::window::closed;
 
-use crate::aim::{Aim, Aiming, Target, Upstream};
-use crate::apply;
-use crate::authors::Authors;
-use crate::bound;
+use super::drift::Drifting;
+use super::retry::Trouble;
+use super::sibling_sources::Others;
+use crate::apply::execute;
+use crate::apply::renames::refused_renames;
+use crate::apply::size_limits;
+use crate::apply::source_status::{Makers, Verdict, Voice, source_fault, told_of};
+use crate::apply::submit::Submitter;
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
-use crate::desired::Desired;
-use crate::drifting::Drifting;
-use crate::fate::{Branch, Fates, Progress};
-use crate::hold;
-use crate::observed::Mirror;
-use crate::others::Others;
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
 use crate::planning::{Circumstances, Lineage, plan_revision};
-use crate::renames::refused_renames;
-use crate::revisions::{Revisions, loaded};
+use crate::revision::authors::Authors;
+use crate::revision::hold;
+use crate::revision::revision_health::{Branch, Fates, Progress};
+use crate::revision::store::{Revisions, loaded};
+use crate::revision::target_revision::{Aim, Aiming, Target, Upstream};
+use crate::revision::tip::{Beats, Look, Lookout};
 use crate::source::{GitSource, SourceError};
-use crate::submit::Submitter;
-use crate::tip::{Beats, Look, Lookout};
-use crate::trouble::Trouble;
-use crate::verdict::{Makers, Verdict, Voice, source_fault, told_of};
 
 /// Everything that the sync loop knows.
 pub(crate) struct Reconciler {
@@ -342,7 +342,7 @@ impl Reconciler {
         } else {
             plan.sync(&desired.loaded)
         };
-        let (kept, waiting_more) = bound::kept(&plan);
+        let (kept, waiting_more) = size_limits::kept(&plan);
         let faults = desired.loaded.faults.iter().chain(&desired.warnings);
         let rewritten = self.rewritten.iter().filter(|(of, _)| of == revision);
         let faults = faults.chain(rewritten.map(|(_, warning)| warning));
@@ -362,7 +362,7 @@ impl Reconciler {
         self.enforce_or_say(verdict, record, now).await?;
         if !self.has_restocked && is_applied {
             let (submitter, lookout) = (&self.submitter, &mut self.lookout);
-            apply::restock(&self.git, revision, &desired, submitter, lookout).await?;
+            execute::restock(&self.git, revision, &desired, submitter, lookout).await?;
             self.has_restocked = true;
         }
         Ok(())
@@ -538,8 +538,8 @@ impl Reconciler {
         is_told: bool,
         now: WallTime,
     ) -> Result<(), Trouble> {
-        let missing = apply::missing_files(plan, desired, &self.submitter).await?;
-        let (kept, waiting_more) = bound::kept(plan);
+        let missing = execute::missing_files(plan, desired, &self.submitter).await?;
+        let (kept, waiting_more) = size_limits::kept(plan);
         let is_news = |it: &Kept| {
             (it.reason.waits() || it.reason == KeptReason::OtherSource) && !record.kept.contains(it)
         };
@@ -568,13 +568,13 @@ impl Reconciler {
                 self.say(verdict, record, now).await?;
             }
             let (submitter, lookout) = (&self.submitter, &mut self.lookout);
-            apply::upload(&self.git, revision, desired, missing, submitter, lookout).await?;
+            execute::upload(&self.git, revision, desired, missing, submitter, lookout).await?;
         }
         let author = self.authors.of(&self.git, Some(revision)).await?;
         let ways = (&mut self.submitter, &mut self.lookout);
         let mirror = &self.mirror;
         let done =
-            apply::carry_out(plan, revision, previous, desired, mirror, author, ways).await?;
+            execute::carry_out(plan, revision, previous, desired, mirror, author, ways).await?;
         if done.is_ok() {
             self.drifting.note_carried_out(plan, now);
         }
@@ -665,7 +665,7 @@ impl Reconciler {
         now: WallTime,
     ) -> Result<(), Trouble> {
         verdict.errors.extend(self.aiming.passed_over.clone());
-        bound::wanted_before_pin(&mut verdict.kept, record, self.mirror.objects(), now);
+        size_limits::wanted_before_pin(&mut verdict.kept, record, self.mirror.objects(), now);
         self.drifting.tell_pauses(&self.mirror, &mut verdict);
         let makers = Makers {
             observed: self.maker(verdict.observed.as_ref()).await?,

@@ -18,17 +18,17 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use crate::aim::Upstream;
+use super::event_loop::{now, run_loop};
+use super::fetcher::{News, OnFetch, run_fetches};
+use crate::apply::source_status::Verdict;
 use crate::client::{KernelPort, RowKind};
 use crate::config::{Config, Hooks};
-use crate::fetching::{News, OnFetch, run_fetches};
-use crate::hold::{self, held};
-use crate::mirroring::Mirroring;
-use crate::observed::Mirror;
+use crate::observed::mirror::Mirror;
+use crate::observed::watch::Mirroring;
 use crate::remote::{Home, Reach, Remote, RemoteError, sweep};
+use crate::revision::hold::{self, held};
+use crate::revision::target_revision::Upstream;
 use crate::source::Limits;
-use crate::sync::{now, run_loop};
-use crate::verdict::Verdict;
 
 /// How often it is looked whether all loops go on, and how long after its end one begins again.
 const AGAIN: Duration = Duration::from_secs(5);

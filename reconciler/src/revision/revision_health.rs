@@ -9,12 +9,12 @@ use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::is_ours;
 
-use crate::observed::Mirror;
+use super::store::Revisions;
+use super::tip::Look;
+use crate::apply::submit::Submitter;
+use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;
-use crate::revisions::Revisions;
-use crate::submit::Submitter;
-use crate::tip::Look;
-use crate::trouble::Trouble;
+use crate::sync::retry::Trouble;
 
 /// How long after a refusal the kernel is asked again, in milliseconds.
 const AGAIN: u64 = 30_000;

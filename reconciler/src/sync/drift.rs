@@ -19,13 +19,13 @@ use kelson_reconciler_core::manifest::{Kinds, Loaded};
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, is_ours};
 
-use crate::bound;
-use crate::observed::Mirror;
-use crate::reverts::Reverts;
-use crate::submit::{Flip, Submitter};
-use crate::tip::Lookout;
-use crate::trouble::Trouble;
-use crate::verdict::Verdict;
+use super::retry::Trouble;
+use super::revert_backoff::Reverts;
+use crate::apply::size_limits;
+use crate::apply::source_status::Verdict;
+use crate::apply::submit::{Flip, Submitter};
+use crate::observed::mirror::Mirror;
+use crate::revision::tip::Lookout;
 
 /// Most objects of which the source says that they are put back later.
 const MOST_WARNED: usize = 20;
@@ -132,7 +132,7 @@ impl Drifting {
             self.scanned = Some(mirror.version());
         }
         let mut wrong = too_many(unlisted);
-        for items in bound::pages(news) {
+        for items in size_limits::pages(news) {
             let update = Request::RecordDrift(DriftReportUpdate {
                 source: source.to_owned(),
                 items,

@@ -10,8 +10,8 @@ use kelson_model::source::Fault;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::{Kinds, Loaded, LoadedObject, fault_at, tidy};
 
-use crate::foretold::{Checking, Components};
-use crate::offline::validation;
+use super::offline::validation;
+use super::prediction::{Checking, Components};
 use crate::source::{ManifestSource, SourceError};
 
 /// Why a tree cannot say what an environment asks for.

@@ -20,10 +20,10 @@ use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::{Observed, ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::is_ours;
 
+use super::rows::{self, RowError};
 use crate::client::{Batch, Row, RowKind};
-use crate::desired::Reading;
-use crate::kinds;
-use crate::rows::{self, RowError};
+use crate::load::desired::Reading;
+use crate::load::kinds;
 use crate::source::Limits;
 
 /// The rows that the mirror needs.

@@ -12,8 +12,8 @@ use kelson_reconciler_core::manifest::{
     FRAMEWORK, Kinds, Loaded, LoadedObject, Objects, fault_at, rejected,
 };
 
-use crate::side_by_side::side_by_side;
-use crate::validator::{Problem, Validator};
+use super::parallel::side_by_side;
+use super::validator::{Problem, Validator};
 
 /// The largest object, as JSON.
 pub const MAX_OBJECT_BYTES: usize = DesiredObject::MAX_BYTES;

@@ -8,12 +8,12 @@ use kelson_model::request::Refusal;
 use kelson_reconciler_core::manifest::LoadedObject;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 
-use crate::desired::Desired;
-use crate::observed::Mirror;
+use super::submit::{Flip, Submitter};
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
+use crate::revision::tip::Lookout;
 use crate::source::{GitSource, ManifestSource as _};
-use crate::submit::{Flip, Submitter};
-use crate::tip::Lookout;
-use crate::trouble::{Trouble, blocking};
+use crate::sync::retry::{Trouble, blocking};
 
 /// What of a plan's files the kernel does not have.
 pub(crate) async fn missing_files(

@@ -7,7 +7,7 @@ use kelson_reconciler_core::manifest::{
     Folder, MAX_FILE_BYTES, ManifestFile, Tree, Unreadable, is_within,
 };
 
-use crate::desired::{manifest, tree_fault};
+use super::desired::{manifest, tree_fault};
 use crate::source::{Listing, ManifestSource, SourceError, TreeFile};
 
 /// Finds and reads bases for one load.

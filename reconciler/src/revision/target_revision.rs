@@ -17,14 +17,14 @@ use kelson_model::source::{Fault, Held, SourceRecord};
 use kelson_model::time::WallTime;
 use tokio::sync::watch;
 
-use crate::fetching::News;
-use crate::hold::{self, held};
-use crate::observed::Mirror;
+use super::hold::{self, held};
+use super::tip::Look;
+use crate::apply::source_status::{Verdict, unreadable};
+use crate::observed::mirror::Mirror;
 use crate::remote::{Remote, RemoteError, Verified};
 use crate::source::GitSource;
-use crate::tip::Look;
-use crate::trouble::{Trouble, blocking};
-use crate::verdict::{Verdict, unreadable};
+use crate::sync::fetcher::News;
+use crate::sync::retry::{Trouble, blocking};
 
 /// After so many revisions that have each cut a release short, the one under way ends first.
 const MOST_PREEMPTED: u32 = 3;

@@ -12,10 +12,10 @@ use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 
-use crate::observed::Mirror;
+use super::retry::{Trouble, blocking};
+use crate::apply::submit::Submitter;
+use crate::observed::mirror::Mirror;
 use crate::source::GitSource;
-use crate::submit::Submitter;
-use crate::trouble::{Trouble, blocking};
 
 /// How long a revision waits for sources that may, or may not, follow the same branch.
 const PATIENCE: Millis = Millis(10_000);

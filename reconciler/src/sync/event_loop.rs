@@ -7,16 +7,16 @@ use kelson_model::time::WallTime;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::aim::Upstream;
+use super::fetcher::News;
+use super::pass::Reconciler;
+use super::retry::Trouble;
+use super::uncommitted::Notes;
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
-use crate::fetching::News;
-use crate::mirroring::Mirroring;
-use crate::notes::Notes;
-use crate::reconciler::Reconciler;
+use crate::observed::watch::Mirroring;
+use crate::revision::target_revision::Upstream;
+use crate::revision::tip::Beats;
 use crate::source::{BeatCause, RefWatcher, SourceError};
-use crate::tip::Beats;
-use crate::trouble::Trouble;
 
 /// What the kernel has done is known so soon after it was done, or the watch is begun again.
 const CATCH_UP: Duration = Duration::from_secs(5);

@@ -6,8 +6,8 @@ use kelson_model::secret::{Kept, SecretName};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{BlobNeed, LoadedObject, fault_at};
 
+use super::validator::{Unusable, Validator};
 use crate::source::ManifestSource;
-use crate::validator::{Unusable, Validator};
 
 /// What is wrong with the secrets of an object, and whether that may pass. `is_there` says which
 /// paths the commit has.

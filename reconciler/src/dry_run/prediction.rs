@@ -21,10 +21,10 @@ use kelson_reconciler_core::observed::Observed;
 use kelson_trust::check_certified;
 use serde::Deserialize as _;
 
-use crate::desired::{Desired, Loader, Reading};
-use crate::kinds;
+use crate::load::desired::{Desired, Loader, Reading};
+use crate::load::kinds;
+use crate::load::validator::{Problem, Validator, before};
 use crate::source::{Artifact, ManifestSource, SourceError};
-use crate::validator::{Problem, Validator, before};
 
 /// The sandbox in which components are asked about themselves.
 ///

@@ -9,14 +9,14 @@ use kelson_model::secret::KeyView;
 use kelson_model::source::SourceRecord;
 use kelson_reconciler_core::manifest::{Loaded, Selector};
 
-use crate::aim::Upstream;
+use super::target_revision::Upstream;
 use crate::config::{HasApplied, Hooks};
-use crate::desired::{Desired, Loader, Reading};
-use crate::observed::{Frameworks, Mirror};
+use crate::load::desired::{Desired, Loader, Reading};
+use crate::load::validator::Validator;
+use crate::observed::mirror::{Frameworks, Mirror};
 use crate::planning::Lineage;
 use crate::source::{GitSource, SourceError};
-use crate::trouble::{Trouble, blocking};
-use crate::validator::Validator;
+use crate::sync::retry::{Trouble, blocking};
 
 /// Reads revisions, and remembers the last ones.
 pub(crate) struct Revisions {

@@ -8,8 +8,8 @@ use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{Kinds, advice, tidy};
 use kelson_reconciler_core::plan::{Comparison, Plan};
 
-use crate::desired::Desired;
-use crate::observed::Mirror;
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
 use crate::planning::{Circumstances, Lineage, plan_revision};
 
 /// Sums up what was loaded as `kelson validate` reports it. Objects that wait for a framework of

@@ -11,8 +11,8 @@ use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 
-use crate::bound;
-use crate::desired::Desired;
+use super::size_limits;
+use crate::load::desired::Desired;
 use crate::source::SourceError;
 
 /// The longest wait for another try, in ticks of the loop: an hour.
@@ -197,7 +197,7 @@ impl Voice {
             });
         }
         errors.extend(self.standing.iter().cloned());
-        bound::report(&mut holds, &mut errors);
+        size_limits::report(&mut holds, &mut errors);
         let prune_window = Some(self.prune_window);
         // A report has the kernel drop an override whose time is over, and tell of that.
         let is_known = record.name == self.source

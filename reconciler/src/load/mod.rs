@@ -1,0 +1,9 @@
+//! Loads the manifests of a revision into validated desired objects. Read `desired.rs` first.
+
+pub(crate) mod bases;
+pub(crate) mod desired;
+pub(crate) mod framework_validation;
+pub(crate) mod kinds;
+pub(crate) mod parallel;
+pub(crate) mod secrets;
+pub(crate) mod validator;
