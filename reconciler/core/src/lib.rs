@@ -1,13 +1,13 @@
-//! The reconciler's pure part: from the bytes of manifests to what should happen.
+//! The reconciler's pure logic: from the bytes of manifests to a plan.
 //!
-//! This room decides what a commit asks for, what is wrong with it, how that differs from what is,
-//! in which order the difference is closed, what is held back and why, and what counts as drift. It
-//! never reads git, talks to a kernel, looks at a clock or waits: it is handed all of that.
+//! A revision becomes desired objects ([`manifest`]), their difference from the observed objects
+//! ([`diff`]) becomes ordered steps and holds ([`plan`]), and [`render`] and [`review`] present
+//! those. The same difference without a new commit is [`drift`]; one comparison serves both, so
+//! they cannot disagree. Frameworks bring their own kinds as schemas, and `Service` is no
+//! exception.
 //!
-//! The way through: [`manifest`] turns files into desired objects with their positions and faults,
-//! [`diff`] compares, [`plan`] orders, [`render`] tells people, and [`drift`] says what left git's
-//! word without a commit. The codes of faults stand in `model/src/code.rs`.
-//! Read `manifest/load.rs` first, then `plan/make.rs`.
+//! This crate reads no git repository, kernel or clock: all of them are arguments. Error codes are
+//! in `model/src/code.rs`. Read `manifest/loading/commit.rs` first, then `plan/make.rs`.
 
 pub mod diff;
 pub mod drift;

@@ -3,9 +3,9 @@
 use kelson_model::report::API_VERSION;
 use serde_json::{Value, json};
 
-use super::load::LoadedObject;
+use super::loading::commit::LoadedObject;
 use super::pointer;
-use super::spans::Spans;
+use super::yaml::spans::Spans;
 
 impl LoadedObject {
     /// The whole document in its normal form, with all defaults: what a Policy sees.

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use similar::TextDiff;
 
-use super::load::LoadedObject;
+use super::loading::commit::LoadedObject;
 
 /// The unified diff that writes values, each at its JSON pointer, into the file of an object; and
 /// those that it leaves out, because they do not stand there as one plain value on one line.

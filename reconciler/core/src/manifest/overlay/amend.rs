@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 
 use super::declaration::items;
 use super::variables::OPENING;
-use crate::manifest::lines::Lines;
-use crate::manifest::load::LoadedObject;
+use crate::manifest::loading::commit::LoadedObject;
 use crate::manifest::patch::unified;
 use crate::manifest::pointer;
-use crate::manifest::tree::{Node, Position};
-use crate::manifest::yaml::{read, read_value};
+use crate::manifest::yaml::lines::Lines;
+use crate::manifest::yaml::parse::{read, read_value};
+use crate::manifest::yaml::tree::{Node, Position};
 
 /// `merge` or `json`, and what stands there.
 type Change = (&'static str, Value);

@@ -9,13 +9,13 @@ use kelson_model::source::Fault;
 use super::declaration::Overlay;
 use super::layers::Layers;
 use super::share::{Layout, Share, Shares};
-use crate::manifest::flaw::Flaw;
-use crate::manifest::foreign;
-use crate::manifest::lines::Lines;
-use crate::manifest::load::{Checker, ManifestFile, Unreadable};
-use crate::manifest::shelf::Shelf;
-use crate::manifest::tree::{Node, cut};
-use crate::manifest::yaml;
+use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::diagnostics::foreign_files;
+use crate::manifest::loading::commit::{Checker, ManifestFile, Unreadable};
+use crate::manifest::loading::file_cache::Shelf;
+use crate::manifest::yaml::lines::Lines;
+use crate::manifest::yaml::parse;
+use crate::manifest::yaml::tree::{Node, cut};
 
 /// Most files and folders that the overlays of one commit name.
 const MAX_PATHS: usize = 1024;
@@ -150,9 +150,9 @@ impl Bases<'_> {
     }
 
     fn parse(&self, file: &ManifestFile, bytes: &[u8]) -> Base {
-        let text = yaml::text_of(bytes).ok();
-        if let Some(text) = text.filter(|text| foreign::of_text(text).is_none()) {
-            let read = yaml::read(text);
+        let text = parse::text_of(bytes).ok();
+        if let Some(text) = text.filter(|text| foreign_files::of_text(text).is_none()) {
+            let read = parse::read(text);
             if !Overlay::is_meant(text, &read, self.checker.kinds) {
                 if read.flaws.is_empty() {
                     return Base::Documents(text.into(), read.documents.into());

@@ -7,12 +7,12 @@ use kelson_model::object::Namespace;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
-use crate::manifest::flaw::Flaw;
-use crate::manifest::kinds::Kinds;
-use crate::manifest::lines::Lines;
-use crate::manifest::nearest::nearest;
-use crate::manifest::tree::{Content, Node};
-use crate::manifest::yaml::Read;
+use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::diagnostics::suggestions::nearest;
+use crate::manifest::schema::kinds::Kinds;
+use crate::manifest::yaml::lines::Lines;
+use crate::manifest::yaml::parse::Read;
+use crate::manifest::yaml::tree::{Content, Node};
 
 /// The kind that changes other manifests for one environment.
 pub const OVERLAY: &str = "Overlay";

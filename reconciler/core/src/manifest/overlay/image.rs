@@ -3,8 +3,8 @@
 //! No other text is looked at: `redis:6379` in a task's environment is an address.
 
 use super::lay::Budget;
-use crate::manifest::flaw::Flaw;
-use crate::manifest::tree::{Content, Meaning, Node, Scalar};
+use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::yaml::tree::{Content, Meaning, Node, Scalar};
 
 /// Carries out one item of `images` on a document's specification; says whether that names it.
 pub(super) fn replace(document: &mut Node, item: &Node, budget: &mut Budget) -> Result<bool, Flaw> {

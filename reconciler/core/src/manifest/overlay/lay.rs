@@ -20,10 +20,10 @@ use super::layers::Layers;
 use super::patch;
 use super::share::{Layout, Mark};
 use super::variables::Variables;
-use crate::manifest::flaw::Flaw;
-use crate::manifest::lines::Lines;
-use crate::manifest::load::ManifestFile;
-use crate::manifest::tree::{Content, Entry, Node};
+use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::loading::commit::ManifestFile;
+use crate::manifest::yaml::lines::Lines;
+use crate::manifest::yaml::tree::{Content, Entry, Node};
 
 /// Most overlays that lie over each other.
 const MAX_LAYERS: usize = 4;

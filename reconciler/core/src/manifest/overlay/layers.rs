@@ -8,9 +8,9 @@ use std::sync::Arc;
 use kelson_model::source::{Fault, Related};
 
 use super::declaration::Overlay;
-use crate::manifest::lines::Lines;
-use crate::manifest::tree::{Content, Node, Position, Range};
-use crate::manifest::yaml::MAX_FILE_BYTES;
+use crate::manifest::yaml::lines::Lines;
+use crate::manifest::yaml::parse::MAX_FILE_BYTES;
+use crate::manifest::yaml::tree::{Content, Node, Position, Range};
 
 /// More lines than a file has.
 const STRIDE: u32 = 1 << 21;

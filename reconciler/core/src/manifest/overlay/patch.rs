@@ -2,11 +2,11 @@
 
 use super::declaration::items;
 use super::lay::{Budget, wrong};
-use crate::manifest::flaw::Flaw;
+use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::loading::source_digest;
 use crate::manifest::pointer;
-use crate::manifest::tree::{Content, Entry, Meaning, Node, cut};
-use crate::manifest::written;
-use crate::manifest::yaml::MAX_DEPTH;
+use crate::manifest::yaml::parse::MAX_DEPTH;
+use crate::manifest::yaml::tree::{Content, Entry, Meaning, Node, cut};
 
 /// The fields by which items of a list are merged; the first that all have counts.
 const KEYS: [&str; 2] = ["name", "path"];
@@ -163,7 +163,7 @@ pub(super) fn json(document: &mut Node, patch: &Node, budget: &mut Budget) -> Re
             "test" => {
                 let (found, wanted) = (at(document, path)?, field("value")?);
                 budget.pay_for(&found, operation)?;
-                if written::digest(&found) == written::digest(wanted) {
+                if source_digest::digest(&found) == source_digest::digest(wanted) {
                     continue;
                 }
                 let message = "the test fails: the object has something else there".to_owned();

@@ -13,13 +13,13 @@ use super::declaration::Overlay;
 use super::lay::{Laid, lay, wrong};
 use super::layers::Layers;
 use super::share::Layout;
-use crate::manifest::file::{self, Outcome};
-use crate::manifest::flaw::MAX_FAULTS;
-use crate::manifest::kinds::Kinds;
-use crate::manifest::load::{Files, Loaded, gather};
-use crate::manifest::nearest::nearest;
-use crate::manifest::shelf::Shelf;
-use crate::manifest::tree::cut;
+use crate::manifest::diagnostics::error::MAX_FAULTS;
+use crate::manifest::diagnostics::suggestions::nearest;
+use crate::manifest::loading::commit::{Files, Loaded, gather};
+use crate::manifest::loading::file::{self, Outcome};
+use crate::manifest::loading::file_cache::Shelf;
+use crate::manifest::schema::kinds::Kinds;
+use crate::manifest::yaml::tree::cut;
 
 /// Most overlays of one commit.
 const MAX_OVERLAYS: usize = 256;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::bases::Base;
 use super::layers::Layers;
-use crate::manifest::file::Outcome;
-use crate::manifest::load::{LoadedObject, ManifestFile};
+use crate::manifest::loading::commit::{LoadedObject, ManifestFile};
+use crate::manifest::loading::file::Outcome;
 
 /// What a base was good for at one step of the laying: the variable that it names, or, without a
 /// name, the patch or image that it matches.

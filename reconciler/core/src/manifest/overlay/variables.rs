@@ -7,9 +7,9 @@ use std::mem::discriminant;
 use std::sync::Arc;
 
 use super::lay::{Budget, wrong};
-use crate::manifest::flaw::Flaw;
-use crate::manifest::nearest::nearest;
-use crate::manifest::tree::{Content, Node, Scalar, cut};
+use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::diagnostics::suggestions::nearest;
+use crate::manifest::yaml::tree::{Content, Node, Scalar, cut};
 
 pub(super) const OPENING: &str = "$(vars.";
 

@@ -9,7 +9,7 @@ use kelson_model::quantity::{Bytes, Millis};
 
 use super::rule::{Each, Form, Function, Rule, Search};
 use super::value::{ONE, Value};
-use crate::manifest::tree::cut;
+use crate::manifest::yaml::tree::cut;
 
 /// How many bytes of a text are read or copied in one step.
 const BYTES_PER_STEP: usize = 32;

@@ -13,8 +13,8 @@ use super::evaluate::holds;
 use super::rule::{self, Rule};
 use super::schema::{Action, PolicySpec};
 use super::value::Value;
-use crate::manifest::flaw::tidy;
-use crate::manifest::load::{Loaded, LoadedObject, fault_at};
+use crate::manifest::diagnostics::error::tidy;
+use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
 
 /// Most policies of one commit.
 const MAX_POLICIES: usize = 256;

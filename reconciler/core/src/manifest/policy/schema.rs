@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::rule::{self, MAX_LENGTH};
-use crate::manifest::flaw::Flaw;
-use crate::manifest::tree::{Content, Node};
+use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::yaml::tree::{Content, Node};
 
 /// The JSON Schema of a Policy's specification.
 pub(crate) fn policy_schema() -> Value {

@@ -7,9 +7,9 @@ use kelson_model::source::Fault;
 use super::schema::PolicySpec;
 use super::tokens::{Token, tokens};
 use super::value::Value;
-use crate::manifest::kinds::Kinds;
-use crate::manifest::load::{LoadedObject, fault_at};
-use crate::manifest::tree::cut;
+use crate::manifest::loading::commit::{LoadedObject, fault_at};
+use crate::manifest::schema::kinds::Kinds;
+use crate::manifest::yaml::tree::cut;
 
 /// The warnings about a Policy. A kind that is like none here may be one of another source.
 pub(crate) fn slips(policy: &LoadedObject, kinds: &Kinds) -> Vec<Fault> {

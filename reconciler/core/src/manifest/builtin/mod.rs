@@ -1,0 +1,12 @@
+//! Schemas and checks of the kinds and fields that no framework defines.
+
+pub(crate) mod agent_pool;
+pub(crate) mod cluster;
+pub(crate) mod framework;
+pub(crate) mod git;
+pub(crate) mod lifecycle;
+pub(crate) mod namespace;
+pub(crate) mod priority;
+pub(crate) mod resource;
+pub(crate) mod signatures;
+pub(crate) mod source;

@@ -1,0 +1,341 @@
+//! The kinds `Source` and `Environment`: their schemas, and what a source may touch.
+
+use std::collections::BTreeSet;
+
+use kelson_model::code::Code;
+use kelson_model::declared::{ENVIRONMENT, Git, SOURCE, SourceSpec, Tenancy, declares};
+use kelson_model::object::ObjectKey;
+use kelson_model::source::Fault;
+use serde_json::{Value, json};
+
+use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
+use crate::manifest::{Location, check_git, check_verify};
+use crate::template::check_template;
+use crate::window::check_windows;
+
+/// The JSON Schema of a Source.
+pub(crate) fn source_schema() -> Value {
+    let text = |description: &str| json!({"description": description, "type": "string", "minLength": 1, "maxLength": 1024});
+    let own = json!({
+        "git": {
+            "description": "The repository. Without branch, tag, commit or semver, the branch that its HEAD names is followed.",
+            "type": "object", "additionalProperties": false, "required": ["url"],
+            "properties": {
+                "url": text("https://…, ssh://…, git@host:path or file://…, without a password."),
+                "branch": text("The branch that is followed."),
+                "tag": text("The tag that is followed."),
+                "commit": text("The one commit that is applied: 40 hex digits."),
+                "semver": text("A range, such as '>=1.2, <2': the highest tag in it is followed."),
+                "path": text("The folder of the manifests. Without it: kelson/ if it is there, else the top."),
+                "interval": {
+                    "description": "How often the repository is asked, a tenth more or less.",
+                    "type": "string", "format": "duration", "default": "30s",
+                },
+                "maxBytes": {
+                    "description": "How much the manifests of a commit may have together, up to 512Mi; only a source with every namespace gives it. Without it: 16Mi.",
+                    "type": "string", "format": "bytes",
+                },
+                "credentials": name("The name of credentials that the members hold."),
+                "auth": {
+                    "description": "In place of credentials: a secret of the Source's namespace.",
+                    "type": "object", "additionalProperties": false, "required": ["secretRef"],
+                    "properties": {
+                        "secretRef": name("The secret: a token or password for https, a private key for ssh."),
+                        "digest": {"description": "The sha256 of the secret's file; filled in from the commit.", "type": "string", "format": "digest"},
+                        "username": text("For https. Without it: git."),
+                        "knownHosts": {"description": "For ssh, required: the keys of the server, as lines of known_hosts.", "type": "string", "minLength": 1, "maxLength": 16384},
+                    },
+                },
+                "webhook": name("The name of the secret, held by the members, with which its webhooks are signed."),
+                "webhookSecret": {
+                    "description": "In place of webhook: a secret of the Source's namespace.",
+                    "type": "object", "additionalProperties": false, "required": ["secretRef"],
+                    "properties": {
+                        "secretRef": name("The secret, of 16 characters or more."),
+                        "digest": {"description": "The sha256 of the secret's file; filled in from the commit.", "type": "string", "format": "digest"},
+                    },
+                },
+            },
+        },
+        "verify": {
+            "description": "Whose signatures count; also for the environments that read this repository. That of --repo has no Source: add it by `kelson source add --signer` instead.",
+            "type": "object", "additionalProperties": false,
+            "properties": {
+                "mode": {
+                    "description": "warn tells of a newest commit that nobody of the signers has signed, head holds it, and strict holds it for any such commit since the one that is applied.",
+                    "type": "string", "enum": ["off", "warn", "head", "strict"], "default": "head",
+                },
+                "signers": {
+                    "description": "Public keys: each a line of OpenSSH, or an armoured block of OpenPGP.",
+                    "type": "array", "maxItems": 64,
+                    "items": {"type": "string", "minLength": 1, "maxLength": 16384},
+                },
+            },
+        },
+        "forcePush": {
+            "description": "What becomes of rewritten history, also in the environments that read this repository; always held where verify is head or strict. Without it: hold.",
+            "type": "string", "enum": ["hold", "warn", "allow"],
+        },
+        "overlay": name("The Overlay whose objects it asks for, in place of the manifests."),
+    });
+    schema(
+        "Source",
+        "A repository that the cluster follows.",
+        "git",
+        own,
+    )
+}
+
+/// The JSON Schema of an Environment.
+pub(crate) fn environment_schema() -> Value {
+    let own = json!({
+        "overlay": name("The Overlay whose objects it asks for."),
+        "source": name("The Source of this namespace whose repository it reads. Without it: the repository that it stands in."),
+        "after": name("The Environment of this namespace in which a revision has to be healthy first. Without it, the newest revision is followed."),
+        "soak": {
+            "description": "For how long it has to be healthy there.",
+            "type": "string", "format": "duration",
+        },
+    });
+    let description = "One overlay of a repository, followed as a source of its own.";
+    schema("Environment", description, "overlay", own)
+}
+
+fn name(description: &str) -> Value {
+    json!({"description": description, "type": "string", "format": "name"})
+}
+
+fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Value {
+    let cron =
+        |description: &str| json!({"description": description, "type": "string", "maxLength": 256});
+    let common = json!({
+        "may": {
+            "description": "What it may touch; never more than the source that declares it.",
+            "type": "object", "additionalProperties": false,
+            "properties": {
+                "namespaces": {
+                    "description": "These and below. Without it: its own namespace, or all where that is default.",
+                    "type": "array", "minItems": 1, "maxItems": 64,
+                    "items": {"type": "string", "format": "namespace"},
+                },
+                "dependOn": {
+                    "description": "Further namespaces, these and below, whose objects it may name in dependsOn: it is told how they do.",
+                    "type": "array", "minItems": 1, "maxItems": 64,
+                    "items": {"type": "string", "format": "namespace"},
+                },
+                "urls": {
+                    "description": "The prefixes of the URLs that the Sources below it may have. Without it: any.",
+                    "type": "array", "minItems": 1, "maxItems": 64,
+                    "items": {"type": "string", "minLength": 1, "maxLength": 1024},
+                },
+                "kinds": {
+                    "description": "* stands for all but Source, Environment, Policy, Framework, Namespace, Cluster and AgentPool, which have to be named. Without it: *.",
+                    "type": "array", "minItems": 1, "maxItems": 64,
+                    "items": {"type": "string", "pattern": "^(\\*|[A-Z][A-Za-z0-9]{0,62})$"},
+                },
+            },
+        },
+        "apply": {
+            "description": "What an error keeps back: its file, or the whole revision.",
+            "type": "string", "enum": ["isolated", "atomic"], "default": "isolated",
+        },
+        "approve": {
+            "description": "Whether each plan waits for a person.",
+            "type": "string", "enum": ["auto", "manual"], "default": "auto",
+        },
+        "windows": {
+            "description": "When new revisions are applied. One that denies goes before one that allows; where any allows, all other times are denied.",
+            "type": "array", "maxItems": 16,
+            "items": {
+                "type": "object", "additionalProperties": false, "required": ["duration"],
+                "oneOf": [{"required": ["allow"]}, {"required": ["deny"]}],
+                "properties": {
+                    "allow": cron("When a time begins in which they are, as cron says it."),
+                    "deny": cron("When a time begins in which they are not."),
+                    "duration": {"description": "How long it lasts.", "type": "string", "format": "duration"},
+                    "timeZone": cron("Such as Europe/Paris. Without it: UTC."),
+                },
+            },
+        },
+        "notify": {
+            "description": "Who is told what becomes of its revisions.",
+            "type": "array", "maxItems": 8,
+            "items": {
+                "type": "object", "additionalProperties": false, "required": ["to"],
+                "properties": {
+                    "to": name("The name of a receiver that the members hold."),
+                    "on": {
+                        "description": "Of what. Without it: of everything.",
+                        "type": "array", "maxItems": 16,
+                        "items": {"type": "string", "enum": [
+                            "applied", "refused", "held", "confirmed", "healthy", "degraded",
+                            "overridden", "lifted", "restored", "removed", "edited",
+                        ]},
+                    },
+                    "template": {"description": "The text, with ${revision} and the like.", "type": "string", "maxLength": 2000},
+                },
+            },
+        },
+        "onRemove": {
+            "description": "What becomes of its objects when it goes: they stay as orphans, or, once a person has confirmed, those with `prune: auto` go too.",
+            "type": "string", "enum": ["orphan", "delete"], "default": "orphan",
+        },
+    });
+    if let (Some(own), Value::Object(common)) = (own.as_object_mut(), common) {
+        own.extend(common);
+    }
+    json!({
+        "title": title, "description": description,
+        "type": "object", "additionalProperties": false, "required": [required],
+        "properties": own,
+    })
+}
+
+/// What is wrong with a declaration beyond its schema: a pointer into the specification, what, and
+/// what to do.
+pub fn flaws_of_declaration(spec: &SourceSpec) -> Vec<(String, String, String)> {
+    let mut flaws = Vec::new();
+    let mut flaw = |at: &str, message: &str, hint: &str| {
+        flaws.push((at.to_owned(), message.to_owned(), hint.to_owned()));
+    };
+    for (field, message, hint) in spec.git.iter().flat_map(check_git) {
+        flaw(&format!("/git/{field}"), &message, &hint);
+    }
+    for (field, message, hint) in check_verify(&spec.verify) {
+        flaw(&format!("/verify/{field}"), &message, &hint);
+    }
+    for (at, message) in check_windows(&spec.windows) {
+        let field = at.rsplit('/').next().unwrap_or_default();
+        flaw(
+            &format!("/windows{at}"),
+            &format!("{field} {message}"),
+            "see docs/gitops/release.md",
+        );
+    }
+    for (place, recipient) in spec.notify.iter().enumerate() {
+        if let Some(Err(message)) = recipient.template.as_deref().map(check_template) {
+            let hint = "see docs/gitops/notifications.md";
+            flaw(&format!("/notify/{place}/template"), &message, hint);
+        }
+    }
+    if spec.soak.is_some() && spec.after.is_none() {
+        let hint = "name the Environment before it in `after`";
+        flaw("/soak", "there is no environment to soak in", hint);
+    }
+    flaws
+}
+
+/// Checks the Sources and Environments of a commit.
+pub fn check_declarations(mut loaded: Loaded) -> Loaded {
+    let mut faults = Vec::new();
+    for object in loaded
+        .objects
+        .iter()
+        .filter(|it| declares(&it.desired.key.kind))
+    {
+        let flaws = match SourceSpec::from_spec(&object.desired.spec) {
+            Ok(spec) => flaws_of_declaration(&spec),
+            Err(wrong) => vec![(String::new(), wrong, "see `kelson schema`".to_owned())],
+        };
+        faults.extend(flaws.into_iter().map(|(at, message, hint)| {
+            fault_at(object, &format!("/spec{at}"), Code::BadValue, message, hint)
+        }));
+        faults.extend(circle(object, &loaded));
+    }
+    loaded.refuse(faults);
+    loaded
+}
+
+/// The fault of an Environment that comes after itself.
+fn circle(object: &LoadedObject, loaded: &Loaded) -> Option<Fault> {
+    let own = &object.desired.key;
+    let mut seen = BTreeSet::new();
+    let mut next = object;
+    while seen.insert(&next.desired.key) {
+        let after = next.desired.spec.pointer("/after")?;
+        let after = ObjectKey::new(ENVIRONMENT, own.namespace.clone(), after.as_str()?);
+        next = loaded.object(&after)?;
+    }
+    (next.desired.key == *own).then(|| {
+        let message = format!("{own} comes after itself");
+        let hint = "the first environment has no `after`".to_owned();
+        fault_at(object, "/spec/after", Code::Cycle, message, hint)
+    })
+}
+
+/// Refuses the objects that their source may not touch, and those by which it would learn what is
+/// not its own.
+pub fn check_rights(loaded: &mut Loaded, tenancy: &Tenancy) {
+    let faults = loaded.objects.iter().filter_map(|object| {
+        let (at, message, hint) = touches(object, tenancy)
+            .or_else(|| depends(object, tenancy))
+            .or_else(|| fetches(object, tenancy))?;
+        let hint = hint.to_owned();
+        Some(fault_at(object, &at, Code::BeyondRights, message, hint))
+    });
+    loaded.refuse(faults.collect());
+}
+
+/// Where an object goes beyond the rights of its source, how, and what to do.
+type Beyond = (String, String, &'static str);
+
+fn touches(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
+    let objection = tenancy.objection(&object.desired.key, &object.desired.spec)?;
+    let hint = "give the source more in `spec.may`, where it is declared";
+    Some(("/metadata".to_owned(), objection, hint))
+}
+
+fn depends(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
+    let mut named = object.desired.lifecycle.depends_on.iter().enumerate();
+    named.find_map(|(index, dependency)| {
+        let objection = tenancy.objection_to_depending(dependency.namespace.as_ref()?)?;
+        let at = format!("/metadata/lifecycle/dependsOn/{index}");
+        let hint = "name the namespace in `spec.may.dependOn`, where the source is declared";
+        Some((at, objection, hint))
+    })
+}
+
+fn fetches(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
+    if object.desired.key.kind != SOURCE {
+        return None;
+    }
+    let git = SourceSpec::from_spec(&object.desired.spec).ok()?.git?;
+    let (message, hint) = objection_to_fetching(&git, Some(tenancy))?;
+    Some(("/spec/git/url".to_owned(), message, hint))
+}
+
+/// Why a repository is not fetched for the source that declares it, and what to do; one that is
+/// gone has no rights. What a member reaches as itself may be any tenant's, and faults quote the
+/// lines that are read.
+pub fn objection_to_fetching(
+    git: &Git,
+    declarer: Option<&Tenancy>,
+) -> Option<(String, &'static str)> {
+    if let Some(message) = declarer.and_then(|it| it.objection_to_url(&git.url)) {
+        let hint = "name the address in `spec.may.urls`, where that source is declared";
+        return Some((message, hint));
+    }
+    if declarer.is_some_and(Tenancy::has_every_namespace) {
+        return None;
+    }
+    if git.max_bytes.is_some() {
+        let message = "only a source with every namespace gives a repository `maxBytes`";
+        return Some((
+            message.to_owned(),
+            "take it out, or have an administrator declare it",
+        ));
+    }
+    let (what, hint) = match Location::parse(&git.url).ok()? {
+        Location::File(_) | Location::Http(_) => (
+            "is on the members themselves",
+            "name it by https or ssh, or have an administrator declare it",
+        ),
+        Location::Ssh if git.auth.is_none() && git.credentials.is_none() => (
+            "is reached with the members' own key",
+            "give it a key by `auth` or `credentials`",
+        ),
+        Location::Ssh | Location::Https(_) => return None,
+    };
+    let message = format!("only a source with every namespace declares a repository that {what}");
+    Some((message, hint))
+}

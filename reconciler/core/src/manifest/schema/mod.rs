@@ -1,0 +1,10 @@
+//! Validates a document against its kind's JSON Schema, and normalizes it.
+
+pub(crate) mod editor;
+pub(crate) mod envelope;
+pub(crate) mod kind_constraints;
+pub(crate) mod kinds;
+pub(crate) mod normalize;
+pub(crate) mod reference;
+pub(crate) mod template;
+pub(crate) mod validate;

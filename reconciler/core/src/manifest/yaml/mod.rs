@@ -1,0 +1,11 @@
+//! Parses YAML into a tree with positions, within limits. Read `parse.rs` first.
+
+pub(crate) mod ambiguous_scalars;
+pub(crate) mod builder;
+pub(crate) mod indent;
+pub(crate) mod lines;
+pub(crate) mod parse;
+pub(crate) mod parser_messages;
+pub(crate) mod spans;
+pub(crate) mod syntax_errors;
+pub(crate) mod tree;
