@@ -23,9 +23,9 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::blobs::BlobError;
-use crate::blocking::blocking;
 use crate::calm::Calm;
 use crate::kernel::Kernel;
+use kelson_kernel_runtime::blocking::blocking;
 
 /// How long the loading of one may take before somebody should look.
 const LOADING: Duration =

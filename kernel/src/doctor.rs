@@ -13,7 +13,7 @@ use crate::blobs::{BlobError, Blobs};
 use crate::comparison::{Checkpoints, ensure_same};
 use crate::machine::KernelMachine;
 use crate::metrics::Metrics;
-use crate::raft::{RaftError, Reach, examine};
+use kelson_kernel_raft::{RaftError, Reach, examine};
 
 /// Examines the data directory of a kernel: log, snapshots, the state that follows from them, and
 /// blobs. Changes nothing. Blocks on I/O.
@@ -34,7 +34,7 @@ pub fn examine_directory(data_dir: &Path) -> Result<DoctorReport, RaftError> {
         notes.push(note.to_owned());
     }
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
-    let snapshot = |(at, bytes): (crate::raft::Position, u64)| SnapshotFinding {
+    let snapshot = |(at, bytes): (kelson_kernel_raft::Position, u64)| SnapshotFinding {
         index: Index(at.index),
         bytes,
     };

@@ -23,24 +23,25 @@ use tokio::sync::watch;
 
 use crate::attendance::Roll;
 use crate::blobs::{BlobError, Blobs, Fetching, Handed};
-use crate::blocking::lock_aside;
-use crate::clock::{Clock, WallClock};
+use crate::clock::Clock;
 use crate::comparison::{Checkpoints, Difference, ensure_same};
-use crate::faults::{Event, happened};
 use crate::gathering::Gathering;
-use crate::heart::Hearts;
 use crate::leader::{Tenure, follow_clock, run_tenures};
 use crate::machine::KernelMachine;
 use crate::metrics::Metrics;
 use crate::proposing::SubmitError;
 use crate::provider::ProviderCache;
-use crate::raft::{
-    Beginning, ClusterId, Dialer, MAX_PAYLOAD_BYTES, Member, MemberConfig, PlainDialer, RaftError,
-};
 use crate::refusals::Refusals;
 use crate::relay::{Links, Relays};
 use crate::secrets::{Held, Keys};
 use crate::sessions::Sessions;
+use kelson_kernel_raft::{
+    Beginning, ClusterId, Dialer, MAX_PAYLOAD_BYTES, Member, MemberConfig, PlainDialer, RaftError,
+};
+use kelson_kernel_runtime::blocking::lock_aside;
+use kelson_kernel_runtime::faults::{Event, happened};
+use kelson_kernel_runtime::wall_clock::WallClock;
+use kelson_kernel_runtime::watchdog::Hearts;
 
 // A turn that is within its limit always fits an entry.
 const _: () = assert!(TURN_BYTES as usize + ENTRY_HEAD_BYTES as usize <= MAX_PAYLOAD_BYTES);
@@ -225,7 +226,7 @@ impl Kernel {
         let own = MemberConfig {
             wall: wall.clone(),
             hearts: hearts.clone(),
-            metrics: metrics.clone(),
+            on_write: metrics.write_observer(),
             cluster: place.cluster,
             beginning: place.beginning,
             address: place.address.clone(),
@@ -377,7 +378,7 @@ impl Kernel {
     /// Wall time, for people: what the clock of this machine shows.
     pub fn wall(&self) -> WallTime {
         #[cfg(test)]
-        if crate::simulation::here::is_simulated() {
+        if kelson_kernel_runtime::simulation::context::is_simulated() {
             return WallTime(self.now().0);
         }
         self.inner.wall.now()

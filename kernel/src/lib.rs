@@ -4,7 +4,7 @@
 //! session has ended. What is legal, and who is shown which offers, is decided by `kernel/core`.
 //! It never sees wasmtime (a `SchedulerHost` is handed in) and never sees git. Read `kernel.rs`
 //! first (the handle), then `leader/rounds.rs`, `api/mod.rs`, `sessions/mod.rs`, and
-//! `raft/mod.rs` for the log.
+//! `kernel/raft` for the log.
 
 // Tests of this crate share the members that other tests raise.
 #[cfg(test)]
@@ -15,16 +15,13 @@ pub mod archive;
 mod attendance;
 mod authorities;
 pub mod blobs;
-mod blocking;
 mod calm;
 mod clock;
 pub mod codec;
 mod comparison;
 mod components;
 mod doctor;
-mod faults;
 mod gathering;
-mod heart;
 mod kernel;
 pub mod leader;
 mod machine;
@@ -32,11 +29,9 @@ mod members;
 mod metrics;
 mod proposing;
 mod provider;
-pub mod raft;
 mod refusals;
 mod relay;
 mod removal;
-mod runtime;
 mod secrets;
 mod sessions;
 #[cfg(test)]
@@ -49,11 +44,12 @@ mod trust;
 pub use attendance::run_attendance;
 pub use authorities::run_authorities;
 pub use blobs::run_blobs;
-pub use clock::WallClock;
 pub use comparison::{Difference, run_comparison};
 pub use components::run_components;
 pub use doctor::examine_directory;
-pub use heart::{Heart, Hearts};
+pub use kelson_kernel_raft as raft;
+pub use kelson_kernel_runtime::wall_clock::WallClock;
+pub use kelson_kernel_runtime::watchdog::{Heart, Hearts};
 pub use kernel::{BuiltIn, Kernel, KernelConfig, KernelError, Place};
 pub use members::{AdmitError, MembersError, SUPPORTS, VERSION, run_record};
 pub use metrics::Metrics;

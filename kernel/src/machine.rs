@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::codec;
 use crate::comparison::Checkpoints;
 use crate::metrics::{Metrics, Since};
-use crate::raft::{Encode, Machine, MachineError, Position};
+use kelson_kernel_raft::{Encode, Machine, MachineError, Position};
 
 /// The state of one member. Readers get clones, which cost nothing.
 pub(crate) struct KernelMachine {

@@ -34,7 +34,7 @@ use crate::calm::Calm;
 use crate::kernel::Kernel;
 use crate::leader::{DutyEnd, Tenure};
 use crate::proposing::SubmitError;
-use crate::raft::{ChangeError, MemberView, Role};
+use kelson_kernel_raft::{ChangeError, MemberView, Role};
 
 /// The version of this program; of the one that tests upgrade to, a higher one.
 pub const VERSION: &str = match cfg!(feature = "faults") {

@@ -8,7 +8,7 @@ mod sources;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kelson_model::agent::AgentState;
 use kelson_model::report::LoopState;
@@ -22,7 +22,7 @@ use prometheus_client::registry::{Metric, Registry};
 use self::sources::Fetches;
 use crate::kernel::Kernel;
 use crate::proposing::SubmitError;
-use crate::raft::ProposeError;
+use kelson_kernel_raft::{ProposeError, WriteObserver};
 
 /// The media type of what [`Metrics::scrape`] gives.
 pub(crate) const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -262,9 +262,10 @@ impl Metrics {
         measures.apply.observe(since.seconds());
     }
 
-    /// A batch of records was written and synced.
-    pub(crate) fn log_written(&self, took: Duration) {
-        self.inner.measures.log_sync.observe(took.as_secs_f64());
+    /// Measures the writes of the Raft log.
+    pub(crate) fn write_observer(&self) -> WriteObserver {
+        let histogram = self.inner.measures.log_sync.clone();
+        WriteObserver::new(move |took| histogram.observe(took.as_secs_f64()))
     }
 
     /// A proposal was answered, or not.

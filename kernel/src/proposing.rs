@@ -24,10 +24,10 @@ use kelson_model::time::{ClusterTime, WallTime};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::codec;
-use crate::faults::{Bug, has};
 use crate::kernel::Kernel;
 use crate::metrics::Since;
-use crate::raft::{Committed, MAX_PAYLOAD_BYTES, ProposeError};
+use kelson_kernel_raft::{Committed, MAX_PAYLOAD_BYTES, ProposeError};
+use kelson_kernel_runtime::faults::{Bug, has};
 
 /// How long a command is tried while leadership changes.
 const PATIENCE: Duration = Duration::from_secs(10);

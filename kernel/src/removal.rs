@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::blobs::Handed;
 use crate::kernel::Kernel;
 use crate::members::{AdmitError, MembersError};
-use crate::raft::{ChangeError, MemberView, ReadError, Role};
+use kelson_kernel_raft::{ChangeError, MemberView, ReadError, Role};
 
 /// How long members are given to answer before a removal is refused: the leader may be new.
 const ANSWER: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use kelson_trust::{
 use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 use tonic::transport::Channel;
 
-use crate::raft::{DialError, Dialer, Lane, endpoint};
+use kelson_kernel_raft::{DialError, Dialer, Lane, endpoint};
 
 /// The CAs of the cluster and the key of the one that certifies, as this member holds them. Clones
 /// are the same one.

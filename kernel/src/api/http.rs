@@ -33,10 +33,10 @@ use crate::api::{
     archive, audit, authorities, clients, cluster, enrolment, frameworks, grants, members, secrets,
     tokens, views, watch,
 };
-use crate::blocking::blocking;
 use crate::kernel::Kernel;
 use crate::metrics::{MEDIA_TYPE, PLAIN_TYPE, as_plain_text};
 use crate::sessions::Fault;
+use kelson_kernel_runtime::blocking::blocking;
 
 /// Largest body of a request: a plan of many objects.
 const MAX_BODY: usize = 64 << 20;

@@ -18,7 +18,7 @@ use super::forward::hand_on;
 use super::http::{Answered, Asked, Failure, reply};
 use crate::kernel::Kernel;
 use crate::members::{AdmitError, MembersError};
-use crate::raft::ChangeError;
+use kelson_kernel_raft::ChangeError;
 
 /// How long the leader is asked for what it knows of the members, for a status.
 const ANSWER: Duration = Duration::from_secs(1);

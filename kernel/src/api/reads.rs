@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::http::Failure;
 use crate::kernel::Kernel;
-use crate::raft::ReadError;
+use kelson_kernel_raft::ReadError;
 
 /// How long a member that is behind may take to come up to an index.
 const CATCH_UP: Duration = Duration::from_secs(10);

@@ -27,8 +27,8 @@ use super::access::deny;
 use super::http::{Answered, Failure, reply};
 use super::reads::{self, Freshness};
 use super::tokens::{done, parse};
-use crate::blocking::blocking;
 use crate::kernel::Kernel;
+use kelson_kernel_runtime::blocking::blocking;
 
 /// The gRPC service that agents ask.
 pub(super) struct SecretService(pub(super) Kernel);

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::api::views;
 use crate::kernel::Kernel;
-use crate::raft::ReadError;
+use kelson_kernel_raft::ReadError;
 
 /// Rows of one batch, and their bytes as JSON: well below what one message may have.
 const BATCH: usize = 500;

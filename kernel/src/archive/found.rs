@@ -9,7 +9,7 @@ use kelson_model::time::WallTime;
 use super::read::{Archive, ArchiveError, read};
 use crate::blobs::Blobs;
 use crate::codec;
-use crate::raft::{ClusterId, begin_behind};
+use kelson_kernel_raft::{ClusterId, begin_behind};
 
 /// What any cluster may have given out before anybody noticed that it did.
 const MARGIN: u64 = 1_000_000;

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use super::format::{ArchiveReader, Content, Part};
 use crate::blobs::{BlobError, MAX_BLOB};
 use crate::codec;
-use crate::raft::RaftError;
+use kelson_kernel_raft::RaftError;
 
 /// Most bytes of a description or an end.
 const MOST_JSON: u64 = 64 << 20;

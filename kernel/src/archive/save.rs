@@ -22,7 +22,7 @@ use crate::doctor::home_of;
 use crate::kernel::Kernel;
 use crate::machine::KernelMachine;
 use crate::metrics::Metrics;
-use crate::raft::{Reach, examine};
+use kelson_kernel_raft::{Reach, examine};
 
 /// Pieces that are made before somebody reads them.
 const AHEAD: usize = 4;

@@ -5,10 +5,10 @@ use kelson_proto::v1;
 use tokio::time::Instant;
 
 use crate::attendance::spread::plan_move;
-use crate::faults::{Bug, has};
 use crate::kernel::Kernel;
-use crate::raft::ReadError;
 use crate::sessions::SessionId;
+use kelson_kernel_raft::ReadError;
+use kelson_kernel_runtime::faults::{Bug, has};
 
 impl Kernel {
     /// Takes what a member tells of its agents, and answers once a majority has confirmed that this

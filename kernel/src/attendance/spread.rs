@@ -9,7 +9,7 @@ use std::time::Duration;
 use kelson_proto::v1;
 use tokio::time::Instant;
 
-use crate::raft::{CAUGHT_UP, MemberView, Role};
+use kelson_kernel_raft::{CAUGHT_UP, MemberView, Role};
 
 /// A member keeps this part of its share on top of it, and `FEW` more.
 const TOLERATED: usize = 20;

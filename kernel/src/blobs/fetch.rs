@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use super::store::BlobError;
 use crate::kernel::Kernel;
-use crate::raft::{Dialer, MemberView};
 use crate::relay::Links;
+use kelson_kernel_raft::{Dialer, MemberView};
 
 /// Most blobs that are fetched at the same time.
 const AT_ONCE: usize = 4;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kelson_model::id::Digest;
 
 use crate::kernel::Kernel;
-use crate::raft::MemberView;
+use kelson_kernel_raft::MemberView;
 
 /// How far blobs are handed over, from one attempt to the next.
 #[derive(Debug, Default)]

@@ -11,10 +11,10 @@ use kelson_model::time::ClusterTime;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
-use crate::blocking::blocking;
 use crate::calm::Calm;
 use crate::kernel::Kernel;
 use crate::leader::{DutyEnd, Tenure};
+use kelson_kernel_runtime::blocking::blocking;
 
 /// How often it is looked for what nothing names or records any more.
 const LOOK: Duration = Duration::from_secs(600);

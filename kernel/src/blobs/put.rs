@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use super::store::BlobError;
 use crate::kernel::Kernel;
 use crate::proposing::SubmitError;
-use crate::raft::{MemberView, Role};
+use kelson_kernel_raft::{MemberView, Role};
 
 /// How long another member may take to fetch a blob.
 const FETCHING: Duration = Duration::from_secs(60);

@@ -13,7 +13,7 @@ use tonic::Status;
 use super::report::{Difference, Differing, write};
 use super::verdict::{Opinion, Verdict, judge};
 use crate::kernel::Kernel;
-use crate::raft::{MemberView, Role};
+use kelson_kernel_raft::{MemberView, Role};
 
 /// The shortest time between two comparisons, however many entries there are.
 const PAUSE: Duration = Duration::from_secs(1);

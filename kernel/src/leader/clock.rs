@@ -20,7 +20,7 @@ use tracing::{error, info, warn};
 
 use super::{DutyEnd, Tenure};
 use crate::proposing::SubmitError;
-use crate::raft::{MemberView, Role};
+use kelson_kernel_raft::{MemberView, Role};
 
 /// Between the first two looks of a term, in which the others have not answered yet; it doubles.
 const FIRST_LOOK: Duration = Duration::from_millis(50);

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::leader::Tenure;
 use crate::proposing::SubmitError;
-use crate::raft::ProposeError;
+use kelson_kernel_raft::ProposeError;
 
 /// Between two looks while there are agents on which time may change something.
 const LOOK: Duration = Duration::from_millis(500);

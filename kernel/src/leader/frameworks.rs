@@ -32,12 +32,12 @@ use tracing::{info, warn};
 use super::dry_run::{dry_run, replaced};
 use super::preview::Fork;
 use crate::blobs::BlobError;
-use crate::blocking::blocking;
 use crate::calm::Calm;
 use crate::kernel::BuiltIn;
 use crate::leader::Tenure;
 use crate::proposing::SubmitError;
-use crate::raft::ProposeError;
+use kelson_kernel_raft::ProposeError;
+use kelson_kernel_runtime::blocking::blocking;
 
 /// How long it waits before it tries again what the log did not take.
 const RETRY: Duration = Duration::from_secs(1);
@@ -379,7 +379,7 @@ async fn put_in_force(kernel: &Tenure, install: InstallFramework) -> Result<Look
         Err(SubmitError::Propose(ProposeError::TooLarge { bytes })) => {
             let reason = format!(
                 "its description and configuration come to {bytes} bytes together; at most {} are kept of a framework",
-                crate::raft::MAX_PAYLOAD_BYTES
+                kelson_kernel_raft::MAX_PAYLOAD_BYTES
             );
             let fault = FailFramework {
                 is_built_in: install.is_built_in,

@@ -26,8 +26,8 @@ use super::{
 use crate::blobs::run_records;
 use crate::kernel::{Inner, Kernel};
 use crate::members::run_membership;
-use crate::raft::{Leadership, ReadError};
-use crate::runtime::OwnRuntime;
+use kelson_kernel_raft::{Leadership, ReadError};
+use kelson_kernel_runtime::executor::OwnRuntime;
 
 /// Pause after a barrier that failed, and after a duty that has ended by itself.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -28,13 +28,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{Instrument, info_span, warn};
 
-use crate::blocking::blocking;
-use crate::heart::Heart;
 use crate::kernel::Kernel;
 use crate::leader::Tenure;
 use crate::metrics::{Metrics, Since};
 use crate::proposing::SubmitError;
-use crate::raft::ProposeError;
+use kelson_kernel_raft::ProposeError;
+use kelson_kernel_runtime::blocking::blocking;
+use kelson_kernel_runtime::watchdog::Heart;
 
 /// Longest sleep without a wake-up; a round that finds nothing costs microseconds.
 const IDLE: Duration = Duration::from_secs(30);

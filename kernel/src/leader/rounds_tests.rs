@@ -24,7 +24,7 @@ use serde_json::json;
 
 use super::*;
 use crate::codec::CodecError;
-use crate::heart::Hearts;
+use kelson_kernel_runtime::watchdog::Hearts;
 
 type Scheduler = dyn Fn(&TurnRequest, usize) -> Result<TurnOutcome, TurnFault> + Send + Sync;
 

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::{DutyEnd, Tenure};
 use crate::proposing::SubmitError;
-use crate::raft::{CAUGHT_UP, MemberView, Role};
+use kelson_kernel_raft::{CAUGHT_UP, MemberView, Role};
 
 /// Between two looks. However many machines say something meanwhile, a look is one entry at most.
 const LOOK: Duration = Duration::from_millis(250);

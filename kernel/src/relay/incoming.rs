@@ -16,7 +16,7 @@ use crate::codec;
 use crate::comparison::{hashes_of, rows_of};
 use crate::kernel::Kernel;
 use crate::proposing::SubmitError;
-use crate::raft::ProposeError;
+use kelson_kernel_raft::ProposeError;
 
 /// The service that other members hand their entries to.
 pub(crate) struct RelayService {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tonic::transport::Channel;
 
-use crate::raft::{DialError, Dialer, Lane};
+use kelson_kernel_raft::{DialError, Dialer, Lane};
 
 /// One connection to each member that was called, made when it is first used; clones share them.
 #[derive(Clone)]

@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
 use super::{CLUSTER, Links, UNDER_WAY};
-use crate::raft::ProposeError;
+use kelson_kernel_raft::ProposeError;
 
 /// How long the stream may take to begin.
 const OPENING: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ impl Relays {
     /// Hands an entry to the leader and waits until it is applied there.
     ///
     /// # Errors
-    /// As [`Member::propose`](crate::raft::Member::propose): only with `Unknown` may it be in the
+    /// As [`Member::propose`](kelson_kernel_raft::Member::propose): only with `Unknown` may it be in the
     /// log.
     pub(crate) async fn propose(
         &self,

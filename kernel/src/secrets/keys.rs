@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::api::hand_secretly;
-use crate::blocking::blocking;
 use crate::kernel::Kernel;
-use crate::raft::Role;
+use kelson_kernel_raft::Role;
+use kelson_kernel_runtime::blocking::blocking;
 
 /// Between two looks for members that lack keys.
 const AGAIN: Duration = Duration::from_secs(1);

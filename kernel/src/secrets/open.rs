@@ -6,8 +6,8 @@ use kelson_model::id::Digest;
 use kelson_model::secret::{FOLDER, Kept, KeyView, MAX_FILE, SecretName};
 use kelson_trust::{Plaintext, SecretError, kept_in};
 
-use crate::blocking::blocking;
 use crate::kernel::Kernel;
+use kelson_kernel_runtime::blocking::blocking;
 
 /// Why a member has no value for a secret. Nothing of one stands in it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -10,10 +10,10 @@ use kelson_model::id::{AgentId, TaskId};
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 
-use crate::heart::Heart;
 use crate::sessions::pages::ending_strangers;
 use crate::sessions::registry::Sessions;
 use crate::sessions::writer::given_up;
+use kelson_kernel_runtime::watchdog::Heart;
 
 /// One look takes less than this.
 const BEAT: Duration = Duration::from_secs(10);
@@ -126,8 +126,8 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::heart::Hearts;
     use crate::sessions::registry::{Session, SessionId};
+    use kelson_kernel_runtime::watchdog::Hearts;
 
     #[tokio::test]
     async fn an_agent_attaches_again_when_the_cluster_knows_what_else_it_has() {

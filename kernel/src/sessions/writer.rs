@@ -10,12 +10,12 @@ use kelson_proto::v1;
 use kelson_proto::v1::kernel_message::Message as Down;
 use tokio::sync::watch;
 
-use crate::blocking::blocking;
-use crate::faults::{Point, reach};
 use crate::sessions::news::News;
 use crate::sessions::pages::Pages;
 use crate::sessions::registry::{Ending, Outbox, Session};
 use crate::sessions::templates::Templates;
+use kelson_kernel_runtime::blocking::blocking;
+use kelson_kernel_runtime::faults::{Point, reach};
 
 /// A message to an agent.
 pub(crate) fn say(message: Down) -> v1::KernelMessage {

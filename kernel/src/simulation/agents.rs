@@ -21,12 +21,12 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
 use super::clients::Market;
-use super::here::{self, below, one_of};
 use super::tasks::Tasks;
 use super::wires::{address, moment};
 use crate::leader::{DutyEnd, Tenure};
-use crate::raft::{Dialer, Lane};
 use crate::support::session::attach;
+use kelson_kernel_raft::{Dialer, Lane};
+use kelson_kernel_runtime::simulation::context::{self, below, one_of};
 
 /// Short, so that it ends within a fault.
 pub(super) const LEASE: Duration = Duration::from_millis(800);
@@ -54,7 +54,7 @@ struct Known {
 
 impl Leases {
     fn renew(&self, agent: AgentId, end: Instant) {
-        here::count("renewed");
+        context::count("renewed");
         let mut known = self.0.lock().unwrap();
         known.ends.insert(agent, end);
         known.check();
@@ -69,7 +69,7 @@ impl Leases {
         let away = agents.filter(|agent| agent.state == AgentState::Unreachable);
         let away: BTreeSet<AgentId> = away.map(|agent| agent.id).collect();
         for _ in away.difference(&known.unreachable) {
-            here::count("unreachable");
+            context::count("unreachable");
         }
         (known.index, known.unreachable) = (state.index, away);
         known.check();

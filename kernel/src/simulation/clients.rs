@@ -15,10 +15,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::agents::Leases;
-use super::here::{below, one_of};
 use super::tasks::Ledger;
 use super::wires::{Wires, moment};
 use crate::kernel::Kernel;
+use kelson_kernel_runtime::simulation::context::{below, one_of};
 
 /// How many registers there are.
 const REGISTERS: u64 = 2;

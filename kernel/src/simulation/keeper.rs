@@ -16,8 +16,8 @@ use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::task::{StopReason, TaskState};
 use serde_json::json;
 
-use super::here;
 use crate::support::{NoFork, talker};
+use kelson_kernel_runtime::simulation::context;
 
 const KIND: &str = "Kept";
 /// Each has a workload, and so a seat.
@@ -124,7 +124,7 @@ impl SchedulerHost for Keeper {
         let all = request.view.all_rows();
         let mut instances = self.instances.lock().unwrap();
         let known = instances.entry(request.seat.clone()).or_insert_with(|| {
-            here::count("restored");
+            context::count("restored");
             all.tasks.iter().map(|row| (row.id, row.clone())).collect()
         });
         for row in &request.changed.tasks {

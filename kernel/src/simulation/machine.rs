@@ -17,15 +17,15 @@ use tokio::task::JoinSet;
 use tonic::transport::Server;
 
 use super::agents::LEASE;
-use super::disk::{self, Room};
 use super::keeper::Keeper;
 use super::wires::{Wires, address};
 use crate::api::{AgentService, run_dispatch};
 use crate::kernel::{BuiltIn, Kernel, KernelConfig, Place};
 use crate::leader::{Duty, run_leader};
-use crate::raft::{Beginning, ClusterId};
 use crate::relay::RelayService;
 use crate::{run_attendance, run_components, run_record};
+use kelson_kernel_raft::{Beginning, ClusterId};
+use kelson_kernel_runtime::simulation::disk::{self, Room};
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 

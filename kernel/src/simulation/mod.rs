@@ -7,7 +7,8 @@
 //! process dies is lost, or torn.
 //!
 //! Read `run.rs` first (what happens and must hold), then `machine.rs` (a process that can die),
-//! `disk.rs`, `wires.rs`, `clients.rs`, `agents.rs` with `tasks.rs`, `keeper.rs` (a scheduler), and
+//! `wires.rs`, `clients.rs`, `agents.rs` with `tasks.rs`, and `keeper.rs` (a scheduler). The hooks
+//! that the kernel and its log call are in `kernel/runtime`.rs`, `keeper.rs` (a scheduler), and
 //! `here.rs`, which is what the rest of this crate asks.
 
 #![expect(
@@ -20,8 +21,6 @@
 
 mod agents;
 mod clients;
-pub(crate) mod disk;
-pub(crate) mod here;
 mod keeper;
 mod machine;
 mod run;

@@ -18,8 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::agents::{LEASE, run_agent, run_witness};
 use super::clients::{Market, read_by_lease, run_client};
-use super::disk::Room;
-use super::here::{self, below, one_of};
 use super::keeper::{TASKS, workloads};
 use super::machine::Machine;
 use super::wires::{Wire, Wires, address, moment};
@@ -27,6 +25,8 @@ use crate::kernel::Kernel;
 use crate::leader::{Duty, DutyEnd, Tenure};
 use crate::members::SUPPORTS;
 use crate::support::talker::accept;
+use kelson_kernel_runtime::simulation::context::{self, below, one_of};
+use kelson_kernel_runtime::simulation::disk::Room;
 
 /// How long things go wrong.
 const STORM: Duration = Duration::from_secs(3);
@@ -64,12 +64,12 @@ pub(super) struct Outcome {
 /// # Panics
 /// When something is not as it must be.
 pub(super) fn run(seed: u64) -> Outcome {
-    here::watch_panics();
+    context::watch_panics();
     let runtime = begin(seed);
     let outcome = runtime.block_on(async {
         let whole = async {
             let mut cluster = Cluster::found().await;
-            here::take_counts();
+            context::take_counts();
             cluster.storm().await;
             cluster.mend().await;
             cluster.hand_over().await;
@@ -79,7 +79,7 @@ pub(super) fn run(seed: u64) -> Outcome {
         };
         tokio::select! {
             outcome = timeout(WHOLE, whole) => outcome.expect("the run comes to an end"),
-            () = here::panicked() => panic!("something has panicked, see above"),
+            () = context::panicked() => panic!("something has panicked, see above"),
         }
     });
     // Tasks of machines that are gone need not end in order.
@@ -101,9 +101,9 @@ pub(super) fn idle(time: Duration) -> (u64, u64) {
             kernels.map(|kernel| kernel.member().applied().index).max()
         };
         let before = applied().unwrap();
-        here::take_counts();
+        context::take_counts();
         sleep(time).await;
-        let renewed = here::take_counts().remove("renewed");
+        let renewed = context::take_counts().remove("renewed");
         (applied().unwrap() - before, renewed.unwrap_or_default())
     });
     runtime.shutdown_background();
@@ -112,7 +112,8 @@ pub(super) fn idle(time: Duration) -> (u64, u64) {
 
 /// Simulates on this thread from now on.
 fn begin(seed: u64) -> Runtime {
-    here::begin(seed);
+    let mut dice = kelson_testkit::chaos::Dice::new(seed);
+    context::begin(move |limit| dice.below(limit));
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true).build().unwrap()
 }
@@ -314,7 +315,7 @@ impl Cluster {
                 self.machines[place].start(duties(&self.market)).await;
                 self.leaving = None;
                 self.open();
-                here::count("replaced");
+                context::count("replaced");
                 return;
             }
             admit(number)
@@ -375,7 +376,7 @@ impl Cluster {
     fn kill(&mut self, victim: usize) {
         self.machines[victim].kill();
         self.open();
-        here::count("killed");
+        context::count("killed");
     }
 
     /// All machines lose their power, at the moment when somebody is told that something is done.
@@ -573,7 +574,7 @@ impl Cluster {
         self.wires.note(hashes[0].to_string());
         check_counter(&states[0]);
         check_writes(&states[0], &self.market.written.lock().unwrap());
-        let mut counts = here::take_counts();
+        let mut counts = context::take_counts();
         counts.insert("answered".to_owned(), judged.answered as u64);
         Outcome {
             trace: self.wires.trace(),

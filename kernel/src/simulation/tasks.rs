@@ -11,8 +11,8 @@ use kelson_proto::v1::TaskState;
 use kelson_proto::v1::assignment::Order;
 use kelson_proto::v1::kernel_message::Message as Down;
 
-use super::here::{self, one_of};
 use super::keeper::FITTING;
+use kelson_kernel_runtime::simulation::context::{self, one_of};
 
 /// What all agents have done.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     fn start(&self, task: u64, spec: &v1::TaskSpec) {
-        here::count("started");
+        context::count("started");
         let is_new = self.started.lock().unwrap().insert(task);
         assert!(is_new, "task {task} is started twice");
         let mut running = self.running.lock().unwrap();

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::{Channel, Endpoint};
 use tower_service::Service;
 
-use super::here::{below, take_time};
-use crate::raft::{DialError, Dialer, Lane};
+use kelson_kernel_raft::{DialError, Dialer, Lane};
+use kelson_kernel_runtime::simulation::context::{below, take_time};
 
 /// How much a connection holds.
 const BUFFER: usize = 64 << 10;

@@ -48,7 +48,8 @@ pub(crate) fn violations(packages: &[Package]) -> Vec<Violation> {
 
 fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
     let name = dependency.name.as_str();
-    if name == TEST_SUPPORT && dependency.kind == Kind::Dev {
+    // A crate names itself to enable one of its features in its own tests.
+    if (name == TEST_SUPPORT || name == room.package) && dependency.kind == Kind::Dev {
         return None;
     }
     match room.imports {
@@ -132,7 +133,7 @@ mod tests {
             ),
             (
                 "kelson-kernel",
-                &["kelson-model", "kelson-kernel-core", "openraft", "tokio"],
+                &["kelson-model", "kelson-kernel-core", "tokio"],
             ),
             ("kelson-testkit", &["kelson-model"]),
             ("kelson", &["kelson-kernel", "tokio", "kelson-testkit:dev"]),
@@ -163,7 +164,7 @@ mod tests {
     fn openraft_outside_the_kernel_is_a_violation() {
         assert_eq!(
             problems(&[("kelson-reconciler", &["openraft"])]),
-            ["kelson-reconciler: uses openraft, which only kelson-kernel may use"]
+            ["kelson-reconciler: uses openraft, which only kelson-kernel-raft may use"]
         );
     }
 

@@ -52,11 +52,18 @@ pub(crate) const ROOMS: &[Room] = &[
     room(
         "kelson-kernel",
         &[
+            "kelson-kernel-raft",
+            "kelson-kernel-runtime",
             "kelson-model",
             "kelson-proto",
             "kelson-trust",
             "kelson-kernel-core",
         ],
+    ),
+    room("kelson-kernel-runtime", &["kelson-model"]),
+    room(
+        "kelson-kernel-raft",
+        &["kelson-model", "kelson-proto", "kelson-kernel-runtime"],
     ),
     core("kelson-reconciler-core", &["kelson-model"]),
     room(
@@ -194,6 +201,7 @@ pub(crate) struct Kept {
 const KERNEL_FOLDERS: &[&str] = &[
     "proto/",
     "kernel/src/",
+    "kernel/raft/",
     "reconciler/src/",
     "agent/src/",
     "fleet/src/",
@@ -202,6 +210,7 @@ const KERNEL_FOLDERS: &[&str] = &[
 const GRPC_PACKAGES: &[&str] = &[
     "kelson-proto",
     "kelson-kernel",
+    "kelson-kernel-raft",
     "kelson-reconciler",
     "kelson-agent",
     "kelson-fleet",
@@ -213,8 +222,8 @@ pub(crate) const KEPT: &[Kept] = &[
     Kept {
         dependency: "openraft",
         path: "openraft",
-        packages: &["kelson-kernel"],
-        folders: &["kernel/src/raft"],
+        packages: &["kelson-kernel-raft"],
+        folders: &["kernel/raft/"],
     },
     Kept {
         dependency: "wasmtime",

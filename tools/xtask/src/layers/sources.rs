@@ -150,10 +150,10 @@ mod tests {
         let text = "use openraft::Raft;\n";
         assert_eq!(
             problems("kernel/src/leader/round.rs", text, false),
-            ["kernel/src/leader/round.rs:1: openraft may stand in kernel/src/raft only"]
+            ["kernel/src/leader/round.rs:1: openraft may stand in kernel/raft/ only"]
         );
         assert_eq!(
-            problems("kernel/src/raft/node.rs", text, false),
+            problems("kernel/raft/src/node.rs", text, false),
             Vec::<String>::new()
         );
     }

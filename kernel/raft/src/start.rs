@@ -1,0 +1,381 @@
+//! Starting a member on its data directory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use openraft::Raft;
+use tokio::sync::{Mutex, Notify, mpsc, watch};
+
+use super::applier::{Applier, Outlets};
+use super::candidacy::Candidacy;
+use super::compaction::{Compaction, Compactor, run_compactor};
+use super::config::{Beginning, MemberConfig};
+use super::error::{RaftError, ReadError};
+use super::identity::{Identity, ensure_identity, sync_directory};
+use super::idle_time::Lull;
+use super::lock::DirectoryLock;
+use super::log::{LogOptions, LogStore};
+use super::machine::{Machine, Position};
+use super::member::{Inner, Leadership, Member, close};
+use super::membership::run_changes;
+use super::monitor::{Monitor, run_greetings};
+use super::network::Network;
+use super::peers::Peers;
+use super::reads::{Reads, run_reads};
+use super::receive::Intake;
+use super::replica::Replica;
+use super::reserve::Reserve;
+use super::roster::Roster;
+use super::service::Receiver;
+use super::snapshot::SnapshotDirectory;
+use super::transfer::Pace;
+use super::types::{LogId, Peer};
+use kelson_kernel_runtime::blocking::blocking;
+use kelson_kernel_runtime::executor::OwnRuntime;
+
+/// A member that has heard of no leader for so long is not ready.
+const LEADERLESS: Duration = Duration::from_secs(5);
+
+/// What was found in the data directory.
+struct Opened {
+    identity: Identity,
+    log: LogStore,
+    snapshots: Arc<SnapshotDirectory>,
+    reserve: Arc<Reserve>,
+}
+
+impl Member {
+    /// Starts a member on its data directory. An empty one becomes a cluster of one, or waits to be
+    /// added to the cluster that it joins; any other goes on where it stopped.
+    ///
+    /// Returns when the member can answer: a sole member has then won its election and applied
+    /// everything that was committed. Others can only be called once [`service`](Member::service)
+    /// is served.
+    ///
+    /// # Errors
+    /// When the directory is in use, belongs to another member or cluster, is damaged, or cannot be
+    /// read or written.
+    pub async fn start(config: MemberConfig, machine: impl Machine) -> Result<Self, RaftError> {
+        let runtime = OwnRuntime::start("kelson-raft")
+            .map_err(|source| RaftError::io("starting threads for", &config.directory, source))?;
+        let handle = runtime.handle().clone();
+        handle
+            .spawn(start(config, Box::new(machine), runtime))
+            .await
+            .map_err(|error| RaftError::Fatal(error.to_string()))?
+    }
+
+    /// Makes the cluster if there is none, and leads it if nobody else could.
+    async fn take_up(&self, beginning: Beginning) -> Result<(), RaftError> {
+        let fatal = |error: String| RaftError::Fatal(self.inner.reason(error));
+        let raft = &self.inner.raft;
+        let member = self.inner.config.member;
+        let is_new = !raft
+            .is_initialized()
+            .await
+            .map_err(|error| fatal(error.to_string()))?;
+        if is_new && beginning == Beginning::Join {
+            return Ok(());
+        }
+        if is_new {
+            let peer = Peer {
+                address: self.inner.config.address.clone(),
+            };
+            raft.initialize(BTreeMap::from([(member, peer)]))
+                .await
+                .map_err(|error| fatal(error.to_string()))?;
+            self.inner.receiver.note_stored();
+        }
+        // Asked of the core: its metrics lag behind.
+        let is_alone = raft.with_raft_state(move |state| {
+            state.membership_state.effective().voter_ids().eq([member])
+        });
+        if !is_alone.await.map_err(|error| fatal(error.to_string()))? {
+            return Ok(());
+        }
+        if !is_new {
+            // Alone, there is nobody whose time-out it would have to wait for. A new cluster has
+            // called its election itself.
+            raft.trigger()
+                .elect(false)
+                .await
+                .map_err(|error| fatal(error.to_string()))?;
+        }
+        loop {
+            match self.read_barrier().await {
+                Ok(()) => break,
+                Err(ReadError::Stopped { reason }) => return Err(RaftError::Fatal(reason)),
+                // A long log takes its time to be applied; only a failure ends the wait.
+                Err(ReadError::NotLeader { .. } | ReadError::NoQuorumInTime) => {}
+            }
+        }
+        // The metrics lag behind what was just proven, and who leads is told behind them.
+        let (mut leadership, mut end) = (self.watch_leadership(), self.inner.end.clone());
+        let leads = tokio::select! {
+            told = leadership.wait_for(|it| it.is_mine) => told.is_ok(),
+            _ = end.wait_for(Option::is_some) => false,
+        };
+        leads
+            .then_some(())
+            .ok_or_else(|| fatal("it has ended before it led".to_owned()))
+    }
+}
+
+/// Starts everything; runs on the member's own runtime.
+async fn start(
+    config: MemberConfig,
+    machine: Box<dyn Machine>,
+    runtime: OwnRuntime,
+) -> Result<Member, RaftError> {
+    let mut openraft_config = config.to_openraft()?;
+    let settings = config.clone();
+    let opened = blocking(move || open(&settings))
+        .await
+        .map_err(|error| RaftError::Fatal(error.to_string()))??;
+    let Opened {
+        identity: Identity {
+            cluster, beginning, ..
+        },
+        log,
+        snapshots,
+        reserve,
+    } = opened;
+    openraft_config.cluster_name = cluster.to_string();
+    let watch_log = log.watch();
+    let is_empty = watch_log.is_empty() && snapshots.newest().is_none();
+    let compaction = Arc::new(Compaction::new(
+        config.snapshot_after_bytes,
+        config.snapshot_after_applying,
+    ));
+    compaction.note_size(snapshots.newest_bytes());
+    let (progress_sender, progress) = watch::channel(Position::default());
+    let (roster_sender, roster) = watch::channel(Roster::default());
+    let lull = Arc::new(Lull::new());
+    let outlets = Outlets {
+        lull: Arc::clone(&lull),
+        progress: progress_sender,
+        roster: roster_sender,
+        log: watch_log.clone(),
+        compaction: Arc::clone(&compaction),
+    };
+    let applier = Applier::start(machine, outlets)
+        .map_err(|source| RaftError::io("starting a thread for", &config.directory, source))?;
+    let replica = Replica::new(
+        applier,
+        Arc::clone(&snapshots),
+        Arc::clone(&reserve),
+        Arc::clone(&compaction),
+    );
+    let peers = Peers::new(
+        cluster,
+        config.member,
+        Arc::clone(&config.dialer),
+        roster.clone(),
+    );
+    let network = Network::new(peers.clone(), Pace(config.transfer_bytes_per_second));
+    let started = Raft::new(
+        config.member,
+        Arc::new(openraft_config),
+        network,
+        log,
+        replica,
+    )
+    .await;
+    let raft = match started {
+        Ok(raft) => raft,
+        Err(error) => {
+            close(watch_log.clone()).await;
+            return Err(RaftError::Fatal(
+                watch_log
+                    .failure()
+                    .map_or_else(|| error.to_string(), |failure| failure.to_string()),
+            ));
+        }
+    };
+
+    // Nobody could be heard during the replay, however long that took.
+    lull.note_leader();
+    let (stop, stopping) = watch::channel(false);
+    let (end_sender, end) = watch::channel(None);
+    let (leadership_sender, leadership) = watch::channel(Leadership::default());
+    let (snapshot_sender, snapshot_requests) = mpsc::channel(16);
+    let (reads, read_requests) = Reads::new();
+    let changing = Arc::new(Mutex::new(()));
+    let receiver = Arc::new(Receiver {
+        raft: raft.clone(),
+        runtime: runtime.handle().clone(),
+        cluster,
+        member: config.member,
+        address: config.address.clone(),
+        peers: peers.clone(),
+        roster: roster.clone(),
+        reads: reads.clone(),
+        intake: Intake::new(Arc::clone(&snapshots), Arc::clone(&reserve)),
+        is_empty: AtomicBool::new(is_empty),
+        wall: config.wall.clone(),
+        is_lost: watch::Sender::new(false),
+        lull: Arc::clone(&lull),
+    });
+    let was_stuck = Arc::new(Notify::new());
+    let monitor = Monitor {
+        raft: raft.clone(),
+        log: watch_log.clone(),
+        receiver: Arc::clone(&receiver),
+        leadership: leadership_sender,
+        was_stuck: Arc::clone(&was_stuck),
+        end: end_sender,
+        pace: [config.heartbeat, config.election_max],
+        heart: config.hearts.start("member"),
+    };
+    tokio::spawn(monitor.run(stopping.clone()));
+    tokio::spawn(run_greetings(Arc::clone(&receiver), stopping.clone()));
+    tokio::spawn(run_reads(
+        read_requests,
+        raft.clone(),
+        peers.clone(),
+        config.member,
+        config.patience,
+        config.hearts.start("reads"),
+        stopping.clone(),
+    ));
+    tokio::spawn(run_changes(
+        raft.clone(),
+        Arc::clone(&changing),
+        roster.clone(),
+        config.patience,
+        config.hearts.start("membership"),
+        stopping.clone(),
+    ));
+    let asked = Arc::clone(&reserve);
+    config.hearts.check("log", move || asked.fault());
+    let who_leads = leadership.clone();
+    config.hearts.check("member", move || {
+        let is_leaderless = !who_leads.borrow().is_mine && lull.unheard() > LEADERLESS;
+        is_leaderless.then(|| "it hears of no leader, and what it knows may be old".to_owned())
+    });
+    let candidacy = Candidacy {
+        raft: raft.clone(),
+        reserve: Arc::clone(&reserve),
+        compaction: Arc::clone(&compaction),
+        was_stuck,
+        election: config.election_max,
+    };
+    tokio::spawn(candidacy.run(stopping.clone()));
+    let compactor = Compactor {
+        raft: raft.clone(),
+        snapshots,
+        reserve: Arc::clone(&reserve),
+        log: watch_log.clone(),
+        compaction,
+        progress: progress.clone(),
+        kept_entries: config.kept_entries,
+        kept_bytes: config.kept_bytes,
+        heart: config.hearts.start("compaction"),
+    };
+    tokio::spawn(run_compactor(compactor, snapshot_requests, stopping));
+    let inner = Inner {
+        raft,
+        config,
+        cluster,
+        log: watch_log,
+        reserve,
+        peers,
+        roster,
+        reads,
+        receiver,
+        changing,
+        progress,
+        leadership,
+        end,
+        snapshots: snapshot_sender,
+        stop,
+        runtime,
+    };
+    let member = Member {
+        inner: Arc::new(inner),
+    };
+    if let Err(error) = member.take_up(beginning).await {
+        member.shutdown().await;
+        return Err(error);
+    }
+    tracing::info!(member = member.inner.config.member, %cluster, term = member.term(), applied = member.applied().index, "the member is up");
+    Ok(member)
+}
+
+/// Opens everything in the data directory. Blocks on I/O.
+fn open(config: &MemberConfig) -> Result<Opened, RaftError> {
+    let lock = DirectoryLock::acquire(&config.directory)?;
+    let identity = ensure_identity(
+        &config.directory,
+        config.member,
+        config.cluster,
+        config.beginning,
+    )?;
+    let reserve = Arc::new(Reserve::open(&config.directory, config.reserve_bytes));
+    let snapshots = Arc::new(SnapshotDirectory::open(
+        config.directory.join("snapshots"),
+        identity.cluster,
+    )?);
+    let options = LogOptions {
+        directory: config.directory.join("log"),
+        cluster: identity.cluster,
+        segment_bytes: config.segment_bytes,
+        cache_bytes: config.cache_bytes,
+        reserve: Arc::clone(&reserve),
+        hearts: config.hearts.clone(),
+        on_write: config.on_write.clone(),
+    };
+    let log = LogStore::open(options, Some(lock))?;
+    let last = snapshots.newest().and_then(|it| it.meta.last_log_id);
+    // The names of the two directories, which may be new.
+    let named = sync_directory(&config.directory)
+        .map_err(|source| RaftError::io("syncing", &config.directory, source));
+    if let Err(error) = named.and_then(|()| join(&log, last, config)) {
+        log.watch().close_and_wait();
+        return Err(error);
+    }
+    Ok(Opened {
+        identity,
+        log,
+        snapshots,
+        reserve,
+    })
+}
+
+/// Sees to it that the log goes on where the newest snapshot ends.
+fn join(log: &LogStore, last: Option<LogId>, config: &MemberConfig) -> Result<(), RaftError> {
+    let snapshot = last.map(|last| last.index);
+    if let Some(purged) = log.watch().purged().map(|purged| purged.index)
+        && snapshot < Some(purged)
+    {
+        return Err(RaftError::SnapshotBehindLog { purged, snapshot });
+    }
+    let joined = last.map_or(Ok(()), |last| log.go_on_from(last));
+    joined.map_err(|source| RaftError::io("dropping the log of", &config.directory, source))
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+    use kelson_kernel_runtime::simulation::disk::synced_by;
+
+    /// A process that was killed leaves what can be read, and what a power cut still takes away.
+    #[tokio::test]
+    async fn what_a_start_finds_is_synced_before_anybody_is_told_of_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let open_and_close = || {
+            let opened = open(&MemberConfig::new(1, directory.path())).unwrap();
+            opened.log.watch().close_and_wait();
+        };
+        open_and_close();
+        let synced = synced_by(open_and_close);
+        for part in ["snapshots", "log/0000000000000001.wal", "log", ""] {
+            let path = directory.path().join(part);
+            assert!(synced.contains(&path), "{part:?} is not in {synced:?}");
+        }
+    }
+}
