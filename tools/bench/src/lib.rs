@@ -1,7 +1,7 @@
 //! What the benches share: samples and their summary, facts about the machine, the results file,
 //! and plots.
 //!
-//! Each workload is a program under `src/bin`, and `cargo xtask bench NAME [--quick]` runs it in a
+//! Each workload is a file in `src/workloads`, and `cargo xtask bench NAME [--quick]` runs it in a
 //! release build. This room decides how figures are written down. It never says whether a figure is
 //! good enough for a change to pass: a bench is no test, and nothing of it runs inside `cargo
 //! test`.
@@ -40,6 +40,7 @@ mod tenant;
 mod trial;
 mod watch;
 mod way;
+mod workloads;
 
 pub use alone::{Insider, config_alone, lay_crowd, start_alone};
 pub use branch::move_branch;
@@ -71,3 +72,4 @@ pub use tenant::Tenant;
 pub use trial::Trial;
 pub use watch::{Batch, Watch};
 pub use way::Way;
+pub use workloads::run;

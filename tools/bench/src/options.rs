@@ -2,8 +2,13 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use clap::{Arg, ArgMatches, Command, arg, value_parser};
 use kelson_testkit::programs;
+
+/// A size: its flag, its value in a full run, and its value in a quick run.
+type Size = (&'static str, usize, usize);
 
 /// How a workload runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,10 +46,9 @@ impl Options {
     ///
     /// # Errors
     /// When there is an argument that is not known, or no number.
-    pub fn with_sizes<const N: usize>(
-        known: [(&str, usize, usize); N],
-    ) -> Result<(Options, [usize; N])> {
-        Self::parse(std::env::args().skip(1), known)
+    pub fn with_sizes<const N: usize>(known: [Size; N]) -> Result<(Options, [usize; N])> {
+        let matches = command(&known).get_matches_from(std::env::args().skip(1));
+        Ok(Self::of(&matches, known))
     }
 
     /// The same for a program that also has to be told a folder, as `--NAME FOLDER`.
@@ -52,66 +56,29 @@ impl Options {
     /// # Errors
     /// As above, and where the folder is not told.
     pub fn with_folder<const N: usize>(
-        name: &str,
-        known: [(&str, usize, usize); N],
+        name: &'static str,
+        known: [Size; N],
     ) -> Result<(Options, PathBuf, [usize; N])> {
-        let mut arguments: Vec<String> = std::env::args().skip(1).collect();
-        let flag = format!("--{name}");
-        let at = arguments.iter().position(|argument| *argument == flag);
-        let told = at.map(|at| arguments.split_off(at)).unwrap_or_default();
-        let mut told = told.into_iter().skip(1);
-        let folder = told.next();
-        let folder = folder.with_context(|| format!("it wants {flag} FOLDER"))?;
-        let (options, sizes) = Self::parse(arguments.into_iter().chain(told), known)?;
+        let folder = Arg::new(name)
+            .long(name)
+            .value_name("FOLDER")
+            .required(true);
+        let matches = command(&known)
+            .arg(folder)
+            .get_matches_from(std::env::args().skip(1));
+        let folder: &String = matches.get_one(name).context("the folder is missing")?;
+        let (options, sizes) = Self::of(&matches, known);
         Ok((options, folder.into(), sizes))
     }
 
-    fn parse<const N: usize>(
-        arguments: impl IntoIterator<Item = String>,
-        known: [(&str, usize, usize); N],
-    ) -> Result<(Options, [usize; N])> {
-        let mut arguments = arguments.into_iter();
-        let (mut is_quick, mut scale) = (false, None);
-        let (mut members, mut kept_as) = (1, None);
-        let mut told: [Option<usize>; N] = [None; N];
-        while let Some(argument) = arguments.next() {
-            if argument == "--quick" {
-                is_quick = true;
-                continue;
-            }
-            if argument == "--members" {
-                let count = arguments.next().and_then(|count| count.parse().ok());
-                let count = count.filter(|count| matches!(count, 1 | 3 | 5));
-                members = count.context("--members wants 1, 3 or 5")?;
-                continue;
-            }
-            if argument == "--keep" {
-                kept_as = Some(&*arguments.next().context("--keep wants a name")?.leak());
-                continue;
-            }
-            if argument == "--scale" && N > 0 {
-                let share = arguments.next().unwrap_or_default();
-                let share = share
-                    .parse::<f64>()
-                    .ok()
-                    .filter(|share| *share > 0.0 && *share <= 100.0);
-                scale = Some(share.context("--scale wants a share, such as 0.1")?);
-                continue;
-            }
-            let mut named = known.iter().zip(&mut told);
-            let Some((_, size)) = named.find(|((name, ..), _)| argument == format!("--{name}"))
-            else {
-                let names = known.map(|(name, ..)| format!(", --{name} NUMBER"));
-                let scale = if N > 0 { ", --scale SHARE" } else { "" };
-                bail!(
-                    "it takes --quick, --members NUMBER, --keep NAME{scale}{}, and no {argument}",
-                    names.concat()
-                );
-            };
-            let number = arguments.next().unwrap_or_default();
-            let number = number.parse::<usize>();
-            *size = Some(number.with_context(|| format!("{argument} wants a number"))?);
-        }
+    fn of<const N: usize>(matches: &ArgMatches, known: [Size; N]) -> (Options, [usize; N]) {
+        let is_quick = matches.get_flag("quick");
+        let scale: Option<&f64> = matches.try_get_one("scale").ok().flatten();
+        let members = matches.get_one("members").copied().unwrap_or(1);
+        let kept_as = matches
+            .get_one::<String>("keep")
+            .map(|name| &*name.clone().leak());
+        let told = known.map(|(name, ..)| matches.get_one::<usize>(name).copied());
         let mut sizes = known.map(|(_, whole, quick)| match scale {
             Some(scale) => ((whole as f64 * scale).round() as usize).max(1),
             None if is_quick => quick,
@@ -126,7 +93,7 @@ impl Options {
             members,
             kept_as,
         };
-        Ok((options, sizes))
+        (options, sizes)
     }
 
     /// One of two sizes.
@@ -148,14 +115,40 @@ impl Options {
     }
 }
 
+/// The flags of a benchmark with these sizes.
+fn command(sizes: &[Size]) -> Command {
+    let members = PossibleValuesParser::new(["1", "3", "5"]).try_map(|it| it.parse::<usize>());
+    let scale = arg!(--scale <SHARE> "Multiply every size, for example by 0.1").value_parser(share);
+    Command::new("bench")
+        .arg(arg!(--quick "Use small sizes"))
+        .arg(arg!(--members <NUMBER> "Number of kernel members").value_parser(members))
+        .arg(arg!(--keep <NAME> "Store the results under this name"))
+        .args((!sizes.is_empty()).then_some(scale))
+        .args(sizes.iter().map(|&(name, full, quick)| {
+            Arg::new(name)
+                .long(name)
+                .value_name("NUMBER")
+                .value_parser(value_parser!(usize))
+                .help(format!("{full} by default, {quick} with --quick"))
+        }))
+}
+
+fn share(text: &str) -> Result<f64, &'static str> {
+    let share = text.parse().ok().filter(|it| *it > 0.0 && *it <= 100.0);
+    share.ok_or("expected a number above 0 and at most 100")
+}
+
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
     fn parse(arguments: &[&str]) -> Result<(Options, [usize; 2])> {
-        let arguments = arguments.iter().map(|argument| (*argument).to_owned());
-        Options::parse(arguments, [("agents", 400, 40), ("kills", 20, 2)])
+        let sizes = [("agents", 400, 40), ("kills", 20, 2)];
+        let matches = command(&sizes)
+            .no_binary_name(true)
+            .try_get_matches_from(arguments)?;
+        Ok(Options::of(&matches, sizes))
     }
 
     #[test]
@@ -178,13 +171,17 @@ mod tests {
 
     #[test]
     fn what_is_not_known_is_refused_with_what_is() {
-        let error = parse(&["--slow"]).unwrap_err().to_string();
-        assert!(error.contains("--kills NUMBER"), "{error}");
+        let error = parse(&["--kils"]).unwrap_err().to_string();
+        assert!(error.contains("--kills"), "{error}");
         assert!(parse(&["--agents"]).is_err());
         assert!(parse(&["--agents", "many"]).is_err());
         for scale in ["", "0", "-1", "some", "NaN"] {
             assert!(parse(&["--scale", scale]).is_err(), "{scale}");
         }
-        assert!(Options::parse(["--scale".to_owned()], []).is_err());
+        assert!(
+            command(&[])
+                .try_get_matches_from(["x", "--scale", "1"])
+                .is_err()
+        );
     }
 }

@@ -1,12 +1,10 @@
-//! `cargo xtask bench`: runs one workload in a release build. The workloads are the binaries of the
-//! package `kelson-bench`; each writes its figures to `tools/bench/results/NAME.json` and its plot to
-//! `tools/bench/results/NAME.svg`.
+//! `cargo xtask bench`: runs one benchmark in a release build. Each writes `NAME.json` and
+//! `NAME.svg` to `tools/bench/results`.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, bail};
-use serde_json::Value;
 
 use crate::shell;
 
@@ -35,25 +33,19 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     shell::run(root, &mut build)?;
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| root.join("target"), |given| root.join(given));
-    let mut command = Command::new(target.join("release").join(name));
-    command.args(rest);
+    let mut command = Command::new(target.join("release/kelson-bench"));
+    command.arg(name).args(rest);
     shell::run(root, &mut command)
 }
 
+/// Reads the names from the source folder, so that listing them needs no release build.
 fn workloads(root: &Path) -> Result<Vec<String>> {
-    let metadata = shell::output(
-        root,
-        shell::cargo().args(["metadata", "--no-deps", "--format-version", "1"]),
-    )?;
-    let metadata: Value = serde_json::from_str(&metadata)?;
-    let list = |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
-    let mut names: Vec<String> = list(metadata.get("packages"))
-        .iter()
-        .filter(|package| package.get("name").and_then(Value::as_str) == Some("kelson-bench"))
-        .flat_map(|package| list(package.get("targets")))
-        .filter(|target| list(target.get("kind")).iter().any(|kind| kind == "bin"))
-        .filter_map(|target| Some(target.get("name")?.as_str()?.to_owned()))
-        .collect();
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(root.join("tools/bench/src/workloads"))? {
+        let file = entry?.file_name().to_string_lossy().replace('_', "-");
+        names.extend(file.strip_suffix(".rs").map(str::to_owned));
+    }
+    names.retain(|name| name != "mod" && name != "catalog");
     names.sort();
     Ok(names)
 }

@@ -270,7 +270,7 @@ pub(crate) const KEPT: &[Kept] = &[
         folders: &[
             "reconciler/core/src/manifest",
             "src/output",
-            "tools/bench/src/bin",
+            "tools/bench/src/workloads",
         ],
     },
     Kept {

@@ -10,11 +10,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use kelson_bench::{
+use crate::{
     Bar, Client, Fleet, Histogram, Measure, Options, Plot, Report, Series, Watch, peak_memory,
     service,
 };
+use anyhow::Result;
 use kelson_fleet::Plan;
 use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
 use kelson_model::request::{Request, SetField, SetNamespace};
@@ -35,7 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// By how much the nice value of the agents is below that of the members.
 const AHEAD: i32 = 10;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let (options, [agents, connections, tasks, seats, seconds, kills]) = Options::with_sizes([
         ("agents", 40_000, 1_000),
         ("connections", 2_000, 50),

@@ -9,10 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use crate::{Bar, GpuTask, Measure, OpenB, Options, Packer, Plot, Report, Series, peak_memory};
 use anyhow::Result;
-use kelson_bench::{
-    Bar, GpuTask, Measure, OpenB, Options, Packer, Plot, Report, Series, peak_memory,
-};
 use kelson_model::agent::Devices;
 use kelson_model::object::DesiredObject;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
@@ -25,7 +23,7 @@ const ASKED: u64 = 130;
 /// A published figure and that of the model differ by as much at the most, in percent.
 const TOLERANCE: f64 = 1.0;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("seeds", 10, 1), ("first", 1, 1)];
     let (options, folder, [seeds, first]) = Options::with_folder("trace", sizes)?;
     let trace = OpenB::read(&folder)?;

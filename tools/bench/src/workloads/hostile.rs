@@ -9,11 +9,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use kelson_bench::{
+use crate::{
     Bar, Cluster, Measure, Newcomer, Options, Plot, Report, Series, lasting_service, peak_memory,
     timed,
 };
+use anyhow::{Result, ensure};
 use kelson_fleet::{Plan, Script};
 use kelson_model::object::DesiredObject;
 use kelson_sim::{Components, guest, object};
@@ -33,7 +33,7 @@ const PLACE: &str = "hostile";
 /// How many tasks the last of them wants.
 const BIRDS: u64 = 1000;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [
         ("agents", 1_000, 100),
         ("seats", 100, 10),

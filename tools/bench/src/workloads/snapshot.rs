@@ -7,11 +7,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
-use kelson_bench::{
+use crate::{
     Bar, Histogram, Insider, Measure, Options, Plot, Report, Series, lay_crowd, peak_memory,
     start_alone,
 };
+use anyhow::{Context, Result};
 
 /// How long changes are asked for in peace.
 const PEACE: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ const PEACE: Duration = Duration::from_secs(10);
 const BETWEEN: u64 = 100;
 
 #[tokio::main]
-async fn main() -> Result<()> {
+pub(super) async fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let tasks: u64 = options.pick(1_000_000, 50_000);
     let snapshots = options.pick(5, 2);

@@ -8,8 +8,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use anyhow::{Context, Result};
-use kelson_bench::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use kelson_testkit::{Dev, TestRepo};
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 const PATIENCE: Duration = Duration::from_secs(180);
 const MEGABYTE: f64 = 1e6;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let (services, samples) = (options.pick(10_000, 500), options.pick(20, 5));
     let scratch = options.scratch()?;

@@ -9,11 +9,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use kelson_bench::{
+use crate::{
     Bar, Fleet, Histogram, Measure, Options, Plot, Report, Series, Way, cpu_time_of, memory_of,
     peak_memory,
 };
+use anyhow::Result;
 use kelson_fleet::Plan;
 use kelson_testkit::Members;
 use serde_json::json;
@@ -35,7 +35,7 @@ struct Found {
     details: serde_json::Value,
 }
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let rounds = options.pick(5, 2);
     let shared = Plan::new(options.pick(40_000, 1_000), 20);

@@ -9,14 +9,14 @@
 
 use std::time::Duration;
 
+use crate::{Bar, Measure, Options, Plot, Report, Rivals, Road, Runs, peak_memory};
 use anyhow::Result;
-use kelson_bench::{Bar, Measure, Options, Plot, Report, Rivals, Road, Runs, peak_memory};
 use serde_json::{Value, json};
 
 /// How many members each has.
 const MEMBERS: usize = 3;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let runs = options.pick(5, 1);
     let span = Duration::from_secs(options.pick(5, 1));

@@ -5,8 +5,8 @@
 //! The tasks of one trial stay for the next. The reference, in the same run: a model of the
 //! allocator of Mesos, with one framework, which launches a task from each offer, wherever that is.
 
+use crate::{Cluster, Options, Tenant, Trial, service};
 use anyhow::Result;
-use kelson_bench::{Cluster, Options, Tenant, Trial, service};
 use kelson_fleet::Plan;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ const GOAL: f64 = 0.067;
 /// A namespace, what its tasks have in common, and how that is asked for.
 type Rule = (&'static str, &'static str, fn(usize) -> Value);
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let (options, [agents]) = Options::with_sizes([("agents", 5_000, 300)])?;
     let plan = Plan {
         zones: 3,

@@ -9,11 +9,11 @@
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
-use kelson_bench::{
+use crate::{
     Bar, Insider, Measure, Options, Plot, Report, Series, lay_crowd, peak_memory, start_alone,
     timed,
 };
+use anyhow::{Context, Result};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 const CLIENTS: usize = 64;
 
 #[tokio::main]
-async fn main() -> Result<()> {
+pub(super) async fn main() -> Result<()> {
     let (options, [tasks, changes, starts]) = Options::with_sizes([
         ("tasks", 1_000_000, 50_000),
         ("changes", 100_000, 5_000),

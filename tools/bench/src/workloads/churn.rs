@@ -9,11 +9,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use kelson_bench::{
+use crate::{
     Bar, Cluster, Histogram, Measure, Newcomer, Options, Plot, Report, Series, cpu_time_of,
     lasting_service, peak_memory,
 };
+use anyhow::Result;
 use kelson_fleet::{Plan, Script};
 use kelson_model::object::{DesiredObject, Namespace};
 
@@ -22,7 +22,7 @@ const EACH: usize = 20;
 /// Tasks of one Service.
 const TASKS: usize = 1000;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("agents", 5_000, 200), ("tasks", 100_000, 1_000)];
     let (options, [agents, tasks]) = Options::with_sizes(sizes)?;
     let samples = options.pick(200, 20);

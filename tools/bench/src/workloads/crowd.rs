@@ -8,10 +8,10 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
-use kelson_bench::{
+use crate::{
     Bar, Cluster, Measure, Options, Plot, Report, Series, Tenant, cpu_time_of, peak_memory,
 };
+use anyhow::{Context as _, Result};
 use kelson_fleet::{Class, Plan};
 use kelson_model::object::DesiredObject;
 use kelson_model::quantity::{Bytes, MilliCpus};
@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The longest message that is aimed at, in KiB.
 const LONGEST: f64 = 1024.0;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("tasks", 10_000, 1_000), ("restarts", 20, 3)];
     let (options, [tasks, restarts]) = Options::with_sizes(sizes)?;
     let plan = Plan {

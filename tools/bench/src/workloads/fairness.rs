@@ -9,11 +9,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
-use kelson_bench::{
+use crate::{
     Amounts, Cluster, Measure, Options, Placed, Report, Series, Tenant, cpu_time_of, object,
     peak_memory,
 };
+use anyhow::{Result, ensure};
 use kelson_fleet::{Class, Plan};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{DesiredObject, Namespace};
@@ -35,7 +35,7 @@ const QUIET: Duration = Duration::from_secs(5);
 /// The time for each task that is aimed at, in ms, as in `mixed`.
 const GOAL: f64 = 0.051;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("agents", 80, 16), ("namespaces", 554, 50)];
     let (options, [agents, namespaces]) = Options::with_sizes(sizes)?;
     let [cpus, memory] = AGENT;

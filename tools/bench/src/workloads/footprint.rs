@@ -9,10 +9,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::{Bar, Cluster, Measure, Options, Plot, Report, Series, memory_of, object, peak_memory};
 use anyhow::{Context, Result};
-use kelson_bench::{
-    Bar, Cluster, Measure, Options, Plot, Report, Series, memory_of, object, peak_memory,
-};
 use kelson_fleet::Plan;
 use kelson_model::request::{Request, Stage};
 use kelson_testkit::{Look, Members, TestRepo, wait_for};
@@ -27,7 +25,7 @@ const BALLAST: usize = 200 << 10;
 /// How long it may take until a snapshot is there.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("agents", 5_000, 200), ("tasks", 1_000_000, 10_000)];
     let (options, [agents, tasks]) = Options::with_sizes(sizes)?;
     let services = tasks.div_ceil(TASKS);

@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use anyhow::{Result, bail};
 use imbl::OrdMap;
-use kelson_bench::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use kelson_kernel_core::port::{
     Demand, Endpoint, Offer, Op, Operation, SchedulerHost, SeatId, SeatRows, SeatView, TurnFault,
     TurnRequest, WorkloadRow,
@@ -91,7 +91,7 @@ struct Bench {
     samples: usize,
 }
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let folder = tempfile::tempdir_in(options.scratch()?)?;
     let mut config = HostConfig::new(folder.path());

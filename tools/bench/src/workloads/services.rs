@@ -8,8 +8,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::{Cluster, Options, Tenant, Trial, move_branch};
 use anyhow::Result;
-use kelson_bench::{Cluster, Options, Tenant, Trial, move_branch};
 use kelson_fleet::Plan;
 use kelson_testkit::{Look, Members, TestRepo, wait_for};
 
@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The time for each task that is aimed at, in ms: all run within 2 s.
 const GOAL: f64 = 0.2;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("agents", 1_000, 100), ("services", 10_000, 1_000)];
     let (options, [agents, services]) = Options::with_sizes(sizes)?;
     let scratch = options.scratch()?;

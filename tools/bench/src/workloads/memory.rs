@@ -9,8 +9,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::{Bar, Crowd, Measure, Options, Plot, Report, Series, memory, peak_memory};
 use anyhow::{Context, Result};
-use kelson_bench::{Bar, Crowd, Measure, Options, Plot, Report, Series, memory, peak_memory};
 use kelson_kernel_core::State;
 use kelson_kernel_core::port::{Op, SchedulerHost};
 use kelson_kernel_core::round::{RoundMemory, plan_round};
@@ -23,7 +23,7 @@ const AT_A_TIME: u64 = 50_000;
 /// How long a call of the scheduler may take.
 const GUARD: Duration = Duration::from_secs(600);
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let tasks: u64 = options.pick(1_000_000, 100_000);
     let scratch = options.scratch()?;

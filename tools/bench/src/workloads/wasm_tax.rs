@@ -11,10 +11,8 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::{Insider, Measure, Native, Options, Placed, Report, Series, Tenant, config_alone};
 use anyhow::{Context as _, Result, ensure};
-use kelson_bench::{
-    Insider, Measure, Native, Options, Placed, Report, Series, Tenant, config_alone,
-};
 use kelson_fleet::{Admission, Fleet, Plan};
 use kelson_kernel::leader::{Duty, run_leader};
 use kelson_kernel::{BuiltIn, Kernel, api, run_attendance, run_components, run_record};
@@ -116,7 +114,7 @@ fn spawn_native() -> Sender<(TurnRequest, Sender<Taken>)> {
     ask
 }
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [
         ("agents", 5_000, 200),
         ("services", 100, 10),

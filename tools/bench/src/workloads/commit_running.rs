@@ -12,11 +12,11 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use kelson_bench::{
+use crate::{
     Bar, Batch, Histogram, Measure, Options, Plot, Report, Series, Watch, move_branch, peak_memory,
     syncs, timed,
 };
+use anyhow::{Context, Result, bail};
 use kelson_testkit::{Dev, TestRepo, http};
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ const ROUND: &str = "/spec/run/env/ROUND";
 /// How many clients ask for previews.
 const REVIEWERS: usize = 10;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let (services, samples) = (options.pick(1_000, 100), options.pick(50, 10));
     let scratch = options.scratch()?;

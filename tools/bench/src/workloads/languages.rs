@@ -3,8 +3,8 @@
 //!
 //! In this process, without a kernel's shell. The reference, in the same run: Rust.
 
+use crate::{Crowd, Keeper, LANGUAGES, Measure, Options, Report, Series, timed};
 use anyhow::{Context as _, Result, bail};
-use kelson_bench::{Crowd, Keeper, LANGUAGES, Measure, Options, Report, Series, timed};
 use kelson_kernel_core::port::{Offer, Op, SchedulerHost, TurnRequest};
 use kelson_kernel_core::round::{RoundMemory, plan_query, plan_round};
 use kelson_model::id::{AgentId, Digest};
@@ -18,7 +18,7 @@ const SHOWN: [u64; 5] = [0, 1, 100, 1_000, 5_000];
 /// Rounds after which all tasks must be launched.
 const ROUNDS: usize = 100;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let (options, [samples]) = Options::with_sizes([("samples", 9, 2)])?;
     let what = "the scheduler of `kelson framework new` in each language, with its SDK, in the sandbox; no kernel";
     let mut report = Report::new("languages", what, options);

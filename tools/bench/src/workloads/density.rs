@@ -6,10 +6,10 @@
 //! What the member holds once each component has run one task is taken off; the kernel's own rows
 //! count. The reference, in the same run: Rust.
 
-use anyhow::{Context as _, Result};
-use kelson_bench::{
+use crate::{
     Bar, Cluster, Keeper, LANGUAGES, Measure, Options, Plot, Report, Series, memory_of, object,
 };
+use anyhow::{Context as _, Result};
 use kelson_fleet::Plan;
 use kelson_model::object::{DesiredObject, Namespace};
 use serde_json::json;
@@ -25,7 +25,7 @@ const SMALL: [&str; 3] = ["rust", "c", "js"];
 /// How often two seats want a task.
 const SAMPLES: usize = 20;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("seats", 1_000, 50), ("components", 10, 2)];
     let (options, [seats, components]) = Options::with_sizes(sizes)?;
     let what = format!(

@@ -12,10 +12,10 @@
 
 use std::sync::Arc;
 
-use anyhow::Result;
-use kelson_bench::{
+use crate::{
     Cluster, Framework, Idle, Measure, Mesos, Options, Report, Series, peak_memory, service, timed,
 };
+use anyhow::Result;
 use kelson_fleet::Plan;
 use kelson_kernel_core::port::{
     Demand, ForkTurns, LoadFault, Placement, Problem, SchedulerHost, SeatId, TurnFault,
@@ -31,7 +31,7 @@ use serde_json::json;
 /// Agents that share a connection.
 const EACH: usize = 20;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("agents", 10_000, 500), ("seats", 1_000, 50)];
     let (options, [agents, seats]) = Options::with_sizes(sizes)?;
     let changes = options.pick(500, 50);

@@ -6,8 +6,8 @@
 //! when the revision's acceptance is asked for. The reference, in the same run: a model of the
 //! allocator of Mesos, with a framework for each namespace.
 
+use crate::{Cluster, Options, Tenant, Trial};
 use anyhow::Result;
-use kelson_bench::{Cluster, Options, Tenant, Trial};
 use kelson_fleet::{Class, Plan};
 use kelson_model::quantity::{Bytes, MilliCpus};
 
@@ -20,7 +20,7 @@ const EACH: usize = 20;
 /// The time for each task that is aimed at, in ms: all run within 30 s.
 const GOAL: f64 = 0.03;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("agents", 5_000, 200), ("tasks", 1_000_000, 10_000)];
     let (options, [agents, tasks]) = Options::with_sizes(sizes)?;
     let services = tasks.div_ceil(TASKS);

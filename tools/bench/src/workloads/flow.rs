@@ -13,10 +13,8 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::time::Duration;
 
+use crate::{Bar, Crowd, Measure, Native, Options, Plot, Report, Series, cpu_time, peak_memory};
 use anyhow::{Context, Result, bail, ensure};
-use kelson_bench::{
-    Bar, Crowd, Measure, Native, Options, Plot, Report, Series, cpu_time, peak_memory,
-};
 use kelson_kernel_core::assignment::assignment;
 use kelson_kernel_core::command::{Command, OfAgent, RecordStatuses, SetClusterVersion, Together};
 use kelson_kernel_core::form::{CLUSTER_VERSION, decode_entry, encode_entry};
@@ -124,7 +122,7 @@ struct Flow {
     stages: Stages,
 }
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [
         ("agents", 5_000, 500),
         ("services", 200, 10),

@@ -10,10 +10,10 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use kelson_bench::{
+use crate::{
     Cluster, Framework, Idle, Measure, Mesos, Options, Report, Series, Tenant, object, peak_memory,
 };
+use anyhow::Result;
 use kelson_fleet::Plan;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -37,7 +37,7 @@ fn limit(seat: usize) -> u64 {
     if seat.is_multiple_of(6) { 10 } else { 1 }
 }
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [("agents", 3_000, 200), ("seats", 3_000, 60)];
     let (options, [agents, seats]) = Options::with_sizes(sizes)?;
     let changes = options.pick(500, 50);

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use crate::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use anyhow::{Context as _, Result, bail, ensure};
-use kelson_bench::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::drift::ByHand;
 use kelson_model::framework::Limits;
@@ -38,7 +38,7 @@ const SOURCE: &str = "dev";
 const PER_FOLDER: usize = 100;
 const MEGABYTE: f64 = 1e6;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let (options, [size]) = Options::with_sizes([("manifests", 10_000, 1_000)])?;
     let bench = Bench::prepare(options, size)?;
     // First: what others have given back would be used again, and not be counted.

@@ -6,8 +6,8 @@
 //! and take 0.1 cpus and 500 MiB each. The reference, in the same run: a model of the allocator of
 //! Mesos, with one framework, which may launch anywhere.
 
+use crate::{Amounts, Cluster, Options, Tenant, Trial};
 use anyhow::Result;
-use kelson_bench::{Amounts, Cluster, Options, Tenant, Trial};
 use kelson_fleet::{Class, Plan};
 use kelson_model::quantity::{Bytes, MilliCpus};
 use serde_json::json;
@@ -21,7 +21,7 @@ const AGENT: Amounts = [4000, 32 << 10];
 /// The time for each task that is aimed at, in ms: 30,000 a second.
 const GOAL: f64 = 0.033;
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [
         ("agents", 5_000, 200),
         ("tasks", 10_000, 1_000),

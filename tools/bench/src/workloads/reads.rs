@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
+use crate::{Bar, Client, Load, Options, Plot, Reader, Report, Runs, peak_memory, service};
 use anyhow::Result;
-use kelson_bench::{Bar, Client, Load, Options, Plot, Reader, Report, Runs, peak_memory, service};
 use kelson_model::object::Namespace;
 use kelson_testkit::Members;
 use tokio::runtime::Builder;
@@ -27,7 +27,7 @@ const FRESHNESS: [(&str, &str); 3] = [
     ("linearizable", ""),
 ];
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let options = Options::from_arguments()?;
     let runs = options.pick(5, 1);
     let span = Duration::from_secs(options.pick(3, 1));

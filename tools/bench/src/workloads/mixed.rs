@@ -6,8 +6,8 @@
 //! disk, and agents that pretend in this one, with 64 cpus and 488 GB each. The reference, in the
 //! same run: a model of the allocator of Mesos.
 
+use crate::{Cluster, Options, Tenant, Trial};
 use anyhow::Result;
-use kelson_bench::{Cluster, Options, Tenant, Trial};
 use kelson_fleet::{Class, Plan};
 use kelson_model::quantity::{Bytes, MilliCpus};
 
@@ -18,7 +18,7 @@ const GOAL: f64 = 0.051;
 /// cpu and in MiB, and how many a framework of Mesos launches from one offer.
 type Kind = (usize, &'static str, u64, u64, u64, u64);
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let sizes = [
         ("agents", 80, 8),
         ("tasks", 4_000, 400),

@@ -9,10 +9,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use kelson_bench::{
+use crate::{
     Bar, Cluster, Measure, Options, Plot, Report, Series, Watch, peak_memory, service_with,
 };
+use anyhow::Result;
 use kelson_fleet::Plan;
 use kelson_model::object::DesiredObject;
 use kelson_testkit::{Look, http, wait_for};
@@ -27,7 +27,7 @@ const TASKS: usize = 1000;
 /// How long nothing may come of it before this gives up.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-fn main() -> Result<()> {
+pub(super) fn main() -> Result<()> {
     let (options, [agents]) = Options::with_sizes([("agents", 5_000, 250)])?;
     let tasks = agents * ON_AN_AGENT;
     let all = tasks as u64;

@@ -1,0 +1,34 @@
+//! The benchmarks, one per file. `catalog.rs` names them.
+
+mod affinity;
+mod basic;
+mod boundary;
+mod c1m;
+mod catalog;
+mod churn;
+mod commit_running;
+mod crowd;
+mod density;
+mod fail_over;
+mod fairness;
+mod flow;
+mod footprint;
+mod hostile;
+mod idle_round;
+mod languages;
+mod log;
+mod memory;
+mod mixed;
+mod objects;
+mod packing;
+mod quota;
+mod reads;
+mod reattach;
+mod reconcile;
+mod recovery;
+mod services;
+mod snapshot;
+mod storm;
+mod wasm_tax;
+
+pub use catalog::run;
