@@ -32,11 +32,11 @@ impl SmallDisk {
             Ok(output) if output.status.success() => Some(Self { directory }),
             Ok(output) => {
                 let said = String::from_utf8_lossy(&output.stderr);
-                eprintln!("skipped: no tmpfs can be mounted here: {}", said.trim());
+                kelson_testkit::skip(format!("no tmpfs can be mounted here: {}", said.trim()));
                 None
             }
             Err(error) => {
-                eprintln!("skipped: mount cannot be run: {error}");
+                kelson_testkit::skip(format!("mount cannot be run: {error}"));
                 None
             }
         }

@@ -38,7 +38,7 @@ fn is_enforced(kernel: &FakeKernel) -> bool {
         .attributes;
     let level = attributes["isolation.memory"].clone();
     if level == "none" {
-        eprintln!("skipped: no memory cgroup can be used here");
+        kelson_testkit::skip("no memory cgroup can be used here");
     }
     level != "none"
 }

@@ -1,10 +1,10 @@
 //! Builds the first-party schedulers and copies them to where `lib.rs` embeds them from.
 
 use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use kelson_plugins_builder::build_component;
+use kelson_plugins_builder::build_components;
 
 /// The schedulers in the box: the name of each framework and the package that its component is made
 /// from.
@@ -54,10 +54,15 @@ fn run() -> Result<(), Box<dyn Error>> {
             workspace.join(source).display()
         );
     }
-    let guests = guests(workspace);
+    // OUT_DIR is `<target>/<profile>/build/<package>/out`, also under `cargo install`.
+    let target = out
+        .ancestors()
+        .nth(4)
+        .ok_or("OUT_DIR is in no target directory")?;
+    let packages = SCHEDULERS.map(|(_, package)| package);
+    let components = build_components(workspace, &target.join("guests"), &packages)?;
     let mut all = "&[\n".to_owned();
-    for (name, package) in SCHEDULERS {
-        let component = build_component(workspace, &guests, package)?;
+    for ((name, _), component) in SCHEDULERS.into_iter().zip(components) {
         let file = out.join(format!("{name}.wasm"));
         std::fs::copy(component, &file)?;
         let said = workspace.join(format!("plugins/{name}/golden/description.json"));
@@ -68,12 +73,4 @@ fn run() -> Result<(), Box<dyn Error>> {
     all.push_str("]\n");
     std::fs::write(out.join("all.rs"), all)?;
     Ok(())
-}
-
-/// The inner target directory, inside the outer one.
-fn guests(workspace: &Path) -> PathBuf {
-    println!("cargo::rerun-if-env-changed=CARGO_TARGET_DIR");
-    std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| workspace.join("target"), |given| workspace.join(given))
-        .join("guests")
 }

@@ -54,7 +54,6 @@ fn a_commit_upgrades_a_member_and_an_agent_in_place_and_a_program_that_fails_hal
 }
 
 #[test]
-#[ignore = "takes minutes, to hash and send builds that are not optimised; see CONTRIBUTING.md"]
 fn commits_upgrade_three_members_and_take_them_back_until_that_has_soaked() {
     upgrade(3, true);
 }

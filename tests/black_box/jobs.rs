@@ -87,7 +87,7 @@ fn no_index_and_no_instant_runs_twice_though_the_kernel_is_killed() {
 #[test]
 fn what_a_task_says_just_before_it_ends_reaches_the_next_job_and_a_failure_is_told() {
     if !has_program("python3") {
-        println!("skipped: there is no python3 to talk over a socket with");
+        kelson_testkit::skip("there is no python3 to talk over a socket with");
         return;
     }
     let cluster = Cluster::empty();

@@ -30,8 +30,8 @@ fn a_memory_limit_changed_by_hand_is_put_back_and_reported() {
     let (cluster, _) = Cluster::with(&[("web", service("web"))]);
     let task = cluster.dev.running("Service/web").unwrap().remove(0);
     let Some(limit) = memory_limit(pid(&task)) else {
-        println!(
-            "skipped: no memory limit of control groups version 1 is enforced on this machine"
+        kelson_testkit::skip(
+            "no memory limit of control groups version 1 is enforced on this machine",
         );
         return;
     };
@@ -74,7 +74,9 @@ fn a_task_that_takes_more_memory_than_it_may_is_ended_and_says_so() {
         .unwrap();
     let isolation = text(&ended, "/isolation");
     if isolation.contains("memory") {
-        println!("skipped: this machine does not enforce memory limits: {isolation}");
+        kelson_testkit::skip(format!(
+            "this machine does not enforce memory limits: {isolation}"
+        ));
         return;
     }
     assert_eq!(
@@ -133,7 +135,7 @@ impl Drop for SmallDisk {
 #[test]
 fn a_full_disk_stops_nothing_that_runs_and_is_got_over() {
     let Some(disk) = SmallDisk::mount(64) else {
-        println!("skipped: a small file system cannot be mounted here (it needs root)");
+        kelson_testkit::skip("a small file system cannot be mounted here (it needs root)");
         return;
     };
     let repo = TestRepo::init().unwrap();

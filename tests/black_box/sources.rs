@@ -531,7 +531,7 @@ fn a_webhook_brings_a_signed_commit_and_one_that_is_not_signed_is_held() {
         .args(["-q", "-t", "ed25519", "-N", "", "-f", &key])
         .status();
     if !made.is_ok_and(|it| it.success()) {
-        return eprintln!("skipped: there is no ssh-keygen");
+        return kelson_testkit::skip("there is no ssh-keygen");
     }
     let (hooks, _ports) = free_address();
     let repo = TestRepo::init().unwrap();

@@ -115,7 +115,7 @@ fn completes(members: &Members, name: &str) {
 fn word_count_join_and_k_means_are_right_though_a_machine_dies_under_them() {
     let component = crate::languages::certified_in_rust(PROJECT);
     if !has_program("python3") {
-        println!("skipped: there is no python3 for the workers");
+        kelson_testkit::skip("there is no python3 for the workers");
         return;
     }
     let (repo, folder) = (TestRepo::init().unwrap(), tempfile::tempdir().unwrap());

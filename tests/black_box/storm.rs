@@ -15,5 +15,8 @@ fn whatever_goes_wrong_nothing_answered_is_lost_and_all_becomes_as_git_says() {
     };
     let report = rage(plan, folder.path(), |line| eprintln!("{line}")).unwrap();
     assert!(report.calls.judged.answered > 100, "{report:?}");
+    for (fault, why) in &report.impossible {
+        kelson_testkit::skip(format!("the fault {fault} was not injected: {why}"));
+    }
     assert!(report.starts >= 6, "{report:?}");
 }

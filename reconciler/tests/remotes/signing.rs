@@ -131,7 +131,7 @@ impl Drop for Person {
 #[tokio::test]
 async fn only_the_openpgp_keys_of_the_source_count_and_none_that_is_revoked() {
     if Command::new("gpg").arg("--version").output().is_err() {
-        return eprintln!("skipped: there is no gpg");
+        return kelson_testkit::skip("there is no gpg");
     }
     let origin = Origin::new();
     let person = Person(origin.path("gnupg"));

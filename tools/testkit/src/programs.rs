@@ -195,7 +195,7 @@ impl Package {
     /// `target/test-packages`; `None`, after printing why, where it could not be had.
     ///
     /// # Errors
-    /// When it is missing where `CI=true`: there a skipped test is a failure.
+    /// When the workspace cannot be found.
     pub fn find(name: &str) -> Result<Option<Package>> {
         let packages = workspace()?.join("target/test-packages");
         let root = packages.join(name);
@@ -204,13 +204,7 @@ impl Package {
         }
         let reason = std::fs::read_to_string(packages.join(format!("{name}.reason")))
             .unwrap_or_else(|_| "it was not set up; run `cargo xtask test`".into());
-        if std::env::var("CI").is_ok_and(|ci| ci == "true") {
-            bail!(
-                "the package {name} is missing, and CI must have it: {}",
-                reason.trim()
-            );
-        }
-        eprintln!("skipped: the package {name} is missing: {}", reason.trim());
+        crate::skip(format!("the package {name} is missing: {}", reason.trim()));
         Ok(None)
     }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use kelson_testkit::chaos::{self, Plan, Report};
-use kelson_testkit::programs;
 
 use crate::setup;
 
@@ -34,8 +33,15 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         bail!("a cluster has 1, 3 or 5 members, and here 1 to 20 agents");
     }
     setup::ensure_tools(root)?;
-    // With it, all else that is started.
-    programs::build_faulty_kelson()?;
+    // A test build has the fail-points.
+    let build = [
+        "test",
+        "--workspace",
+        "--no-run",
+        "--test=black_box",
+        "--test=serving",
+    ];
+    crate::shell::run(root, crate::shell::cargo().args(build))?;
     let again = format!(
         "cargo xtask chaos --seed {seed} --seconds {seconds} --members {members} --agents {agents}"
     );

@@ -6,10 +6,13 @@
 mod bench;
 mod chaos;
 mod demo;
+mod dev_tools;
 mod layers;
+mod lint;
 mod packages;
 mod setup;
 mod shell;
+mod suites;
 mod test;
 mod toolchains;
 
@@ -22,6 +25,9 @@ const HELP: &str = "\
 Usage: cargo xtask TASK
 
   test [FILTER…]        set up what is missing, then run the tests of the whole workspace
+       [--full]         also run every slow suite
+       [--suite NAME]…  run these slow suites alone: languages, upgrade, release
+  lint                  check non-Rust files, licences of dependencies and the manual
   demo [--check]        play the acts on a cluster of its own; then stay up, or with --check end
        [--act NAME]…    play the first act and these only
        [--built]        with the programs as they were built last, by the tests for example
@@ -53,6 +59,7 @@ fn run(args: &[String]) -> Result<ExitCode> {
         ["demo", rest @ ..] => demo::run(&root, rest)?,
         ["chaos", rest @ ..] => chaos::run(&root, rest)?,
         ["packages"] => packages::ensure_all(&root)?,
+        ["lint"] => lint::run(&root)?,
         ["layers"] => layers::run(&root)?,
         ["bench", rest @ ..] => bench::run(&root, rest)?,
         [] | ["help" | "--help" | "-h"] => print!("{HELP}"),

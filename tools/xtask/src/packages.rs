@@ -97,7 +97,7 @@ pub(crate) fn ensure_all(root: &Path) -> Result<()> {
     let (pypi, npm) = (toolchains::of_pypi(root)?, toolchains::of_npm(root)?);
     ensure("pypi", &pypi, &|own| toolchains::pip(own, &pypi))?;
     ensure("npm", &npm, &|own| toolchains::npm(own, &npm))?;
-    if !missing.is_empty() && std::env::var("CI").is_ok_and(|ci| ci == "true") {
+    if !missing.is_empty() && kelson_testkit::is_ci() {
         bail!("in CI these must be there: {}", missing.join(", "));
     }
     Ok(())

@@ -26,7 +26,7 @@ impl SmallDisk {
 
     fn mount_at(directory: tempfile::TempDir, bytes: usize) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
-            println!("skipped: only root can mount a small tmpfs");
+            kelson_testkit::skip("only root can mount a small tmpfs");
             return None;
         }
         let mounted = Command::new("mount")
@@ -36,14 +36,14 @@ impl SmallDisk {
         match mounted {
             Ok(output) if output.status.success() => Some(Self { directory }),
             Ok(output) => {
-                println!(
-                    "skipped: no tmpfs can be mounted here: {}",
+                kelson_testkit::skip(format!(
+                    "no tmpfs can be mounted here: {}",
                     String::from_utf8_lossy(&output.stderr).trim()
-                );
+                ));
                 None
             }
             Err(error) => {
-                println!("skipped: mount cannot be run: {error}");
+                kelson_testkit::skip(format!("mount cannot be run: {error}"));
                 None
             }
         }

@@ -53,6 +53,25 @@ pub fn build_component(
     guests: &Path,
     package: &str,
 ) -> Result<PathBuf, BuildError> {
+    compile(workspace, guests, &[package])?;
+    wrap(guests, package)
+}
+
+/// Builds several packages in parallel, as [`build_component`] builds one.
+///
+/// # Errors
+/// As [`build_component`].
+pub fn build_components(
+    workspace: &Path,
+    guests: &Path,
+    packages: &[&str],
+) -> Result<Vec<PathBuf>, BuildError> {
+    compile(workspace, guests, packages)?;
+    packages.iter().map(|it| wrap(guests, it)).collect()
+}
+
+/// Compiles packages, which may be glob patterns, to core modules in one cargo run.
+fn compile(workspace: &Path, guests: &Path, packages: &[&str]) -> Result<(), BuildError> {
     let output = crate::cargo::command(workspace)
         .args([
             "build",
@@ -64,7 +83,8 @@ pub fn build_component(
             TARGET,
         ])
         // Without the SDK, libraries would have other features, and be built once more.
-        .args(["--package", package, "--package", "kelson-sdk"])
+        .args(["--package", "kelson-sdk"])
+        .args(packages.iter().flat_map(|it| ["--package", it]))
         .arg("--target-dir")
         .arg(guests)
         .output()
@@ -80,11 +100,16 @@ pub fn build_component(
             BuildError::TargetMissing
         } else {
             BuildError::Cargo {
-                package: package.to_owned(),
+                package: packages.join(", "),
                 output,
             }
         });
     }
+    Ok(())
+}
+
+/// Turns the compiled module of a package into a component.
+fn wrap(guests: &Path, package: &str) -> Result<PathBuf, BuildError> {
     let module = guests
         .join(TARGET)
         .join("guest")
@@ -118,7 +143,13 @@ pub fn test_component(package: &str) -> Result<Vec<u8>, BuildError> {
         built.with_extension("run"),
     );
     if run.is_none() || run != std::fs::read_to_string(&last).ok() {
-        build_component(workspace, &guests, package)?;
+        // The first test builds the guests of all tests, in parallel.
+        compile(
+            workspace,
+            &guests,
+            &[package, "kelson-test-*", "kelson-component-*"],
+        )?;
+        wrap(&guests, package)?;
         // Without it the next test looks again.
         let _is_noted = run.map(|run| std::fs::write(last, run));
     }

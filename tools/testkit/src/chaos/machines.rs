@@ -120,7 +120,7 @@ impl Machines {
         Ok(Self {
             wires,
             units,
-            program: programs::faulty_kelson()?,
+            program: programs::kelson()?,
             system: system::build(folder, super::PORT)?,
             client: None,
             repo: repo.to_owned(),

@@ -31,6 +31,11 @@ pub(crate) fn run(root: &Path) -> Result<()> {
             &name,
             &std::fs::read_to_string(&path)?,
         ));
+        violations.extend(housekeeping::disabled_tests(
+            &name,
+            &std::fs::read_to_string(&path)?,
+            &files,
+        ));
         let forgotten = housekeeping::forgotten_tests(&package.folder);
         violations.extend(forgotten.into_iter().map(|file| Violation {
             place: name.replace("Cargo.toml", &format!("tests/{file}")),

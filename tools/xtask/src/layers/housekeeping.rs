@@ -96,6 +96,23 @@ pub(crate) fn of_manifest(name: &str, text: &str) -> Vec<Violation> {
     found
 }
 
+/// Unit tests in a library whose manifest sets `test = false`: they would never run.
+pub(crate) fn disabled_tests(name: &str, manifest: &str, files: &[Source]) -> Vec<Violation> {
+    let library = manifest
+        .split("\n[")
+        .find(|table| table.starts_with("lib]"));
+    let is_disabled = library.is_some_and(|table| table.contains("\ntest = false"));
+    let folder = name.replace("Cargo.toml", "src/");
+    files
+        .iter()
+        .filter(|it| is_disabled && it.name.starts_with(&folder) && it.text.contains("test]"))
+        .map(|it| Violation {
+            place: it.name.clone(),
+            problem: format!("has tests that never run: remove `test = false` from {name}"),
+        })
+        .collect()
+}
+
 /// Files of tests that no test program names, where a package has one program for all: they would
 /// never run.
 pub(crate) fn forgotten_tests(folder: &Path) -> Vec<String> {
@@ -136,6 +153,17 @@ mod tests {
         std::fs::write(tests.join("main.rs"), "mod known;\n").unwrap();
         std::fs::write(tests.join("known.rs"), "").unwrap();
         assert_eq!(forgotten_tests(folder.path()), ["lost.rs"]);
+    }
+
+    #[test]
+    fn a_unit_test_in_a_library_without_a_test_binary_is_found() {
+        let files = [Source::new("a/src/x.rs", "#[test]\nfn x() {}\n", false)];
+        let count = |manifest| disabled_tests("a/Cargo.toml", manifest, &files).len();
+        assert_eq!(count("\n[lib]\ntest = false\n"), 1);
+        assert_eq!(
+            count("\n[lib]\ndoctest = false\n[[bin]]\ntest = false\n"),
+            0
+        );
     }
 
     fn problems(name: &str, text: &str) -> Vec<String> {

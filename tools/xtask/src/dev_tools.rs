@@ -1,0 +1,52 @@
+//! The test runner and the linters: from `PATH`, or else installed from conda-forge into `target/`.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+
+use crate::shell;
+
+/// Each tool, which is also the name of its package, and the version to install.
+const VERSIONS: &[(&str, &str)] = &[
+    ("cargo-deny", "0.19"),
+    ("cargo-nextest", "0.9"),
+    ("mdbook", "0.5"),
+    ("ruff", "0.16"),
+    ("shellcheck", "0.11"),
+];
+
+/// Installs a tool if it is missing, and returns a `PATH` on which it is found.
+pub(crate) fn find(root: &Path, tool: &str) -> Result<OsString> {
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    if shell::has(tool) {
+        return Ok(inherited);
+    }
+    let known = VERSIONS.iter().find(|(name, _)| *name == tool);
+    let (_, version) = known.with_context(|| format!("{tool} is not installed"))?;
+    let prefix = root.join(format!("target/test-packages/{tool}-{version}"));
+    let programs = prefix.join("bin");
+    if !programs.join(tool).is_file() {
+        let installer = ["micromamba", "mamba", "conda"]
+            .into_iter()
+            .find(|it| shell::has(it));
+        let installer = installer
+            .with_context(|| format!("{tool} is missing: install it, or install micromamba"))?;
+        let mut install = Command::new(installer);
+        install.args([
+            "create",
+            "--yes",
+            "--override-channels",
+            "--channel=conda-forge",
+        ]);
+        install
+            .arg("--prefix")
+            .arg(&prefix)
+            .arg(format!("{tool}={version}"));
+        shell::output(root, &mut install).with_context(|| format!("cannot install {tool}"))?;
+    }
+    // First, because what `PATH` has under this name does not start.
+    let folders = std::iter::once(programs).chain(std::env::split_paths(&inherited));
+    Ok(std::env::join_paths(folders)?)
+}

@@ -1,0 +1,161 @@
+//! `cargo xtask lint`: checks files in other languages than Rust, the dependencies and the manual.
+//!
+//! Files listed in `.ci/lint-exempt` predate these checks. A file in a language that has no linter
+//! here is an error, so the first such file brings its linter.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, bail, ensure};
+use kelson_testkit::programs::Package;
+
+use crate::{dev_tools, packages, shell};
+
+/// Extensions of source files for which no linter is configured.
+const UNCHECKED: &[&str] = &[
+    "c", "cjs", "go", "h", "java", "js", "jsx", "mjs", "mts", "ts", "tsx",
+];
+
+/// The files to check, by language.
+#[derive(Debug, Default)]
+struct Files<'a> {
+    python: Vec<&'a str>,
+    shell: Vec<&'a str>,
+}
+
+impl<'a> Files<'a> {
+    fn select(all: impl Iterator<Item = &'a str>, exempt: &str) -> Result<Self> {
+        let exempt: BTreeSet<&str> = exempt.lines().collect();
+        let mut files = Self::default();
+        for file in all.filter(|it| !exempt.contains(it) && !it.contains("/generated/")) {
+            match file.rsplit('.').next().unwrap_or_default() {
+                "py" | "pyi" => files.python.push(file),
+                "sh" => files.shell.push(file),
+                _ if matches!(file, ".ci/run" | ".ci/rustc") => files.shell.push(file),
+                other if UNCHECKED.contains(&other) => {
+                    bail!(
+                        "{file}: no linter checks .{other} files; add one to {}",
+                        file!()
+                    )
+                }
+                _ => {}
+            }
+        }
+        Ok(files)
+    }
+}
+
+fn is_test(file: &str) -> bool {
+    file.split('/')
+        .any(|part| part == "tests" || part.starts_with("test_"))
+}
+
+/// Runs every check, and fails if any of them did.
+pub(crate) fn run(root: &Path) -> Result<()> {
+    let list = [
+        "ls-files",
+        "-z",
+        "--cached",
+        "--others",
+        "--exclude-standard",
+    ];
+    let all = shell::output(root, Command::new("git").args(list))?;
+    let all = all.split('\0').filter(|file| root.join(file).is_file());
+    let files = Files::select(all, &std::fs::read_to_string(root.join(".ci/lint-exempt"))?)?;
+    let mut outcomes = vec![
+        check(root, "shellcheck", &files.shell),
+        check(root, "mdbook", &["build"]),
+        check(
+            root,
+            "cargo-deny",
+            &["check", "bans", "licenses", "sources"],
+        ),
+    ];
+    if !files.python.is_empty() {
+        outcomes.push(check(
+            root,
+            "ruff",
+            &[&["check", "--no-cache"][..], &files.python].concat(),
+        ));
+        outcomes.push(python_types(root, &files.python));
+    }
+    outcomes.push(advisories(root));
+    let failures: Vec<String> = outcomes
+        .iter()
+        .filter_map(|it| Some(format!("{:#}", it.as_ref().err()?)))
+        .collect();
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+/// The command of a tool; `None`, with a visible skip, if it is missing outside CI.
+fn command(root: &Path, tool: &str) -> Result<Option<Command>> {
+    match dev_tools::find(root, tool) {
+        Ok(path) => {
+            let mut command = Command::new(tool);
+            command.env("PATH", path);
+            Ok(Some(command))
+        }
+        Err(error) if kelson_testkit::is_ci() => Err(error),
+        Err(error) => {
+            eprintln!("SKIPPED {tool}: {error:#}");
+            Ok(None)
+        }
+    }
+}
+
+fn check(root: &Path, tool: &str, args: &[&str]) -> Result<()> {
+    command(root, tool)?.map_or(Ok(()), |mut it| shell::run(root, it.args(args)))
+}
+
+/// The advisory database is not in a package registry, so CI without internet access lacks it.
+fn advisories(root: &Path) -> Result<()> {
+    let Some(mut fetch) = command(root, "cargo-deny")? else {
+        return Ok(());
+    };
+    if shell::output(root, fetch.args(["fetch", "db"])).is_err() {
+        eprintln!(
+            "SKIPPED security advisories: `cargo deny fetch db` cannot download the database"
+        );
+        return Ok(());
+    }
+    check(root, "cargo-deny", &["check", "advisories"])
+}
+
+fn python_types(root: &Path, files: &[&str]) -> Result<()> {
+    // One at a time: separate projects may have modules of the same name.
+    for file in files.iter().filter(|file| !is_test(file)) {
+        packages::ensure_all(root)?;
+        if let Some(tools) = Package::find("pypi")? {
+            let mut mypy = Command::new(tools.file("bin/mypy"));
+            mypy.args([
+                "--strict",
+                "--follow-imports=silent",
+                "--cache-dir=target/mypy",
+                file,
+            ]);
+            shell::run(root, mypy.env("MYPYPATH", "sdk/python"))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn new_files_are_linted_and_a_language_without_a_linter_is_an_error() {
+        let all = ["old.py", "old.go", "tests/new.py", "new.sh", "README.md"];
+        let files = Files::select(all.into_iter(), "old.py\nold.go\n").unwrap();
+        assert_eq!(
+            (files.python, files.shell),
+            (vec!["tests/new.py"], vec!["new.sh"])
+        );
+        assert!(is_test("tests/new.py") && !is_test("sdk/python/kelson/testing.py"));
+        let error = Files::select(all.into_iter(), "").unwrap_err();
+        assert!(error.to_string().starts_with("old.go: no linter"));
+    }
+}

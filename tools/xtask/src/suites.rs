@@ -1,0 +1,91 @@
+//! The slow suites: tests that `cargo xtask test` runs only with `--full` or `--suite NAME`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+use kelson_testkit::programs;
+
+use crate::shell;
+
+/// The commit of the latest release.
+const RELEASE: &str = "24fd0100";
+/// The variable that names a binary of that release.
+const RELEASED_BINARY: &str = "KELSON_RELEASED_BINARY";
+
+/// A named group of slow tests.
+pub(crate) struct Suite {
+    pub(crate) name: &'static str,
+    pub(crate) about: &'static str,
+    /// A test belongs to the suite if its name contains one of these.
+    pub(crate) tests: &'static [&'static str],
+    /// Builds what the tests need, and sets their environment on the test runner.
+    pub(crate) prepare: fn(&Path, &mut Command) -> Result<()>,
+}
+
+pub(crate) const SUITES: &[Suite] = &[
+    Suite {
+        name: "languages",
+        about: "certifies the example schedulers, and the plain JavaScript template",
+        tests: &["languages::the_example_in_", "languages::javascript_goes_"],
+        prepare: |_, _| Ok(()),
+    },
+    Suite {
+        name: "upgrade",
+        about: "upgrades clusters to a build of the next cluster version",
+        tests: &[
+            "declared_upgrade::a_commit_upgrades_a_member_and_an_agent_in_place",
+            "declared_upgrade::commits_upgrade_three_members",
+            "upgrade::the_members_and_an_agent_are_upgraded_one_by_one",
+            "operate::every_command_of_an_upgrade_works",
+        ],
+        prepare: |_, _| programs::build_faulty_kelson(),
+    },
+    Suite {
+        name: "release",
+        about: "upgrades three members from a build of the latest release",
+        tests: &["slow_upgrade_from_release"],
+        prepare: |root, runner| {
+            if std::env::var_os(RELEASED_BINARY).is_none() {
+                runner.env(RELEASED_BINARY, build_release(root)?);
+            }
+            Ok(())
+        },
+    },
+];
+
+/// Finds a suite by its name.
+pub(crate) fn named(name: &str) -> Result<&'static Suite> {
+    SUITES.iter().find(|it| it.name == name).with_context(|| {
+        let names: Vec<&str> = SUITES.iter().map(|it| it.name).collect();
+        format!(
+            "unknown suite \"{name}\"; choose one of: {}",
+            names.join(", ")
+        )
+    })
+}
+
+/// Builds the latest release from the git history, once.
+fn build_release(root: &Path) -> Result<PathBuf> {
+    let folder = root.join("target/releases").join(RELEASE);
+    let binary = folder.join("target/debug/kelson");
+    if !binary.is_file() {
+        std::fs::create_dir_all(&folder)?;
+        let archive = folder.join("source.tar");
+        shell::run(
+            root,
+            Command::new("git")
+                .args(["archive", RELEASE, "-o"])
+                .arg(&archive),
+        )
+        .context("the release is built from the history; try `git fetch --unshallow`")?;
+        shell::run(&folder, Command::new("tar").arg("-xf").arg(&archive))?;
+        let mut build = shell::cargo();
+        build.args(["build", "--locked", "--package", "kelson"]);
+        shell::run(
+            &folder,
+            build.env("CARGO_TARGET_DIR", folder.join("target")),
+        )?;
+    }
+    Ok(binary)
+}
