@@ -234,7 +234,7 @@ fn new_token() -> std::io::Result<String> {
     let mut bytes = [0u8; 16];
     let mut random = File::open("/dev/urandom")?;
     random.read_exact(&mut bytes)?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bytes))
 }
 
 #[cfg(test)]

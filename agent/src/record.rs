@@ -203,11 +203,9 @@ pub(crate) fn write_durably(
         let mut file = open_temporary(&temporary)?;
         file.set_len(0)?;
         file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)
+        kelson_durable::commit(&file, &temporary, &path)
     };
-    write().map_err(|source| RecordError::Io { path, source })?;
-    sync(directory)
+    write().map_err(|source| RecordError::Io { path, source })
 }
 
 /// Makes the content of a file durable, or the names in a directory.
@@ -262,11 +260,9 @@ pub(crate) fn write_exit(directory: &Path, record: &ExitedRecord) -> Result<(), 
         let mut file = open_temporary(&temporary)?;
         file.write_all(&content)?;
         file.set_len(content.len() as u64)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)
+        kelson_durable::commit(&file, &temporary, &path)
     };
-    write().map_err(|source| RecordError::Io { path, source })?;
-    sync(directory)
+    write().map_err(|source| RecordError::Io { path, source })
 }
 
 /// Keeps what the next agent must know. It is not synced: where the machine dies, the task dies

@@ -49,10 +49,7 @@ fn unpack(file: &Path, to: &Path) {
         .unwrap()
         .split_whitespace()
         .collect();
-    let pairs = (0..text.len()).step_by(2);
-    let bytes: Vec<u8> = pairs
-        .map(|at| u8::from_str_radix(text.get(at..at + 2).unwrap(), 16).unwrap())
-        .collect();
+    let bytes = hex::decode(text).unwrap();
     fs::write(to.join(file.file_stem().unwrap()), bytes).unwrap();
 }
 

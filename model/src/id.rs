@@ -80,25 +80,11 @@ fn is_lower_hex(text: &str) -> bool {
         .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
 }
 
-/// Lower-case hex digits.
-fn to_hex(bytes: &[u8]) -> String {
-    const DIGITS: [char; 16] = [
-        '0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f',
-    ];
-    let halves = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    halves
-        .filter_map(|half| DIGITS.get(usize::from(half)))
-        .collect()
-}
-
 /// The bytes of as many hex digits as there are.
 fn of_hex<const N: usize>(hex: &str) -> [u8; N] {
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(hex.as_bytes().chunks(2)) {
-        for digit in pair {
-            let digit = char::from(*digit).to_digit(16).unwrap_or_default();
-            *byte = *byte << 4 | u8::try_from(digit).unwrap_or_default();
-        }
+    for (byte, decoded) in bytes.iter_mut().zip(hex::decode(hex).unwrap_or_default()) {
+        *byte = decoded;
     }
     bytes
 }
@@ -136,7 +122,7 @@ impl Digest {
 
     /// The digest of this hash.
     pub fn from_bytes(hash: &[u8; 32]) -> Self {
-        Self(to_hex(hash))
+        Self(hex::encode(hash))
     }
 }
 
@@ -152,7 +138,7 @@ impl Digester {
 
     /// The digest of all pieces, one after the other.
     pub fn finish(self) -> Digest {
-        Digest(to_hex(&sha2::Digest::finalize(self.0)))
+        Digest(hex::encode(sha2::Digest::finalize(self.0)))
     }
 }
 
@@ -211,7 +197,7 @@ impl Revision {
 
     /// The revision of this id.
     pub fn from_bytes(id: &[u8; 20]) -> Self {
-        Self(to_hex(id))
+        Self(hex::encode(id))
     }
 }
 

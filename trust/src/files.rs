@@ -1,8 +1,8 @@
 //! Small files: read up to a limit, written whole and for their owner alone.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use crate::error::TrustError;
@@ -24,29 +24,8 @@ pub(crate) fn make_folder(path: &Path) -> Result<(), TrustError> {
 /// *Guarantees*: whoever reads it sees all of the old content or all of the new one, also after a
 /// crash, and at no time can another user read it.
 pub(crate) fn replace(path: &Path, content: &str) -> Result<(), TrustError> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
-    let beside = path.with_file_name(name);
-    let write = || -> std::io::Result<()> {
-        match fs::remove_file(&beside) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-        let mut options = OpenOptions::new();
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&beside)?;
-        file.write_all(content.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&beside, path)?;
-        let folder = path
-            .parent()
-            .filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
-    };
-    write().map_err(TrustError::io(path))
+    kelson_durable::replace(path, content.as_bytes(), kelson_durable::Mode::Private)
+        .map_err(TrustError::io(path))
 }
 
 /// Removes a file, where it is there.

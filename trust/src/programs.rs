@@ -8,7 +8,6 @@ use kelson_model::time::WallTime;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
 use crate::error::TrustError;
-use crate::secret::hex;
 use crate::signer::{NAME, Signer, unhex};
 
 /// The public key without whose signature a machine takes no program: `ed25519:…`.
@@ -50,7 +49,7 @@ impl PinnedSigner {
 
 impl fmt::Display for PinnedSigner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{NAME}{}", hex(&self.0))
+        write!(f, "{NAME}{}", hex::encode(&self.0))
     }
 }
 

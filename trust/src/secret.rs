@@ -27,7 +27,7 @@ impl Secret {
     /// The system gives no random numbers.
     pub fn random<const N: usize>() -> Result<Self, TrustError> {
         let bytes = Zeroizing::new(random_bytes::<N>()?);
-        Ok(Self(Zeroizing::new(hex(bytes.as_ref()))))
+        Ok(Self(Zeroizing::new(hex::encode(bytes.as_ref()))))
     }
 
     /// The text itself, for where it has to go; never for a log.
@@ -61,13 +61,6 @@ pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], TrustError> {
         filled = filled.saturating_add(more);
     }
     Ok(bytes)
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        text.push_str(&format!("{byte:02x}"));
-        text
-    })
 }
 
 #[cfg(test)]

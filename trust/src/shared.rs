@@ -2,7 +2,7 @@
 
 use ring::hmac;
 
-use crate::secret::{Secret, hex};
+use crate::secret::Secret;
 use crate::token::{hash_of, is_same_hash};
 
 impl Secret {
@@ -13,7 +13,7 @@ impl Secret {
         for part in parts {
             context.update(part);
         }
-        Secret::new(hex(context.sign().as_ref()))
+        Secret::new(hex::encode(context.sign().as_ref()))
     }
 
     /// Whether a text is this secret; the time tells neither where they differ nor its length.

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::error::TrustError;
 use crate::files;
-use crate::secret::{Secret, hex};
+use crate::secret::Secret;
 
 /// What the name of a signer begins with; its public key follows.
 pub(crate) const NAME: &str = "ed25519:";
@@ -74,12 +74,12 @@ impl Signer {
 
     /// What manifests call it.
     pub fn name(&self) -> String {
-        format!("{NAME}{}", hex(self.0.public_key().as_ref()))
+        format!("{NAME}{}", hex::encode(self.0.public_key().as_ref()))
     }
 
     /// Its signature of a text, in hex digits.
     pub(crate) fn signature(&self, text: &str) -> String {
-        hex(self.0.sign(text.as_bytes()).as_ref())
+        hex::encode(self.0.sign(text.as_bytes()).as_ref())
     }
 
     /// The signed certificate of a summary.
@@ -136,9 +136,7 @@ pub fn check_certified(file: &[u8], component: &Digest, wanted: &Certified) -> R
 }
 
 pub(crate) fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    let bytes = (0..text.len()).step_by(2).map(byte);
-    bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
+    hex::decode(text).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

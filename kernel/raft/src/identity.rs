@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -62,12 +62,9 @@ impl FromStr for ClusterId {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let digits: String = text.chars().filter(|digit| *digit != '-').collect();
-        let is_name = digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let number = u128::from_str_radix(&digits, 16);
-        match number {
-            Ok(number) if is_name => Ok(Self(number.to_be_bytes())),
-            Ok(_) | Err(_) => Err(ParseClusterError),
-        }
+        hex::FromHex::from_hex(digits)
+            .map(Self)
+            .map_err(|_| ParseClusterError)
     }
 }
 
@@ -222,7 +219,7 @@ pub(crate) fn ensure_identity(
                 member,
                 beginning,
             };
-            write_durably(&path, &identity.encode())
+            kelson_durable::replace(&path, &identity.encode(), kelson_durable::Mode::Preserve)
                 .map_err(|source| RaftError::io("writing", &path, source))?;
             identity
         }
@@ -247,16 +244,6 @@ pub(crate) fn ensure_identity(
 
 fn first_entry(directory: &Path) -> Option<PathBuf> {
     Some(fs::read_dir(directory).ok()?.next()?.ok()?.path())
-}
-
-/// Writes a small file so that after a crash either all of it is there or nothing.
-fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let unfinished = path.with_extension("tmp");
-    let mut file = File::create(&unfinished)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&unfinished, path)?;
-    sync_directory(path.parent().unwrap_or(Path::new(".")))
 }
 
 /// Makes creations, renames and removals in a directory durable.

@@ -48,10 +48,6 @@ fn append() -> AppendEntriesRequest<TypeConfig> {
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 #[test]
 fn a_request_with_every_kind_of_entry_keeps_its_bytes_and_comes_back_as_it_was() {
     let bytes = put_append(head(), append()).encode_to_vec();
@@ -61,7 +57,7 @@ fn a_request_with_every_kind_of_entry_keeps_its_bytes_and_comes_back_as_it_was()
     let (blank, payload) = ("2a0408031200", "2a0708031a03616263");
     let members = "2a2d080322290a030a01010a040a02010212080801120468313a3112080802120468323a3112080803120468333a31";
     assert_eq!(
-        hex(&bytes),
+        hex::encode(&bytes),
         [
             envelope, leader, previous, committed, blank, payload, members
         ]

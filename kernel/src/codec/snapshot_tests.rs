@@ -92,7 +92,7 @@ fn of_golden_tables() -> State {
 fn a_snapshot_has_the_bytes_of_its_golden() {
     if std::env::var_os("KELSON_BLESS").is_some() {
         let bytes = written(&of_golden_tables());
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = hex::encode(bytes);
         let file = "/src/codec/golden/snapshot-v2.hex";
         std::fs::write(env!("CARGO_MANIFEST_DIR").to_owned() + file, hex + "\n").unwrap();
     }

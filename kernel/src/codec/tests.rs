@@ -41,10 +41,7 @@ fn sample() -> Vec<Entry> {
 }
 
 pub(super) fn unhex(hex: &str) -> Vec<u8> {
-    let pairs = (0..hex.len()).step_by(2);
-    pairs
-        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-        .collect()
+    hex::decode(hex).unwrap()
 }
 
 #[test]

@@ -106,5 +106,5 @@ fn hmac(signed: &[u8]) -> String {
             .finalize()
     };
     let mac = keyed(0x5c, &keyed(0x36, signed));
-    mac.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(mac)
 }

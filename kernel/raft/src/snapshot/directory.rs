@@ -231,9 +231,7 @@ impl SnapshotDirectory {
         if file.path != path {
             let io = |source| SnapshotError::io("taking over", &file.path, source);
             let bytes = fs::metadata(&file.path).map_err(io)?.len();
-            fs::rename(&file.path, &path)
-                .and_then(|()| sync_directory(&self.path))
-                .map_err(io)?;
+            kelson_durable::rename(&file.path, &path).map_err(io)?;
             self.keep(meta.clone(), path.clone(), bytes)?;
         }
         Ok(SnapshotFile { path })

@@ -53,6 +53,8 @@ fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
         return None;
     }
     match room.imports {
+        // Any crate that does I/O may write files.
+        Imports::Only(_) if name == "kelson-durable" && !room.is_core => None,
         Imports::Only(allowed) if allowed.contains(&name) => None,
         Imports::Only([]) => Some(format!("imports {name}, and may import nothing of ours")),
         Imports::Only(allowed) => Some(format!(
