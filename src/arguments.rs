@@ -17,7 +17,7 @@ use crate::{commands, processes};
     disable_help_subcommand = true
 )]
 #[command(
-    after_help = "Exit codes: 0 yes or done; 1 the answer is no; 2 usage or local set-up; 3 nothing is listening; \
+    after_help = "Exit codes: 0 success; 1 check failed; 2 usage or local setup error; 3 cannot connect; \
 4 timed out; 5 refused; 130 interrupted."
 )]
 pub(crate) struct Arguments {
@@ -32,8 +32,8 @@ pub(crate) struct Arguments {
 /// What every verb takes.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Common {
-    /// The kernel's address, or those of several members with commas between [default: that of the
-    /// `kelson dev` of this repository, else those in the credentials, else 127.0.0.1:7460]
+    /// Comma-separated member addresses [default: this repository's `kelson dev`, then the
+    /// credentials file, then 127.0.0.1:7460]
     #[arg(
         long,
         global = true,
@@ -42,8 +42,7 @@ pub(crate) struct Common {
         value_name = "HOST:PORT"
     )]
     pub(crate) addr: Option<String>,
-    /// The file that lets you into a cluster of several machines [default:
-    /// ~/.config/kelson/credentials, where it is there]
+    /// Credentials file for authentication [default: ~/.config/kelson/credentials, if it exists]
     #[arg(
         long,
         global = true,
@@ -65,7 +64,7 @@ pub(crate) struct Common {
     /// All namespaces
     #[arg(short = 'A', long, global = true)]
     pub(crate) all_namespaces: bool,
-    /// How to show the answer
+    /// Output format
     #[arg(
         short,
         long,
@@ -82,115 +81,115 @@ pub(crate) struct Common {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Makes a repository with a first service
+    /// Create a repository with an example Service
     Init(commands::manifests::init::Init),
-    /// Runs everything on this machine, following a git repository
+    /// Run a local development cluster that tracks a git repository
     Dev(processes::dev::Dev),
-    /// Runs a member of the kernel
+    /// Run a control plane member
     Kernel(processes::kernel::Kernel),
-    /// Runs an agent, which runs tasks on this machine
+    /// Run an agent, which executes tasks on this node
     Agent(processes::agent::Agent),
-    /// Lets thousands of agents pretend, to see what a cluster makes of them
+    /// Load-test a cluster with simulated agents
     Simulate(processes::simulate::Simulate),
-    /// Checks manifests, without a kernel
+    /// Validate manifests offline
     Validate(commands::manifests::validate::Validate),
-    /// Prints the manifests that an environment or an overlay comes to
+    /// Print the rendered manifests of an environment or overlay
     Render(commands::manifests::render::Render),
-    /// Shows what manifests would change, with real placements
+    /// Preview manifest changes, including task placement
     Plan(commands::manifests::plan::Plan),
-    /// Puts a plan into a merge request, in place of the one before
+    /// Post or update a plan comment on a merge request
     Comment(commands::manifests::comment::Comment),
-    /// Shows the source and all objects: sync, health, tasks
+    /// Show the sync status, health and tasks of sources and objects
     Status(commands::inspect::status::Status),
-    /// Shows an object as the kernel has it
+    /// Print an object as stored in the cluster
     Get(commands::inspect::get::Get),
-    /// Shows everything about an object, for people
+    /// Show the details of an object
     Describe(commands::inspect::describe::Describe),
-    /// Lists tasks
+    /// List tasks
     Tasks(commands::inspect::tasks::Tasks),
-    /// Lists agents
+    /// List, drain and manage agents
     Agents(commands::cluster::agents::Agents),
-    /// Lists the members of the kernel, or changes who they are
+    /// List and manage control plane members
     Members(commands::cluster::members::Members),
-    /// Lists and asks frameworks; makes, tests and certifies yours
+    /// Inspect, build, test and certify frameworks
     #[command(visible_alias = "framework")]
     Frameworks(commands::framework::command::Frameworks),
-    /// Promotes, pauses or resumes the rollout of a Service
+    /// Promote, pause or resume a Service rollout
     Rollout(commands::workloads::rollout::Rollout),
-    /// Runs one of the actions of a Service, once
+    /// Run a Service action once
     Run(commands::workloads::run::Run),
-    /// Runs, cancels or suspends a Job or CronJob, or lists its runs
+    /// Run, cancel or suspend a Job or CronJob, or list its runs
     Jobs(commands::workloads::jobs::Jobs),
-    /// Lists namespaces, with what each holds and may hold
+    /// List namespaces with their usage and quotas
     Namespaces(commands::cluster::namespaces::Namespaces),
-    /// Lists volumes, or deletes one
+    /// List or delete volumes
     Volumes(commands::workloads::volumes::Volumes),
-    /// Shows what differs from git without a commit
+    /// Show and resolve drift from git
     Drift(commands::gitops::drift::Drift),
-    /// Says why an object is not as it should be
+    /// Explain why an object is pending, unhealthy or out of sync
     Why(commands::inspect::why::Why),
-    /// Lists what has happened
+    /// List events
     Events(commands::inspect::events::Events),
-    /// Shows what tasks write
+    /// Show task logs
     Logs(commands::inspect::logs::Logs),
-    /// Waits for an object, or for all of them
+    /// Wait for objects to reach a condition
     Wait(commands::inspect::wait::Wait),
-    /// Changes fields of an object by hand (git says otherwise: that is drift)
+    /// Change fields of a live object, causing drift from git
     Set(commands::workloads::set::Set),
-    /// Ends a task by hand
+    /// Stop a task
     Stop(commands::workloads::stop::Stop),
-    /// Moves tasks to where they would stand better
+    /// Move tasks to improve placement
     Rebalance(commands::workloads::rebalance::Rebalance),
-    /// Releases a held revision
+    /// Release a held revision
     Confirm(commands::gitops::confirm::Confirm),
-    /// Lists, adds or removes the repositories that are followed
+    /// List, add or remove tracked git repositories
     #[command(visible_alias = "sources")]
     Source(commands::gitops::source::Source),
-    /// Encrypts, edits and rotates the secrets of a repository
+    /// Encrypt, edit and rotate secrets
     #[command(visible_alias = "secrets")]
     Secret(commands::security::secret::Secret),
-    /// Approves a saved plan, for a source that waits for approval
+    /// Approve a saved plan for a source that requires approval
     Apply(commands::manifests::apply::Apply),
-    /// Applies nothing, and puts nothing back, of a source or one object
+    /// Suspend syncing and drift correction for a source or object
     Suspend(commands::gitops::overrides::Suspend),
-    /// Ends a suspension
+    /// Resume a suspended source or object
     Resume(commands::gitops::overrides::Resume),
-    /// Keeps a source at one revision
+    /// Pin a source to a revision
     Pin(commands::gitops::overrides::Pin),
-    /// Ends a pin or a rollback
+    /// Remove a pin or rollback
     Unpin(commands::gitops::source::Which),
-    /// Pins a source to the revision that was healthy before its last change
+    /// Pin a source to the healthy revision before its last change
     Rollback(commands::gitops::overrides::Rollback),
-    /// Gives an environment the revision of the one before it, now
+    /// Promote the preceding environment's revision immediately
     Promote(commands::gitops::overrides::Promote),
-    /// Shows what has become of each revision, by whom and when
+    /// Show the deployment history of revisions
     History(commands::gitops::history::History),
-    /// Goes from a task or an object to its file, commit and author
+    /// Trace a task or object to its file, commit and author
     Trace(commands::gitops::history::Trace),
-    /// Signs and uploads the programs that a Cluster names
+    /// Sign and upload binaries for cluster upgrades
     Cluster(commands::cluster::upgrade::Cluster),
-    /// Saves all that a cluster holds, or says what is in such a file
+    /// Save, inspect or restore a cluster backup
     Snapshot(commands::cluster::snapshot::Snapshot),
-    /// Examines the data directory of a kernel that does not run
+    /// Check the data directory of a stopped member
     Doctor(commands::cluster::doctor::Doctor),
-    /// Lets machines join a cluster of several machines, and people in
+    /// Manage join and login tokens
     Token(commands::security::token::Token),
-    /// Says and changes who may do what
+    /// Manage permissions, authentication and the cluster CA
     Access(commands::security::access::Access),
-    /// Shows who has changed what, and who was refused what
+    /// Show the audit log of changes and denied requests
     Audit(commands::security::audit::Audit),
-    /// Keeps a token, so that you are let into a cluster of several machines
+    /// Log in to a cluster and save the credentials
     Login(commands::security::login::Login),
-    /// Prints the JSON Schema of manifests, for editors
+    /// Print the JSON Schema for manifests
     Schema(commands::manifests::schema::Schema),
-    /// Prints completions for a shell
+    /// Generate shell completions
     Completions(commands::completions::Completions),
-    /// Prints the version
+    /// Print the version
     Version(commands::version::Version),
-    /// Probes addresses by HTTP or TCP (started as a gate of a Service)
+    /// Probe addresses over HTTP or TCP (used as a rollout gate)
     #[command(hide = true)]
     Probe(commands::inspect::probe::Probe),
-    /// Compiles one component within limits (started by the sandbox only)
+    /// Compile a component under resource limits (internal)
     #[command(hide = true)]
     CompileComponent(processes::compile::CompileComponent),
 }

@@ -10,37 +10,37 @@ use super::text::{has_hidden, json_shown, masked, unmasked};
 /// In which form an answer is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Format {
-    /// For people.
+    /// Human-readable table.
     #[default]
     Table,
-    /// For scripts; a line each where the answer goes on.
+    /// JSON, one line per item when streaming.
     Json,
-    /// For people and scripts.
+    /// YAML.
     Yaml,
-    /// For people with a wide screen.
+    /// Table with extra columns.
     Wide,
 }
 
 /// What may be typed behind `-o`: the forms of every answer, and those of one verb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Output {
-    /// For people.
+    /// Human-readable table.
     #[default]
     #[value(alias = "text")]
     Table,
-    /// For scripts; a line each where the answer goes on.
+    /// JSON, one line per item when streaming.
     Json,
-    /// For people and scripts.
+    /// YAML.
     Yaml,
-    /// For people with a wide screen.
+    /// Table with extra columns.
     Wide,
-    /// For tools that show faults beside the code (`validate` and `plan`).
+    /// SARIF for code scanning tools (`validate` and `plan`).
     #[value(hide = true)]
     Sarif,
-    /// For a workflow of GitHub (`validate` and `plan`).
+    /// GitHub Actions annotations (`validate` and `plan`).
     #[value(hide = true)]
     Github,
-    /// For a comment in a merge request (`plan` only).
+    /// Markdown for a merge request comment (`plan` only).
     #[value(hide = true)]
     Markdown,
 }

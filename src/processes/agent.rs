@@ -43,17 +43,17 @@ pub(crate) struct Agent {
 /// What makes an agent, before running it.
 #[derive(Debug, Subcommand)]
 enum AgentVerb {
-    /// Joins a cluster of several machines by a token, and runs
+    /// Join a cluster with a token and run the agent
     Join(Join),
 }
 
 /// What may be typed behind `agent join`.
 #[derive(Debug, Args)]
 struct Join {
-    /// A member, or several with commas between
+    /// Comma-separated member addresses
     #[arg(value_name = "ADDRESS")]
     member: String,
-    /// The line that `kelson token create --role agent` has printed
+    /// Token from `kelson token create --role agent`
     #[arg(
         long,
         env = "KELSON_TOKEN",
@@ -61,8 +61,8 @@ struct Join {
         value_name = "TOKEN"
     )]
     token: String,
-    /// Let this machine leave the cluster that it belongs to, for ever: its tasks go on, also those
-    /// that the new cluster does not know
+    /// Leave the current cluster permanently; tasks keep running, even if unknown to the new
+    /// cluster
     #[arg(long)]
     take_over: bool,
     #[command(flatten)]
@@ -72,7 +72,7 @@ struct Join {
 /// What may be typed to run an agent.
 #[derive(Debug, Args)]
 struct Run {
-    /// Where it keeps everything that survives it
+    /// Directory for persistent state
     #[arg(
         long,
         env = "KELSON_DATA_DIR",
@@ -80,52 +80,50 @@ struct Run {
         value_name = "FOLDER"
     )]
     data_dir: PathBuf,
-    /// The kernel's address, or those of several members with commas between [default: those of the
-    /// cluster that it has joined, else what `KELSON_ADDR` says, else 127.0.0.1:7460]
+    /// Comma-separated member addresses [default: the joined cluster, then `KELSON_ADDR`, then
+    /// 127.0.0.1:7460]
     // `kernel_of` reads the variable: clap would take it for a word typed behind `agent`,
     // and ask for the others where `agent join` follows.
     #[arg(long, value_name = "ADDRESS")]
     kernel: Option<String>,
-    /// The machine's name, for people [default: its host name]
+    /// Node name [default: the host name]
     #[arg(long)]
     name: Option<String>,
-    /// The address that its tasks bind to and are reached at
+    /// Address that tasks bind to and advertise
     #[arg(long, default_value = "127.0.0.1", value_name = "ADDRESS")]
     address: String,
-    /// The cpus that it gives [default: all]
+    /// CPUs to offer [default: all]
     #[arg(long)]
     cpus: Option<MilliCpus>,
-    /// The memory that it gives [default: what its cgroup may use, minus a sixteenth, at most 1
-    /// GiB]
+    /// Memory to offer [default: the cgroup limit, less a 1/16 reserve of at most 1 GiB]
     #[arg(long)]
     memory: Option<Bytes>,
-    /// The disk that it gives [default: that of the data's file system, minus a sixteenth, at most
-    /// 8 GiB]
+    /// Disk to offer [default: the data file system's size, less a 1/16 reserve of at most 8 GiB]
     #[arg(long)]
     disk: Option<Bytes>,
-    /// What else it gives, such as tapes=2 or, without looking for them, gpus=0
+    /// Custom resources, such as tapes=2; gpus=0 disables GPU detection
     #[arg(long = "resource", value_parser = parse_resource, value_name = "NAME=AMOUNT")]
     resources: Vec<(String, Amount)>,
-    /// The ids of devices that it gives, such as gpus=0,1 [default: the nvidia gpus of the machine]
+    /// Device IDs to offer, such as gpus=0,1 [default: detected NVIDIA GPUs]
     #[arg(long = "device", value_parser = parse_devices, value_name = "NAME=ID,ID")]
     devices: Vec<(String, Vec<String>)>,
-    /// The ports that it gives
+    /// Port range for tasks
     #[arg(long, default_value = DEFAULT, value_parser = parse_range, value_name = "FIRST-LAST")]
     port_range: PortRange,
-    /// A label: NAME=VALUE
+    /// Placement attribute: NAME=VALUE
     #[arg(long = "attribute", value_parser = parse_attribute, value_name = "NAME=VALUE")]
     attributes: Vec<(String, String)>,
-    /// How many ended tasks of each slot keep their output
+    /// Number of finished tasks per slot whose logs are retained
     #[arg(long, default_value_t = KeptOutputs::default().tasks, value_name = "TASKS")]
     kept_outputs: u32,
-    /// The most bytes that the outputs of ended tasks take together
+    /// Maximum total size of finished tasks' logs
     #[arg(long, default_value_t = Bytes(KeptOutputs::default().bytes), value_name = "BYTES")]
     kept_output_bytes: Bytes,
-    /// End the tasks when a signal ends it, or its cluster is gone; else they go on, and the next
-    /// agent on the same data takes them over
+    /// Stop tasks on a shutdown signal or when the cluster is gone, instead of leaving them for the
+    /// next agent to adopt
     #[arg(long)]
     stop_tasks: bool,
-    /// End, and leave the tasks, at the end of stdin
+    /// Exit when stdin closes, leaving tasks running
     #[arg(long, hide = true)]
     supervised: bool,
 }

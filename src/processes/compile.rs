@@ -18,10 +18,10 @@ pub(crate) struct CompileComponent {
     /// The component
     #[arg(long, value_name = "FILE")]
     input: PathBuf,
-    /// Where its compiled form goes
+    /// Output path for the compiled component
     #[arg(long, value_name = "FILE")]
     artifact: PathBuf,
-    /// Functions that were compiled before; it may be made or replaced
+    /// Compiled function cache, which may be created or replaced
     #[arg(long, value_name = "FILE")]
     functions: PathBuf,
     /// Bytes of address space

@@ -31,7 +31,7 @@ const ADMIN: &str = "admin.credentials";
 /// What may be typed behind `kernel init`.
 #[derive(Debug, Args)]
 pub(crate) struct Init {
-    /// Where the first member keeps everything; it is made if it is not there
+    /// Data directory of the first member, created if missing
     #[arg(
         long,
         env = "KELSON_DATA_DIR",
@@ -41,8 +41,8 @@ pub(crate) struct Init {
     data_dir: PathBuf,
     #[command(flatten)]
     whereabouts: Typed,
-    /// Whose signature a program needs on every machine, as `kelson cluster key` prints it
-    /// [default: nobody's, and programs are replaced by hand]
+    /// Public key from `kelson cluster key` that must sign upgrade binaries [default: none, so
+    /// upgrades are manual]
     #[arg(long, value_name = "SIGNER")]
     signer: Option<PinnedSigner>,
 }

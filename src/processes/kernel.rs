@@ -85,19 +85,19 @@ pub(crate) struct Kernel {
 /// What makes a member.
 #[derive(Debug, Subcommand)]
 enum KernelVerb {
-    /// Founds a cluster of several machines, beginning with this member
+    /// Initialize a cluster with this node as its first member
     Init(Init),
-    /// Joins a cluster of several machines by a token, as a further member, and runs
+    /// Join a cluster with a token and run as a member
     Join(Box<Join>),
 }
 
 /// What may be typed behind `kernel join`.
 #[derive(Debug, Args)]
 struct Join {
-    /// A member, or several with commas between
+    /// Comma-separated member addresses
     #[arg(value_name = "ADDRESS")]
     member: String,
-    /// The line that `kelson token create --role member` has printed
+    /// Token from `kelson token create --role member`
     #[arg(
         long,
         env = "KELSON_TOKEN",
@@ -114,7 +114,7 @@ struct Join {
 /// What may be typed to run a member.
 #[derive(Debug, Args)]
 struct Run {
-    /// Where it keeps its log and everything else
+    /// Directory for the log and other persistent state
     #[arg(
         long,
         env = "KELSON_DATA_DIR",
@@ -122,31 +122,29 @@ struct Run {
         value_name = "FOLDER"
     )]
     data_dir: PathBuf,
-    /// The local repository that it follows; one whose commits have to be signed is added by
-    /// `kelson source add` instead
+    /// Local repository to track; to require signed commits, use `kelson source add` instead
     #[arg(long, value_name = "REPO")]
     repo: Option<PathBuf>,
-    /// The branch that it follows [default: the one that is checked out]
+    /// Branch to track [default: the current branch]
     #[arg(long, requires = "repo", value_name = "BRANCH")]
     branch: Option<String>,
-    /// The folder of the manifests, from the top of the repository
+    /// Manifest directory, relative to the repository root
     #[arg(long, requires = "repo", value_name = "FOLDER")]
     path: Option<String>,
-    /// Over which time deletions count together before they are held
+    /// Time window in which the prune guard counts deletions
     #[arg(long, default_value = "1h", requires = "repo", value_name = "DURATION")]
     prune_window: Millis,
-    /// What frameworks from git may ask for, each and all together, such as
-    /// memory=256Mi,totalMemory=2Gi
+    /// Individual and total limits for frameworks from git, such as memory=256Mi,totalMemory=2Gi
     #[arg(long, value_name = "LIMITS")]
     framework_limits: Option<Ceiling>,
-    /// Where it takes webhooks of forges, in plain HTTP [default: nowhere]
+    /// Plain HTTP listen address for git webhooks [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     webhooks: Option<String>,
-    /// A file outside the data folder with 32 or more random characters, under which the keys for
-    /// secrets are kept [default: ~/.config/kelson/seal, which it makes]
+    /// File outside the data directory whose 32 or more random characters encrypt the secret keys
+    /// [default: ~/.config/kelson/seal, created if missing]
     #[arg(long, env = "KELSON_SEAL", hide_env_values = true, value_name = "FILE")]
     seal: Option<PathBuf>,
-    /// End at the end of stdin
+    /// Exit when stdin closes
     #[arg(long, hide = true)]
     supervised: bool,
 }

@@ -64,25 +64,24 @@ const FENCED: Duration = Duration::from_secs(5);
 /// What may be typed behind `simulate`.
 #[derive(Debug, Args)]
 pub(crate) struct Simulate {
-    /// A repository: a kernel of its own follows it, with an empty data directory and no other
-    /// agents [default: the agents join the kernel that --addr names, or the `kelson dev` of this
-    /// repository]
+    /// Start a dedicated, empty kernel that tracks this repository [default: join --addr or this
+    /// repository's `kelson dev`]
     #[arg(value_name = "REPO")]
     repo: Option<PathBuf>,
-    /// How many agents there are
+    /// Number of agents
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     agents: u32,
-    /// The cpus that each gives
+    /// CPUs per agent
     #[arg(long, default_value = "8")]
     cpus: MilliCpus,
-    /// The memory that each gives
+    /// Memory per agent
     #[arg(long, default_value = "30Gi", value_name = "BYTES")]
     memory: Bytes,
-    /// How many gpus each has
+    /// GPUs per agent
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     gpus: u8,
-    /// Kinds of agents, with commas between, such as small=8/30Gi,big=64/256Gi: agents are of them
-    /// in turns, and have the attribute class=small
+    /// Agent classes, such as small=8/30Gi,big=64/256Gi, assigned round-robin as the attribute
+    /// class=small
     #[arg(
         long,
         value_delimiter = ',',
@@ -90,34 +89,34 @@ pub(crate) struct Simulate {
         value_name = "NAME=CPUS/MEMORY"
     )]
     classes: Vec<Class>,
-    /// Over how many zones they are spread; they have the attribute zone=zone-1
+    /// Number of zones, assigned as the attribute zone=zone-1
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     zones: usize,
-    /// How long a task takes until it runs: a duration, or any between two, such as 50ms..200ms
+    /// Task startup time: a duration or a range, such as 50ms..200ms
     #[arg(long, default_value = "0s", value_name = "DURATION")]
     start: Span,
-    /// How long a task runs until it ends by itself, likewise [default: until it is stopped]
+    /// Task run time: a duration or a range [default: until stopped]
     #[arg(long, value_name = "DURATION")]
     run: Option<Span>,
-    /// How many tasks fail instead of beginning to run, such as 1%
+    /// Share of tasks that fail to start, such as 1%
     #[arg(long, default_value = "0%", value_name = "SHARE")]
     fail: Share,
-    /// How long the way from an agent to the kernel and back takes: a duration, or any between two
+    /// Round-trip time between agent and kernel: a duration or a range
     #[arg(long, default_value = "0s", value_name = "DURATION")]
     latency: Span,
-    /// How long an agent lives until it dies with its tasks, likewise [default: for ever]
+    /// Time until an agent crashes with its tasks: a duration or a range [default: never]
     #[arg(long, value_name = "DURATION")]
     up: Option<Span>,
-    /// How long it is dead then until it comes back, likewise; 1s at the least
+    /// Downtime after a crash: a duration or a range, at least 1s
     #[arg(long, default_value = "2m", requires = "up", value_name = "DURATION")]
     down: Span,
-    /// Another one draws otherwise which tasks fail, and how long everything takes
+    /// Random seed for failures and durations
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// End this long after all agents are attached [default: at a signal]
+    /// Exit this long after all agents connect [default: run until interrupted]
     #[arg(long = "for", value_name = "DURATION")]
     span: Option<Millis>,
-    /// Where the API of a kernel of its own listens; port 0 picks one
+    /// API listen address of the dedicated kernel; port 0 picks a free port
     #[arg(
         long,
         default_value = "127.0.0.1:0",

@@ -20,14 +20,14 @@ const MAX_FILE: u64 = 64 << 10;
 /// What may be typed of it.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Typed {
-    /// Where it listens, for members, agents and clients alike; port 0 picks one [default: as it
-    /// was told before, else 127.0.0.1:7460]
+    /// Listen address for members, agents and clients; port 0 picks a free port [default: the
+    /// previous address, or 127.0.0.1:7460]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: Option<String>,
-    /// Where others reach it [default: what --listen says]
+    /// Address to advertise [default: the --listen address]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// Its name, for people [default: of the machine, with the port]
+    /// Member name [default: the host name and port]
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
 }

@@ -15,7 +15,7 @@ use crate::output::print;
 /// What may be typed behind `doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
-    /// The data directory of a kernel, or of `kelson dev`
+    /// Data directory of a member or of `kelson dev`
     #[arg(
         long,
         env = "KELSON_DATA_DIR",

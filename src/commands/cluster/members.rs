@@ -25,28 +25,28 @@ pub(crate) struct Members {
 
 #[derive(Debug, Subcommand)]
 enum Change {
-    /// Makes room for a further member, which comes once its kernel runs there
+    /// Register a new member, which joins once its kernel starts
     Add {
-        /// Where it will listen
+        /// Address the member will listen on
         #[arg(value_name = "HOST:PORT")]
         address: String,
-        /// Its name
+        /// Member name
         #[arg(long)]
         name: String,
     },
-    /// Lets a learner vote, once it has caught up
+    /// Promote a learner to voter once it has caught up
     Promote {
-        /// The member, mbr_2
+        /// Member ID, such as mbr_2
         member: MemberId,
     },
-    /// Takes a member out for good
+    /// Remove a member permanently
     Remove {
-        /// The member, mbr_2
+        /// Member ID, such as mbr_2
         member: MemberId,
     },
-    /// Makes a voter the leader
+    /// Transfer leadership to a voter
     Transfer {
-        /// The member, mbr_2
+        /// Member ID, such as mbr_2
         member: MemberId,
     },
 }

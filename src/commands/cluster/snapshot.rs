@@ -33,31 +33,30 @@ pub(crate) struct Snapshot {
 /// What to do with snapshots of a cluster.
 #[derive(Debug, Subcommand)]
 enum SnapshotVerb {
-    /// Saves all that a cluster holds to a file, as of one moment
+    /// Save a consistent snapshot of the cluster state
     Save {
-        /// The file; one that is there is replaced
+        /// Output file, overwritten if it exists
         file: PathBuf,
-        /// Take it from the data directory of a member that does not run, where there is no
-        /// majority any more
+        /// Read a stopped member's data directory, for recovery after quorum loss
         #[arg(long, value_name = "FOLDER")]
         data_dir: Option<PathBuf>,
     },
-    /// Checks a file, and says what is in it
+    /// Verify a snapshot and summarize its contents
     Inspect {
-        /// The file
+        /// Snapshot file
         file: PathBuf,
     },
-    /// Founds a new cluster with what a file holds, and ends; agents come over by `kelson agent
-    /// join --take-over`
+    /// Create a new cluster from a snapshot and exit; move agents with `kelson agent join
+    /// --take-over`
     Restore {
-        /// The file
+        /// Snapshot file
         file: PathBuf,
-        /// Where the first member keeps everything; it is made if it is not there
+        /// Data directory of the first member, created if missing
         #[arg(long, value_name = "FOLDER")]
         data_dir: PathBuf,
         #[command(flatten)]
         whereabouts: Typed,
-        /// Whose signature a program needs on every machine [default: nobody's]
+        /// Public key that must sign upgrade binaries [default: none]
         #[arg(long, value_name = "SIGNER")]
         signer: Option<PinnedSigner>,
     },

@@ -36,30 +36,30 @@ pub(crate) struct Cluster {
 
 #[derive(Debug, Subcommand)]
 enum ClusterVerb {
-    /// Prints the signer of a key, for `kelson kernel init --signer`
+    /// Print the public key for `kelson kernel init --signer`
     Key {
-        /// The private key; it is made if it is not there
+        /// Private key file, created if missing
         file: PathBuf,
     },
-    /// Says that machines may run a program, in FILE.signed; asks no cluster
+    /// Sign a binary offline and write FILE.signed
     Sign {
-        /// The program
+        /// Binary to sign
         file: PathBuf,
-        /// What its `kelson version` says
+        /// Version that the binary's `kelson version` reports
         #[arg(id = "program-version", value_name = "VERSION")]
         version: String,
-        /// The private key of the signer
+        /// Private signing key
         #[arg(long, value_name = "FILE")]
         key: PathBuf,
     },
-    /// Gives a signed program to the members, so that a Cluster may name it
+    /// Upload a signed binary for use in a Cluster manifest
     Upload {
-        /// The program, with FILE.signed beside it
+        /// Binary to upload; FILE.signed must be next to it
         file: PathBuf,
     },
-    /// Lets an upgrade go on that is halted, or waits for workloads that are degraded
+    /// Continue an upgrade that is halted or waiting for degraded workloads
     Retry,
-    /// Reads a command line and says what this program is (started by members and agents only)
+    /// Validate a command line and identify this binary (internal)
     #[command(hide = true)]
     Try {
         #[arg(last = true)]

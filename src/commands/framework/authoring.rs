@@ -36,37 +36,37 @@ const LAST_LINES: usize = 20;
 /// What the author of a framework does.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Authoring {
-    /// Makes a repository with a framework that builds, passes its tests and runs
+    /// Create a framework project with a working scheduler and tests
     New {
-        /// The framework's name, and that of its folder
+        /// Name of the framework and its directory
         name: String,
-        /// Its language
+        /// Programming language
         #[arg(long, default_value = "rust", value_parser = PossibleValuesParser::new(TEMPLATES.map(|it| it.0)))]
         lang: String,
     },
-    /// Builds the project in this folder into frameworks/NAME.wasm
+    /// Build the current project into frameworks/NAME.wasm
     Build {
-        /// Build nothing: lay out the SDK in .kelson/, for editors and native tests
+        /// Only extract the SDK into .kelson/, for editors and native tests
         #[arg(long)]
         sdk: bool,
     },
-    /// Plays scenarios in a simulated cluster
+    /// Run scenarios in a simulated cluster
     Test(Test),
-    /// Says what a component is: kinds, imports, size, digest; with -o json its schemas
+    /// Show a component's kinds, imports, size and digest; -o json adds schemas
     Inspect {
-        /// The component [default: the project in this folder is built]
+        /// Component file [default: build the current project]
         file: Option<PathBuf>,
     },
-    /// Tries a component as a bad week would, and awards alpha, beta or production
+    /// Test a component under injected faults and rate it alpha, beta or production
     Certify(Certify),
-    /// Prints what manifests call the signer of a key, and makes the key where there is none
+    /// Print a key's signer ID for manifests, creating the key if missing
     Signer {
         /// The private key; keep it out of the repository
         key: PathBuf,
     },
-    /// Builds the project whenever it is saved, and has that stand in for the committed component
+    /// Rebuild on every save and run the result in place of the committed component
     Dev,
-    /// Takes the recorded turns of a framework again on this machine, up to the first that differs
+    /// Replay recorded turns locally, stopping at the first difference
     Replay(Replay),
 }
 
@@ -76,7 +76,7 @@ struct Tried {
     /// The scenarios [default: scenarios/*.yaml]
     #[arg(value_name = "FILE")]
     scenarios: Vec<PathBuf>,
-    /// The component [default: the project in this folder is built]
+    /// Component file [default: build the current project]
     #[arg(
         long,
         env = "KELSON_COMPONENT",
@@ -91,13 +91,13 @@ struct Tried {
 pub(crate) struct Test {
     #[command(flatten)]
     tried: Tried,
-    /// Write the transcript of each scenario that passes beside it, as what is meant from now on
+    /// Save each passing scenario's transcript as its expected output
     #[arg(long)]
     bless: bool,
     /// Print the transcripts
     #[arg(long)]
     show: bool,
-    /// Play against a scheduler in the process that has started this one, over stdin and stdout
+    /// Test a scheduler in the parent process, over stdin and stdout
     #[arg(long, conflicts_with_all = ["scenarios", "bless", "show"])]
     serve: bool,
 }
@@ -107,17 +107,17 @@ pub(crate) struct Test {
 pub(crate) struct Certify {
     #[command(flatten)]
     tried: Tried,
-    /// Check up to this level, and fail where it is not reached: alpha, beta or production
+    /// Required certification level: alpha, beta or production
     #[arg(long)]
     level: Option<Level>,
-    /// Make this check alone, after `scenarios`, and award nothing
+    /// Run only `scenarios` and this check, without awarding a level
     #[arg(long, value_name = "CHECK", conflicts_with_all = ["level", "sign"])]
     #[arg(value_parser = clap::builder::PossibleValuesParser::new(Check::names()))]
     only: Option<String>,
-    /// With how many seeds it is drawn which turns are restored
+    /// Number of random seeds for choosing which turns to restore
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     seeds: u32,
-    /// The version that it is to take over from
+    /// Previous version to test the upgrade from
     #[arg(long, value_name = "FILE")]
     previous: Option<PathBuf>,
     /// Sign the summary with this key, and write it to frameworks/NAME.certificate.json

@@ -58,59 +58,59 @@ enum Verb {
 /// What to do with those of a cluster.
 #[derive(Debug, Subcommand)]
 enum FrameworkVerb {
-    /// Lists frameworks and their seats
+    /// List frameworks and their seats
     List(Listing),
-    /// Lets a framework's seat that waits after a fault try again at once
+    /// Retry a failed seat immediately, skipping its backoff
     Reset {
         /// The framework's name
         framework: String,
     },
-    /// Has a scheduler skip a workload that it fails over, until that changes; its tasks run on
+    /// Skip a workload that crashes its scheduler until it changes; its tasks keep running
     Skip {
         /// The workload: [Kind/]name
         object: Target,
-        /// Have it scheduled again
+        /// Resume scheduling the workload
         #[arg(long)]
         undo: bool,
     },
-    /// Has the leader record the newest turns of a seat, for `replay`
+    /// Record a seat's latest turns on the leader, for `replay`
     Record {
         /// The framework's name
         framework: String,
-        /// End that, and drop what was recorded
+        /// Stop and discard the recording
         #[arg(long)]
         stop: bool,
     },
-    /// Shows what a framework's schedulers wrote, void turns included
+    /// Show scheduler logs, including aborted turns
     Logs {
         /// The framework's name
         framework: String,
-        /// How many lines
+        /// Number of lines to show
         #[arg(long, default_value_t = 200, value_name = "LINES")]
         tail: usize,
     },
-    /// Shows what each seat's turns have used: time, fuel, memory; and what was void or refused
+    /// Show each seat's time, fuel and memory usage, aborts and rejections
     Top,
-    /// Asks a framework's scheduler something; nothing is changed
+    /// Send a read-only query to a scheduler
     Query {
         /// The framework's name
         framework: String,
-        /// The verb, one of the framework's own
+        /// Command defined by the framework
         verb: String,
-        /// Its arguments
+        /// Arguments for the command
         #[arg(default_value = "null", value_name = "JSON")]
         arguments: String,
     },
-    /// Asks a framework's scheduler to change something, and waits for its answer
+    /// Send a command to a scheduler and wait for the response
     Call {
         /// The framework's name
         framework: String,
-        /// The verb, one of the framework's own
+        /// Command defined by the framework
         verb: String,
-        /// Its arguments
+        /// Arguments for the command
         #[arg(default_value = "null", value_name = "JSON")]
         arguments: String,
-        /// How long to wait for the answer (100ms, 30s, 10m)
+        /// Maximum time to wait for the response (100ms, 30s, 10m)
         #[arg(long, value_name = "DURATION", default_value = "30s")]
         timeout: Millis,
     },

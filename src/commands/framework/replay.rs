@@ -23,19 +23,18 @@ const MOST_BYTES: usize = 512 << 20;
 /// What may be typed behind `replay`.
 #[derive(Debug, Args)]
 pub(crate) struct Replay {
-    /// The framework whose seat in the namespace of -n is recorded [default: that of the component]
+    /// Framework being recorded in the namespace given by -n [default: the component's]
     framework: Option<String>,
-    /// The component [default: the one in the box of that name, else the project in this folder is
-    /// built]
+    /// Component file [default: the built-in of that name, or build the current project]
     #[arg(long, value_name = "FILE")]
     component: Option<PathBuf>,
-    /// Keep the recording in a file
+    /// Save the recording to a file
     #[arg(long, value_name = "FILE", conflicts_with = "from")]
     save: Option<PathBuf>,
-    /// Take the turns of such a file, without a kernel
+    /// Replay a saved recording offline
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Show what each turn wishes for, and wait for Enter before the next
+    /// Show each turn's requested actions and wait for Enter
     #[arg(long)]
     step: bool,
 }

@@ -19,13 +19,12 @@ use crate::output::{plain, print, say};
 /// What may be typed behind `confirm`.
 #[derive(Debug, Args)]
 pub(crate) struct Confirm {
-    /// The revision: at least its first seven digits, as `kelson status` shows it, or anything that
-    /// the repository here knows (HEAD)
+    /// Commit hash (at least seven digits) or local git reference, such as HEAD
     revision: String,
-    /// Which hold, where there are several: its reason, such as PruneGuard
+    /// Select one of several holds by reason, such as PruneGuard
     #[arg(long, value_name = "REASON")]
     hold: Option<String>,
-    /// Which source or environment, where several hold that revision
+    /// Source or environment, if several hold the revision
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
 }

@@ -32,11 +32,11 @@ pub(crate) struct Drift {
 /// What to do about drift; otherwise it is listed.
 #[derive(Debug, Subcommand)]
 enum DriftVerb {
-    /// Lists what differs, and what did
+    /// List current and past drift
     List(List),
-    /// The same, with each field on a line and its values whole
+    /// Show drift with one field per line and full values
     Show(List),
-    /// Lists it again whenever it has changed
+    /// List drift whenever it changes
     Watch(List),
     #[command(flatten)]
     Undrift(Undrift),
@@ -51,10 +51,10 @@ struct List {
     /// Only the objects of this source or environment, in any namespace unless -n names one
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
-    /// Exit with 1 when something differs now, in any namespace unless -n names one
+    /// Exit with 1 if there is drift, in any namespace unless -n is given
     #[arg(long)]
     exit_code: bool,
-    /// Only what matters this much or more: low, medium or high
+    /// Minimum severity: low, medium or high
     #[arg(long, default_value = "low", value_name = "SEVERITY", value_parser = severity)]
     severity: Severity,
     #[command(flatten)]

@@ -23,21 +23,21 @@ use crate::output::{Cell, Table, print, say};
 /// The ways out.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Undrift {
-    /// Prints a patch by which the clone here says what was set by hand: `| git apply`
+    /// Print a patch that adds manual changes to the local manifests; pipe it to `git apply`
     Accept {
         /// The object
         #[arg(value_name = "[KIND/]NAME")]
         object: Target,
     },
-    /// Sets back what was set by hand, where the cluster does not by itself
+    /// Revert manual changes that are not corrected automatically
     Revert {
         /// The object
         #[arg(value_name = "[KIND/]NAME")]
         object: Target,
     },
-    /// Lists the objects whose source is gone; any source with a manifest of one takes it over
+    /// List objects whose source was removed; any source that declares one adopts it
     Orphans {
-        /// Removes this one, and ends its tasks
+        /// Delete this orphan and stop its tasks
         #[arg(long, value_name = "[KIND/]NAME")]
         delete: Option<Target>,
     },

@@ -29,25 +29,25 @@ use crate::output::{
 /// What may be typed behind `history`.
 #[derive(Debug, Args)]
 pub(crate) struct History {
-    /// Only what has touched this object
+    /// Filter by affected object
     #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
-    /// Only of this source or environment
+    /// Filter by source or environment
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
-    /// Only of the revision that begins so
+    /// Filter by revision prefix
     #[arg(long, value_name = "DIGITS")]
     revision: Option<String>,
-    /// Only since so long ago (2h), or since a time (2030-01-31T09:00:00Z)
+    /// Start at a relative (2h) or absolute time (2030-01-31T09:00:00Z)
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     since: Option<u64>,
-    /// Only by somebody whose name has this in it
+    /// Filter by part of a user's name
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
-    /// Only with one of these outcomes (refused,held)
+    /// Filter by outcome (refused,held)
     #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = outcome_of)]
     outcome: Vec<Outcome>,
-    /// How many of the newest rows; 0 for all that are kept
+    /// Number of recent rows to show; 0 shows all
     #[arg(long, default_value_t = 50, value_name = "ROWS")]
     last: usize,
 }

@@ -29,10 +29,10 @@ use crate::exit::{Exit, Failure};
 /// What is said of every override.
 #[derive(Debug, Args)]
 struct Terms {
-    /// Why, for whoever finds it
+    /// Reason to record
     #[arg(long, value_name = "TEXT")]
     reason: String,
-    /// For how long (30m, 2h) [default: until it is ended]
+    /// Duration (30m, 2h) [default: no expiry]
     #[arg(long = "for", value_name = "DURATION")]
     lasts: Option<Millis>,
 }
@@ -40,7 +40,7 @@ struct Terms {
 /// What may be typed behind `resume`.
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
-    /// One object; without it, the whole source
+    /// Target object [default: the whole source]
     #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
     #[command(flatten)]
@@ -59,8 +59,7 @@ pub(crate) struct Suspend {
 /// What may be typed behind `pin`.
 #[derive(Debug, Args)]
 pub(crate) struct Pin {
-    /// The first digits of a revision in `kelson history`, all 40 of any other, or anything that
-    /// the repository here knows
+    /// Revision prefix from `kelson history`, full commit hash, or local git reference
     revision: String,
     #[command(flatten)]
     which: Which,
@@ -80,11 +79,10 @@ pub(crate) struct Rollback {
 /// What may be typed behind `promote`.
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
-    /// The environment that gets the revision of the one before it; with --git, the one whose
-    /// revision is tagged
+    /// Environment to promote to; with --git, the environment whose revision is tagged
     #[arg(required_unless_present = "source")]
     environment: Option<String>,
-    /// The same, as other verbs take it
+    /// Alternative to the environment argument
     #[arg(
         long,
         visible_alias = "env",
@@ -92,17 +90,16 @@ pub(crate) struct Promote {
         conflicts_with = "environment"
     )]
     source: Option<String>,
-    /// Also where the revision is not healthy there
+    /// Promote even if the revision is unhealthy
     #[arg(long)]
     force: bool,
-    /// Moves this tag to the revision, in the repository here and at its origin, for other clusters
-    /// to follow
+    /// Move this tag to the revision, locally and on origin, for other clusters to track
     #[arg(long, value_name = "TAG")]
     git: Option<String>,
-    /// Why, for whoever finds it [default: where it has come from]
+    /// Reason to record [default: the revision's origin]
     #[arg(long, value_name = "TEXT", conflicts_with = "git")]
     reason: Option<String>,
-    /// For how long (30m, 2h); then what has soaked is promoted [default: until the next one]
+    /// Duration (30m, 2h) before automatic promotion resumes [default: until the next promotion]
     #[arg(long = "for", value_name = "DURATION", conflicts_with = "git")]
     lasts: Option<Millis>,
 }

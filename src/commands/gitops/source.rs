@@ -35,23 +35,23 @@ pub(crate) struct Source {
 /// What to do with sources; otherwise they are listed.
 #[derive(Debug, Subcommand)]
 enum SourceVerb {
-    /// Lists the sources
+    /// List sources
     List,
-    /// Follows a repository, or changes one that was added so
+    /// Track a repository, or update a source created by this command
     Add(Box<Add>),
-    /// Follows a repository that was added so no more; its objects stay, as orphans
+    /// Remove a source created by `add`, leaving its objects as orphans
     Remove {
         /// The source
         name: String,
-        /// Also where its objects go with it (onRemove: delete)
+        /// Proceed even if its objects will be deleted (onRemove: delete)
         #[arg(long)]
         yes: bool,
     },
-    /// Has the repository of a source looked at now, and says what has come of it
+    /// Fetch a source now and report the result
     Fetch {
         /// The source [default: the only one]
         name: Option<String>,
-        /// How long to wait for that
+        /// Maximum time to wait
         #[arg(long, default_value = "2m", value_name = "DURATION")]
         timeout: Millis,
     },
@@ -60,14 +60,14 @@ enum SourceVerb {
 /// What may be typed behind `source add`.
 #[derive(Debug, Args)]
 struct Add {
-    /// What it is called
+    /// Source name
     name: String,
     /// https://…, ssh://…, git@host:path or file://…
     url: String,
-    /// The branch [default: the one that its HEAD names]
+    /// Branch to track [default: the remote's HEAD]
     #[arg(long, group = "which")]
     branch: Option<String>,
-    /// A tag, in place of a branch
+    /// Tag to track instead of a branch
     #[arg(long, group = "which")]
     tag: Option<String>,
     /// One commit: 40 hex digits
@@ -76,22 +76,22 @@ struct Add {
     /// The highest tag in a range, such as '>=1.2, <2'
     #[arg(long, group = "which", value_name = "RANGE")]
     semver: Option<String>,
-    /// The folder of the manifests [default: kelson/ if it is there, else the top]
+    /// Manifest directory [default: kelson/ if it exists, otherwise the root]
     #[arg(long, value_name = "FOLDER")]
     path: Option<String>,
-    /// How often it is asked [default: 30s]
+    /// Polling interval [default: 30s]
     #[arg(long, value_name = "DURATION")]
     interval: Option<String>,
-    /// The name of credentials that the members hold
+    /// Name of git credentials stored on the members
     #[arg(long, value_name = "NAME")]
     login: Option<String>,
-    /// The name of the secret, held by the members, with which its webhooks are signed
+    /// Name of the webhook signing secret stored on the members
     #[arg(long, value_name = "NAME")]
     webhook: Option<String>,
-    /// A public key, SSH or OpenPGP, by which the newest commit has to be signed; may be repeated
+    /// SSH or OpenPGP public key that must sign the latest commit; may be repeated
     #[arg(long, value_name = "FILE")]
     signer: Vec<PathBuf>,
-    /// It may also have Sources, Environments, Policies, Frameworks, Namespaces, AgentPools and the
+    /// Also allow Sources, Environments, Policies, Frameworks, Namespaces, AgentPools and the
     /// Cluster
     #[arg(long)]
     all_kinds: bool,
@@ -103,8 +103,7 @@ struct Add {
 /// Which source a verb is about.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Which {
-    /// The source or environment: its name as `kelson source` shows it, or the last word of that
-    /// [default: the only one]
+    /// Source or environment name from `kelson source`, or its last segment [default: the only one]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     pub(crate) source: Option<String>,
 }

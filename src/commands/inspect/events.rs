@@ -25,13 +25,13 @@ const MISSED: &str =
 /// What may be typed behind `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Only what is about this object
+    /// Filter by object
     #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
-    /// Only what came after this state
+    /// Show only events after this state index
     #[arg(long, value_name = "INDEX", default_value_t = 0)]
     since: u64,
-    /// Go on (with -o json, a line each)
+    /// Stream new events (one per line with -o json)
     #[arg(short, long, short_alias = 'f', alias = "follow")]
     watch: bool,
     #[command(flatten)]

@@ -14,7 +14,7 @@ use crate::output::{Cell, Palette, Table, say, to_yaml};
 /// What may be typed behind `get`.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// The object; all of them where it is absent
+    /// Object to print [default: all]
     #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
     #[command(flatten)]

@@ -26,16 +26,16 @@ use crate::output::{Format, emit, plain, say};
 /// What may be typed behind `logs`.
 #[derive(Debug, Args)]
 pub(crate) struct Logs {
-    /// A task (tsk_7, web.0), or an object: all its tasks that have not ended
+    /// A task (tsk_7, web.0), or an object to select all its active tasks
     #[arg(value_name = "TASK|[KIND/]NAME")]
     what: String,
-    /// Go on
+    /// Stream new output
     #[arg(short, long)]
     follow: bool,
     /// Only this stream
     #[arg(long, value_enum)]
     stream: Option<Stream>,
-    /// How many bytes of the end of each stream
+    /// Number of bytes to show from the end of each stream
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 10)]
     tail: u64,
 }
@@ -43,9 +43,9 @@ pub(crate) struct Logs {
 /// One of a task's two streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Stream {
-    /// What it prints.
+    /// Standard output.
     Stdout,
-    /// What it says.
+    /// Standard error.
     Stderr,
 }
 

@@ -13,22 +13,22 @@ use crate::output::say;
 /// What may be typed behind `probe`.
 #[derive(Debug, Args)]
 pub(crate) struct Probe {
-    /// Whom to probe, with commas between
+    /// Comma-separated addresses to probe
     #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = target)]
     targets: Vec<(String, u16)>,
-    /// GET this path, and take a status of 200 to 399 [default: only connect]
+    /// GET this path and expect status 200 to 399 [default: TCP connect only]
     #[arg(long, value_parser = path)]
     path: Option<String>,
-    /// How often each is probed
+    /// Number of probes per address
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     times: u32,
-    /// How many probes may fail in all
+    /// Total number of failures to tolerate
     #[arg(long, default_value_t = 0)]
     tolerate: u32,
-    /// The pause between two rounds
+    /// Delay between rounds
     #[arg(long, default_value = "1s", value_parser = duration)]
     interval: Millis,
-    /// After which a probe has failed
+    /// Timeout for each probe
     #[arg(long, default_value = "2s", value_parser = duration)]
     timeout: Millis,
 }

@@ -22,7 +22,7 @@ pub(crate) struct Status {
     /// Only these objects
     #[arg(value_name = "[KIND/]NAME")]
     objects: Vec<Target>,
-    /// The health of groups of them: source, namespace, folder, or label:KEY
+    /// Group health by source, namespace, folder, or label:KEY
     #[arg(long, value_name = "WHAT")]
     by: Option<By>,
     #[command(flatten)]

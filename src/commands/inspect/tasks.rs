@@ -18,7 +18,7 @@ pub(crate) struct Tasks {
     /// Only the tasks of these objects
     #[arg(value_name = "[KIND/]NAME")]
     objects: Vec<Target>,
-    /// Only tasks that have not ended
+    /// Show only active tasks
     #[arg(long)]
     live: bool,
     #[command(flatten)]

@@ -35,20 +35,20 @@ use crate::output::{Palette, fault, print, say};
 /// What may be typed behind `wait`.
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
-    /// The object; all of them where it is absent
+    /// Object to print [default: all]
     #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
-    /// What to wait for
+    /// Condition to wait for
     #[arg(long = "for", value_enum, default_value = "healthy")]
     what: Wanted,
-    /// Only once this revision is in: a commit, or anything that the repository here knows (HEAD)
-    /// [default: the newest commit of the branch that `dev` follows here]
+    /// Commit or local git reference that must be applied first [default: the head of the branch
+    /// that `dev` tracks]
     #[arg(long, value_name = "REVISION")]
     revision: Option<String>,
     /// Only the objects of this source or environment, and its revision
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
-    /// How long (100ms, 30s, 10m, 2h)
+    /// Maximum time to wait (100ms, 30s, 10m, 2h)
     #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = parse_duration)]
     timeout: Duration,
 }

@@ -14,7 +14,7 @@ use crate::output::{Palette, Tint, plain, print};
 /// What may be typed behind `why`.
 #[derive(Debug, Args)]
 pub(crate) struct Why {
-    /// The object, or what a manifest calls one that was never accepted
+    /// Object name, which may come from a rejected manifest
     #[arg(value_name = "[KIND/]NAME")]
     object: Target,
     #[command(flatten)]

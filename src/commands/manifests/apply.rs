@@ -38,10 +38,10 @@ const DAY: Millis = Millis(24 * 60 * 60_000);
 /// What may be typed behind `apply`.
 #[derive(Debug, Args)]
 pub(crate) struct Apply {
-    /// What `kelson plan --out` has saved
+    /// Plan file from `kelson plan --out`
     file: PathBuf,
-    /// For how long an approval waits for a commit that comes to this plan [default: 24h], or a
-    /// pin holds [default: until it is ended]
+    /// Lifetime of the approval while it awaits a matching commit [default: 24h], or of the pin
+    /// [default: no expiry]
     #[arg(long = "for", value_name = "DURATION")]
     lasts: Option<Millis>,
 }

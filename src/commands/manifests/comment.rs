@@ -23,13 +23,13 @@ const MAX_BYTES: u64 = 65_536;
 #[derive(Debug, Args)]
 #[command(after_help = "The forge's token is read from KELSON_FORGE_TOKEN.")]
 pub(crate) struct Comment {
-    /// What `kelson plan -o markdown` has printed
+    /// Output of `kelson plan -o markdown`
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// github, gitlab or gitea
     #[arg(long, value_name = "FORGE")]
     forge: Dialect,
-    /// The root of the forge's API
+    /// Base URL of the forge's API
     #[arg(long, value_name = "URL")]
     api: String,
     /// The repository

@@ -17,7 +17,7 @@ use crate::output::{print, say};
 /// What may be typed behind `init`.
 #[derive(Debug, Args)]
 pub(crate) struct Init {
-    /// Where; it is made if it is not there
+    /// Target directory, created if missing
     #[arg(value_name = "FOLDER", default_value = ".")]
     folder: PathBuf,
 }

@@ -23,17 +23,17 @@ use crate::processes::compile::compiler;
 /// Which manifests.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Where {
-    /// The repository, or a folder in it
+    /// Repository, or a directory inside it
     #[arg(value_name = "REPO", default_value = ".")]
     pub(crate) repo: PathBuf,
     /// A commit, branch or tag, instead of the working tree
     #[arg(long = "ref", value_name = "REF")]
     pub(crate) reference: Option<String>,
-    /// The folder of the manifests, from the top of the repository [default: kelson/ if it is
-    /// there, else the top]
+    /// Manifest directory, relative to the repository root [default: kelson/ if it exists,
+    /// otherwise the root]
     #[arg(long, value_name = "FOLDER")]
     pub(crate) path: Option<String>,
-    /// The objects of this Overlay, instead of the plain manifests
+    /// Apply this Overlay to the manifests
     #[arg(long, value_name = "NAME")]
     pub(crate) overlay: Option<String>,
 }

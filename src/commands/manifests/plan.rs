@@ -28,20 +28,20 @@ use crate::output::{Palette, Tint, emit, fault, plain, print, reviewed, say};
 /// What may be typed behind `plan`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Besides the common forms, -o markdown prints a comment for a merge request, -o \
-sarif a log of SARIF 2.1.0, and -o github commands of a GitHub workflow."
+    after_help = "Additional formats: -o markdown prints a comment for a merge request, -o \
+sarif SARIF 2.1.0, and -o github GitHub Actions annotations."
 )]
 pub(crate) struct Plan {
     #[command(flatten)]
     place: Where,
-    /// The source or environment that the manifests are for [default: the first that has applied a
-    /// commit of this repository, or the only one]
+    /// Target source or environment [default: the first that applied a commit of this repository,
+    /// or the only one]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
-    /// Saves the plan for `kelson apply`
+    /// Save the plan for `kelson apply`
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Exit with 1 when something would change
+    /// Exit with 1 if the plan has changes
     #[arg(long)]
     exit_code: bool,
 }

@@ -17,10 +17,10 @@ use crate::output::{Format, Palette, emit, fault, print, say, to_yaml};
 pub(crate) struct Render {
     #[command(flatten)]
     place: Where,
-    /// The overlay that this Environment names
+    /// Use this Environment's overlay
     #[arg(long, value_name = "NAME", conflicts_with = "overlay")]
     env: Option<String>,
-    /// With all defaults, as a Policy sees them
+    /// Include default values, as a Policy sees them
     #[arg(long)]
     defaults: bool,
 }

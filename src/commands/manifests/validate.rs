@@ -19,13 +19,13 @@ use crate::output::{Output, Palette, Tint, emit, fault, github, plain, print, sa
 /// What may be typed behind `validate`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Besides the common forms, -o sarif prints a log of SARIF 2.1.0, and -o \
-github commands of a GitHub workflow."
+    after_help = "Additional formats: -o sarif prints SARIF 2.1.0, and -o \
+github GitHub Actions annotations."
 )]
 pub(crate) struct Validate {
     #[command(flatten)]
     place: Where,
-    /// Write what is meant beyond doubt into the files, and say what was written
+    /// Apply unambiguous fixes to the files and report them
     #[arg(long, conflicts_with = "reference")]
     fix: bool,
 }

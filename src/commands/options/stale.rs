@@ -6,8 +6,7 @@ use kelson_client::Client;
 /// How new an answer has to be.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Freshness {
-    /// Take what the member that answers has, although others may know more; it needs no leader.
-    /// With an index, it is waited for until it has come that far
+    /// Allow a stale read, which needs no leader. With an index, wait until the member reaches it
     #[arg(
         long,
         value_name = "INDEX",

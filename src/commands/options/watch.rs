@@ -19,7 +19,7 @@ const ROWS: &str = "object,task,agent,framework,source,drift";
 /// Whether to go on.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Watching {
-    /// Show the answer again whenever it has changed (with -o json, a line each)
+    /// Print again on every change (one line each with -o json)
     #[arg(short, long)]
     pub(crate) watch: bool,
 }

@@ -32,74 +32,74 @@ pub(crate) struct Access {
 /// What to do with the rules.
 #[derive(Debug, Subcommand)]
 enum AccessVerb {
-    /// Lists the roles that were granted
+    /// List granted roles
     List,
-    /// Gives somebody a role: everywhere, or with -n in one namespace and below
+    /// Grant a role cluster-wide, or with -n in a namespace and its descendants
     Grant {
-        /// A name as in a token or a certificate, oidc:NAME, or group:NAME
+        /// Token or certificate name, oidc:NAME, or group:NAME
         who: Subject,
         /// reader, operator or admin
         role: Role,
     },
-    /// Takes back what somebody was granted: everything, or with -n in that namespace
+    /// Revoke all of a user's roles, or with -n those in one namespace
     Revoke {
-        /// As it was granted
+        /// Name used in `grant`
         who: Subject,
     },
-    /// Lets nobody of a name in any more, whatever they show: who has left, what was stolen
+    /// Lock out an identity, even if its credentials are valid
     Lock {
-        /// A person as in `grant`, an agent such as agt_7, or group:NAME
+        /// A user as in `grant`, an agent such as agt_7, or group:NAME
         who: Subject,
     },
-    /// Lets them in again, with what they had
+    /// Unlock an identity, restoring its roles
     Unlock {
-        /// As they were locked out
+        /// Name used in `lock`
         who: Subject,
     },
-    /// The identity provider (OpenID Connect) whose tokens let people in, and how they log in
+    /// Show or configure the OpenID Connect identity provider
     Provider {
         #[command(subcommand)]
         verb: Option<ProviderVerb>,
     },
-    /// Says whether somebody has a role, and why; exit 1 where not
+    /// Check whether a user has a role and explain why; exit with 1 if not
     Check {
-        /// As it is granted
+        /// Name used in `grant`
         who: Subject,
         /// reader, operator or admin
         role: Role,
     },
-    /// Says who you are to the cluster, and which roles you have
+    /// Show your identity and roles
     Whoami,
-    /// The CA of the cluster, and how another one takes its place
+    /// Show or rotate the cluster's certificate authority (CA)
     Ca {
         #[command(subcommand)]
         step: Option<Step>,
     },
-    /// Renews your credentials while a CA is replaced: whom they believe, and their certificate
+    /// Renew your certificate and trusted CAs during a CA rotation
     Renew,
 }
 
 /// What to do with the identity provider.
 #[derive(Debug, Subcommand)]
 enum ProviderVerb {
-    /// Lets people in by the tokens of a provider, instead of the one before
+    /// Set or replace the identity provider
     Set {
-        /// What its tokens say of who has issued them: https://accounts.example.com
+        /// Token issuer, such as https://accounts.example.com
         issuer: String,
-        /// For whom they have to be: the id of the client that is registered there
+        /// Required audience: the client ID registered with the provider
         #[arg(long, value_name = "ID")]
         audience: String,
-        /// The claim that holds a person's name
+        /// Claim containing the user's name
         #[arg(long, default_value = "email", value_name = "CLAIM")]
         name_claim: String,
-        /// The claim that holds their groups
+        /// Claim containing the user's groups
         #[arg(long, default_value = "groups", value_name = "CLAIM")]
         groups_claim: String,
-        /// Its keys, a JWK set: an https address or a file [default: where the issuer says]
+        /// JWK set, as an HTTPS URL or a file [default: discovered from the issuer]
         #[arg(long, value_name = "URL|FILE")]
         keys: Option<String>,
     },
-    /// Lets nobody in by such tokens any more
+    /// Disable OpenID Connect authentication
     Remove,
 }
 

@@ -14,16 +14,16 @@ const PATH: &str = "/v1/audit";
 /// What may be typed behind `audit`.
 #[derive(Debug, Args)]
 pub(crate) struct Audit {
-    /// Only what came after this entry of the log, oldest first [default: the newest]
+    /// Show entries after this log index, oldest first [default: the latest entries]
     #[arg(long, value_name = "INDEX")]
     since: Option<u64>,
-    /// How many changes
+    /// Number of changes to show
     #[arg(long, default_value_t = 50, value_name = "CHANGES")]
     last: usize,
-    /// Goes on with each change, from --since on where it is given; with -o json a line for each
+    /// Stream changes, starting at --since if given (one per line with -o json)
     #[arg(long)]
     follow: bool,
-    /// What the members have refused, instead of what was changed
+    /// Show denied requests instead of changes
     #[arg(long, conflicts_with_all = ["since", "follow"])]
     refused: bool,
 }

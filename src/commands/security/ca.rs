@@ -24,17 +24,17 @@ const NAMED: usize = 5;
 /// A step from one CA to the next.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Step {
-    /// Makes a new CA, which all machines believe beside the old one
+    /// Create a new CA, trusted alongside the old one
     Begin,
-    /// Lets the new CA certify, once all machines believe it
+    /// Issue certificates from the new CA once all nodes trust it
     Certify {
-        /// Leave agents behind that have not followed; they join anew
+        /// Proceed without lagging agents, which must then rejoin
         #[arg(long)]
         anyway: bool,
     },
-    /// Believes the old CA no more, once no machine needs it
+    /// Stop trusting the old CA once no node needs it
     Drop {
-        /// Leave agents behind that have not followed; they join anew
+        /// Proceed without lagging agents, which must then rejoin
         #[arg(long)]
         anyway: bool,
     },

@@ -18,10 +18,10 @@ use crate::output::say;
 /// What may be typed behind `login`.
 #[derive(Debug, Args)]
 pub(crate) struct Login {
-    /// A member, or several with commas between
+    /// Comma-separated member addresses
     #[arg(value_name = "ADDRESS")]
     address: String,
-    /// The line that `kelson token create` has printed
+    /// Token from `kelson token create`
     #[arg(
         long,
         env = "KELSON_TOKEN",
@@ -30,10 +30,10 @@ pub(crate) struct Login {
         required_unless_present = "command"
     )]
     token: Option<String>,
-    /// A command that prints a token of the cluster's identity provider, run whenever one is needed
+    /// Command that prints an identity provider token, run whenever one is needed
     #[arg(long, value_name = "COMMAND", requires = "authority")]
     command: Option<String>,
-    /// The fingerprint of the cluster's CA, as `kelson access provider` prints it
+    /// CA fingerprint from `kelson access provider`
     #[arg(long, value_name = "sha256:…", requires = "command")]
     authority: Option<Digest>,
 }

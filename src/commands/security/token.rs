@@ -22,27 +22,27 @@ pub(crate) struct Token {
 /// What to do with tokens.
 #[derive(Debug, Subcommand)]
 enum TokenVerb {
-    /// Makes a token, and prints its line: this is the only time that it is told
+    /// Create and print a token; it is shown only once
     Create {
-        /// What whoever shows it becomes: member, agent, reader, operator or admin; the last three
-        /// are for people, with -n in one namespace and below
+        /// Role: member or agent for nodes; reader, operator or admin for users, limited by -n to a
+        /// namespace and its descendants
         #[arg(long)]
         role: Role,
-        /// How long it holds
+        /// Token lifetime
         #[arg(long, default_value = "1h", value_name = "DURATION")]
         ttl: Millis,
-        /// How many machines may join by it [default: 1]
+        /// Number of nodes that can join with the token [default: 1]
         #[arg(long, value_name = "MACHINES")]
         uses: Option<u32>,
-        /// Whom it is for, as drift and events name them [default: the token's id]
+        /// User name shown in drift and events [default: the token ID]
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
     },
-    /// Lists the tokens that hold
+    /// List valid tokens
     List,
-    /// Takes a token away; machines that have joined by it stay
+    /// Revoke a token; nodes that already joined are unaffected
     Revoke {
-        /// Its id: tok_7
+        /// Token ID, such as tok_7
         token: TokenId,
     },
 }

@@ -21,21 +21,21 @@ pub(crate) struct Jobs {
 
 #[derive(Debug, Subcommand)]
 enum JobVerb {
-    /// Lists the last runs, and what came of them
+    /// List recent runs and their results
     History(Which),
-    /// Begins a run now
+    /// Start a run now
     Run {
         #[command(flatten)]
         which: Which,
-        /// Variables for its tasks
+        /// Environment variables for the run's tasks
         #[arg(value_name = "NAME=VALUE", value_parser = parameter)]
         parameters: Vec<(String, String)>,
     },
-    /// Ends the runs that are under way
+    /// Cancel active runs
     Cancel(Which),
-    /// Holds a Job where it is, or keeps a CronJob from beginning runs
+    /// Pause a Job, or stop a CronJob from starting runs
     Suspend(Which),
-    /// Lets it go on
+    /// Resume a Job or CronJob
     Resume(Which),
 }
 

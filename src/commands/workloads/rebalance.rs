@@ -20,10 +20,10 @@ pub(crate) struct Rebalance {
     /// Exit with 1 when something would move
     #[arg(long, requires = "plan")]
     exit_code: bool,
-    /// How many tasks move, at most
+    /// Maximum number of tasks to move
     #[arg(long, default_value_t = 20, value_name = "TASKS")]
     most: u32,
-    /// Empty agents whose tasks are packed, instead of relieving those that are full
+    /// Consolidate packed tasks to empty agents, instead of relieving full agents
     #[arg(long)]
     empty: bool,
 }

@@ -17,11 +17,11 @@ pub(crate) struct Rollout {
 
 #[derive(Debug, Subcommand)]
 enum RolloutVerb {
-    /// Lets the new version go beyond the step at which it waits
+    /// Advance the rollout past its current step
     Promote(Which),
-    /// Begins the new version in no further slot
+    /// Stop updating further slots
     Pause(Which),
-    /// Ends that pause
+    /// Resume a paused rollout
     Resume(Which),
 }
 

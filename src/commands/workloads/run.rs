@@ -15,9 +15,9 @@ pub(crate) struct Run {
     /// A Service
     #[arg(value_name = "[KIND/]NAME")]
     name: String,
-    /// The name of one of its actions
+    /// Action name
     action: String,
-    /// Other values for variables of the action's run.env
+    /// Override variables in the action's run.env
     #[arg(value_name = "NAME=VALUE", value_parser = parameter)]
     parameters: Vec<(String, String)>,
 }

@@ -24,7 +24,7 @@ pub(crate) struct Set {
     /// The object
     #[arg(value_name = "[KIND/]NAME")]
     object: Target,
-    /// What to set: spec.instances=5; `null` takes the field away
+    /// Assignments, such as spec.instances=5; `null` removes a field
     #[arg(required = true, value_name = "PATH=VALUE")]
     changes: Vec<Change>,
 }

@@ -14,7 +14,7 @@ use crate::output::print;
 /// What may be typed behind `stop`.
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
-    /// The task: its id (tsk_7) or its name (web.0)
+    /// Task ID (tsk_7) or name (web.0)
     task: String,
 }
 

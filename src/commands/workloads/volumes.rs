@@ -28,11 +28,11 @@ pub(crate) struct Volumes {
 /// What to do with volumes; otherwise they are listed.
 #[derive(Debug, Subcommand)]
 enum VolumeVerb {
-    /// Deletes a volume, with all that is in it
+    /// Delete a volume and its data
     Delete {
         /// The volume's id (vol_3)
         volume: VolumeId,
-        /// Also where an object has it: the task ends, and its slot begins anew
+        /// Delete even if in use: the task stops and its slot starts without data
         #[arg(long)]
         yes: bool,
     },

@@ -49,20 +49,20 @@ pub(crate) struct Dev {
     /// The repository
     #[arg(value_name = "REPO", default_value = ".")]
     pub(crate) repo: PathBuf,
-    /// The branch that is followed [default: the one that is checked out]
+    /// Branch to track [default: the current branch]
     #[arg(long, value_name = "BRANCH")]
     pub(crate) branch: Option<String>,
-    /// The folder of the manifests, from the top of the repository [default: kelson/ if it is
-    /// there, else the top]
+    /// Manifest directory, relative to the repository root [default: kelson/ if it exists,
+    /// otherwise the root]
     #[arg(long, value_name = "FOLDER")]
     pub(crate) path: Option<String>,
-    /// Over which time deletions count together before they are held
+    /// Time window in which the prune guard counts deletions
     #[arg(long, default_value = "1h", value_name = "DURATION")]
     pub(crate) prune_window: Millis,
-    /// Where it takes webhooks of forges, on this machine [default: nowhere]
+    /// Local listen address for git webhooks [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) webhooks: Option<String>,
-    /// Where it keeps its data [default: ${XDG_STATE_HOME:-~/.local/state}/kelson/dev/HASH]
+    /// Data directory [default: ${XDG_STATE_HOME:-~/.local/state}/kelson/dev/HASH]
     #[arg(
         long,
         env = "KELSON_DATA_DIR",
@@ -70,43 +70,40 @@ pub(crate) struct Dev {
         value_name = "FOLDER"
     )]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Where the API listens; port 0 picks one
+    /// API listen address; port 0 picks a free port
     #[arg(long, default_value = "127.0.0.1:7460", value_name = "HOST:PORT")]
     pub(crate) listen: String,
-    /// The cpus that tasks may use [default: all]
+    /// CPUs to offer [default: all]
     #[arg(long, value_name = "CPUS")]
     pub(crate) agent_cpus: Option<MilliCpus>,
-    /// The memory that tasks may use [default: all]
+    /// Memory to offer [default: all]
     #[arg(long, value_name = "BYTES")]
     pub(crate) agent_memory: Option<Bytes>,
-    /// What else tasks may use, such as tapes=2 or, without looking for them, gpus=0
+    /// Custom resources, such as tapes=2; gpus=0 disables GPU detection
     #[arg(long, value_parser = parse_resource, value_name = "NAME=AMOUNT")]
     pub(crate) agent_resource: Vec<(String, Amount)>,
-    /// The ids of devices that tasks may use, such as gpus=0,1 [default: the nvidia gpus of the
-    /// machine]
+    /// Device IDs to offer, such as gpus=0,1 [default: detected NVIDIA GPUs]
     #[arg(long, value_parser = parse_devices, value_name = "NAME=ID,ID")]
     pub(crate) agent_device: Vec<(String, Vec<String>)>,
-    /// The ports that tasks may use
+    /// Port range for tasks
     #[arg(long, default_value = DEFAULT, value_parser = parse_range, value_name = "FIRST-LAST")]
     pub(crate) port_range: PortRange,
-    /// How many ended tasks of each slot keep their output [default: 3]
+    /// Number of finished tasks per slot whose logs are retained [default: 3]
     #[arg(long, value_name = "TASKS")]
     pub(crate) kept_outputs: Option<u32>,
-    /// The most bytes that the outputs of ended tasks take together [default: 256Mi]
+    /// Maximum total size of finished tasks' logs [default: 256Mi]
     #[arg(long, value_name = "BYTES")]
     pub(crate) kept_output_bytes: Option<Bytes>,
-    /// What frameworks from git may ask for, each and all together, such as
-    /// memory=256Mi,totalMemory=2Gi
+    /// Individual and total limits for frameworks from git, such as memory=256Mi,totalMemory=2Gi
     #[arg(long, value_name = "LIMITS")]
     pub(crate) framework_limits: Option<Ceiling>,
-    /// Leave the tasks at the end; the next start takes them over
+    /// Leave tasks running on exit, for the next start to adopt
     #[arg(long)]
     pub(crate) keep_tasks: bool,
-    /// Forget everything first, with the data in all volumes of its agent, and end what still
-    /// runs
+    /// Stop all tasks and delete all state, including volume data, before starting
     #[arg(long)]
     pub(crate) reset: bool,
-    /// Reset also where there are volumes
+    /// Reset even if volumes exist
     #[arg(long, requires = "reset")]
     pub(crate) yes: bool,
 }

@@ -21,12 +21,12 @@ const SHOWN: usize = 20;
 /// What may be typed behind `drain`.
 #[derive(Debug, Args)]
 pub(super) struct Drain {
-    /// The agent: its id (agt_2), or its name where no other has it
+    /// Agent ID (agt_2) or unique name
     agent: String,
-    /// After which what is left there is ended; without it, it is waited for
+    /// Stop remaining tasks after this duration [default: wait indefinitely]
     #[arg(long, value_name = "DURATION")]
     deadline: Option<Millis>,
-    /// Why, for others
+    /// Reason to record
     #[arg(
         long,
         default_value = "",
@@ -34,7 +34,7 @@ pub(super) struct Drain {
         value_name = "TEXT"
     )]
     reason: String,
-    /// Come back when nothing runs there any more
+    /// Wait until the agent has no running tasks
     #[arg(long)]
     wait: bool,
 }
@@ -42,16 +42,16 @@ pub(super) struct Drain {
 /// What may be typed behind `resume`.
 #[derive(Debug, Args)]
 pub(super) struct Resume {
-    /// The agent: its id (agt_2), or its name where no other has it
+    /// Agent ID (agt_2) or unique name
     agent: String,
 }
 
 /// What may be typed behind `gone`.
 #[derive(Debug, Args)]
 pub(super) struct Gone {
-    /// The agent: its id (agt_2), or its name where no other has it
+    /// Agent ID (agt_2) or unique name
     agent: String,
-    /// Also where tasks may still run there
+    /// Proceed even if tasks may still be running
     #[arg(long)]
     yes: bool,
 }
@@ -59,7 +59,7 @@ pub(super) struct Gone {
 /// What may be typed behind `limit`.
 #[derive(Debug, Args)]
 pub(super) struct Limit {
-    /// Hundredths of all agents: 25
+    /// Percentage of all agents, such as 25
     #[arg(value_name = "PERCENT")]
     percent: u32,
 }

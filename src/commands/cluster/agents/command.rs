@@ -16,7 +16,7 @@ use crate::exit::Exit;
 pub(crate) struct Agents {
     #[command(subcommand)]
     verb: Option<Verb>,
-    /// Show also those that are gone and have no tasks
+    /// Include gone agents that have no tasks
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -27,13 +27,13 @@ pub(crate) struct Agents {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Offers an agent no more, and lets its tasks move off at the pace of their rollouts
+    /// Stop scheduling on an agent and move its tasks within their disruption budgets
     Drain(Drain),
-    /// Lets tasks go to an agent again
+    /// Allow scheduling on an agent again
     Resume(Resume),
-    /// Says that an agent will not come back: what ran there is lost, and replaced at once
+    /// Mark an agent as permanently lost and replace its tasks immediately
     Gone(Gone),
-    /// Sets how large a share of all agents may be lost at once and have its tasks replaced
+    /// Set the largest share of agents whose tasks are replaced when lost together
     Limit(Limit),
 }
 

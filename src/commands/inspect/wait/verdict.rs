@@ -18,11 +18,11 @@ use kelson_model::text::number;
 /// What to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Wanted {
-    /// It does what it is for.
+    /// The object is healthy.
     Healthy,
-    /// It is what git asks for.
+    /// The object matches git.
     Synced,
-    /// It is not there any more.
+    /// The object no longer exists.
     Gone,
 }
 

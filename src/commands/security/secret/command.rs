@@ -39,44 +39,43 @@ pub(crate) struct Secret {
 /// What to do with secrets.
 #[derive(Debug, Subcommand)]
 enum SecretVerb {
-    /// Writes secrets/NAMESPACE/NAME.age, with the value from the standard input
+    /// Encrypt standard input to secrets/NAMESPACE/NAME.age
     Encrypt {
-        /// What manifests name in secretRef
+        /// Secret name, as used in secretRef
         name: String,
-        /// Write a file that says that the members hold the value
+        /// Write a reference to a value stored on the members
         #[arg(long)]
         on_members: bool,
     },
-    /// Changes a value in your editor
+    /// Edit a secret in your editor
     Edit {
-        /// What manifests name in secretRef
+        /// Secret name, as used in secretRef
         name: String,
         #[command(flatten)]
         opener: Opener,
     },
-    /// Encrypts secrets anew, for the newest key; what uses them is restarted once that is
-    /// committed
+    /// Re-encrypt secrets with the newest key; committing them restarts the tasks that use them
     Rotate {
-        /// These only [default: all that are encrypted, or with -n those of one namespace]
+        /// Secrets to rotate [default: all encrypted secrets, or with -n those of one namespace]
         #[arg(value_name = "NAME")]
         names: Vec<String>,
-        /// Let the cluster make a new key first
+        /// Generate a new cluster key first
         #[arg(long)]
         new_key: bool,
         #[command(flatten)]
         opener: Opener,
     },
-    /// Lists the keys of the cluster
+    /// List the cluster's encryption keys
     Keys {
-        /// Print the public half of the newest alone, a line for secrets/recipients
+        /// Print only the newest public key, for secrets/recipients
         #[arg(long)]
         public: bool,
     },
-    /// Destroys a key of the cluster, for good
+    /// Destroy a cluster key permanently
     DropKey {
-        /// As `kelson secret keys` calls it
+        /// Key name from `kelson secret keys`
         key: String,
-        /// Also where secrets are in use that no other key opens
+        /// Proceed even if no other key can decrypt a secret in use
         #[arg(long)]
         anyway: bool,
     },
@@ -85,11 +84,10 @@ enum SecretVerb {
 /// Who opens a secret, and who beside the cluster may get its value then.
 #[derive(Debug, Args)]
 struct Opener {
-    /// Open it by this private key of age [default: a member does, for an administrator of its
-    /// namespace]
+    /// Decrypt with this age private key [default: a member decrypts, for namespace admins]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
-    /// Let this key of `recipients`, which is not the cluster's, have the values too
+    /// Also encrypt to this non-cluster key from `recipients`
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     also: Vec<String>,
 }
