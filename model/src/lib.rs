@@ -1,55 +1,27 @@
-//! Nouns that rooms share: ids, quantities, resources, objects, task templates, tasks, agents,
-//! time, requests and reports.
+//! Types that all crates share: IDs, quantities, objects, task templates, requests and reports.
 //!
-//! This room decides how a thing is named, parsed, printed and compared. It never decides what
-//! happens to it, reads no clock and does no I/O. It imports nothing of ours. Read `object.rs`
-//! first (what git asks for), then `template.rs` (what a task runs) and `task.rs` (what became of
-//! it).
+//! This crate defines how values are named, parsed, printed and compared. It reads no clock, does
+//! no I/O and depends on no other Kelson crate. Files are grouped in folders by topic, and every
+//! module is exported at the root: `workloads/task.rs` is `kelson_model::task`.
+//!
+//! Read [`object`] first (desired state), then [`template`] (what a task runs) and [`task`] (its
+//! status). [`code`] is the registry of error codes.
 
-pub mod access;
-pub mod agent;
-pub mod archive;
-pub mod audit;
-pub mod authority;
-pub mod certified;
-pub mod cluster;
+mod api;
 pub mod code;
-pub mod declared;
-pub mod doctor;
-pub mod drift;
-pub mod enrol;
-pub mod event;
-pub mod framework;
-pub mod grant;
-pub mod guard;
-pub mod history;
-pub mod id;
-pub mod interpolation;
-pub mod lifecycle;
-pub mod member;
-pub mod moves;
-pub mod namespace;
-pub mod object;
-pub mod overcommit;
-pub mod overrides;
-pub mod placement;
-pub mod pool;
-pub mod preview;
-pub mod principal;
-pub mod priority;
-pub mod quantity;
-pub mod reason;
-pub mod report;
-pub mod request;
-pub mod resources;
-pub mod secret;
-pub mod session;
-pub mod source;
-pub mod spec;
-pub mod task;
-pub mod template;
-pub mod text;
-pub mod time;
-pub mod token;
-pub mod view;
-pub mod volume;
+mod gitops;
+mod nodes;
+mod scheduling;
+mod security;
+mod values;
+mod workloads;
+
+pub use api::{event, preview, report, request, view};
+pub use gitops::{declared, drift, guard, history, overrides, reason, source};
+pub use nodes::{agent, archive, cluster, doctor, member, pool, session};
+pub use scheduling::{moves, namespace, overcommit, placement, priority};
+pub use security::{access, audit, authority, enrol, grant, principal, secret, token};
+pub use values::{id, quantity, resources, spec, text, time};
+pub use workloads::{
+    certified, framework, interpolation, lifecycle, object, task, template, volume,
+};

@@ -78,7 +78,7 @@ mod tests {
     /// The checks of templates are tested with the same table.
     #[test]
     fn every_text_of_the_table_comes_to_what_it_says() {
-        for line in include_str!("../tests/dollars.txt").lines() {
+        for line in include_str!("../../tests/dollars.txt").lines() {
             let (text, said) = line.split_once(" => ").unwrap_or_default();
             assert_eq!(verdict(text), said, "{line}");
         }

@@ -1,0 +1,9 @@
+//! Agents, kernel members, cluster upgrades, backups and diagnostics.
+
+pub mod agent;
+pub mod archive;
+pub mod cluster;
+pub mod doctor;
+pub mod member;
+pub mod pool;
+pub mod session;

@@ -1,0 +1,10 @@
+//! Principals, roles, tokens, CAs, enrolment, secrets and the audit log.
+
+pub mod access;
+pub mod audit;
+pub mod authority;
+pub mod enrol;
+pub mod grant;
+pub mod principal;
+pub mod secret;
+pub mod token;

@@ -1,0 +1,10 @@
+//! Objects, frameworks, task templates, tasks and volumes.
+
+pub mod certified;
+pub mod framework;
+pub mod interpolation;
+pub mod lifecycle;
+pub mod object;
+pub mod task;
+pub mod template;
+pub mod volume;
