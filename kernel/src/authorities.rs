@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::record::{Authorities, MemberRecord};
+use kelson_state::record::{Authorities, MemberRecord};
 use kelson_trust::{CaBundle, TrustError};
 use tokio::time::sleep;
 

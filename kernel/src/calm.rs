@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kelson_kernel_core::State;
+use kelson_state::State;
 use tokio::sync::watch::Receiver;
 use tokio::sync::watch::error::RecvError;
 use tokio::time::{Instant, sleep_until};

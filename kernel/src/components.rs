@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::port::{COMPILATION, LoadFault};
 use kelson_model::framework::{FrameworkSpec, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
+use kelson_scheduler_api::{COMPILATION, LoadFault};
+use kelson_state::State;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use kelson_kernel_core::{State, broken_invariants};
 use kelson_model::doctor::{DoctorReport, LogFinding, SnapshotFinding, StateFinding};
 use kelson_model::id::{Digest, Index};
 use kelson_model::report::API_VERSION;
+use kelson_state::{State, broken_invariants};
 use kelson_trust::KeyringFile;
 
 use crate::blobs::{BlobError, Blobs};

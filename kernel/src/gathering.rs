@@ -9,8 +9,8 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::command::{Command, OfAgent, Together};
+use kelson_state::Reply;
+use kelson_state::command::{Command, OfAgent, Together};
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 
@@ -134,9 +134,9 @@ async fn carry(kernel: Kernel) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kelson_kernel_core::command::SetAgentState;
     use kelson_model::agent::AgentState;
     use kelson_model::id::AgentId;
+    use kelson_state::command::SetAgentState;
 
     fn said(bytes: usize) -> Said {
         let command = OfAgent::State(SetAgentState {

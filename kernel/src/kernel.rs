@@ -6,18 +6,18 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::access::{Place as Where, Rules, Who};
-use kelson_kernel_core::command::{Command, FoundCluster, SetClusterVersion};
-use kelson_kernel_core::form::CLUSTER_VERSION;
-use kelson_kernel_core::port::SchedulerHost;
-use kelson_kernel_core::round::RoundMemory;
-use kelson_kernel_core::turn_size::{ENTRY_HEAD_BYTES, TURN_BYTES};
 use kelson_model::access::Role;
 use kelson_model::framework::{Ceiling, Limits};
 use kelson_model::id::{Digest, Index, MemberId, Revision};
 use kelson_model::request::Refusal;
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_scheduler_api::SchedulerHost;
+use kelson_scheduler_api::turn_size::{ENTRY_HEAD_BYTES, TURN_BYTES};
+use kelson_scheduling::round::RoundMemory;
+use kelson_state::State;
+use kelson_state::access::{Place as Where, Rules, Who};
+use kelson_state::command::{Command, FoundCluster, SetClusterVersion};
+use kelson_state::version::CLUSTER_VERSION;
 use kelson_trust::{KeyringFile, TrustError};
 use tokio::sync::watch;
 

@@ -1,7 +1,7 @@
 //! The kernel's shell: the replicated log, the leader's work, the API.
 //!
 //! This room decides when things happen: when an entry is proposed, when a round runs, when a
-//! session has ended. What is legal, and who is shown which offers, is decided by `kernel/core`.
+//! session has ended. `kernel/state` validates commands, and `kernel/scheduling` computes offers.
 //! It never sees wasmtime (a `SchedulerHost` is handed in) and never sees git. Read `kernel.rs`
 //! first (the handle), then `leader/rounds.rs`, `api/mod.rs`, `sessions/mod.rs`, and
 //! `kernel/raft` for the log.

@@ -4,10 +4,11 @@
 use std::io::Read;
 use std::sync::{Arc, OnceLock};
 
-use kelson_kernel_core::form::{CLUSTER_VERSION, Decoded, keep_up, too_old};
-use kelson_kernel_core::{State, apply_form};
 use kelson_model::id::Index;
 use kelson_model::request::Refusal;
+use kelson_state::codec::Decoded;
+use kelson_state::version::{CLUSTER_VERSION, keep_up, too_old};
+use kelson_state::{State, apply_form};
 use tokio::sync::watch;
 
 use crate::codec;
@@ -76,11 +77,11 @@ impl KernelMachine {
 
 #[cfg(test)]
 impl KernelMachine {
-    fn bend(&mut self, entry: &kelson_kernel_core::Entry) {
+    fn bend(&mut self, entry: &kelson_state::Entry) {
         use kelson_model::request::{Request, SetNamespace};
         if self.bent.swap(false, std::sync::atomic::Ordering::Relaxed) {
             let namespace = kelson_model::object::Namespace::default_namespace();
-            let entry = kelson_kernel_core::Entry {
+            let entry = kelson_state::Entry {
                 client: None,
                 command: Request::SetNamespace(SetNamespace {
                     namespace,

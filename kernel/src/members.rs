@@ -13,19 +13,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::command::{
-    AdmitMember, Command, DismissMember, RecordDeed, RecordMember, SetClusterVersion,
-};
-use kelson_kernel_core::form::CLUSTER_VERSION;
-use kelson_kernel_core::record::MemberRecord;
-use kelson_kernel_core::{Reply, State};
 use kelson_model::code::Code;
 use kelson_model::id::MemberId;
 use kelson_model::member::{
     MemberChange, MemberDescription, MemberRequest, MemberRole, MemberRow, MemberState, Supports,
 };
 use kelson_model::request::Refusal;
+use kelson_state::access::Who;
+use kelson_state::command::{
+    AdmitMember, Command, DismissMember, RecordDeed, RecordMember, SetClusterVersion,
+};
+use kelson_state::record::MemberRecord;
+use kelson_state::version::CLUSTER_VERSION;
+use kelson_state::{Reply, State};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -454,7 +454,7 @@ mod tests {
     fn state(commands: Vec<Command>) -> State {
         let mut state = State::default();
         for (place, command) in (1..).zip(commands) {
-            let entry = kelson_kernel_core::Entry {
+            let entry = kelson_state::Entry {
                 principal: kelson_model::principal::Principal::kernel(),
                 at: kelson_model::time::ClusterTime(place),
                 wall: kelson_model::time::WallTime(place),
@@ -464,8 +464,7 @@ mod tests {
                 asked: None,
                 command,
             };
-            let reply =
-                kelson_kernel_core::apply(&mut state, kelson_model::id::Index(place), &entry);
+            let reply = kelson_state::apply(&mut state, kelson_model::id::Index(place), &entry);
             assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
         }
         state

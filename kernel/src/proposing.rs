@@ -13,14 +13,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kelson_kernel_core::access::{Asked, Proof, Who};
-use kelson_kernel_core::command::{Command, RecordDeed};
-use kelson_kernel_core::form;
-use kelson_kernel_core::{Entry, Reply};
 use kelson_model::code::Code;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Refusal, Submission};
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_state::access::{Proof, Who};
+use kelson_state::command::{Command, RecordDeed};
+use kelson_state::{Asked, Entry, Reply, codec as state_codec};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::codec;
@@ -223,7 +222,7 @@ impl Kernel {
     /// Refuses what not every member of the cluster knows; says which version the cluster has.
     fn allow_command(&self, command: &Command) -> Result<u32, Refusal> {
         let state = self.state();
-        form::allow(command, &state)?;
+        state_codec::allow(command, &state)?;
         Ok(state.cluster_version)
     }
 
@@ -379,8 +378,8 @@ fn too_large(bytes: usize) -> Refusal {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
 
-    use kelson_kernel_core::command::{GrantRole, RevokeRole};
     use kelson_model::access::{Role, Subject};
+    use kelson_state::command::{GrantRole, RevokeRole};
 
     use super::*;
     use crate::support;
@@ -421,7 +420,7 @@ mod tests {
     #[test]
     fn two_who_call_their_clients_alike_have_one_each() {
         let client = |token: &str| {
-            let who = Who::Known(kelson_kernel_core::access::Known {
+            let who = Who::Known(kelson_state::access::Known {
                 name: "alice".to_owned(),
                 proof: Proof::Token(token.parse().unwrap()),
                 from: [127, 0, 0, 1].into(),

@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::record::{KeySource, Provider};
+use kelson_state::record::{KeySource, Provider};
 use kelson_trust::{BadToken, Expected, FetchError, Fetcher, Provided, ProviderKeys, TrustError};
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;

@@ -10,11 +10,11 @@ use std::io::{BufRead, BufReader, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use kelson_kernel_core::access::Who;
 use kelson_model::audit::RefusedRow;
 use kelson_model::request::Refusal;
 use kelson_model::text;
 use kelson_model::time::WallTime;
+use kelson_state::access::Who;
 use tokio::sync::mpsc;
 
 /// Bytes after which a file is put aside, in place of the one before.

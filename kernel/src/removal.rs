@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use kelson_kernel_core::State;
 use kelson_model::code::Code;
 use kelson_model::id::MemberId;
 use kelson_model::request::Refusal;
+use kelson_state::State;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::blobs::Handed;

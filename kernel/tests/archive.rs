@@ -14,9 +14,9 @@ use std::path::Path;
 
 use kelson_kernel::Kernel;
 use kelson_kernel::archive::{ArchiveError, begin_cluster, inspect_archive, save_directory};
-use kelson_kernel_core::Reply;
 use kelson_model::code::Code;
 use kelson_model::time::WallTime;
+use kelson_state::Reply;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

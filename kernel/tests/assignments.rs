@@ -5,8 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::port::Op;
 use kelson_model::access::Role;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_proto::v1::agent_message::Message as Up;
@@ -14,6 +12,8 @@ use kelson_proto::v1::assignment::Order;
 use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_proto::v1::secrets_client::SecretsClient;
 use kelson_proto::{PAGE, v1};
+use kelson_scheduler_api::Op;
+use kelson_state::State;
 use kelson_trust::Protocol;
 use prost::Message as _;
 use serde_json::json;

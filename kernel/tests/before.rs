@@ -15,11 +15,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kelson_kernel::Kernel;
-use kelson_kernel_core::form::CLUSTER_VERSION;
-use kelson_kernel_core::object::Object;
 use kelson_model::drift::{DriftItem, DriftState};
 use kelson_model::id::TaskId;
 use kelson_model::task::TaskState;
+use kelson_state::object::Object;
+use kelson_state::version::CLUSTER_VERSION;
 
 fn fixture(name: &str) -> PathBuf {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");

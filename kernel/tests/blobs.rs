@@ -7,11 +7,11 @@ use crate::support;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_proto::v1;
 use kelson_proto::v1::kernel_client::KernelClient;
+use kelson_scheduler_api::SchedulerHost;
 use serde_json::json;
 
 use self::support::NoHost;

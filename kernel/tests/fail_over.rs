@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kelson_kernel::Kernel;
-use kelson_kernel_core::port::{SchedulerHost, SeatId};
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
 use kelson_proto::v1;
+use kelson_scheduler_api::{SchedulerHost, SeatId};
 use serde_json::json;
 
 use support::session::{Session, attach};

@@ -12,15 +12,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kelson_kernel::{Kernel, KernelConfig, Place, leader, run_components};
-use kelson_kernel_core::port::COMPILATION;
-use kelson_kernel_core::record::Framework;
-use kelson_kernel_core::report::object_status;
 use kelson_model::framework::{Ceiling, FaultCause};
 use kelson_model::id::Digest;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::text::MESSAGE_BYTES;
 use kelson_proto::v1::kernel_client::KernelClient;
 use kelson_proto::v1::{WatchBatch, WatchRequest};
+use kelson_scheduler_api::COMPILATION;
+use kelson_state::record::Framework;
+use kelson_state::report::object_status;
 use serde_json::{Value, json};
 use tonic::Streaming;
 

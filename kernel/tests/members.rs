@@ -15,8 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_kernel::{Kernel, SUPPORTS};
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::access::Who;
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::member::{
@@ -28,6 +26,8 @@ use kelson_model::request::{Answer, Request, SetNamespace, Submission};
 use kelson_model::time::ClusterTime;
 use kelson_proto::v1;
 use kelson_proto::v1::kernel_client::KernelClient;
+use kelson_state::Reply;
+use kelson_state::access::Who;
 use serde_json::Value;
 use support::NoHost;
 use support::session::{Session, attach};

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::Reply;
 use kelson_model::code::Code;
 use kelson_model::request::Request;
 use kelson_model::source::Fault;
+use kelson_state::Reply;
 use serde_json::json;
 
 use support::session::Session;

@@ -2,13 +2,13 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_kernel_core::Reply;
 use kelson_model::code::Code as Told;
 use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::object::{DriftPolicy, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_model::request::{DriftReportUpdate, Request, Submission};
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_state::Reply;
 use kelson_trust::Protocol;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_kernel::{Kernel, leader, run_components};
-use kelson_kernel_core::port::{
-    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
-};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{
+    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
+};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

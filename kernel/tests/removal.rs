@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_kernel::{AdmitError, MembersError};
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::command::{Command, DismissMember, RecordBlobs};
 use kelson_model::code::Code;
 use kelson_model::id::{Digest, MemberId};
 use kelson_model::member::{MemberChange, MemberRequest, MemberRole, MemberState};
 use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
+use kelson_state::access::Who;
+use kelson_state::command::{Command, DismissMember, RecordBlobs};
 
 use support::NoHost;
 use support::trio::{Peer, Start, leader, until};

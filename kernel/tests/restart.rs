@@ -5,11 +5,11 @@
 
 use crate::support;
 
-use kelson_kernel_core::Reply;
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Request, StopTask, Submission};
+use kelson_state::Reply;
 
 #[tokio::test]
 async fn the_state_is_the_same_after_a_restart_across_a_snapshot_and_its_tail() {

@@ -8,9 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kelson_kernel::{Kernel, api, leader};
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::command::{Command, CommitTurn, InstallFramework};
-use kelson_kernel_core::port::{Op, Operation, SeatId};
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription, Limits};
@@ -24,6 +21,9 @@ use kelson_proto::v1::assignment::Order;
 use kelson_proto::v1::kernel_client::KernelClient;
 use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_proto::{MAX_MESSAGE, v1};
+use kelson_scheduler_api::{Op, Operation, SeatId};
+use kelson_state::Reply;
+use kelson_state::command::{Command, CommitTurn, InstallFramework};
 use prost::Message as _;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -391,7 +391,7 @@ async fn a_silent_agent_is_unreachable_after_one_lease_and_its_session_knows() {
     let id = AgentId(agent.attached().await.agent);
     let heard = tokio::time::Instant::now();
     let mut view = kernel.watch();
-    let is_marked = |state: &kelson_kernel_core::State| {
+    let is_marked = |state: &kelson_state::State| {
         state
             .agents
             .get(&id)
@@ -444,9 +444,8 @@ async fn read(mut stream: TcpStream) -> String {
 
 /// Waits until everybody sees that the task has ended.
 async fn wait_ended(kernel: &Kernel) {
-    let has_ended = |state: &kelson_kernel_core::State| {
-        state.tasks.iter().all(|task| task.state().is_terminal())
-    };
+    let has_ended =
+        |state: &kelson_state::State| state.tasks.iter().all(|task| task.state().is_terminal());
     let mut view = kernel.watch();
     let ended = tokio::time::timeout(DEADLINE, view.wait_for(has_ended)).await;
     drop(ended.unwrap().unwrap());
@@ -493,7 +492,7 @@ async fn a_volume_that_is_given_up_is_gone_once_its_agent_has_it_no_more() {
     for volumes in [vec![], vec![volume]] {
         let count = volumes.len();
         agent.say(Up::Volumes(v1::Volumes { volumes })).await;
-        let has_heard = |state: &kelson_kernel_core::State| state.volumes.len() == count;
+        let has_heard = |state: &kelson_state::State| state.volumes.len() == count;
         let heard = tokio::time::timeout(DEADLINE, view.wait_for(has_heard)).await;
         drop(heard.unwrap().unwrap());
     }

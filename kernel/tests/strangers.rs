@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use kelson_kernel_core::command::{Command, LockOut};
+use kelson_state::command::{Command, LockOut};
 use kelson_trust::{Connection, Protocol};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -5,10 +5,10 @@
 use crate::support;
 
 use kelson_kernel::KernelError;
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::command::{Command, SetClusterVersion};
-use kelson_kernel_core::form::CLUSTER_VERSION;
 use kelson_model::code::Code;
+use kelson_state::Reply;
+use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::version::CLUSTER_VERSION;
 
 fn raise(version: u32) -> Command {
     Command::SetClusterVersion(SetClusterVersion { version })

@@ -8,21 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
-use kelson_kernel::leader::preview::{Candidates, preview};
-use kelson_kernel::raft::MAX_PAYLOAD_BYTES;
-use kelson_kernel_core::command::{
-    Command, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent, SetClusterVersion,
-    SettleAgents,
-};
-use kelson_kernel_core::enforcement::limits_to_enforce;
-use kelson_kernel_core::form::CLUSTER_VERSION;
-use kelson_kernel_core::form::waits_for_lists;
-use kelson_kernel_core::port::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
-use kelson_kernel_core::preemption::Lookout;
-use kelson_kernel_core::round::{
-    PlannedTurn, Round, RoundMemory, overlooked_seats, plan_round, says_nothing,
-};
-use kelson_kernel_core::{Entry, Reply, State, TaskRef, apply, broken_invariants};
 use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
@@ -34,6 +19,20 @@ use kelson_model::request::{Accept, Request, Stage};
 use kelson_model::resources::Resources;
 use kelson_model::task::{CheckState, Exit, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_scheduler_api::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
+use kelson_scheduling::preemption::Lookout;
+use kelson_scheduling::preview::{Candidates, preview};
+use kelson_scheduling::quota::limits_to_enforce;
+use kelson_scheduling::round::{
+    PlannedTurn, Round, RoundMemory, overlooked_seats, plan_round, says_nothing,
+};
+use kelson_state::codec::{MAX_ENTRY_BYTES, encode_entry};
+use kelson_state::command::{
+    Command, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent, SetClusterVersion,
+    SettleAgents,
+};
+use kelson_state::version::{CLUSTER_VERSION, waits_for_lists};
+use kelson_state::{Entry, Reply, State, TaskRef, apply, broken_invariants};
 use serde_json::{Value, json};
 
 /// What goes wrong with the turns of a round.
@@ -598,8 +597,8 @@ fn fits(command: &Command) -> bool {
         asked: None,
         command: command.clone(),
     };
-    let bytes = kelson_kernel::codec::encode_entry(&entry, CLUSTER_VERSION);
-    bytes.is_ok_and(|bytes| bytes.len() <= MAX_PAYLOAD_BYTES)
+    let bytes = encode_entry(&entry, CLUSTER_VERSION);
+    bytes.is_ok_and(|bytes| bytes.len() <= MAX_ENTRY_BYTES)
 }
 
 fn status(task: TaskId, sequence: u64, end: Option<(TaskState, Exit)>) -> TaskStatus {

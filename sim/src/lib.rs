@@ -1,12 +1,10 @@
-//! A cluster on virtual time: the kernel's core, real scheduler components in the real sandbox, and
-//! agents that only pretend.
+//! A cluster on virtual time: the kernel's state machine and scheduling, real schedulers, and
+//! simulated agents.
 //!
-//! Nothing here does I/O but the compile cache of the sandbox; time moves only when it is told to,
-//! so every run is the same. It serves the authors of frameworks, tests and benchmarks, and shows a
-//! fault at the exact step where it is wanted. Read `cluster.rs`.
+//! The caller supplies the scheduler host. The simulator does no I/O and advances time only on
+//! request, so runs are reproducible and a failure can be injected at an exact step. Framework
+//! scenarios, tests and benchmarks use it. Read `cluster.rs`.
 
 mod cluster;
-mod components;
 
 pub use cluster::{Cluster, Fault, framework_key, object, service};
-pub use components::{Components, guest};

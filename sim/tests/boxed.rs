@@ -5,10 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use kelson_kernel_core::command::{Command, SetAgentState, SetClusterVersion};
-use kelson_kernel_core::port::SeatId;
-use kelson_kernel_core::report::object_status;
-use kelson_kernel_core::round::plan_query;
 use kelson_model::agent::AgentState;
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, TaskId};
@@ -16,7 +12,12 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
 use kelson_model::request::{CallFramework, Request};
 use kelson_reconciler_core::manifest::Kinds;
-use kelson_sim::{Cluster, Components, Fault, framework_key, object};
+use kelson_scheduler_api::SeatId;
+use kelson_scheduling::round::plan_query;
+use kelson_sim::{Cluster, Fault, framework_key, object};
+use kelson_sim_components::Components;
+use kelson_state::command::{Command, SetAgentState, SetClusterVersion};
+use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
 /// What befalls the schedulers of a story.

@@ -5,7 +5,8 @@
 use kelson_model::agent::Devices;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::Resources;
-use kelson_sim::{Cluster, Components, guest, object};
+use kelson_sim::{Cluster, object};
+use kelson_sim_components::{Components, guest};
 use serde_json::json;
 
 #[test]

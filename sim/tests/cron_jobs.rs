@@ -2,8 +2,8 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_kernel_core::command::{Command, SetClock};
 use kelson_model::time::WallTime;
+use kelson_state::command::{Command, SetClock};
 use serde_json::{Value, json};
 
 use crate::boxed::{Way, World, each_way};

@@ -5,7 +5,8 @@
 use kelson_model::object::ObjectKey;
 use kelson_model::quantity::Millis;
 use kelson_model::request::{Request, SetNamespace};
-use kelson_sim::{Cluster, Components, guest, object, service};
+use kelson_sim::{Cluster, object, service};
+use kelson_sim_components::{Components, guest};
 use serde_json::json;
 
 fn flock(namespace: &str, birds: u32) -> kelson_model::object::DesiredObject {

@@ -3,10 +3,11 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_kernel_core::port::SeatId;
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
-use kelson_sim::{Cluster, Components, framework_key, guest, object, service};
+use kelson_scheduler_api::SeatId;
+use kelson_sim::{Cluster, framework_key, object, service};
+use kelson_sim_components::{Components, guest};
 use serde_json::json;
 
 fn web() -> ObjectKey {

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::command::{Command, RecordBlobs, RecordWords, TaskWords};
 use kelson_model::agent::AgentState;
 use kelson_model::id::Digest;
 use kelson_model::request::{DeclareGone, Request, StopTask};
+use kelson_state::command::{Command, RecordBlobs, RecordWords, TaskWords};
 use serde_json::{Value, json};
 
 use crate::boxed::{Way, World, each_way, seat};

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use kelson_model::object::{DesiredObject, Health, ObjectKey};
-use kelson_sim::{Cluster, Components, service};
+use kelson_sim::{Cluster, service};
+use kelson_sim_components::Components;
 use serde_json::json;
 
 fn cluster(components: &Components, agents: u64, cpus: u64) -> Cluster {

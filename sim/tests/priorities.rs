@@ -2,11 +2,12 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_kernel_core::command::{Command, SetClusterVersion};
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::quantity::Millis;
 use kelson_model::task::StopReason;
-use kelson_sim::{Cluster, Components, object, service};
+use kelson_sim::{Cluster, object, service};
+use kelson_sim_components::Components;
+use kelson_state::command::{Command, SetClusterVersion};
 use serde_json::json;
 
 /// Machines of four cpus, on which `urgent` comes first.

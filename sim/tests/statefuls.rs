@@ -2,10 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-use kelson_kernel_core::command::{Command, RecordVolumes};
 use kelson_model::agent::{AgentDescription, AgentState};
 use kelson_model::request::{DrainAgent, Request};
 use kelson_model::volume::KEEPS_VOLUMES;
+use kelson_state::command::{Command, RecordVolumes};
 use serde_json::json;
 
 use crate::boxed::{Way, World};

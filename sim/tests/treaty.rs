@@ -2,10 +2,11 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_kernel_core::command::{Command, SetClusterVersion};
 use kelson_model::id::TaskId;
 use kelson_model::object::{DesiredObject, ObjectKey};
-use kelson_sim::{Cluster, Components, Fault, guest, object, service};
+use kelson_sim::{Cluster, Fault, object, service};
+use kelson_sim_components::{Components, guest};
+use kelson_state::command::{Command, SetClusterVersion};
 use serde_json::json;
 
 /// Two agents of two cpus, and both frameworks.

@@ -3,11 +3,12 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_kernel_core::command::{Command, FoundCluster};
 use kelson_model::id::TaskId;
 use kelson_model::object::{Health, ObjectKey, RolloutState};
 use kelson_model::quantity::Millis;
-use kelson_sim::{Cluster, Components, Fault, object, service};
+use kelson_sim::{Cluster, Fault, object, service};
+use kelson_sim_components::Components;
+use kelson_state::command::{Command, FoundCluster};
 use serde_json::json;
 
 use crate::boxed::{Way, World};

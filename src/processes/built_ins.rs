@@ -9,8 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::note::Note;
 
 /// How long a built-in scheduler is waited for: the compiler's own time limit.
-pub(super) const COMPILATION: Duration =
-    Duration::from_millis(kelson_kernel_core::port::COMPILATION.0);
+pub(super) const COMPILATION: Duration = Duration::from_millis(kelson_scheduler_api::COMPILATION.0);
 /// Loading from the cache takes less than this, and is not reported.
 const QUIET: Duration = Duration::from_secs(1);
 /// The longest time between two reports.

@@ -16,8 +16,6 @@ use kelson_kernel::{
     Kernel as Member, KernelConfig, KernelError, Place, api, run_attendance, run_authorities,
     run_blobs, run_comparison, run_components, run_keys, run_record,
 };
-use kelson_kernel_core::LEASE;
-use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::cluster::ReplacementOrder;
 use kelson_model::declared;
 use kelson_model::framework::Ceiling;
@@ -33,6 +31,8 @@ use kelson_node::upgrade::{Cue, Replacing, Running};
 use kelson_plugin_host::{HostConfig, WasmHost, kernel_cache_dir};
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::{Config, Hooks, Problem, Unusable, Validator, before, run_reconciler};
+use kelson_scheduler_api::SchedulerHost;
+use kelson_state::LEASE;
 use kelson_trust::Dialer;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;

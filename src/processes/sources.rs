@@ -8,8 +8,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use kelson_kernel::Kernel as Member;
 use kelson_kernel::leader::{DutyEnd, Tenure};
-use kelson_kernel_core::State;
-use kelson_kernel_core::command::{Command, RecordTold};
 use kelson_model::declared::{self, ENVIRONMENT, Git, SOURCE, SourceSpec};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::principal::Principal;
@@ -20,6 +18,8 @@ use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::notify::{Notifier, Pace, Telling};
 use kelson_reconciler::remote::{Home, Hooked, Opener, serve_webhooks};
 use kelson_reconciler::{Config, Declaration, Declarations, FetchEnd, Hooks, Means, run_sources};
+use kelson_state::State;
+use kelson_state::command::{Command, RecordTold};
 use kelson_trust::{Dialer, Plaintext};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
@@ -256,8 +256,8 @@ pub(super) async fn take_webhooks(member: Member, listener: TcpListener, home: H
 mod tests {
     use std::cell::RefCell;
 
-    use kelson_kernel_core::Records;
     use kelson_model::history::Happening;
+    use kelson_state::Records;
     use serde_json::json;
 
     use super::*;

@@ -1,10 +1,11 @@
 //! Replays: turns that a cluster has recorded, taken again by a component on this machine.
 
-use kelson_kernel_core::port::{
+use kelson_model::text::{self, number};
+use kelson_scheduler_api::{
     Demand, Op, Operation, SchedulerHost as _, StateWrite, TurnOutcome, TurnRequest,
 };
-use kelson_kernel_core::recording::{self, Player, RecordedTurn};
-use kelson_model::text::{self, number};
+use kelson_state::codec::recording;
+use kelson_state::codec::recording::{Player, RecordedTurn};
 use serde::Serialize;
 
 use crate::scenario::Subject;

@@ -18,7 +18,7 @@ fn host() -> Arc<WasmHost> {
 /// What comes of `tests/components/careless` with one of its switches.
 fn certified(fails: &str, level: Level, only: Option<&str>) -> Certificate {
     let host = host();
-    let component = kelson_sim::guest("kelson-test-careless").unwrap();
+    let component = kelson_sim_components::guest("kelson-test-careless").unwrap();
     // An empty section of its own makes another version of it.
     let before = [component.as_slice(), &[0, 2, 1, b'x']].concat();
     let file = tempfile::NamedTempFile::new().unwrap();

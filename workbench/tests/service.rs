@@ -22,7 +22,7 @@ fn the_scenarios_of_daemons_pass() {
 fn play_all(name: &str) {
     let cache = concat!(env!("CARGO_TARGET_TMPDIR"), "/compiled");
     let host = Arc::new(WasmHost::new(HostConfig::new(cache).patient()).unwrap());
-    let component = kelson_sim::guest(&format!("kelson-plugin-{name}")).unwrap();
+    let component = kelson_sim_components::guest(&format!("kelson-plugin-{name}")).unwrap();
     let subject = Subject::load(&host, &component).unwrap();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../plugins/{name}/scenarios"));
     for file in std::fs::read_dir(folder).unwrap() {

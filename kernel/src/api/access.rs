@@ -12,13 +12,13 @@ use axum::extract::{ConnectInfo, Query, Request, State as Shared};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use kelson_kernel_core::State;
-use kelson_kernel_core::access::{Known, Place, Proof, Rules, Who};
 use kelson_model::access::{Role, Subject};
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::object::Namespace;
 use kelson_model::request::Refusal;
+use kelson_state::State;
+use kelson_state::access::{Known, Place, Proof, Rules, Who};
 use kelson_trust::Token;
 use serde::Deserialize;
 

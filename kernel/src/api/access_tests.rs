@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::command::{AdmitMember, Command, DismissMember};
-use kelson_kernel_core::{Entry, Reply, apply};
 use kelson_model::id::{Index, MemberId};
 use kelson_model::member::MemberDescription;
 use kelson_model::principal::Principal;
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_state::command::{AdmitMember, Command, DismissMember};
+use kelson_state::{Entry, Reply, apply};
 
 use super::*;
 

@@ -5,9 +5,9 @@ use axum::body::Body;
 use axum::extract::State as Shared;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::command::RecordDeed;
 use kelson_model::principal::Principal;
+use kelson_state::access::Who;
+use kelson_state::command::RecordDeed;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::http::Failure;

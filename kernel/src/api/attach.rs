@@ -1,13 +1,13 @@
 //! Attaching: who may speak for an agent, and whether its session needs an entry of the log.
 
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::command::{OfAgent, RegisterAgent};
-use kelson_kernel_core::{Reply, State};
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::session::SessionEnd;
 use kelson_proto::v1;
+use kelson_state::access::Who;
+use kelson_state::command::{OfAgent, RegisterAgent};
+use kelson_state::{Reply, State};
 use tonic::Status;
 use tracing::info;
 

@@ -7,10 +7,10 @@ use axum::body::Body;
 use axum::extract::{Query, Request, State as Shared};
 use axum::http::Uri;
 use futures_util::future::join_all;
-use kelson_kernel_core::State;
-use kelson_kernel_core::audit::Deed;
 use kelson_model::audit::{AuditList, AuditRow, RefusedList, RefusedRow};
 use kelson_model::id::{Index, MemberId};
+use kelson_state::State;
+use kelson_state::record::Deed;
 use serde::Deserialize;
 use tokio::time::timeout;
 

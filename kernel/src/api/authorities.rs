@@ -9,13 +9,13 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Query, Request, State as Shared};
 use axum::http::StatusCode;
-use kelson_kernel_core::access::{Place, Who};
-use kelson_kernel_core::command::{Command, FollowAuthorities, ReplaceAuthority};
 use kelson_model::access::{Role, Subject};
 use kelson_model::authority::{CaChange, CaReport, CaRequest, CaView};
 use kelson_model::code::Code;
 use kelson_model::enrol::{AuthoritiesAnswer, FollowRequest};
 use kelson_model::id::Index;
+use kelson_state::access::{Place, Who};
+use kelson_state::command::{Command, FollowAuthorities, ReplaceAuthority};
 use kelson_trust::{Authority, Secret, TrustError};
 use tokio::time::timeout;
 

@@ -5,13 +5,13 @@ use std::pin::Pin;
 
 use bytes::BytesMut;
 use futures_util::{Stream, StreamExt, stream};
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::assignment::needs_file;
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Digest};
 use kelson_model::request::{Answer, Beginning, Refusal, Submission};
 use kelson_proto::{BLOB_CHUNK, v1};
+use kelson_state::Reply;
+use kelson_state::access::Who;
+use kelson_state::assignment::needs_file;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio::task::spawn_blocking;

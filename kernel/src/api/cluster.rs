@@ -9,13 +9,13 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse as _;
 use bytes::BytesMut;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::command::{ChangeUpgrade, Command};
 use kelson_model::cluster::{ClusterChange, ClusterRequest, Machine, ProgramNews};
 use kelson_model::code::Code;
 use kelson_model::quantity::Millis;
 use kelson_model::text;
 use kelson_proto::BLOB_CHUNK;
+use kelson_state::access::Who;
+use kelson_state::command::{ChangeUpgrade, Command};
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
 

@@ -13,14 +13,14 @@ use axum::body::{Body, Bytes};
 use axum::extract::{ConnectInfo, State as Shared};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse as _;
-use kelson_kernel_core::access::{Known, Proof, Who};
-use kelson_kernel_core::command::{Command, UseToken};
-use kelson_kernel_core::{Reply, State};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::enrol::{EnrolAnswer, EnrolRequest, Joining, RenewRequest};
 use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
+use kelson_state::access::{Known, Proof, Who};
+use kelson_state::command::{Command, UseToken};
+use kelson_state::{Reply, State};
 use kelson_trust::{Address, Authority, Identity, MACHINE_LIFE, Secret, Token, key_of_request};
 use serde::Serialize;
 

@@ -9,7 +9,7 @@ use axum::extract::{Request, State as Shared};
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use kelson_kernel_core::access::Who;
+use kelson_state::access::Who;
 use tonic::client::GrpcService;
 
 use super::access::vouch;
@@ -112,8 +112,8 @@ mod tests {
 
     use axum::Router;
     use axum::http::{HeaderMap, StatusCode};
-    use kelson_kernel_core::access::{Known, Proof};
     use kelson_model::time::WallTime;
+    use kelson_state::access::{Known, Proof};
     use kelson_trust::Listener;
     use tokio::net::TcpListener;
 

@@ -7,12 +7,6 @@ use axum::body::Bytes;
 use axum::extract::{Query, State as Shared};
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use kelson_kernel_core::State;
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::command::RecordDeed;
-use kelson_kernel_core::port::{LogLine, SeatId};
-use kelson_kernel_core::record::Framework;
-use kelson_kernel_core::round::plan_query;
 use kelson_model::code::Code;
 use kelson_model::framework::RecordRequest;
 use kelson_model::id::Index;
@@ -21,6 +15,13 @@ use kelson_model::principal::Principal;
 use kelson_model::request::CallReport;
 use kelson_model::time::WallTime;
 use kelson_model::view::{LogLineView, QueryReport, QueryRequest, ResetReport, ResetRequest};
+use kelson_scheduler_api::{LogLine, SeatId};
+use kelson_scheduling::round::plan_query;
+use kelson_state::State;
+use kelson_state::access::Who;
+use kelson_state::codec::recording;
+use kelson_state::command::RecordDeed;
+use kelson_state::record::Framework;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -96,7 +97,10 @@ pub(super) async fn record(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answe
     let asked: RecordRequest =
         serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
     let seat = seat_named(&kernel.state(), &asked.framework, &asked.namespace)?;
-    if !kernel.host().record(&seat, asked.records) {
+    if !kernel
+        .host()
+        .record(&seat, asked.records.then_some(recording::FORMAT))
+    {
         let message = "as many seats are recorded as can be";
         let hint = "end another recording with `kelson framework record --stop`";
         return Err(Failure::new(

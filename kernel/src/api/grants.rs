@@ -4,9 +4,6 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Query, State as Shared};
 use axum::http::Uri;
-use kelson_kernel_core::access::{Ground, Place, Right, Who, judge};
-use kelson_kernel_core::command::{Command, GrantRole, LetIn, LockOut, RevokeRole, SetProvider};
-use kelson_kernel_core::record::{KeySource, Provider};
 use kelson_model::access::{Role, Subject};
 use kelson_model::code::Code;
 use kelson_model::grant::{
@@ -16,6 +13,9 @@ use kelson_model::grant::{
 use kelson_model::object::Namespace;
 use kelson_model::report::API_VERSION;
 use kelson_model::request::Refusal;
+use kelson_state::access::{Ground, Place, Right, Who, judge};
+use kelson_state::command::{Command, GrantRole, LetIn, LockOut, RevokeRole, SetProvider};
+use kelson_state::record::{KeySource, Provider};
 use kelson_trust::ProviderKeys;
 use serde::Deserialize;
 

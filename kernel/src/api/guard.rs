@@ -11,8 +11,8 @@ use axum::extract::Request;
 use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use kelson_kernel_core::access::Who;
 use kelson_model::code::Code;
+use kelson_state::access::Who;
 
 use crate::api::http::Failure;
 

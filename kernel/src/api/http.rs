@@ -8,19 +8,19 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use futures_util::StreamExt;
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::object::Object;
-use kelson_kernel_core::rebalance::{Wish, plan_moves};
-use kelson_kernel_core::{
-    Explanation, Glance, State, explain_absent, explain_glanced, explain_unwell, report,
-};
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::report::{LoopReport, LoopState};
 use kelson_model::request::{Answer, Refusal};
+use kelson_model::view::Explanation;
 use kelson_model::view::{ErrorReport, KindView, List, MemberInfo, Readiness, WhyReport};
+use kelson_scheduling::explain::{Glance, explain_absent, explain_glanced, explain_unwell};
+use kelson_scheduling::rebalance::{Wish, plan_moves};
+use kelson_state::access::Who;
+use kelson_state::object::Object;
+use kelson_state::{State, report};
 use serde::Deserialize;
 use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;

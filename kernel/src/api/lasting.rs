@@ -17,10 +17,10 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http_body::{Body as _, Frame, SizeHint};
-use kelson_kernel_core::access::{Place, Who};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
+use kelson_state::access::{Place, Who};
 use tonic::Status;
 
 use crate::kernel::Kernel;

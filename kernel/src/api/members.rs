@@ -7,10 +7,10 @@ use axum::body::{Body, Bytes};
 use axum::extract::{Request, State as Shared};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use kelson_kernel_core::access::Who;
 use kelson_model::code::Code;
 use kelson_model::member::{MemberAnswer, MemberList, MemberRequest, MemberRow};
 use kelson_model::view::ErrorReport;
+use kelson_state::access::Who;
 
 use tokio::time::timeout;
 

@@ -7,12 +7,12 @@ use axum::body::Bytes;
 use axum::extract::State as Shared;
 use axum::routing::post;
 use axum::{Extension, Router};
-use kelson_kernel_core::State;
-use kelson_kernel_core::access::Who;
-use kelson_kernel_core::command::{Command, Note};
-use kelson_kernel_core::form::CLUSTER_VERSION;
 use kelson_model::id::MemberId;
 use kelson_model::principal::Principal;
+use kelson_state::State;
+use kelson_state::access::Who;
+use kelson_state::command::{Command, Note};
+use kelson_state::version::CLUSTER_VERSION;
 use serde_json::Value;
 
 use super::http::{Answered, reply};

@@ -8,12 +8,13 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State as Shared;
 use axum::http::StatusCode;
-use kelson_kernel_core::access::{Place, Who};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::framework::FrameworkSpec;
 use kelson_model::object::Namespace;
 use kelson_model::preview::{PlanRequest, Preview};
+use kelson_scheduling::preview::{Candidates, preview};
+use kelson_state::access::{Place, Who};
 use serde::Deserialize as _;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
@@ -21,7 +22,6 @@ use tokio::time::timeout;
 use super::http::{Answered, Asked, Failure, reply};
 use super::reads::{self, Freshness};
 use crate::kernel::Kernel;
-use crate::leader::preview::{Candidates, preview};
 
 /// New components that one preview tries.
 const MOST_CANDIDATES: usize = 8;

@@ -11,9 +11,9 @@ use std::sync::Weak;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use kelson_kernel_core::access::{Place, Who};
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::{MAX_RACK, v1};
+use kelson_state::access::{Place, Who};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use kelson_kernel_core::State;
-use kelson_kernel_core::access::{Place, Who};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;
+use kelson_state::State;
+use kelson_state::access::{Place, Who};
 use tokio::time::timeout;
 
 use super::http::Failure;

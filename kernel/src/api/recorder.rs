@@ -5,11 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::command::{
-    Command, OfAgent, RecordAgentDrift, RecordStatuses, RecordStrangers, RecordVolumes,
-    SetAgentState,
-};
-use kelson_kernel_core::record::MOST_STRANGERS;
 use kelson_model::agent::AgentState;
 use kelson_model::id::TaskId;
 use kelson_model::session::SessionEnd;
@@ -18,6 +13,11 @@ use kelson_model::volume::VolumeLabel;
 use kelson_proto::v1;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_message::Message as Down;
+use kelson_state::command::{
+    Command, OfAgent, RecordAgentDrift, RecordStatuses, RecordStrangers, RecordVolumes,
+    SetAgentState,
+};
+use kelson_state::record::MOST_STRANGERS;
 use serde_json::Value;
 use tokio::time::sleep;
 use tracing::debug;
@@ -283,12 +283,12 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::codec::encode_entry;
-    use kelson_kernel_core::Entry;
-    use kelson_kernel_core::command::Command;
     use kelson_model::id::AgentId;
     use kelson_model::principal::Principal;
     use kelson_model::task::{CheckState, Exit, TaskState};
     use kelson_model::time::{ClusterTime, WallTime};
+    use kelson_state::Entry;
+    use kelson_state::command::Command;
 
     #[test]
     fn updates_of_any_length_fit_their_entries() {

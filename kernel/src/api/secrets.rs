@@ -8,9 +8,6 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State as Shared;
 use axum::http::StatusCode;
-use kelson_kernel_core::access::{Place, Who};
-use kelson_kernel_core::assignment::secret_of;
-use kelson_kernel_core::command::{Command, RecordDeed};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
@@ -20,6 +17,9 @@ use kelson_model::secret::{
     KeysChange, KeysReport, KeysRequest, SecretName, ShowAnswer, ShowRequest, key_id,
 };
 use kelson_proto::v1;
+use kelson_state::access::{Place, Who};
+use kelson_state::assignment::secret_of;
+use kelson_state::command::{Command, RecordDeed};
 use kelson_trust::{AgeKey, Keyring, Secret, SecretError, encrypt};
 use tonic::{Request, Response, Status};
 

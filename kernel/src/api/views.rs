@@ -3,10 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kelson_kernel_core::object::Object;
-use kelson_kernel_core::record::{Agent, Drain, Framework, HeldDevice, Seat, Volume};
-use kelson_kernel_core::round::RoundMemory;
-use kelson_kernel_core::{State, report};
 use kelson_model::agent::AgentDescription;
 use kelson_model::event::Event;
 use kelson_model::namespace::Amounts;
@@ -20,6 +16,10 @@ use kelson_model::view::{
     Metadata, NamespaceView, ObjectRow, ObjectView, QuarantineView, SeatState, SeatView,
     StrangerView, VolumeView,
 };
+use kelson_scheduling::round::RoundMemory;
+use kelson_state::object::Object;
+use kelson_state::record::{Agent, Drain, Framework, HeldDevice, Seat, Volume};
+use kelson_state::{State, report};
 
 /// An object as watchers get it.
 pub(crate) fn object_row(state: &State, object: &Object) -> ObjectRow {

@@ -6,12 +6,12 @@ use std::iter::Peekable;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::object::Object;
-use kelson_kernel_core::{RowKey, State, report};
 use kelson_model::drift::DriftItem;
 use kelson_model::framework::serves;
 use kelson_model::id::{Index, TaskId};
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_state::object::Object;
+use kelson_state::{RowKey, State, report};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
@@ -478,10 +478,10 @@ fn text(row: &impl Serialize) -> String {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
-    use kelson_kernel_core::{Entry, apply};
     use kelson_model::principal::Principal;
     use kelson_model::request::{Request, SetNamespace};
     use kelson_model::time::{ClusterTime, WallTime};
+    use kelson_state::{Entry, apply};
     use serde_json::{Value, json};
 
     use super::*;

@@ -4,12 +4,12 @@
 //! say over this member writes no entry. *Flow:* the agent is told what is recorded; the rest it
 //! keeps, and tells again when it is asked to.
 
-use kelson_kernel_core::command::{Command, RecordWords, TaskWords};
-use kelson_kernel_core::port::MOST_MESSAGE_BYTES;
-use kelson_kernel_core::{Reply, State};
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::session::SessionEnd;
 use kelson_proto::v1;
+use kelson_scheduler_api::MOST_MESSAGE_BYTES;
+use kelson_state::command::{Command, RecordWords, TaskWords};
+use kelson_state::{Reply, State};
 use serde::de::IgnoredAny;
 
 use crate::kernel::Kernel;

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::form::{CLUSTER_VERSION, keep_up};
 use kelson_model::archive::{ArchiveEnd, ArchiveHead, ArchiveReport};
 use kelson_model::id::Digest;
 use kelson_model::report::API_VERSION;
+use kelson_state::State;
+use kelson_state::version::{CLUSTER_VERSION, keep_up};
 use serde::de::DeserializeOwned;
 
 use super::format::{ArchiveReader, Content, Part};

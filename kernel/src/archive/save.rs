@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use bytes::Bytes;
-use kelson_kernel_core::State;
 use kelson_model::archive::{ArchiveEnd, ArchiveHead, ArchiveSaved};
 use kelson_model::id::{Digest, MemberId};
 use kelson_model::time::WallTime;
+use kelson_state::State;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;

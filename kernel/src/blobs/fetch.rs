@@ -6,10 +6,10 @@ use std::io::Read;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use kelson_kernel_core::State;
 use kelson_model::id::Digest;
 use kelson_proto::v1;
 use kelson_proto::v1::kernel_client::KernelClient;
+use kelson_state::State;
 use tokio::sync::{Mutex as Turn, OwnedMutexGuard, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

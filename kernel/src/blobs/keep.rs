@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use kelson_kernel_core::State;
-use kelson_kernel_core::command::{Command, ForgetBlobs, RecordBlobs};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
+use kelson_state::State;
+use kelson_state::command::{Command, ForgetBlobs, RecordBlobs};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::command::{Command, RecordBlobs};
 use kelson_model::id::Digest;
 use kelson_model::request::Refusal;
 use kelson_proto::v1;
+use kelson_state::Reply;
+use kelson_state::command::{Command, RecordBlobs};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::{Code, Status};

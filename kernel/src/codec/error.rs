@@ -2,7 +2,7 @@
 
 use std::io;
 
-use kelson_kernel_core::form::FormError;
+use kelson_state::codec::FormError;
 
 /// Bytes that are no entry, reply or snapshot that this program knows.
 #[derive(Debug, thiserror::Error)]

@@ -3,8 +3,8 @@
 
 use std::io::Read;
 
-use kelson_kernel_core::form::Decoded;
-use kelson_kernel_core::{Records, State};
+use kelson_state::codec::Decoded;
+use kelson_state::{Records, State};
 use prost::Message;
 
 use super::CodecError;

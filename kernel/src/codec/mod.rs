@@ -1,6 +1,6 @@
 //! Bytes: entries and snapshots as they stand on disk.
 //!
-//! The forms are the core's (`kernel/core/src/form`); this room puts snapshots into a stream of
+//! `kelson_state::codec` defines the encodings; this module puts snapshots into a stream of
 //! chunks with checksums, and reads what the first version wrote (`first.rs`). Whatever a program
 //! does not know, a form, command, table, version or byte, is an error, and the member stops. Old
 //! golden files keep decoding.

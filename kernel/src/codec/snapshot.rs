@@ -24,8 +24,8 @@
 
 use std::io::{self, Read, Write};
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::form::{CHUNK_BYTES, Chunk, MAX_ROW_BYTES, Rebuild, chunks};
+use kelson_state::State;
+use kelson_state::codec::{CHUNK_BYTES, Chunk, MAX_ROW_BYTES, Rebuild, chunks};
 
 use super::{CodecError, first};
 

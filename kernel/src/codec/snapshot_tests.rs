@@ -2,14 +2,14 @@
 
 use std::io::{self, Read, Write};
 
-use kelson_kernel_core::command::Command;
-use kelson_kernel_core::form::{Chunk, Rebuild, TABLES};
-use kelson_kernel_core::{Entry, Reply, State, apply};
 use kelson_model::id::Index;
 use kelson_model::object::{DesiredObject, Lifecycle, ObjectKey, Origin};
 use kelson_model::principal::Principal;
 use kelson_model::request::Stage;
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_state::codec::{Chunk, Rebuild, TABLES};
+use kelson_state::command::Command;
+use kelson_state::{Entry, Reply, State, apply};
 use serde_json::json;
 
 use super::tests::unhex;
@@ -69,7 +69,7 @@ fn large(objects: u64) -> State {
 
 /// The state of the core's golden tables, in which every table has rows.
 fn of_golden_tables() -> State {
-    let tables = include_str!("../../core/tests/kernel/forms/golden/tables.hex");
+    let tables = include_str!("../../state/tests/state/codec/golden/tables.hex");
     let mut state = Rebuild::default();
     for table in TABLES {
         let name = table.form().name.replace(' ', "-") + " ";

@@ -1,12 +1,13 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_kernel_core::command::{Command, FoundCluster};
-use kelson_kernel_core::form::{CLUSTER_VERSION, Decoded};
-use kelson_kernel_core::{Entry, Reply};
 use kelson_model::id::Index;
 use kelson_model::principal::Principal;
 use kelson_model::request::SetNamespace;
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_state::codec::Decoded;
+use kelson_state::command::{Command, FoundCluster};
+use kelson_state::version::CLUSTER_VERSION;
+use kelson_state::{Entry, Reply};
 use prost::Message;
 
 use super::first::Envelope;

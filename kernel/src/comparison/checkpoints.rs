@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::form::{Hashed, StateHash};
+use kelson_state::State;
+use kelson_state::codec::{Hashed, StateHash};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -137,7 +137,7 @@ impl Checkpoints {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use futures_util::FutureExt;
-    use kelson_kernel_core::Records;
+    use kelson_state::Records;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kelson_kernel_core::form::{HASHING, StateHash};
 use kelson_model::id::MemberId;
+use kelson_state::codec::{HASHING, StateHash};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tonic::Status;

@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::form::{HASHING, StateHash, TABLES};
 use kelson_model::id::MemberId;
 use kelson_proto::v1;
+use kelson_state::State;
+use kelson_state::codec::{HASHING, StateHash, TABLES};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tonic::Status;

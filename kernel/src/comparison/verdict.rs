@@ -1,6 +1,6 @@
 //! Who is wrong, where members hold different states.
 
-use kelson_kernel_core::form::StateHash;
+use kelson_state::codec::StateHash;
 
 /// What one member holds at a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

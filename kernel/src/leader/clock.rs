@@ -11,10 +11,10 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::command::{Command, SetClock};
 use kelson_model::id::MemberId;
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_state::State;
+use kelson_state::command::{Command, SetClock};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 

@@ -2,11 +2,10 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use kelson_kernel_core::Entry;
-use kelson_kernel_core::apply;
-use kelson_kernel_core::command::SetClusterVersion;
 use kelson_model::id::Index;
 use kelson_model::principal::Principal;
+use kelson_state::command::SetClusterVersion;
+use kelson_state::{Entry, apply};
 
 use super::*;
 use crate::Kernel;

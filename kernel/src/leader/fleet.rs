@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::command::{Command, SettleAgents};
-use kelson_kernel_core::enforcement::limits_to_enforce;
-use kelson_kernel_core::preemption::Lookout;
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::Millis;
 use kelson_model::time::ClusterTime;
+use kelson_scheduling::preemption::Lookout;
+use kelson_scheduling::quota::limits_to_enforce;
+use kelson_state::State;
+use kelson_state::command::{Command, SettleAgents};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

@@ -12,25 +12,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::command::{
-    Command, EndProbation, FailFramework, InstallFramework, UpgradeFramework, framework_objection,
-    has_gone_back,
-};
-use kelson_kernel_core::form::waits_for_lists;
-use kelson_kernel_core::port::LoadFault;
-use kelson_kernel_core::round::Standing;
-use kelson_kernel_core::{Reply, State};
 use kelson_model::framework::{Description, FaultCause, FrameworkSpec, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::template::list_of;
+use kelson_scheduler_api::LoadFault;
+use kelson_scheduling::preview::Fork;
+use kelson_scheduling::preview::framework_upgrade_check::{dry_run, replaced};
+use kelson_scheduling::round::Standing;
+use kelson_state::command::{
+    Command, EndProbation, FailFramework, InstallFramework, UpgradeFramework, framework_objection,
+    has_gone_back,
+};
+use kelson_state::version::waits_for_lists;
+use kelson_state::{Reply, State};
 use kelson_trust::check_certified;
 use serde::Deserialize;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::dry_run::{dry_run, replaced};
-use super::preview::Fork;
 use crate::blobs::BlobError;
 use crate::calm::Calm;
 use crate::kernel::BuiltIn;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use kelson_kernel_core::command::{Command, OfAgent, SetAgentState, Together};
-use kelson_kernel_core::{RowKey, State};
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Index};
+use kelson_state::command::{Command, OfAgent, SetAgentState, Together};
+use kelson_state::{RowKey, State};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::attendance::Roll;

@@ -3,12 +3,10 @@
 //! `leadership.rs` begins and ends them with each term.
 
 mod clock;
-mod dry_run;
 mod fleet;
 mod frameworks;
 mod leadership;
 mod leases;
-pub mod preview;
 mod rounds;
 mod tenure;
 mod upgrade;

@@ -15,14 +15,15 @@ use std::future::Future;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use kelson_kernel_core::command::{Command, EndProbation};
-use kelson_kernel_core::port::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
-use kelson_kernel_core::probation::MOST_STRIKES;
-use kelson_kernel_core::round::{Pause, PlannedTurn, RoundMemory, plan_round, says_nothing};
-use kelson_kernel_core::{Reply, State};
 use kelson_model::framework::LogLevel;
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
+use kelson_scheduling::probation::news_of_probation;
+use kelson_scheduling::round::{Pause, PlannedTurn, RoundMemory, plan_round, says_nothing};
+use kelson_state::command::{Command, EndProbation};
+use kelson_state::record::MOST_STRIKES;
+use kelson_state::{Reply, State};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -256,7 +257,7 @@ async fn take<G: Ground>(ground: G, pool: Arc<Pool>, turn: PlannedTurn) -> Resul
     let _admitted = pool.admit(operations).await;
     settle(&ground, &turn, result).await?;
     let state = ground.watch().borrow().clone();
-    let news = state.news_of_probation(&ground.memory(), &turn.request.seat);
+    let news = news_of_probation(&state, &ground.memory(), &turn.request.seat);
     if let Some(news) = news {
         ground.propose(Command::FailFramework(news)).await?;
     }

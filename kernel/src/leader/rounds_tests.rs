@@ -6,11 +6,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, PoisonError};
 
-use kelson_kernel_core::command::{FoundCluster, InstallFramework};
-use kelson_kernel_core::form::FormError;
-use kelson_kernel_core::port::{ForkTurns, LoadFault, Op, Operation, Problem, SeatId, TurnRequest};
-use kelson_kernel_core::round::overlooked_seats;
-use kelson_kernel_core::{Entry, apply};
 use kelson_model::framework::{Description, KindDescription, Limits};
 use kelson_model::id::{Index, Revision};
 use kelson_model::object::{
@@ -20,6 +15,11 @@ use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::request::{Accept, Stage};
 use kelson_model::time::WallTime;
+use kelson_scheduler_api::{ForkTurns, LoadFault, Op, Operation, Problem, SeatId, TurnRequest};
+use kelson_scheduling::round::overlooked_seats;
+use kelson_state::codec::FormError;
+use kelson_state::command::{FoundCluster, InstallFramework};
+use kelson_state::{Entry, apply};
 use serde_json::json;
 
 use super::*;

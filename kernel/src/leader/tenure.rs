@@ -2,8 +2,8 @@
 
 use std::ops::Deref;
 
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::command::Command;
+use kelson_state::Reply;
+use kelson_state::command::Command;
 
 use crate::kernel::Kernel;
 use crate::proposing::SubmitError;

@@ -4,10 +4,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::State;
-use kelson_kernel_core::command::{AdvanceUpgrade, ChangeUpgrade, Command};
-use kelson_kernel_core::upgrade::{Outlook, plan_upgrade};
 use kelson_model::id::{Digest, MemberId};
+use kelson_state::State;
+use kelson_state::command::{AdvanceUpgrade, ChangeUpgrade, Command};
+use kelson_state::upgrade::{Outlook, plan_upgrade};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use kelson_kernel_core::{State, report};
 use kelson_model::declared;
 use kelson_model::drift::Severity;
 use kelson_model::history::Outcome;
@@ -14,6 +13,7 @@ use kelson_model::id::{Index, Revision};
 use kelson_model::overrides::Order;
 use kelson_model::report::FetchReport;
 use kelson_model::time::WallTime;
+use kelson_state::{State, report};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;

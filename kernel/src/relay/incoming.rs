@@ -3,11 +3,11 @@
 use std::pin::Pin;
 
 use futures_util::{Stream, StreamExt};
-use kelson_kernel_core::command::{ChangeUpgrade, Command};
 use kelson_model::id::Digest;
 use kelson_proto::v1;
 use kelson_proto::v1::relayed_failure::Kind;
 use kelson_proto::v1::relayed_outcome::Outcome;
+use kelson_state::command::{ChangeUpgrade, Command};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -220,9 +220,9 @@ fn may_be_handed_on(command: &Command) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kelson_kernel_core::command::AdvanceUpgrade;
     use kelson_model::cluster::ClusterChange;
     use kelson_model::id::MemberId;
+    use kelson_state::command::AdvanceUpgrade;
 
     use super::*;
 

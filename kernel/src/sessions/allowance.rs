@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::port::SeatId;
+use kelson_scheduler_api::SeatId;
 use tokio::time::Instant;
 
 /// What an entry costs beside what is said in it, in bytes.

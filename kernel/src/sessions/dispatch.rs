@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::record::Agent;
-use kelson_kernel_core::{RowKey, State, TaskRef};
 use kelson_model::id::{AgentId, TaskId};
+use kelson_state::record::Agent;
+use kelson_state::{RowKey, State, TaskRef};
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 
@@ -117,12 +117,12 @@ fn changes(state: &State, before: &State) -> Option<(Vec<Arc<Agent>>, TasksByAge
 
 #[cfg(test)]
 mod tests {
-    use kelson_kernel_core::command::{Command, SetClusterVersion};
-    use kelson_kernel_core::{Entry, apply};
     use kelson_model::id::Index;
     use kelson_model::principal::Principal;
     use kelson_model::session::SessionEnd;
     use kelson_model::time::{ClusterTime, WallTime};
+    use kelson_state::command::{Command, SetClusterVersion};
+    use kelson_state::{Entry, apply};
     use tokio::sync::mpsc;
 
     use super::*;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kelson_kernel_core::assignment::{Order, RunOrder, assignment};
-use kelson_kernel_core::{State, TaskRef};
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::task::StopReason;
 use kelson_proto::v1::assignment::Order as Wire;
 use kelson_proto::{PAGE, v1};
+use kelson_state::assignment::{Order, RunOrder, assignment};
+use kelson_state::{State, TaskRef};
 use prost::Message as _;
 
 use crate::sessions::templates::Templates;

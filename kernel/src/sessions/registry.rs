@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::record::Agent;
 use kelson_model::agent::AgentState;
 use kelson_model::cluster::Machine;
 use kelson_model::id::{AgentId, Index};
@@ -13,6 +12,7 @@ use kelson_model::session::SessionEnd;
 use kelson_proto::v1;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_message::Message as Down;
+use kelson_state::record::Agent;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::Status;

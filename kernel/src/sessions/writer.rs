@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use kelson_kernel_core::State;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::session::SessionEnd;
 use kelson_model::volume::VolumeState;
 use kelson_proto::v1;
 use kelson_proto::v1::kernel_message::Message as Down;
+use kelson_state::State;
 use tokio::sync::watch;
 
 use crate::sessions::news::News;

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kelson_kernel_core::State;
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Index};
 use kelson_proto::v1;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::v1::kernel_message::Message as Down;
+use kelson_state::State;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;

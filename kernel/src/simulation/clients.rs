@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::Reply;
 use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Request, SetNamespace, Submission};
 use kelson_model::time::ClusterTime;
+use kelson_state::Reply;
 use kelson_testkit::registers::Registers;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

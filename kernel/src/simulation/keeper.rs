@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use kelson_kernel_core::port::{
-    Demand, ForkTurns, LoadFault, Op, Operation, Placement, Problem, SchedulerHost, SeatId,
-    TaskRow, TurnFault, TurnOutcome, TurnRequest, WorkloadRow,
-};
 use kelson_model::framework::{Description, KindDescription, Limits};
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::task::{StopReason, TaskState};
+use kelson_scheduler_api::{
+    Demand, ForkTurns, LoadFault, Op, Operation, Placement, Problem, SchedulerHost, SeatId,
+    TaskRow, TurnFault, TurnOutcome, TurnRequest, WorkloadRow,
+};
 use serde_json::json;
 
 use crate::support::{NoFork, talker};

@@ -5,11 +5,11 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::stream;
-use kelson_kernel_core::access::Who;
 use kelson_model::framework::Ceiling;
 use kelson_model::id::MemberId;
 use kelson_proto::v1::agents_server::AgentsServer;
 use kelson_proto::v1::relay_server::RelayServer;
+use kelson_state::access::Who;
 use tempfile::TempDir;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::command::{AdmitMember, Command, DismissMember};
-use kelson_kernel_core::{Reply, State};
 use kelson_model::id::MemberId;
 use kelson_model::member::MemberDescription;
 use kelson_model::object::Namespace;
 use kelson_model::request::SetNamespace;
 use kelson_model::task::TaskState;
+use kelson_state::command::{AdmitMember, Command, DismissMember};
+use kelson_state::{Reply, State};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};

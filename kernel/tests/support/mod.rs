@@ -17,15 +17,15 @@ use std::time::Duration;
 
 use kelson_kernel::api::run_api;
 use kelson_kernel::{Kernel, KernelConfig, KernelError, Place};
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::port::{
-    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
-};
 use kelson_model::framework::{Ceiling, Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Request, SetNamespace, Submission};
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{
+    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
+};
+use kelson_state::Reply;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

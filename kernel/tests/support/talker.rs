@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 
 use kelson_kernel::Kernel;
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::port::{
-    Demand, ForkTurns, LoadFault, Offer, Op, Operation, Placement, Problem, SchedulerHost, SeatId,
-    TurnFault, TurnOutcome, TurnRequest,
-};
 use kelson_model::framework::{Description, KindDescription, Limits};
 use kelson_model::id::{Digest, Revision, WorkloadId};
 use kelson_model::object::{DesiredObject, Lifecycle, ObjectKey, Origin};
 use kelson_model::principal::Principal;
 use kelson_model::request::{Accept, Request, Stage, Submission};
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{
+    Demand, ForkTurns, LoadFault, Offer, Op, Operation, Placement, Problem, SchedulerHost, SeatId,
+    TurnFault, TurnOutcome, TurnRequest,
+};
+use kelson_state::Reply;
 use serde_json::{Value, json};
 
 use super::NoFork;

@@ -9,15 +9,15 @@ use kelson_kernel::{
     Kernel, KernelConfig, Place, SUPPORTS, api, run_attendance, run_blobs, run_comparison,
     run_components, run_record,
 };
-use kelson_kernel_core::Reply;
-use kelson_kernel_core::command::{Command, CreateToken, UseToken};
-use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::access::Role;
 use kelson_model::enrol::Joining;
 use kelson_model::framework::Ceiling;
 use kelson_model::id::{Digest, MemberId};
 use kelson_model::member::{MemberDescription, MemberRole};
 use kelson_model::quantity::Millis;
+use kelson_scheduler_api::SchedulerHost;
+use kelson_state::Reply;
+use kelson_state::command::{Command, CreateToken, UseToken};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;

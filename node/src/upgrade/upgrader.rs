@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use kelson_client::Client;
-use kelson_kernel_core::State;
 use kelson_model::cluster::{
     Machine, ProgramNews, ReplacementAnswer, ReplacementOrder, SignedProgram,
 };
 use kelson_model::id::{Digest, Digester, MemberId};
 use kelson_model::member::Supports;
+use kelson_state::State;
 use kelson_trust::{Dialer, PinnedSigner, TrustFolder};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
@@ -352,10 +352,10 @@ mod tests {
     use std::sync::Arc;
 
     use futures_util::FutureExt as _;
-    use kelson_kernel_core::Records;
-    use kelson_kernel_core::record::MemberRecord;
-    use kelson_kernel_core::upgrade::Upgrade;
     use kelson_model::member::MemberDescription;
+    use kelson_state::Records;
+    use kelson_state::record::MemberRecord;
+    use kelson_state::record::upgrade::Upgrade;
     use rustix::fs::{CWD, FileType, Mode, mknodat};
 
     use super::*;

@@ -17,8 +17,8 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use kelson_kernel_core::port::LoadFault;
 use kelson_model::id::Digest;
+use kelson_scheduler_api::LoadFault;
 use serde::{Deserialize, Serialize};
 use wasmtime::Engine;
 use wasmtime::component::Component;

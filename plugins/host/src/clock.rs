@@ -1,6 +1,6 @@
 //! The import `clock`: what time it is, as the request of the call says.
 
-use kelson_kernel_core::port::TurnRequest;
+use kelson_scheduler_api::TurnRequest;
 
 use crate::bindings;
 use crate::sandbox::Sandbox;

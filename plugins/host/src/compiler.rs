@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use kelson_kernel_core::port::LoadFault;
 use kelson_model::text;
+use kelson_scheduler_api::LoadFault;
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 
 use crate::component;

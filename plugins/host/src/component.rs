@@ -3,8 +3,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kelson_kernel_core::port::LoadFault;
 use kelson_model::framework::{Description, Limits};
+use kelson_scheduler_api::LoadFault;
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, HasSelf, Linker};

@@ -1,7 +1,7 @@
 //! From what wasmtime says to why a call was void.
 
-use kelson_kernel_core::port::TurnFault;
 use kelson_model::quantity::Bytes;
+use kelson_scheduler_api::TurnFault;
 use wasmtime::Trap;
 
 use crate::limits;

@@ -1,7 +1,7 @@
 //! What runs in an instance, and one call of it within a budget.
 
-use kelson_kernel_core::port::TurnFault;
 use kelson_model::quantity::Bytes;
+use kelson_scheduler_api::TurnFault;
 use serde_json::json;
 use wasmtime::{Engine, Store, Trap, UpdateDeadline};
 

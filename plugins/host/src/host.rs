@@ -6,15 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use kelson_kernel_core::port::{
-    ForkTurns, LoadFault, LogLine, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome,
-    TurnRequest,
-};
-use kelson_kernel_core::recording::Recorder;
 use kelson_model::framework::{Description, Limits, LogLevel, SeatUsage};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::text;
+use kelson_scheduler_api::{
+    ForkTurns, LoadFault, LogLine, Problem, RecordingFormat, SchedulerHost, SeatId, TurnFault,
+    TurnOutcome, TurnRequest,
+};
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
@@ -450,13 +449,15 @@ impl SchedulerHost for WasmHost {
         let (began, mut used) = (Instant::now(), Used::default());
         let loaded = self.loaded(&request.component, "turn")?;
         let taped = self.tapes.wants(&request.seat);
-        let recorder = taped.filter(|_| !request.is_throw_away).map(|is_first| {
-            if is_first {
-                self.seats.drop_instance(&request.seat);
-            }
-            Recorder::new(request)
-        });
-        let shown = recorder.as_ref().map_or(request, |it| &it.request);
+        let recorder = taped
+            .filter(|_| !request.is_throw_away)
+            .map(|(format, is_first)| {
+                if is_first {
+                    self.seats.drop_instance(&request.seat);
+                }
+                (format.begin)(request)
+            });
+        let shown = recorder.as_ref().map_or(request, |it| it.request());
         let outcome = self.turn_among(&self.seats, &loaded, shown, true, &mut used);
         if let Some(recorder) = recorder {
             self.tapes.add(recorder, used.is_restored, &outcome);
@@ -467,8 +468,8 @@ impl SchedulerHost for WasmHost {
         outcome
     }
 
-    fn record(&self, seat: &SeatId, records: bool) -> bool {
-        self.tapes.switch(seat, records)
+    fn record(&self, seat: &SeatId, format: Option<RecordingFormat>) -> bool {
+        self.tapes.switch(seat, format)
     }
 
     fn recording(&self, seat: &SeatId) -> Option<Vec<u8>> {

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel_core::port::{Op, SeatRows, TurnFault, TurnOutcome, TurnRequest};
 use kelson_model::framework::{Limits, LogLevel};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{Op, SeatRows, TurnFault, TurnOutcome, TurnRequest};
 use wasmtime::Engine;
 
 use crate::clock::Clock;
@@ -314,15 +314,15 @@ impl Warm {
     }
 }
 
-fn is_note(operation: &kelson_kernel_core::port::Operation) -> bool {
+fn is_note(operation: &kelson_scheduler_api::Operation) -> bool {
     matches!(operation.op, Op::Note { .. })
 }
 
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
-    use kelson_kernel_core::port::{Operation, StateWrite};
     use kelson_model::id::TaskId;
+    use kelson_scheduler_api::{Operation, StateWrite};
 
     use super::*;
 

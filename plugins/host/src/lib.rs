@@ -6,7 +6,7 @@
 //! nothing but caches, and shows schedulers no clock and no randomness: time and seed come with the
 //! request.
 //!
-//! *Flow.* [`WasmHost::load`](kelson_kernel_core::port::SchedulerHost::load) compiles a component
+//! *Flow.* [`WasmHost::load`](kelson_scheduler_api::SchedulerHost::load) compiles a component
 //! once, refuses what it may not import, and asks it to describe itself. A turn takes the seat's
 //! warm instance or restores one from committed rows, lays out the tables, calls `turn`, and takes
 //! the outcome.

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use kelson_kernel_core::demand::{MOST_CHOICES, MOST_DEMANDS, MOST_TOGETHER};
-use kelson_kernel_core::port;
-use kelson_kernel_core::turn_size::TURN_BYTES;
+use kelson_scheduler_api as api;
+use kelson_scheduler_api::demand::{MOST_CHOICES, MOST_DEMANDS, MOST_TOGETHER};
+use kelson_scheduler_api::turn_size::TURN_BYTES;
 
 use crate::bindings;
 use crate::sandbox::Sandbox;
@@ -56,7 +56,7 @@ pub(crate) const MESSAGE_BYTES: usize = kelson_model::text::MESSAGE_BYTES;
 /// Bytes of a reason, which is one word.
 pub(crate) const REASON_BYTES: usize = 64;
 /// Bytes of a key of the seat's state.
-pub(crate) const KEY_BYTES: usize = port::MOST_KEY_BYTES;
+pub(crate) const KEY_BYTES: usize = api::MOST_KEY_BYTES;
 /// Keys of one page of `state.list`.
 pub(crate) const KEYS_LISTED: usize = 1_024;
 /// Bytes of a component; the largest guests known (CPython) have 20 MB.
@@ -87,7 +87,7 @@ pub(crate) const COMPILE_MEMORY: u64 = 4 << 30;
 /// of it.
 pub(crate) const COMPILE_CPU_SECONDS: u64 = 600;
 /// How long compiling a component may take.
-pub(crate) const COMPILE_WALL: Duration = Duration::from_millis(port::COMPILATION.0);
+pub(crate) const COMPILE_WALL: Duration = Duration::from_millis(api::COMPILATION.0);
 
 /// Guests hold no larger numbers.
 const LARGEST: u64 = (1 << 53) - 1;
@@ -108,17 +108,17 @@ impl bindings::limits::Host for Sandbox {
             ("keys", number(KEYS_LISTED)),
             ("page-rows", number(PAGE_ROWS)),
             ("resources", number(RESOURCES)),
-            ("generations", number(port::KEPT_GENERATIONS)),
-            ("ended-tasks", number(port::KEPT_ENDED_OF_SLOT)),
-            ("refusals", number(port::MOST_REFUSALS)),
-            ("calls", number(port::MOST_CALLS)),
-            ("call-bytes", number(port::MOST_CALL_BYTES)),
-            ("messages", number(port::MOST_MESSAGES)),
-            ("message-bytes", number(port::MOST_MESSAGE_BYTES)),
-            ("waiting-bytes", port::MOST_WAITING_BYTES),
-            ("slot", port::MAX_SLOT.into()),
-            ("variables", number(port::MOST_VARIABLES)),
-            ("variable-bytes", number(port::MOST_VARIABLE_BYTES)),
+            ("generations", number(api::KEPT_GENERATIONS)),
+            ("ended-tasks", number(api::KEPT_ENDED_OF_SLOT)),
+            ("refusals", number(api::MOST_REFUSALS)),
+            ("calls", number(api::MOST_CALLS)),
+            ("call-bytes", number(api::MOST_CALL_BYTES)),
+            ("messages", number(api::MOST_MESSAGES)),
+            ("message-bytes", number(api::MOST_MESSAGE_BYTES)),
+            ("waiting-bytes", api::MOST_WAITING_BYTES),
+            ("slot", api::MAX_SLOT.into()),
+            ("variables", number(api::MOST_VARIABLES)),
+            ("variable-bytes", number(api::MOST_VARIABLE_BYTES)),
             ("demand-rows", number(MOST_DEMANDS)),
             ("demand-choices", MOST_CHOICES.into()),
             ("demand-together", MOST_TOGETHER.into()),

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kelson_kernel_core::port::{LogLine, SeatId, TurnFault, TurnRequest};
 use kelson_model::framework::LogLevel;
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_scheduler_api::{LogLine, SeatId, TurnFault, TurnRequest};
 
 use crate::limits;
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kelson_kernel_core::port::SeatView;
+use kelson_scheduler_api::SeatView;
 use wasmtime::ResourceLimiter;
 
 use crate::limits;

@@ -6,16 +6,16 @@ mod demand;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_kernel_core::demand::{MOST_CHOICES, demand_changes};
-use kelson_kernel_core::port::{
-    CallAnswer, Demand, MOST_CALL_BYTES, MOST_MESSAGE_BYTES, NOT_OFFERED, Offer, Op, Operation,
-    Together,
-};
-use kelson_kernel_core::turn_size::{Price, demand_bytes, operation_bytes, variable_bytes};
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::task::StopReason;
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_scheduler_api::demand::{MOST_CHOICES, demand_changes};
+use kelson_scheduler_api::turn_size::{Price, demand_bytes, operation_bytes, variable_bytes};
+use kelson_scheduler_api::{
+    CallAnswer, Demand, MOST_CALL_BYTES, MOST_MESSAGE_BYTES, NOT_OFFERED, Offer, Op, Operation,
+    Together,
+};
 
 use crate::bindings;
 use crate::fault::Breach;
@@ -585,8 +585,8 @@ impl bindings::outcome::Host for Sandbox {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
-    use kelson_kernel_core::turn_size::TURN_BYTES;
     use kelson_model::framework::Limits;
+    use kelson_scheduler_api::turn_size::TURN_BYTES;
 
     use super::*;
     use crate::bindings::outcome::Host;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::port::Problem;
+use kelson_scheduler_api::Problem;
 use serde::Deserialize;
 use serde_json::Value;
 

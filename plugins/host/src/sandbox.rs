@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::turn_size::TURN_BYTES;
 use kelson_model::framework::Limits;
+use kelson_scheduler_api::turn_size::TURN_BYTES;
 
 use crate::clock::Clock;
 use crate::cpu_limit::CpuLimit;

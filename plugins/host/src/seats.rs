@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use kelson_kernel_core::port::SeatId;
 use kelson_model::id::Digest;
+use kelson_scheduler_api::SeatId;
 
 use crate::instance::Warm;
 

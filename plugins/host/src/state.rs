@@ -5,9 +5,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use kelson_kernel_core::port::StateWrite;
-use kelson_kernel_core::turn_size::write_bytes;
 use kelson_model::framework::Limits;
+use kelson_scheduler_api::StateWrite;
+use kelson_scheduler_api::turn_size::write_bytes;
 
 use crate::bindings;
 use crate::fault::Breach;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_kernel_core::port::{
-    Availability, CallRow, Endpoint, Message, Offer, RefusalRow, SeatRows, SeatView, Suitable,
-};
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::task::{CheckState, TaskState};
+use kelson_scheduler_api::{
+    Availability, CallRow, Endpoint, Message, Offer, RefusalRow, SeatRows, SeatView, Suitable,
+};
 
 use crate::bindings::tables::{
     AgentColumns, CallColumns, DeviceColumns, EndpointColumns, Host, MessageColumns, OfferColumns,

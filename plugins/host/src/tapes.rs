@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kelson_kernel_core::port::{SeatId, TurnFault, TurnOutcome};
-use kelson_kernel_core::recording::{self, Pairs, Recorder};
+use kelson_scheduler_api::{Pairs, RecordingFormat, SeatId, TurnFault, TurnOutcome, TurnRecorder};
 
 /// Seats that are recorded at a time.
 const SEATS: usize = 4;
@@ -19,8 +18,8 @@ const TURN_BYTES: usize = 64 << 20;
 #[derive(Default)]
 pub(crate) struct Tapes(Mutex<BTreeMap<SeatId, Tape>>);
 
-#[derive(Default)]
 struct Tape {
+    format: RecordingFormat,
     older: Vec<Arc<[u8]>>,
     newer: Vec<Arc<[u8]>>,
     /// Of `newer` behind its first turn.
@@ -35,30 +34,40 @@ impl Tapes {
     }
 
     /// Says whether there was room.
-    pub(crate) fn switch(&self, seat: &SeatId, records: bool) -> bool {
+    pub(crate) fn switch(&self, seat: &SeatId, format: Option<RecordingFormat>) -> bool {
         let mut all = self.all();
-        if !records {
+        let Some(format) = format else {
             all.remove(seat);
-        } else if all.len() < SEATS {
-            all.entry(seat.clone()).or_default();
+            return true;
+        };
+        if all.len() < SEATS {
+            all.entry(seat.clone()).or_insert(Tape {
+                format,
+                older: Vec::new(),
+                newer: Vec::new(),
+                bytes: 0,
+                pairs: None,
+            });
         }
-        all.contains_key(seat) == records
+        all.contains_key(seat)
     }
 
-    /// Whether a seat is recorded, and then whether its next turn has to be one of a new instance.
-    pub(crate) fn wants(&self, seat: &SeatId) -> Option<bool> {
-        self.all().get(seat).map(|tape| tape.pairs.is_none())
+    /// For a recorded seat: its format, and whether its next turn needs a new instance.
+    pub(crate) fn wants(&self, seat: &SeatId) -> Option<(RecordingFormat, bool)> {
+        self.all()
+            .get(seat)
+            .map(|tape| (tape.format, tape.pairs.is_none()))
     }
 
     pub(crate) fn add(
         &self,
-        recorder: Recorder,
+        recorder: Box<dyn TurnRecorder>,
         is_restored: bool,
         result: &Result<TurnOutcome, TurnFault>,
     ) {
         let (seat, pairs) = (
-            recorder.request.seat.clone(),
-            recorder.request.pairs.clone(),
+            recorder.request().seat.clone(),
+            recorder.request().pairs.clone(),
         );
         let before = self.all().get(&seat).and_then(|tape| tape.pairs.clone());
         if before.is_none() && !is_restored {
@@ -84,8 +93,8 @@ impl Tapes {
     }
 
     pub(crate) fn of(&self, seat: &SeatId) -> Option<Vec<u8>> {
-        let both = |tape: &Tape| [tape.older.as_slice(), &tape.newer].concat();
-        let turns = self.all().get(seat).map(both);
-        turns.map(recording::join)
+        let both = |tape: &Tape| (tape.format, [tape.older.as_slice(), &tape.newer].concat());
+        let (format, turns) = self.all().get(seat).map(both)?;
+        Some((format.join)(turns))
     }
 }

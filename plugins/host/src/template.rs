@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::port::Problem;
 use kelson_model::interpolation::{Piece, Stray, pieces};
 use kelson_model::quantity::Millis;
 use kelson_model::template::{TaskTemplate, places};
+use kelson_scheduler_api::Problem;
 use serde_json::Value;
 
 use crate::limits;

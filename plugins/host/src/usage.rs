@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kelson_kernel_core::port::{SeatId, TurnRequest};
 use kelson_model::framework::SeatUsage;
+use kelson_scheduler_api::{SeatId, TurnRequest};
 
 use crate::limits;
 

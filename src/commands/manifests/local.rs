@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -16,6 +15,7 @@ use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::{GitSource, ManifestLocation, ManifestSource, open_repository};
 use kelson_reconciler::{Components, ManifestChecker, Problem, Reading};
 use kelson_reconciler_core::manifest::FRAMEWORK;
+use kelson_scheduler_api::SchedulerHost;
 
 use crate::exit::Failure;
 use crate::processes::compile::compiler;

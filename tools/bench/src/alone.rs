@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use kelson_kernel::raft::{ClusterId, begin_behind};
 use kelson_kernel::{Kernel, KernelConfig, Place, codec};
-use kelson_kernel_core::Reply;
 use kelson_model::framework::{Ceiling, Description, KindDescription};
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::object::DesiredObject;
@@ -16,6 +15,7 @@ use kelson_model::request::{Request, SetNamespace, Submission};
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
 use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_state::Reply;
 use serde_json::json;
 
 use crate::crowd::Crowd;

@@ -3,11 +3,6 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
-use kelson_kernel_core::command::{
-    Command, CommitTurn, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent,
-};
-use kelson_kernel_core::port::{Op, Operation, SeatId};
-use kelson_kernel_core::{Entry, Reply, State, apply};
 use kelson_model::agent::{AgentDescription, Devices, PortRange};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, Index, TaskId, WorkloadId};
@@ -17,6 +12,11 @@ use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::Resources;
 use kelson_model::task::{CheckState, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_scheduler_api::{Op, Operation, SeatId};
+use kelson_state::command::{
+    Command, CommitTurn, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent,
+};
+use kelson_state::{Entry, Reply, State, apply};
 
 use crate::revision::revision;
 use crate::service::service;

@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use anyhow::{Context as _, Error, Result, ensure};
-use kelson_kernel_core::demand::demand_changes;
-use kelson_kernel_core::port::{
-    AgentRow, Availability, Demand, Op, Operation, Placement, SeatId, SeatRows, TaskRow,
-    TurnOutcome, TurnRequest, WorkloadRow,
-};
 use kelson_model::id::{AgentId, WorkloadId};
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_service::Service;
+use kelson_scheduler_api::demand::demand_changes;
+use kelson_scheduler_api::{
+    AgentRow, Availability, Demand, Op, Operation, Placement, SeatId, SeatRows, TaskRow,
+    TurnOutcome, TurnRequest, WorkloadRow,
+};
 use kelson_sdk::testing::{Asked, Stage, Stated};
 use kelson_sdk::{self as sdk, Runner};
 
@@ -264,10 +264,10 @@ fn wish(row: &Stated) -> Demand {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
-    use kelson_kernel_core::demand::demand_after;
-    use kelson_kernel_core::round::{RoundMemory, plan_round};
     use kelson_model::id::Digest;
-    use kelson_sim::Components;
+    use kelson_scheduler_api::demand::demand_after;
+    use kelson_scheduling::round::{RoundMemory, plan_round};
+    use kelson_sim_components::Components;
 
     use super::*;
     use crate::crowd::Crowd;

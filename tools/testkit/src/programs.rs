@@ -59,7 +59,9 @@ pub fn build_faulty_kelson() -> Result<()> {
         "kelson/faults",
         // It is built anew for the feature, and optimising it takes minutes that no test wins back.
         "--config",
-        "profile.dev.package.kelson-kernel-core.opt-level=0",
+        "profile.dev.package.kelson-state.opt-level=0",
+        "--config",
+        "profile.dev.package.kelson-scheduling.opt-level=0",
     ]);
     // Not over one that may run; and one that is the same stays, since whoever runs it starts it
     // again by its path.

@@ -4,12 +4,12 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_kernel_core::TaskRef;
-use kelson_kernel_core::port::{Problem, SchedulerHost as _};
-use kelson_kernel_core::round::plan_query;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_plugin_host::TURN_FUEL;
+use kelson_scheduler_api::{Problem, SchedulerHost as _};
+use kelson_scheduling::round::plan_query;
+use kelson_state::TaskRef;
 
 use super::certificate::{Cost, Terms};
 use super::sample::{Sample, follow};

@@ -1,12 +1,12 @@
 //! Work of a higher priority, for which others have to give way: a framework whose workloads each
 //! want all of the agent whose number is their name.
 
-use kelson_kernel_core::port::{
-    Demand, Op, Operation, Placement, TurnOutcome, TurnRequest, WorkloadRow,
-};
 use kelson_model::framework::{Description, KindDescription, Limits};
 use kelson_model::id::{AgentId, Digest};
 use kelson_model::quantity::MilliCpus;
+use kelson_scheduler_api::{
+    Demand, Op, Operation, Placement, TurnOutcome, TurnRequest, WorkloadRow,
+};
 use kelson_sim::{Cluster, object};
 use serde_json::{Value, json};
 

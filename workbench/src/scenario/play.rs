@@ -8,18 +8,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kelson_kernel_core::command::{Command, RecordWords, SetClock, SetClusterVersion, TaskWords};
-use kelson_kernel_core::form::CLUSTER_VERSION;
-use kelson_kernel_core::port::{SchedulerHost as _, SeatId};
-use kelson_kernel_core::record::Seat;
-use kelson_kernel_core::{State, TaskRef};
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Digest, TaskId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
 use kelson_model::task::TaskState;
 use kelson_model::time::{ClusterTime, WallTime};
+use kelson_scheduler_api::{SchedulerHost as _, SeatId};
 use kelson_sim::{Cluster, framework_key};
+use kelson_state::command::{Command, RecordWords, SetClock, SetClusterVersion, TaskWords};
+use kelson_state::record::Seat;
+use kelson_state::version::CLUSTER_VERSION;
+use kelson_state::{State, TaskRef};
 
 use super::file::Scenario;
 use super::subject::Subject;

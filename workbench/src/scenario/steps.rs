@@ -3,11 +3,6 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use kelson_kernel_core::TaskRef;
-use kelson_kernel_core::command::{Command, SetAgentState};
-use kelson_kernel_core::port::{SchedulerHost as _, StateWrite};
-use kelson_kernel_core::report::object_status;
-use kelson_kernel_core::round::plan_query;
 use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::object::{ObjectKey, is_valid_name};
@@ -15,7 +10,12 @@ use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::request::{CallFramework, DrainAgent, Request, ResumeAgent};
 use kelson_model::resources::{Amount, Resources, check_resource_name};
 use kelson_model::volume::KEEPS_VOLUMES;
+use kelson_scheduler_api::{SchedulerHost as _, StateWrite};
+use kelson_scheduling::round::plan_query;
 use kelson_sim::object;
+use kelson_state::TaskRef;
+use kelson_state::command::{Command, SetAgentState};
+use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
 use super::file::{Agents, Exit, Expected, Invalid, Leave, Manifest, Say, Step, Verb};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use kelson_kernel_core::port::SchedulerHost as _;
 use kelson_model::framework::{Ceiling, Description};
 use kelson_model::id::Digest;
 use kelson_plugin_host::{Native, WasmHost};
 use kelson_reconciler_core::manifest::Kinds;
+use kelson_scheduler_api::SchedulerHost as _;
 use serde::Serialize;
 
 use super::file::Scenario;

@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use kelson_kernel_core::port::SeatId;
-use kelson_kernel_core::report::object_status;
-use kelson_kernel_core::{State, TaskRef};
 use kelson_model::id::{Index, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_model::quantity::Millis;
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::SeatId;
+use kelson_state::report::object_status;
+use kelson_state::{State, TaskRef};
 
 /// Lines of one transcript; the play fails beyond.
 pub(super) const MOST_LINES: usize = 200_000;

@@ -3,13 +3,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kelson_kernel_core::port::{
-    Demand, ForkTurns, LoadFault, NOT_OFFERED, Op, Problem, SchedulerHost, SeatId, StateWrite,
-    TurnFault, TurnOutcome, TurnRequest,
-};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, TaskId};
 use kelson_plugin_host::WasmHost;
+use kelson_scheduler_api::{
+    Demand, ForkTurns, LoadFault, NOT_OFFERED, Op, Problem, SchedulerHost, SeatId, StateWrite,
+    TurnFault, TurnOutcome, TurnRequest,
+};
 
 use super::intruder;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use kelson_kernel_core::demand::MOST_DEMANDS;
-use kelson_kernel_core::port::{Demand, Placement};
-use kelson_kernel_core::turn_size::demand_bytes;
 use kelson_model::id::WorkloadId;
+use kelson_scheduler_api::demand::MOST_DEMANDS;
+use kelson_scheduler_api::turn_size::demand_bytes;
+use kelson_scheduler_api::{Demand, Placement};
 
 use super::check_columns;
 use crate::fault::Breach;

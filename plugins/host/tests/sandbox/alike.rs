@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_kernel_core::port::{
-    Demand, Offer, Op, SchedulerHost, SeatRows, TaskRow, TurnOutcome, TurnRequest, WorkloadRow,
-};
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{
+    Demand, Offer, Op, SchedulerHost, SeatRows, TaskRow, TurnOutcome, TurnRequest, WorkloadRow,
+};
 
 use crate::bench::{Bench, View, request, workload};
 

@@ -6,16 +6,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use imbl::OrdMap;
-use kelson_kernel_core::port::{
-    Demand, Endpoint, LoadFault, Offer, Op, SchedulerHost, SeatId, SeatRows, SeatView, TurnFault,
-    TurnOutcome, TurnRequest, WorkloadRow,
-};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::resources::Amount;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_scheduler_api::{
+    Demand, Endpoint, LoadFault, Offer, Op, SchedulerHost, SeatId, SeatRows, SeatView, TurnFault,
+    TurnOutcome, TurnRequest, WorkloadRow,
+};
 
 /// Builds a scheduler of the workspace.
 pub(crate) fn component(package: &str) -> Vec<u8> {

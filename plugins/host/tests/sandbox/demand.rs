@@ -1,8 +1,8 @@
 //! Demand: how it is stated whole and row by row, and what is said of rows before them.
 
-use kelson_kernel_core::port::{Demand, SchedulerHost, Together};
 use kelson_model::id::AgentId;
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{Demand, SchedulerHost, Together};
 
 use crate::bench::{Bench, malformed, request};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bench::{Bench, View, notes, request, seat, workload};
-use kelson_kernel_core::port::{SchedulerHost, SeatRows, TurnFault};
 use kelson_model::quantity::Bytes;
+use kelson_scheduler_api::{SchedulerHost, SeatRows, TurnFault};
 
 /// Runs a turn that must be void, between two turns of a neighbour that stays warm.
 fn fault_beside_a_neighbour(bench: &Bench, script: &str) -> TurnFault {
@@ -178,7 +178,7 @@ fn the_same_request_gets_the_same_outcome_from_a_warm_and_from_a_fresh_instance(
     });
     turn.changed.workloads = vec![crate::bench::workload(2, 5)];
     turn.offers = (0..50).map(|id| crate::bench::offer(1, 1, id, 2)).collect();
-    let strip = |mut outcome: kelson_kernel_core::port::TurnOutcome| {
+    let strip = |mut outcome: kelson_scheduler_api::TurnOutcome| {
         outcome.fuel = 0;
         outcome
     };

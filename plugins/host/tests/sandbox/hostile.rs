@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use kelson_kernel_core::port::{
-    LoadFault, Op, SchedulerHost, SeatRows, TurnFault, TurnOutcome, TurnRequest,
-};
 use kelson_model::framework::Limits;
 use kelson_model::id::Digest;
 use kelson_model::quantity::Bytes;
+use kelson_scheduler_api::{
+    LoadFault, Op, SchedulerHost, SeatRows, TurnFault, TurnOutcome, TurnRequest,
+};
 
 use crate::bench::{Bench, View, offer, request, seat, workload};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kelson_kernel_core::port::{SchedulerHost, SeatRows};
 use kelson_model::quantity::Bytes;
+use kelson_scheduler_api::{SchedulerHost, SeatRows};
 
 use crate::bench::{Bench, View, notes, request, workload};
 

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use crate::bench::{Bench, probe, request};
-use kelson_kernel_core::port::{LoadFault, SchedulerHost};
 use kelson_model::framework::Limits;
 use kelson_model::id::Digest;
 use kelson_plugin_host::{ChildCompiler, CompileLimits, Compiler, HostConfig, WasmHost};
+use kelson_scheduler_api::{LoadFault, SchedulerHost};
 
 fn load(content: &[u8]) -> LoadFault {
     let bench = Bench::new();

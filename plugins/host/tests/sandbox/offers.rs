@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kelson_kernel_core::port::{NOT_OFFERED, Offer, Op, SchedulerHost, TurnRequest};
 use kelson_model::id::AgentId;
+use kelson_scheduler_api::{NOT_OFFERED, Offer, Op, SchedulerHost, TurnRequest};
 
 use crate::bench::{Bench, malformed, notes, offer, request};
 

@@ -1,7 +1,8 @@
 //! Recordings: a bounded ring of a seat's turns, which can be taken again.
 
-use kelson_kernel_core::port::SchedulerHost;
-use kelson_kernel_core::recording::{self, Player};
+use kelson_scheduler_api::SchedulerHost;
+use kelson_state::codec::recording;
+use kelson_state::codec::recording::Player;
 
 use crate::bench::{Bench, request, seat};
 
@@ -12,7 +13,7 @@ fn the_newest_turns_are_kept_from_a_restore_on_and_come_to_the_same_again() {
     let mut turn = request("turn turns\nturn get seeds");
     bench.host.turn(&turn).unwrap();
     assert_eq!(bench.host.recording(&turn.seat), None);
-    assert!(bench.host.record(&turn.seat, true));
+    assert!(bench.host.record(&turn.seat, Some(recording::FORMAT)));
     for number in 2..=2100_u64 {
         turn.turn_no = number;
         match number % 3 {
@@ -27,7 +28,7 @@ fn the_newest_turns_are_kept_from_a_restore_on_and_come_to_the_same_again() {
     let turns = recording::read(&bytes).unwrap();
     assert_eq!((turns.len(), turns[0].is_restored), (599, true));
     assert!(recording::read(&bytes[..bytes.len() - 1]).is_err());
-    assert!(bench.host.record(&turn.seat, false));
+    assert!(bench.host.record(&turn.seat, None));
     let mut player = Player::default();
     for recorded in &turns {
         if recorded.is_restored {
@@ -36,6 +37,10 @@ fn the_newest_turns_are_kept_from_a_restore_on_and_come_to_the_same_again() {
         let again = bench.host.turn(&player.next(recorded, &turn.component));
         assert_eq!(again.unwrap().operations, recorded.outcome.operations);
     }
-    let others = (0..8).filter(|it| bench.host.record(&seat(&format!("n{it}")), true));
+    let others = (0..8).filter(|it| {
+        bench
+            .host
+            .record(&seat(&format!("n{it}")), Some(recording::FORMAT))
+    });
     assert_eq!(others.count(), 4);
 }

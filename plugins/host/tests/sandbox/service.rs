@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use kelson_kernel_core::port::{
-    Offer, Op, SchedulerHost, SeatRows, TaskRow, TurnOutcome, TurnRequest,
-};
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{Offer, Op, SchedulerHost, SeatRows, TaskRow, TurnOutcome, TurnRequest};
 
 use crate::bench::{Bench, View, notes, request, workload};
 

@@ -4,11 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::bench::{Bench, View, malformed, notes, offer, request, seat, workload};
-use kelson_kernel_core::port::{
-    AgentRow, Availability, CallRow, Demand, Endpoint, Message, Op, Placement, RefusalRow,
-    SchedulerHost, SeatRows, SeatView, TaskRow, TurnFault, TurnRequest,
-};
-use kelson_kernel_core::refusal::{RefusalCode, RefusalDetails, RefusedWish};
 use kelson_model::framework::LogLevel;
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::{Health, RolloutState};
@@ -17,6 +12,11 @@ use kelson_model::resources::{Amount, Others, Resources};
 use kelson_model::task::{CheckState, StopReason, TaskState};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::WasmHost;
+use kelson_scheduler_api::refusal::{RefusalCode, RefusalDetails, RefusedWish};
+use kelson_scheduler_api::{
+    AgentRow, Availability, CallRow, Demand, Endpoint, Message, Op, Placement, RefusalRow,
+    SchedulerHost, SeatRows, SeatView, TaskRow, TurnFault, TurnRequest,
+};
 
 fn task(id: u64) -> TaskRow {
     TaskRow {

@@ -13,16 +13,16 @@ use std::time::Duration;
 use crate::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use anyhow::{Result, bail};
 use imbl::OrdMap;
-use kelson_kernel_core::port::{
-    Demand, Endpoint, Offer, Op, Operation, SchedulerHost, SeatId, SeatRows, SeatView, TurnFault,
-    TurnRequest, WorkloadRow,
-};
 use kelson_model::framework::Limits;
 use kelson_model::id::{AgentId, Digest, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::resources::Amount;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_scheduler_api::{
+    Demand, Endpoint, Offer, Op, Operation, SchedulerHost, SeatId, SeatRows, SeatView, TurnFault,
+    TurnRequest, WorkloadRow,
+};
 use kelson_testkit::programs;
 use serde_json::json;
 

@@ -15,18 +15,19 @@ use std::time::Duration;
 
 use crate::{Bar, Crowd, Measure, Native, Options, Plot, Report, Series, cpu_time, peak_memory};
 use anyhow::{Context, Result, bail, ensure};
-use kelson_kernel_core::assignment::assignment;
-use kelson_kernel_core::command::{Command, OfAgent, RecordStatuses, SetClusterVersion, Together};
-use kelson_kernel_core::form::{CLUSTER_VERSION, decode_entry, encode_entry};
-use kelson_kernel_core::port::{SchedulerHost, TurnOutcome, TurnRequest};
-use kelson_kernel_core::round::{RoundMemory, plan_round, says_nothing};
-use kelson_kernel_core::{Entry, Reply, RowKey, State, apply_form, report};
 use kelson_model::id::{AgentId, Digest, Index, TaskId};
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::task::{CheckState, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_scheduler_api::{SchedulerHost, TurnOutcome, TurnRequest};
+use kelson_scheduling::round::{RoundMemory, plan_round, says_nothing};
+use kelson_state::assignment::assignment;
+use kelson_state::codec::{decode_entry, encode_entry};
+use kelson_state::command::{Command, OfAgent, RecordStatuses, SetClusterVersion, Together};
+use kelson_state::version::CLUSTER_VERSION;
+use kelson_state::{Entry, Reply, RowKey, State, apply_form, report};
 use serde_json::json;
 
 /// Agents whose words share an entry.

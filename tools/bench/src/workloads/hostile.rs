@@ -16,7 +16,8 @@ use crate::{
 use anyhow::{Result, ensure};
 use kelson_fleet::{Plan, Script};
 use kelson_model::object::DesiredObject;
-use kelson_sim::{Components, guest, object};
+use kelson_sim::object;
+use kelson_sim_components::{Components, guest};
 use serde_json::json;
 
 /// Agents that share a connection.

@@ -17,14 +17,14 @@ use crate::{
 };
 use anyhow::Result;
 use kelson_fleet::Plan;
-use kelson_kernel_core::port::{
-    Demand, ForkTurns, LoadFault, Placement, Problem, SchedulerHost, SeatId, TurnFault,
-    TurnOutcome, TurnRequest, WorkloadRow,
-};
 use kelson_model::framework::{Description, KindDescription, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::DesiredObject;
 use kelson_model::quantity::Millis;
+use kelson_scheduler_api::{
+    Demand, ForkTurns, LoadFault, Placement, Problem, SchedulerHost, SeatId, TurnFault,
+    TurnOutcome, TurnRequest, WorkloadRow,
+};
 use kelson_sim::object;
 use serde_json::json;
 

@@ -5,11 +5,11 @@
 
 use crate::{Crowd, Keeper, LANGUAGES, Measure, Options, Report, Series, timed};
 use anyhow::{Context as _, Result, bail};
-use kelson_kernel_core::port::{Offer, Op, SchedulerHost, TurnRequest};
-use kelson_kernel_core::round::{RoundMemory, plan_query, plan_round};
 use kelson_model::id::{AgentId, Digest};
 use kelson_model::object::Namespace;
 use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_scheduler_api::{Offer, Op, SchedulerHost, TurnRequest};
+use kelson_scheduling::round::{RoundMemory, plan_query, plan_round};
 
 /// Workloads, and tasks of each: there are as many agents, and so offers, as tasks.
 const SIZES: [(u64, u64); 4] = [(1, 1), (1, 100), (1, 1_000), (5, 1_000)];

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use crate::{Bar, Crowd, Measure, Options, Plot, Report, Series, memory, peak_memory};
 use anyhow::{Context, Result};
-use kelson_kernel_core::State;
-use kelson_kernel_core::port::{Op, SchedulerHost};
-use kelson_kernel_core::round::{RoundMemory, plan_round};
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::task::TaskState;
 use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_scheduler_api::{Op, SchedulerHost};
+use kelson_scheduling::round::{RoundMemory, plan_round};
+use kelson_state::State;
 
 /// Tasks whose statuses are made at a time.
 const AT_A_TIME: u64 = 50_000;

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use crate::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use anyhow::{Context as _, Result, bail, ensure};
-use kelson_kernel_core::port::SchedulerHost;
 use kelson_model::drift::ByHand;
 use kelson_model::framework::Limits;
 use kelson_model::id::{Digest, Revision};
@@ -29,6 +28,7 @@ use kelson_reconciler_core::observed::{Observed, ObservedObject};
 use kelson_reconciler_core::plan::{
     Comparison, Context, Plan as SyncPlan, Terms, consent, plan, release,
 };
+use kelson_scheduler_api::SchedulerHost;
 use kelson_testkit::TestRepo;
 use kelson_testkit::manifest::service;
 use serde::Deserialize;

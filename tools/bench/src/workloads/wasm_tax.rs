@@ -16,12 +16,12 @@ use anyhow::{Context as _, Result, ensure};
 use kelson_fleet::{Admission, Fleet, Plan};
 use kelson_kernel::leader::{Duty, run_leader};
 use kelson_kernel::{BuiltIn, Kernel, api, run_attendance, run_components, run_record};
-use kelson_kernel_core::port::{
-    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
-};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_plugin_host::{HostConfig, WasmHost};
+use kelson_scheduler_api::{
+    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
+};
 
 /// Tasks of one Service.
 const TASKS: u64 = 100;

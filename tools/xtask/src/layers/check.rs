@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use super::sources::Source;
 use super::violation::Violation;
-use super::{housekeeping, imports, lock, metadata, sources, texts};
+use super::{cycles, housekeeping, imports, lock, metadata, sources, texts};
 
 /// Checks the workspace at `root`; an error follows when anything breaks a rule, after every
 /// violation has been printed.
@@ -19,6 +19,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     )?));
     violations.extend(files.iter().flat_map(sources::violations));
     violations.extend(files.iter().flat_map(housekeeping::of_source));
+    violations.extend(cycles::violations(&files));
     violations.extend(texts::violations(root)?);
     for package in packages.iter().filter(|package| package.folder != root) {
         let path = package.folder.join("Cargo.toml");

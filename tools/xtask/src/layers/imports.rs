@@ -2,7 +2,8 @@
 
 use super::metadata::{Dependency, Kind, Package};
 use super::rooms::{
-    Imports, KEPT, PURE, PURE_FOR_TESTS, ROOMS, Room, SCHEDULER, SCHEDULER_PREFIXES, TEST_SUPPORT,
+    FOR_TESTS, Imports, KEPT, PURE, PURE_FOR_TESTS, ROOMS, Room, SCHEDULER, SCHEDULER_PREFIXES,
+    TEST_SUPPORT,
 };
 use super::violation::Violation;
 
@@ -65,7 +66,10 @@ fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
         // uses the test harness.
         Imports::Everything
             if room.package == "kelson"
-                && matches!(name, "kelson-testkit" | "xtask" | "kelson-bench") =>
+                && matches!(
+                    name,
+                    "kelson-testkit" | "xtask" | "kelson-bench" | "kelson-sim-components"
+                ) =>
         {
             Some(format!("imports {name}, which is not for the product"))
         }
@@ -130,13 +134,10 @@ mod tests {
         let found = problems(&[
             ("kelson-model", &["serde", "proptest:dev"]),
             (
-                "kelson-kernel-core",
+                "kelson-state",
                 &["kelson-model", "imbl", "kelson-testkit:dev"],
             ),
-            (
-                "kelson-kernel",
-                &["kelson-model", "kelson-kernel-core", "tokio"],
-            ),
+            ("kelson-kernel", &["kelson-model", "kelson-state", "tokio"]),
             ("kelson-testkit", &["kelson-model"]),
             ("kelson", &["kelson-kernel", "tokio", "kelson-testkit:dev"]),
             ("xtask", &["kelson-testkit"]),

@@ -48,7 +48,12 @@ pub(crate) const ROOMS: &[Room] = &[
     core("kelson-model", &[]),
     room("kelson-proto", &["kelson-model"]),
     room("kelson-trust", &["kelson-http", "kelson-model"]),
-    core("kelson-kernel-core", &["kelson-model"]),
+    core("kelson-scheduler-api", &["kelson-model"]),
+    core("kelson-state", &["kelson-model", "kelson-scheduler-api"]),
+    core(
+        "kelson-scheduling",
+        &["kelson-model", "kelson-scheduler-api", "kelson-state"],
+    ),
     room(
         "kelson-kernel",
         &[
@@ -57,7 +62,9 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-model",
             "kelson-proto",
             "kelson-trust",
-            "kelson-kernel-core",
+            "kelson-scheduler-api",
+            "kelson-state",
+            "kelson-scheduling",
         ],
     ),
     room("kelson-kernel-runtime", &["kelson-model"]),
@@ -92,7 +99,7 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-model",
             "kelson-trust",
             "kelson-client",
-            "kelson-kernel-core",
+            "kelson-state",
             "kelson-kernel",
         ],
     ),
@@ -106,7 +113,7 @@ pub(crate) const ROOMS: &[Room] = &[
         // The builder makes the schedulers of its tests.
         &[
             "kelson-model",
-            "kelson-kernel-core",
+            "kelson-scheduler-api",
             "kelson-plugins-builder",
         ],
     ),
@@ -117,16 +124,20 @@ pub(crate) const ROOMS: &[Room] = &[
     room("kelson-durable", &[]),
     room("kelson-sdk", &[]),
     room("kelson-sdk-bindings", &[]),
-    // The bundle and the builder give the schedulers of its tests, and of others'.
     room(
         "kelson-sim",
         &[
             "kelson-model",
-            "kelson-kernel-core",
-            "kelson-kernel",
-            "kelson-reconciler-core",
+            "kelson-scheduler-api",
+            "kelson-state",
+            "kelson-scheduling",
+        ],
+    ),
+    room(
+        "kelson-sim-components",
+        &[
+            "kelson-scheduler-api",
             "kelson-plugin-host",
-            "kelson-plugins-bundle",
             "kelson-plugins-builder",
         ],
     ),
@@ -134,7 +145,9 @@ pub(crate) const ROOMS: &[Room] = &[
         "kelson-workbench",
         &[
             "kelson-model",
-            "kelson-kernel-core",
+            "kelson-scheduler-api",
+            "kelson-state",
+            "kelson-scheduling",
             "kelson-reconciler-core",
             "kelson-plugin-host",
             "kelson-sim",
@@ -160,6 +173,15 @@ pub(crate) const SCHEDULER_PREFIXES: &[&str] = &[
 ];
 /// What a scheduler may import of ours.
 pub(crate) const SCHEDULER: Room = room("(a scheduler)", &["kelson-sdk"]);
+
+/// Pairs of a package and a crate that it may have as a dev-dependency only.
+pub(crate) const FOR_TESTS: &[(&str, &str)] = &[
+    ("kelson-plugin-host", "kelson-state"),
+    ("kelson-sim", "kelson-plugins-bundle"),
+    ("kelson-sim", "kelson-reconciler-core"),
+    ("kelson-sim", "kelson-sim-components"),
+    ("kelson-workbench", "kelson-sim-components"),
+];
 
 /// Any package may use it for its tests; none may import it otherwise.
 pub(crate) const TEST_SUPPORT: &str = "kelson-testkit";

@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn a_violation_on_disk_is_found() {
         let root = std::env::temp_dir().join(format!("kelson-layers-{}", std::process::id()));
-        let folder = root.join("kernel/core");
+        let folder = root.join("kernel/state");
         std::fs::create_dir_all(folder.join("src/deep/tests")).unwrap();
         std::fs::write(
             folder.join("src/deep/a.rs"),
@@ -185,7 +185,7 @@ mod tests {
         )
         .unwrap();
         let package = Package {
-            name: "kelson-kernel-core".into(),
+            name: "kelson-state".into(),
             folder,
             dependencies: Vec::new(),
         };
@@ -194,6 +194,6 @@ mod tests {
         assert_eq!(sources.len(), 1, "a test was read as a source");
         let found: Vec<_> = sources.iter().flat_map(violations).collect();
         assert_eq!(found.len(), 1);
-        assert_eq!(found.first().unwrap().place, "kernel/core/src/deep/a.rs:1");
+        assert_eq!(found.first().unwrap().place, "kernel/state/src/deep/a.rs:1");
     }
 }

@@ -1,0 +1,63 @@
+//! Why tasks that start together wait, and for whom room is held back.
+
+use kelson_model::resources::Resources;
+use kelson_model::text::number;
+use kelson_model::time::ClusterTime;
+use kelson_model::view::Explanation;
+use kelson_scheduler_api::{Demand, MAX_TASKS_PER_SEAT};
+use kelson_state::State;
+use kelson_state::object::Object;
+use kelson_state::report::line;
+
+use super::seat_snapshot::Glance;
+use crate::allocator::{count_places, places_when_empty};
+
+/// How many of the tasks that must have a place at once have one, or why that does not help;
+/// nothing where all have. `wanted` is what one takes.
+pub(super) fn explain_gang(
+    state: &State,
+    demand: &Demand,
+    wanted: &Resources,
+) -> Option<Explanation> {
+    demand.together?;
+    let least = demand.least();
+    let key = &state.object_of(demand.workload)?.key;
+    let places = count_places(state, &state.seat_of(key)?, demand);
+    let at_once = wanted.times(least.into());
+    let why = if least > MAX_TASKS_PER_SEAT {
+        format!("no more than {MAX_TASKS_PER_SEAT} ever do")
+    } else if places < least {
+        match places_when_empty(state, demand) {
+            most if most < least.into() => format!(
+                "{places} of {least} have a place, and {most} would on empty agents: ask for \
+                 fewer or smaller ones, or add agents"
+            ),
+            _ => format!("{places} of {least} have a place"),
+        }
+    } else {
+        state
+            .limit_reached(&key.namespace, &at_once)?
+            .of("they take")
+    };
+    let tasks = number(least, "task");
+    let message = format!("{tasks} start together or not at all: {why}");
+    Some(line("Gang", message))
+}
+
+/// For whom room is held back while a demand of this object waits.
+pub(super) fn explain_held_back(
+    state: &State,
+    glance: &Glance,
+    object: &Object,
+    now: ClusterTime,
+) -> Option<Explanation> {
+    let (demand, until) = glance.held_back.as_ref()?;
+    let whom = match state.object_of(demand.workload)? {
+        other if other.key == object.key => "it".to_owned(),
+        other => format!("{} first", state.told_name(&other.key)),
+    };
+    let seconds = until.since(now).0.div_ceil(1000);
+    let message =
+        format!("what comes free is held back for {whom}, for another {seconds} s at the most");
+    Some(line("RoomHeldBack", message))
+}

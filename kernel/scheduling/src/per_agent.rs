@@ -1,0 +1,54 @@
+//! Kinds that want a task on each agent: which agents those are, and who is told when that changes.
+
+use std::ops::Bound;
+
+use kelson_model::agent::AgentState;
+use kelson_model::id::AgentId;
+use kelson_model::object::ObjectKey;
+use kelson_model::template::TaskTemplate;
+use kelson_state::State;
+use kelson_state::placement::Matchers;
+use kelson_state::record::Agent;
+
+/// The objects of all kinds that want a task on each agent.
+pub(crate) fn per_agent_objects(state: &State) -> impl Iterator<Item = &ObjectKey> {
+    let descriptions = state.frameworks.values();
+    let descriptions = descriptions.filter_map(|framework| framework.description.as_ref());
+    let kinds = descriptions.flat_map(|description| &description.kinds);
+    kinds
+        .filter(|kind| kind.is_per_agent())
+        .flat_map(|kind| state.objects_of_kind(&kind.kind))
+        .map(|(key, _)| key)
+}
+
+/// The agents behind `after` on which a task of this template belongs, in order, each with whether
+/// it takes tasks now. One that is drained is among them until all tasks of other kinds have left.
+pub(crate) fn suitable_agents<'a>(
+    state: &'a State,
+    object: &ObjectKey,
+    template: &'a TaskTemplate,
+    after: AgentId,
+) -> impl Iterator<Item = (AgentId, bool)> + 'a {
+    let matchers = Matchers::of(state, Some(&object.namespace), &template.placement);
+    let agents = state
+        .agents
+        .range((Bound::Excluded(after), Bound::Unbounded));
+    agents
+        .filter(move |(_, agent)| {
+            agent.state != AgentState::Gone && matchers.suits(agent) && !is_drained(state, agent)
+        })
+        .map(|(id, agent)| (*id, agent.takes_tasks()))
+}
+
+/// Whether nothing is left of a drain but tasks that each agent has.
+fn is_drained(state: &State, agent: &Agent) -> bool {
+    let is_per_agent = |key: &ObjectKey| {
+        let framework = state.framework_for(&key.kind, &key.namespace);
+        let kind = framework.and_then(|framework| framework.kind(&key.kind));
+        kind.is_some_and(|(_, kind)| kind.is_per_agent())
+    };
+    agent.drain.is_some()
+        && state
+            .tasks_on(agent.id)
+            .all(|task| task.state().is_terminal() || is_per_agent(task.object()))
+}

@@ -1,0 +1,616 @@
+//! Previews: runs the real schedulers against a fork of the state.
+//!
+//! *Flow:* fork the state, accept the given objects in the fork, run rounds until nothing happens;
+//! then assume that what was launched turns healthy and what was asked to end has ended, and go on.
+//! Others give way to higher priorities as they would, and a Framework's new component decides.
+//! The same is done without the objects, and what happens anyway is left out, but not that the
+//! scheduler of a given object fails. *Guarantees:* nothing of it is proposed, and the member's
+//! state is left as it is; the first step is what the next round would do.
+//! *Caveats:* later steps assume, and say so; time moves only by wake-ups. Nothing tells which
+//! tasks are to end by themselves, as those of gates and Jobs do: one is taken to have succeeded
+//! when its time is up.
+
+pub mod framework_upgrade_check;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kelson_model::declared::RESERVED_KINDS;
+use kelson_model::framework::{Ceiling, FaultCause, FrameworkSpec};
+use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
+use kelson_model::object::ObjectKey;
+use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::preview::{Launch, PlanRequest, Preview, StatusOf, Step, StopOf, Waiting};
+use kelson_model::principal::Principal;
+use kelson_model::quantity::Millis;
+use kelson_model::request::{Accept, Stage};
+use kelson_model::task::{CheckState, Exit, StopReason, TaskState, TaskStatus};
+use kelson_model::time::{ClusterTime, WallTime};
+use kelson_scheduler_api::{ForkTurns, Op, SchedulerHost};
+use kelson_state::command::{
+    Command, InstallFramework, RecordBlobs, RecordStatuses, SettleAgents, framework_objection,
+};
+use kelson_state::{Entry, State, TaskRef, apply};
+use serde::Deserialize as _;
+
+use self::framework_upgrade_check::{dry_run, replaced};
+use crate::explain::explain_waiting;
+use crate::preemption::Lookout;
+use crate::quota::limits_to_enforce;
+use crate::round::{RoundMemory, Standing, plan_round, says_nothing};
+
+/// Most steps of a preview.
+const MAX_STEPS: usize = 50;
+/// Most rounds within a step.
+const MAX_ROUNDS: usize = 200;
+/// A wake-up that is at most this far away belongs to the same step.
+const AT_ONCE: Millis = Millis(100);
+/// How far time may be moved to reach a wake-up.
+const HORIZON_MS: u64 = 3_600_000;
+/// Why an object waits whose scheduler has failed; `why` says it with the same word.
+const SCHEDULER_PAUSED: &str = "SchedulerPaused";
+/// Why an object waits whose scheduler is not there yet; `why` says this with the same word, too.
+const NO_FRAMEWORK: &str = "NoFramework";
+
+/// Shows what would happen to `origin` at `now`. Blocks: run it on a blocking thread. It takes no
+/// further round once it `is_given_up`, and is cut short then.
+///
+/// # Errors
+/// The objects cannot be accepted.
+pub fn preview(
+    origin: &State,
+    now: ClusterTime,
+    wall: WallTime,
+    host: &dyn SchedulerHost,
+    request: &PlanRequest,
+    candidates: &Candidates,
+    is_given_up: Arc<AtomicBool>,
+) -> Result<Preview, kelson_model::request::Refusal> {
+    let mut origin = Fork::of(origin, now, wall);
+    origin.is_given_up = is_given_up;
+    let mut fork = origin.clone();
+    if let Ok(revision) = "0".repeat(40).parse::<Revision>() {
+        fork.accept(request, &revision)?;
+    }
+    let (tried, held) = fork.install(host, candidates);
+    let turns = candidates.fork(host);
+    let mut preview = fork.foretell(turns.as_ref(), &mut RoundMemory::unpaced());
+    preview.index = origin.state.index.0;
+    preview.tried = tried;
+    // Nothing can be foretold of objects whose scheduler fails or is not there: that is told even
+    // where it is so anyway.
+    let given: BTreeSet<&ObjectKey> = request
+        .objects
+        .iter()
+        .map(|object| &object.key)
+        .chain(&request.prune)
+        .collect();
+    let is_told = |waits: &Waiting| {
+        let is_unforeseen = waits.reason == SCHEDULER_PAUSED || waits.reason == NO_FRAMEWORK;
+        is_unforeseen && given.contains(&waits.workload)
+    };
+    let waiting = std::mem::take(&mut preview.waiting);
+    let (told, waiting): (Vec<Waiting>, Vec<Waiting>) = waiting.into_iter().partition(is_told);
+    preview.waiting = waiting;
+    preview.subtract(&origin.foretell(host.fork().as_ref(), &mut RoundMemory::unpaced()));
+    preview.waiting.extend(held.into_iter().chain(told));
+    Ok(preview)
+}
+
+/// The components that the Frameworks of a preview name, as far as they are stored.
+#[derive(Debug, Clone, Default)]
+pub struct Candidates {
+    /// By the object that names each.
+    pub components: BTreeMap<ObjectKey, (Digest, Arc<[u8]>)>,
+    /// What the operator allows them.
+    pub ceiling: Ceiling,
+}
+
+impl Candidates {
+    /// Turns on a fork that has them all; one that cannot be loaded is put in force nowhere.
+    fn fork<'a>(&self, host: &'a dyn SchedulerHost) -> Box<dyn ForkTurns + 'a> {
+        let mut turns = host.fork();
+        for (digest, component) in self.components.values() {
+            let _is_told_by_install = turns.load(digest, component, &self.ceiling.each);
+        }
+        turns
+    }
+}
+
+/// A state that nobody else sees.
+#[derive(Clone)]
+pub struct Fork {
+    pub(crate) state: State,
+    now: ClusterTime,
+    term: u64,
+    wall: WallTime,
+    /// How many more rounds it may run.
+    pub(crate) rounds_left: usize,
+    is_given_up: Arc<AtomicBool>,
+}
+
+impl Fork {
+    /// Copies `origin` at the given time.
+    pub fn of(origin: &State, now: ClusterTime, wall: WallTime) -> Self {
+        Self {
+            state: origin.clone(),
+            now,
+            term: origin.term,
+            wall,
+            rounds_left: MAX_STEPS * MAX_ROUNDS,
+            is_given_up: Arc::default(),
+        }
+    }
+
+    /// Shows everything that would happen from here on.
+    pub(crate) fn foretell(&mut self, turns: &dyn ForkTurns, memory: &mut RoundMemory) -> Preview {
+        let last_real = self.state.last_task;
+        let mut preview = Preview::default();
+        let mut lookout = Lookout::default();
+        for number in 1..=MAX_STEPS {
+            let mut step = Step {
+                step: number,
+                ..Step::default()
+            };
+            if number > 1 {
+                step.assumes = Some(format!(
+                    "the tasks of step {} turn healthy, those asked to end have ended, and gates and Jobs succeed in time",
+                    number - 1
+                ));
+            }
+            let mut statuses = BTreeMap::new();
+            let rested = self.run_rounds(turns, memory, &mut step, &mut statuses, last_real);
+            preview.truncated |= !rested;
+            let makes_room = self.make_room(&mut lookout, &mut step, last_real);
+            step.statuses = statuses.into_values().collect();
+            let is_empty = step.launches.is_empty() && step.stops.is_empty();
+            if !is_empty || !step.statuses.is_empty() {
+                preview.steps.push(step);
+            }
+            let moved = self.turn_healthy(last_real);
+            if is_empty && !moved && !makes_room && !self.move_time(memory) {
+                break;
+            }
+            preview.truncated |= number == MAX_STEPS;
+        }
+        for seat in self.state.seats.values() {
+            for demand in seat.demand.iter().filter(|demand| demand.count > 0) {
+                if let Some(object) = self.state.object_of(demand.workload) {
+                    let why = explain_waiting(&self.state, memory, &seat.id, demand);
+                    preview.waiting.push(Waiting {
+                        workload: object.key.clone(),
+                        reason: why.reason,
+                        message: why.message,
+                    });
+                }
+            }
+        }
+        preview.waiting.extend(self.unforeseen(memory));
+        preview
+    }
+
+    /// Puts candidates in force, also where they would be held. Gives those that it has, and why
+    /// any would not be.
+    fn install(
+        &mut self,
+        host: &dyn SchedulerHost,
+        candidates: &Candidates,
+    ) -> (Vec<ObjectKey>, Vec<Waiting>) {
+        let (mut tried, mut held) = (Vec::new(), Vec::new());
+        for (key, (digest, component)) in &candidates.components {
+            let mut hold = |cause: FaultCause, message| {
+                let (workload, reason) = (key.clone(), cause.reason().to_owned());
+                held.push(Waiting {
+                    workload,
+                    reason,
+                    message,
+                });
+            };
+            let spec = self.state.objects.get(key).map(|it| it.spec.value());
+            let Some(spec) = spec.and_then(|it| FrameworkSpec::deserialize(it).ok()) else {
+                continue;
+            };
+            let description = match host
+                .fork()
+                .load(digest, component, &candidates.ceiling.each)
+            {
+                Ok(description) => description,
+                Err(fault) => {
+                    hold(FaultCause::BadComponent, fault.to_string());
+                    continue;
+                }
+            };
+            let install = InstallFramework {
+                key: key.clone(),
+                component: digest.clone(),
+                description,
+                namespaces: spec.namespaces,
+                limits: spec.limits,
+                config: spec.config.to_string(),
+                is_built_in: false,
+                ceiling: Some(candidates.ceiling.clone()),
+                generation: None,
+            };
+            if let Some((cause, why)) = framework_objection(&self.state, &install) {
+                hold(cause, why);
+                continue;
+            }
+            let before = replaced(&self.state, &install);
+            if let Some(before) = before.filter(|_| spec.confirmed.as_ref() != Some(digest))
+                && let Some(why) = dry_run(self, &|| candidates.fork(host), before, &install).held
+            {
+                hold(FaultCause::Unconfirmed, why);
+            }
+            self.apply(Command::InstallFramework(Box::new(install)));
+            tried.push(key.clone());
+        }
+        (tried, held)
+    }
+
+    pub(crate) fn apply(&mut self, command: Command) -> kelson_state::Reply {
+        let entry = Entry {
+            principal: Principal::reconciler(),
+            at: self.now,
+            wall: self.wall,
+            term: self.term,
+            client: None,
+            since: None,
+            asked: None,
+            command,
+        };
+        let index = Index(self.state.index.0 + 1);
+        apply(&mut self.state, index, &entry)
+    }
+
+    /// Does what a person would before the plan is carried out: ends overrides, and approves it.
+    fn consent(&mut self, source: &str) -> Vec<Digest> {
+        let record = self.state.sources.get(source).cloned().unwrap_or_default();
+        let ended = record.overrides.iter().map(|it| (it.order.clone(), true));
+        let plan = Digest::of(b"preview");
+        for (order, lifts) in ended.chain([(Order::Approve(plan.clone()), false)]) {
+            let answer = self.apply(Command::SetOverride(SetOverride {
+                source: source.to_owned(),
+                order,
+                lifts,
+                reason: String::new(),
+                lasts: None,
+                soak: None,
+            }));
+            if !lifts && answer.refused().is_none() {
+                return vec![plan];
+            }
+        }
+        Vec::new()
+    }
+
+    fn accept(
+        &mut self,
+        request: &PlanRequest,
+        revision: &Revision,
+    ) -> Result<(), kelson_model::request::Refusal> {
+        let source = request.source.clone();
+        let previous = self
+            .state
+            .sources
+            .get(&source)
+            .and_then(|record| record.applied.clone());
+        let objects = u32::try_from(request.objects.len()).unwrap_or(u32::MAX);
+        let staged = Stage {
+            source: source.clone(),
+            revision: revision.clone(),
+            part: 0,
+            objects: request.objects.clone(),
+            prune: Vec::new(),
+        };
+        let accepted = Accept {
+            source,
+            revision: revision.clone(),
+            previous,
+            parts: 1,
+            prune: request.prune.clone(),
+            objects,
+            going: 0,
+            released: self.consent(&request.source),
+            hands: None,
+            consent: None,
+            transfers: 0,
+        };
+        // Whoever carries the plan out stores its files first.
+        let objects = staged.objects.iter();
+        let named = objects.flat_map(|object| self.state.blobs_of(&object.key, &object.spec));
+        let named: Vec<(Digest, u64)> = named.map(|digest| (digest, 0)).collect();
+        let stored = named.chunks(RecordBlobs::MOST).map(|part| {
+            Command::RecordBlobs(RecordBlobs {
+                blobs: part.to_vec(),
+            })
+        });
+        for command in stored.chain([Command::Stage(staged), Command::Accept(accepted)]) {
+            kelson_state::codec::allow(&command, &self.state)?;
+            if let kelson_state::Reply::Refused(refusal) = self.apply(command) {
+                return Err(refusal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs rounds until none has a turn that says something. Returns whether it came to that
+    /// before they were too many.
+    fn run_rounds(
+        &mut self,
+        turns: &dyn ForkTurns,
+        memory: &mut RoundMemory,
+        step: &mut Step,
+        statuses: &mut BTreeMap<ObjectKey, StatusOf>,
+        last_real: TaskId,
+    ) -> bool {
+        for _ in 0..MAX_ROUNDS.min(self.rounds_left) {
+            if self.is_given_up.load(Ordering::Relaxed) {
+                break;
+            }
+            self.rounds_left -= 1;
+            let round = plan_round(&self.state, memory, self.now);
+            if round.turns.is_empty() {
+                // A scheduler that goes through many objects asks for its next turn at once.
+                match round.wake_at.filter(|at| at.since(self.now) <= AT_ONCE) {
+                    Some(at) => self.now = at,
+                    None => return true,
+                }
+            }
+            for turn in round.turns {
+                let seat = turn.request.seat.clone();
+                let result = turns.turn(&turn.request);
+                if let Ok(outcome) = &result {
+                    memory.turn_wishes(&turn, outcome);
+                }
+                match result {
+                    Err(fault) => memory.turn_was_void(&turn, &fault, self.now),
+                    Ok(outcome) if says_nothing(&self.state, &seat, &outcome, self.now) => {
+                        memory.turn_counted(&turn, &self.state)
+                    }
+                    Ok(outcome) => {
+                        let last_task = self.state.last_task;
+                        self.note(&outcome.operations, step, statuses, last_real);
+                        let is_full = outcome.is_full;
+                        let reply = self.apply(turn.commit(outcome, memory));
+                        note_launches(last_task, &self.state, step);
+                        memory.turn_committed(&turn, &self.state, is_full, &reply, self.now);
+                    }
+                }
+            }
+        }
+        false
+    }
+
+    /// Has agents make room for higher priorities and enforces limits, and ends what has to go once
+    /// its time is over. Returns whether that changed anything.
+    fn make_room(&mut self, lookout: &mut Lookout, step: &mut Step, last_real: TaskId) -> bool {
+        let before = self.state.index;
+        for enforce in limits_to_enforce(&self.state) {
+            self.apply(Command::EnforceLimit(enforce));
+        }
+        for preempt in lookout.look(&self.state, self.now) {
+            self.apply(Command::Preempt(preempt));
+        }
+        let due = self.claims().filter(|(at, _)| *at <= self.now);
+        let agents: Vec<AgentId> = due.map(|(_, agent)| agent).collect();
+        if !agents.is_empty() {
+            let there = agents.iter().flat_map(|agent| self.state.tasks_on(*agent));
+            let staying = there.filter(|task| task.stop().is_none());
+            let staying: Vec<TaskId> = staying.map(|task| task.id()).collect();
+            self.apply(Command::SettleAgents(SettleAgents { agents }));
+            for task in staying
+                .iter()
+                .filter_map(|task| self.state.tasks.get(*task))
+            {
+                if let Some(stop) = task.stop() {
+                    let id = (task.id() <= last_real).then(|| task.id().to_string());
+                    step.stops.push(StopOf {
+                        workload: task.object().clone(),
+                        task: task.name(),
+                        id,
+                        reason: stop.reason,
+                    });
+                }
+            }
+        }
+        self.state.index != before
+    }
+
+    /// When something changes of the room that agents make, and on which.
+    fn claims(&self) -> impl Iterator<Item = (ClusterTime, AgentId)> + '_ {
+        let agents = self.state.unsettled_agents();
+        let claimed = agents.filter(|agent| agent.claim.is_some());
+        claimed.filter_map(|agent| Some((self.state.settles_at(agent)?, agent.id)))
+    }
+
+    /// The objects whose scheduler has failed or is not there yet, and how that is.
+    fn unforeseen(&self, memory: &RoundMemory) -> Vec<Waiting> {
+        let pauses = memory.pauses();
+        let unforeseen = self.state.objects.iter().filter_map(|(key, object)| {
+            let (reason, message) = match self.state.seat_of(key) {
+                Some(seat) => {
+                    let pause = pauses.get(&seat)?;
+                    let message = format!("the scheduler of {seat} has failed: {}", pause.fault);
+                    (SCHEDULER_PAUSED, message)
+                }
+                None if object.is_removed => return None,
+                None if RESERVED_KINDS.contains(&key.kind.as_str()) => return None,
+                None => {
+                    let kind = &key.kind;
+                    let message = format!(
+                        "the framework of kind {kind} is not loaded yet: nothing can be foretold"
+                    );
+                    (NO_FRAMEWORK, message)
+                }
+            };
+            Some(Waiting {
+                workload: key.clone(),
+                reason: reason.to_owned(),
+                message,
+            })
+        });
+        unforeseen.collect()
+    }
+
+    fn note(
+        &self,
+        operations: &[kelson_scheduler_api::Operation],
+        step: &mut Step,
+        statuses: &mut BTreeMap<ObjectKey, StatusOf>,
+        last_real: TaskId,
+    ) {
+        for operation in operations {
+            match &operation.op {
+                Op::Kill { task, reason } => {
+                    if let Some(known) = self
+                        .state
+                        .tasks
+                        .get(*task)
+                        .filter(|known| known.stop().is_none() && !known.state().is_terminal())
+                        .filter(|known| !is_overdue(*known, *reason, last_real))
+                    {
+                        let id = (known.id() <= last_real).then(|| known.id().to_string());
+                        step.stops.push(StopOf {
+                            workload: known.object().clone(),
+                            task: known.name(),
+                            id,
+                            reason: *reason,
+                        });
+                    }
+                }
+                Op::SetStatus {
+                    workload,
+                    health,
+                    rollout,
+                    message,
+                    ..
+                } => {
+                    if let Some(object) = self.state.object_of(*workload) {
+                        let said = StatusOf {
+                            workload: object.key.clone(),
+                            health: *health,
+                            rollout: *rollout,
+                            message: message.clone(),
+                        };
+                        statuses.insert(object.key.clone(), said);
+                    }
+                }
+                Op::Launch { .. }
+                | Op::Forget { .. }
+                | Op::SetGoodGeneration { .. }
+                | Op::Quarantine { .. }
+                | Op::Reply { .. }
+                | Op::Send { .. }
+                | Op::Note { .. } => {}
+            }
+        }
+    }
+
+    /// Assumes that every task does what it was asked to do. Returns whether that changed anything.
+    fn turn_healthy(&mut self, last_real: TaskId) -> bool {
+        let mut by_agent: BTreeMap<AgentId, Vec<TaskStatus>> = BTreeMap::new();
+        for task in self
+            .state
+            .tasks
+            .iter()
+            .filter(|task| !task.state().is_terminal())
+        {
+            let is_ending = task.stop().is_some();
+            if !is_ending
+                && task.state() == TaskState::Running
+                && task.health() == CheckState::Healthy
+                && task.is_ready()
+            {
+                continue;
+            }
+            let (state, exit) = match task.stop() {
+                Some(stop) if is_overdue(task, stop.reason, last_real) => {
+                    let exit = Exit {
+                        code: Some(0),
+                        reason: "exited with status 0".to_owned(),
+                        ..Exit::default()
+                    };
+                    (TaskState::Finished, Some(exit))
+                }
+                Some(_) => {
+                    let exit = Exit {
+                        by_agent: true,
+                        reason: "stopped".to_owned(),
+                        ..Exit::default()
+                    };
+                    (TaskState::Killed, Some(exit))
+                }
+                None => (TaskState::Running, None),
+            };
+            by_agent.entry(task.agent()).or_default().push(TaskStatus {
+                task: task.id(),
+                sequence: task.sequence() + 1,
+                state,
+                health: if is_ending {
+                    CheckState::Unknown
+                } else {
+                    CheckState::Healthy
+                },
+                ready: !is_ending,
+                pid: None,
+                started_at: None,
+                healthy_for: 0,
+                exit,
+                isolation: String::new(),
+                message: String::new(),
+            });
+        }
+        let is_moved = !by_agent.is_empty();
+        for (agent, statuses) in by_agent {
+            let incarnation = self
+                .state
+                .agents
+                .get(&agent)
+                .map_or(0, |agent| agent.incarnation);
+            self.apply(Command::RecordStatuses(RecordStatuses {
+                agent,
+                incarnation,
+                statuses,
+            }));
+        }
+        is_moved
+    }
+
+    /// Moves time to the next wake-up within the horizon. Returns whether there is one.
+    fn move_time(&mut self, memory: &mut RoundMemory) -> bool {
+        let wakes = self
+            .state
+            .seats
+            .values()
+            .filter(|seat| !memory.pauses().contains_key(&seat.id))
+            .filter(|seat| memory.standing(&self.state, &seat.id, self.now) != Standing::Loading)
+            .filter_map(|seat| self.state.wakes_at(seat))
+            .chain(self.claims().map(|(at, _)| at))
+            .filter(|at| *at > self.now);
+        let Some(at) = wakes.min().filter(|at| at.since(self.now).0 <= HORIZON_MS) else {
+            return false;
+        };
+        self.now = at;
+        true
+    }
+}
+
+/// Whether a task is ended only because nothing ends by itself in a preview: it was started there
+/// and is healthy, so that it can be blamed for nothing but its time.
+fn is_overdue(task: TaskRef<'_>, reason: StopReason, last_real: TaskId) -> bool {
+    reason == StopReason::Unhealthy && task.id() > last_real && task.health() == CheckState::Healthy
+}
+
+/// Lists the tasks that one commit has made.
+fn note_launches(before: TaskId, after: &State, step: &mut Step) {
+    let first = TaskId(before.0 + 1);
+    for task in after.tasks.since(first) {
+        step.launches.push(Launch {
+            workload: task.object().clone(),
+            task: task.name(),
+            agent: task.agent().to_string(),
+            generation: task.generation(),
+        });
+    }
+}

@@ -1,0 +1,417 @@
+//! Rows: what a seat sees of the state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kelson_model::agent::AgentState;
+use kelson_model::id::{AgentId, TaskId, WorkloadId};
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::placement::MACHINE;
+use kelson_model::resources::Amount;
+use kelson_model::task::{ExitCause, StopReason, TaskState};
+use kelson_scheduler_api::{
+    AgentRow, Availability, Demand, Endpoint, Op, SeatId, SeatRows, SeatView, Suitable, TaskRow,
+    WorkloadRow,
+};
+use kelson_state::object::{Object, row_of};
+use kelson_state::placement::{FreeDevices, attribute, homes_after};
+use kelson_state::record::{Agent, Drain};
+use kelson_state::{Farewell, State, TaskRef};
+
+use crate::per_agent::suitable_agents;
+
+/// A state as one seat reads it.
+#[derive(Clone)]
+pub struct StateView {
+    /// The state; a clone costs nothing.
+    pub state: State,
+    /// Who reads.
+    pub seat: SeatId,
+    /// Tasks that have said something which the seat is not told now.
+    pub unheard: BTreeSet<TaskId>,
+}
+
+impl SeatView for StateView {
+    fn all_rows(&self) -> SeatRows {
+        self.without_unheard_ends(all_rows(&self.state, &self.seat))
+    }
+
+    fn row_count(&self) -> usize {
+        let workloads =
+            objects_of(&self.state, &self.seat).filter_map(|(_, object)| object.workload);
+        workloads
+            .map(|workload| 1 + self.state.count_tasks_of(workload))
+            .sum()
+    }
+
+    fn spec(&self, workload: WorkloadId, generation: u64) -> Option<String> {
+        let object = self.own(workload);
+        let object = object.filter(|object| !self.state.is_skipped(&self.seat, object))?;
+        Some(object.generation_of(generation)?.spec.text().to_owned())
+    }
+
+    fn name(&self, workload: WorkloadId) -> Option<String> {
+        Some(self.own(workload)?.key.name.clone())
+    }
+
+    fn attributes(&self, agent: AgentId) -> Option<Arc<Vec<(String, String)>>> {
+        let agent = self.agent(agent)?;
+        let mut all: BTreeMap<String, String> = agent.attributes.iter().cloned().collect();
+        all.extend(attribute(agent, MACHINE).map(|name| (MACHINE.to_owned(), name.to_owned())));
+        Some(Arc::new(all.into_iter().collect()))
+    }
+
+    fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount> {
+        let free = self.agent(agent).map(|agent| FreeDevices::of(agent));
+        free.map(|free| free.amounts(resource)).unwrap_or_default()
+    }
+
+    fn device_ids(&self, agent: AgentId, resource: &str) -> Vec<String> {
+        let free = self.agent(agent).map(|agent| FreeDevices::of(agent));
+        free.map(|free| free.ids(resource)).unwrap_or_default()
+    }
+
+    fn end(&self, task: TaskId) -> Option<String> {
+        let task = self.state.tasks.get(task)?;
+        let exit = task.exit().filter(|_| *task.seat() == self.seat)?;
+        Some(exit.reason.clone())
+    }
+
+    fn endpoint(&self, task: TaskId) -> Option<Endpoint> {
+        let task = self.state.tasks.get(task)?;
+        let is_there = *task.seat() == self.seat && !task.state().is_terminal();
+        let agent = self.state.agents.get(&task.agent()).filter(|_| is_there)?;
+        Some(Endpoint {
+            address: agent.description.address.clone(),
+            ports: task.ports(),
+        })
+    }
+
+    fn volumes(
+        &self,
+        workload: WorkloadId,
+        generation: u64,
+        template: u32,
+    ) -> Vec<(u32, Option<AgentId>)> {
+        let place = usize::try_from(template).unwrap_or(usize::MAX);
+        let own = self.own(workload);
+        let known = own.and_then(|object| {
+            let template = object.generation_of(generation)?.templates.get(place)?;
+            Some(homes_after(&self.state, object, template))
+        });
+        known.unwrap_or_default()
+    }
+
+    fn suitable_agents(&self, asked: Suitable) -> Vec<(AgentId, bool)> {
+        let place = usize::try_from(asked.template).unwrap_or(usize::MAX);
+        let known = self.own(asked.workload).and_then(|object| {
+            let template = object
+                .generation_of(asked.generation)?
+                .templates
+                .get(place)?;
+            let agents = suitable_agents(&self.state, &object.key, template, asked.after);
+            Some(agents.take(asked.most).collect())
+        });
+        known.unwrap_or_default()
+    }
+
+    fn is_said(&self, status: &Op) -> bool {
+        let Op::SetStatus {
+            workload,
+            generation,
+            health,
+            rollout,
+            reason,
+            message,
+        } = status
+        else {
+            return false;
+        };
+        self.own(*workload).is_some_and(|object| {
+            let said = &object.status;
+            (said.generation, said.health, said.rollout) == (*generation, *health, *rollout)
+                && said.reason == *reason
+                && said.message == *message
+        })
+    }
+
+    fn demand(&self) -> Arc<Vec<Demand>> {
+        let seat = self.state.seats.get(&self.seat);
+        seat.map(|seat| Arc::clone(&seat.demand))
+            .unwrap_or_default()
+    }
+}
+
+impl StateView {
+    /// What a seat reads to which nothing is kept back.
+    pub fn new(state: &State, seat: &SeatId) -> Self {
+        Self {
+            state: state.clone(),
+            seat: seat.clone(),
+            unheard: BTreeSet::new(),
+        }
+    }
+
+    /// Shows a task as stopping whose last words are not heard yet: what follows from its end may
+    /// depend on them.
+    pub(crate) fn without_unheard_ends(&self, mut rows: SeatRows) -> SeatRows {
+        for task in &self.unheard {
+            let place = rows.tasks.binary_search_by_key(task, |row| row.id);
+            let row = place.ok().and_then(|place| rows.tasks.get_mut(place));
+            if let Some(row) = row.filter(|row| row.state.is_terminal() && !row.is_gone) {
+                (row.state, row.exit_code) = (TaskState::Stopping, None);
+            }
+        }
+        rows
+    }
+
+    /// An agent that may serve the seat that reads, or runs its tasks.
+    fn agent(&self, id: AgentId) -> Option<&Arc<Agent>> {
+        let agent = self.state.agents.get(&id)?;
+        let serves = || {
+            let mut tasks = self.state.tasks_on(id);
+            tasks.any(|task| *task.seat() == self.seat)
+        };
+        (agent.takes_tasks() || serves()).then_some(agent)
+    }
+
+    /// The object of a workload, where it belongs to the seat that reads.
+    fn own(&self, workload: WorkloadId) -> Option<&Arc<Object>> {
+        let object = self.state.object_of(workload)?;
+        self.state
+            .is_of_seat(&object.key, &self.seat)
+            .then_some(object)
+    }
+}
+
+/// What has changed for one seat.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Changes {
+    /// Objects that were written.
+    pub(crate) objects: BTreeSet<ObjectKey>,
+    /// Tasks that were written.
+    pub(crate) tasks: BTreeSet<TaskId>,
+    /// Agents that were written.
+    pub(crate) agents: BTreeSet<AgentId>,
+    /// Whether its framework was written, of which there is no row.
+    pub(crate) is_framework_new: bool,
+    /// The rows that are gone.
+    pub(crate) gone: BTreeSet<Farewell>,
+}
+
+impl Changes {
+    /// Adds those of another.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.objects.extend(other.objects.iter().cloned());
+        self.tasks.extend(other.tasks.iter().copied());
+        self.agents.extend(other.agents.iter().copied());
+        self.gone.extend(other.gone.iter().copied());
+        self.is_framework_new |= other.is_framework_new;
+    }
+}
+
+/// All rows of a seat: its workloads, their tasks, and the agents that run them.
+pub(crate) fn all_rows(state: &State, seat: &SeatId) -> SeatRows {
+    let mut changes = Changes::default();
+    for (key, object) in objects_of(state, seat) {
+        changes.objects.insert(key.clone());
+        let workload = object.workload.iter();
+        let tasks = workload.flat_map(|workload| state.tasks_of(*workload));
+        changes.tasks.extend(tasks.map(|task| task.id()));
+    }
+    rows_of(state, seat, &changes, &[])
+}
+
+/// The objects that a seat schedules.
+fn objects_of<'a>(
+    state: &'a State,
+    seat: &'a SeatId,
+) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<Object>)> {
+    let framework = state.frameworks.get(&seat.framework);
+    let description = framework.and_then(|framework| framework.description.as_ref());
+    let kinds = description.into_iter().flat_map(|known| &known.kinds);
+    kinds.flat_map(move |kind| {
+        let first = ObjectKey::new(&kind.kind, seat.namespace.clone(), "");
+        let of_kind = state
+            .objects
+            .range(first..)
+            .take_while(move |(key, _)| key.kind == kind.kind && key.namespace == seat.namespace);
+        of_kind.filter(move |(key, _)| state.is_of_seat(key, seat))
+    })
+}
+
+/// These rows of a seat, and the agents named beside them. A row that is gone appears with its
+/// `gone` flag.
+pub(crate) fn rows_of(
+    state: &State,
+    seat: &SeatId,
+    changes: &Changes,
+    offered: &[AgentId],
+) -> SeatRows {
+    let mut tasks: Vec<TaskRow> = Vec::with_capacity(changes.tasks.len());
+    let mut foreign: BTreeMap<WorkloadId, bool> = BTreeMap::new();
+    let mut agents: BTreeSet<AgentId> = offered.iter().chain(&changes.agents).copied().collect();
+    let mut workloads = BTreeMap::new();
+    let is_own = |workload: WorkloadId| {
+        state
+            .object_of(workload)
+            .is_some_and(|object| state.is_of_seat(&object.key, seat))
+    };
+    for object in changes
+        .objects
+        .iter()
+        .filter_map(|key| state.objects.get(key))
+    {
+        let Some(workload) = object.workload else {
+            continue;
+        };
+        let own = Some(object).filter(|_| is_own(workload));
+        let row = own
+            .and_then(|object| workload_row(state, object))
+            .unwrap_or_else(|| gone_workload(workload));
+        workloads.insert(workload, row);
+    }
+    for id in &changes.tasks {
+        match state.tasks.get(*id).filter(|task| task.seat() == seat) {
+            Some(task) => {
+                tasks.push(task_row(state, task));
+                agents.insert(task.agent());
+                foreign
+                    .entry(task.workload())
+                    .or_insert_with(|| !is_own(task.workload()));
+            }
+            None => tasks.push(gone_task(*id)),
+        }
+    }
+    for (workload, _) in foreign.into_iter().filter(|(_, is_foreign)| *is_foreign) {
+        workloads.insert(workload, gone_workload(workload));
+    }
+    for farewell in &changes.gone {
+        match farewell {
+            Farewell::Workload(id) if !is_own(*id) => {
+                workloads.insert(*id, gone_workload(*id));
+            }
+            Farewell::Task(id, _)
+                if state.tasks.get(*id).is_none_or(|task| task.seat() != seat) =>
+            {
+                tasks.push(gone_task(*id));
+            }
+            // It has come back since.
+            Farewell::Workload(_) | Farewell::Task(..) => {}
+        }
+    }
+    tasks.sort_by_key(|row| row.id);
+    tasks.dedup_by_key(|row| row.id);
+    SeatRows {
+        workloads: workloads.into_values().collect(),
+        tasks,
+        agents: agents
+            .iter()
+            .filter_map(|id| state.agents.get(id))
+            .map(|agent| agent_row(agent, &seat.namespace))
+            .collect(),
+    }
+}
+
+pub(crate) fn workload_row(state: &State, object: &Object) -> Option<WorkloadRow> {
+    let framework = state.framework_for(&object.key.kind, &object.key.namespace)?;
+    let (kind, _) = framework.kind(&object.key.kind)?;
+    row_of(object, kind)
+}
+
+fn gone_workload(id: WorkloadId) -> WorkloadRow {
+    WorkloadRow {
+        id,
+        generation: 0,
+        good_generation: 0,
+        quarantined_generation: 0,
+        template_id: 0,
+        good_template_id: 0,
+        generation_since: kelson_model::time::ClusterTime(0),
+        kind: 0,
+        is_gone: true,
+    }
+}
+
+fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
+    let cause = task.exit().and_then(|exit| exit.cause);
+    TaskRow {
+        id: task.id(),
+        workload: task.workload(),
+        generation: task.generation(),
+        template: task.template(),
+        template_id: task.template_id(),
+        slot: task.slot(),
+        agent: task.agent(),
+        state: task.state(),
+        health: task.health(),
+        is_ready: task.is_ready(),
+        is_stop_asked: task.stop().is_some(),
+        is_ended_by_hand: task.is_ended_by_hand(),
+        is_out_of_memory: task.exit().is_some_and(|exit| exit.oom),
+        is_agent_lost: cause.is_some_and(ExitCause::is_death_of_the_agent)
+            || task.stop().is_some_and(|stop| {
+                matches!(stop.reason, StopReason::Drained | StopReason::Preempted)
+            }),
+        is_port_taken: task.is_port_taken(),
+        is_machine_unfit: task.is_machine_unfit(),
+        is_gone: task.is_forgotten(),
+        state_since: task.state_since(),
+        healthy_since: task.healthy_since(),
+        deadline: state.leaves_by(task),
+        exit_code: task.exit().and_then(|exit| exit.code),
+        attempts: if task.is_refused() {
+            task.refusals().saturating_add(1)
+        } else {
+            task.attempts()
+        },
+    }
+}
+
+fn gone_task(id: TaskId) -> TaskRow {
+    TaskRow {
+        id,
+        workload: WorkloadId(0),
+        generation: 0,
+        template: 0,
+        template_id: 0,
+        slot: 0,
+        agent: AgentId(0),
+        state: kelson_model::task::TaskState::Lost,
+        health: kelson_model::task::CheckState::Unknown,
+        is_ready: false,
+        is_stop_asked: false,
+        is_ended_by_hand: false,
+        is_out_of_memory: false,
+        is_agent_lost: false,
+        is_port_taken: false,
+        is_machine_unfit: false,
+        is_gone: true,
+        state_since: kelson_model::time::ClusterTime(0),
+        healthy_since: None,
+        deadline: None,
+        exit_code: None,
+        attempts: 0,
+    }
+}
+
+fn agent_row(agent: &Agent, namespace: &Namespace) -> AgentRow {
+    let drain = agent.drain.as_deref();
+    let (state, since) = match (agent.state, drain) {
+        (AgentState::Ready, None) => (Availability::Ready, agent.state_since),
+        (AgentState::Ready, Some(drain)) => {
+            (Availability::Draining, drain.since.max(agent.state_since))
+        }
+        (AgentState::Unreachable, _) => (Availability::Unreachable, agent.state_since),
+        (AgentState::Gone, _) => (Availability::Gone, agent.state_since),
+    };
+    AgentRow {
+        id: agent.id,
+        state,
+        since,
+        deadline: drain.and_then(Drain::ends),
+        total: agent.description.resources.clone(),
+        free: agent.free_for(namespace),
+        attributes: agent.attributes.clone(),
+    }
+}

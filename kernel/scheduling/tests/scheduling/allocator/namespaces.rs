@@ -1,0 +1,298 @@
+//! Namespaces that manifests declare: what their limits keep from starting, and what is said of it.
+
+use kelson_model::access::Role;
+use kelson_model::code::Code;
+use kelson_model::id::AgentId;
+use kelson_model::namespace::NAMESPACE;
+use kelson_model::object::{Health, ObjectKey};
+use kelson_model::quantity::{Bytes, MilliCpus};
+use kelson_model::request::{SetField, SetNamespace};
+use kelson_model::resources::Resources;
+use kelson_model::task::TaskState;
+use kelson_scheduling::explain::explain_object;
+use kelson_scheduling::round::RoundMemory;
+use kelson_state::Reply;
+use kelson_state::access::Place;
+use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::report::{explain_limits, object_status};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use crate::leader::{Leader, offered};
+use crate::support::world::{
+    World, alone, desired, launch, ns, refused, service_in, spec, through_snapshot, with_volume,
+};
+
+/// Lets all members know of namespaces.
+pub(crate) fn upgrade(world: &mut World) {
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+}
+
+/// The object that declares a namespace.
+pub(crate) fn declaring(path: &str) -> ObjectKey {
+    let (around, name) = path.rsplit_once('/').unwrap_or(("default", path));
+    ObjectKey::new(NAMESPACE, ns(around), name)
+}
+
+pub(crate) fn declare(world: &mut World, path: &str, spec: Value) {
+    world.commit(vec![desired(&declaring(path), spec)], Vec::new());
+}
+
+fn limit(cpus: u64) -> Value {
+    json!({"limit": {"cpus": cpus.to_string()}})
+}
+
+/// Launches a task of one cpu, or says why it is refused.
+pub(crate) fn try_launch(
+    world: &mut World,
+    key: &ObjectKey,
+    slot: u32,
+    agent: AgentId,
+) -> Option<String> {
+    let object = world.object(key);
+    let op = launch(object.workload.unwrap(), object.generation, slot, agent);
+    let refusals = world.operate(key.namespace.as_str(), vec![op]);
+    refusals.into_iter().next().map(|refusal| refusal.reason)
+}
+
+#[test]
+fn a_limit_holds_for_all_below_and_is_said_where_it_refuses() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    let agent = world.agent(10, 4096);
+    declare(&mut world, "shop", limit(2));
+    let [shop, checkout, data] = ["shop", "shop/checkout", "data"].map(|it| service_in(it, "web"));
+    for key in [&shop, &checkout, &data] {
+        world.serve(key, spec("a", 3));
+    }
+    let first = world.launch(&shop, 0, agent);
+    world.launch(&checkout, 0, agent);
+    assert_eq!(
+        try_launch(&mut world, &checkout, 1, agent).as_deref(),
+        Some("namespace shop holds 2 cpus of its limit of 2 cpus, and a task takes 1 cpus")
+    );
+    assert_eq!(try_launch(&mut world, &data, 0, agent), None);
+    assert!(through_snapshot(&world.state) == world.state);
+    world.say(first, TaskState::Finished);
+    assert_eq!(try_launch(&mut world, &checkout, 1, agent), None);
+}
+
+#[test]
+fn where_a_limit_is_lowered_below_use_nothing_starts_and_it_is_said() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    let agent = world.agent(10, 4096);
+    let key = service_in("shop/checkout", "web");
+    world.serve(&key, spec("a", 3));
+    world.launch(&key, 0, agent);
+    world.launch(&key, 1, agent);
+    let shop = declaring("shop");
+    let health = |world: &World| object_status(&world.state, &world.object(&shop)).health;
+    declare(&mut world, "shop", limit(2));
+    assert_eq!(health(&world), Health::Healthy);
+    declare(&mut world, "shop", limit(1));
+    assert_eq!(health(&world), Health::Degraded);
+    let told = "namespace shop holds 2 cpus, and its limit is 1 cpus: nothing starts there before enough has ended";
+    assert_eq!(
+        try_launch(&mut world, &key, 2, agent).as_deref(),
+        Some(told)
+    );
+    let memory = RoundMemory::default();
+    let why = explain_object(&world.state, &memory, &shop, world.now).unwrap();
+    assert_eq!((&*why[0].reason, &*why[0].message), ("Limit", told));
+    let none = Resources::default();
+    assert!(explain_limits(&world.state, &key.namespace, &none).is_some());
+    // What no manifest declares has no limit.
+    world.commit(Vec::new(), vec![shop.clone()]);
+    assert!(explain_limits(&world.state, &key.namespace, &none).is_none());
+    assert_eq!(try_launch(&mut world, &key, 2, agent), None);
+}
+
+#[test]
+fn a_namespace_is_there_as_long_as_something_stands_in_it_or_a_manifest_declares_it() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    let agent = world.agent(4, 1024);
+    let is_there = |world: &World, expected: &[&str]| {
+        let spaces: Vec<&str> = world.state.spaces().into_iter().collect();
+        assert_eq!(spaces, expected);
+    };
+    let web = service_in("shop/checkout", "web");
+    for name in ["api", "web"] {
+        world.serve(&service_in("shop/checkout", name), spec("a", 1));
+    }
+    is_there(&world, &["shop", "shop/checkout"]);
+    declare(&mut world, "data", json!({}));
+    is_there(&world, &["data", "shop", "shop/checkout"]);
+    let task = world.launch(&web, 0, agent);
+    let prune = ["api", "web"].map(|name| service_in("shop/checkout", name));
+    world.commit(Vec::new(), prune.to_vec());
+    is_there(&world, &["data", "shop", "shop/checkout"]);
+    world.say(task, TaskState::Killed);
+    is_there(&world, &["data"]);
+    world.commit(Vec::new(), vec![declaring("data")]);
+    is_there(&world, &[]);
+}
+
+#[test]
+fn a_limit_that_is_full_of_volumes_without_an_owner_says_so() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    let agent = world.agent(4, 1024);
+    let key = service_in("shop/data", "db");
+    world.serve(&key, with_volume(spec("a", 1), 200));
+    let task = world.launch(&key, 0, agent);
+    world.say(task, TaskState::Running);
+    declare(&mut world, "shop", json!({"limit": {"disk": "300Mi"}}));
+    let shape = Resources::new(MilliCpus(0), Bytes(0), Bytes(200 << 20));
+    let why = |world: &World| explain_limits(&world.state, &ns("shop"), &shape).unwrap();
+    let full = why(&world).message;
+    assert!(full.ends_with("a task takes 200Mi disk"), "{full}");
+    world.commit(Vec::new(), vec![key]);
+    world.say(task, TaskState::Killed);
+    let told = format!("{full}; volumes without an owner hold 200Mi of that: ");
+    let message = why(&world).message;
+    assert!(message.starts_with(&told), "{message}");
+}
+
+#[test]
+fn what_is_set_by_hand_is_in_force_and_drift_and_what_says_nothing_is_refused() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    declare(&mut world, "shop", json!({"weight": 2}));
+    let shop = declaring("shop");
+    world.set_by_hand(&shop, "/spec/weight", json!(3));
+    assert_eq!(world.state.weight_of("shop"), 3);
+    assert_eq!(world.object(&shop).sync().to_string(), "OutOfSync");
+    for (path, value) in [("/spec/weight", json!(0)), ("/spec/limit", json!("much"))] {
+        let refusal = refused(world.set_by_hand(&shop, path, value));
+        assert_eq!(refusal.code, Code::UnsettableField);
+    }
+    let weigh = |path: &str| {
+        let namespace = ns(path);
+        Command::SetNamespace(SetNamespace {
+            namespace,
+            weight: 7,
+        })
+    };
+    assert_eq!(world.refused(weigh("shop")).code, Code::UnsettableField);
+    world.done(weigh("data"));
+    assert_eq!(world.state.weight_of("data"), 7);
+    world.commit(Vec::new(), vec![shop]);
+    assert_eq!(world.state.weight_of("shop"), 1);
+}
+
+#[test]
+fn by_hand_no_more_is_guaranteed_than_there_is_to_give_and_what_is_too_much_may_be_lowered() {
+    let mut world = World::new();
+    upgrade(&mut world);
+    let sure = |cpus: &str| json!({"guarantee": {"cpus": cpus}});
+    for (path, cpus) in [("shop", "10"), ("shop/a", "4"), ("shop/b", "6")] {
+        declare(&mut world, path, sure(cpus));
+    }
+    let set = |world: &mut World, path: &str, cpus: &str| {
+        world.set_by_hand(&declaring(path), "/spec/guarantee/cpus", json!(cpus))
+    };
+    let told = "namespace shop is guaranteed 10 cpus, and guarantees in it come to 11 cpus";
+    let refusal = refused(set(&mut world, "shop/a", "5"));
+    assert!(refusal.message.ends_with(told), "{refusal}");
+    assert_eq!(refusal.code, Code::UnsettableField);
+    refused(set(&mut world, "shop", "9"));
+    refused(world.set_by_hand(&declaring("shop"), "/spec/limit", json!({"cpus": "9"})));
+    // As another source may, which knows nothing of these.
+    declare(&mut world, "shop/c", sure("3"));
+    refused(set(&mut world, "shop/c", "4"));
+    let lowered = set(&mut world, "shop/c", "2");
+    assert!(matches!(lowered, Reply::Done { .. }), "{lowered:?}");
+}
+
+#[test]
+fn what_a_namespace_may_hold_is_for_whoever_administers_the_one_around_it() {
+    let world = World::new();
+    let wanted = |path: &str| {
+        let set = SetField {
+            object: declaring(path),
+            path: "/spec/limit".to_owned(),
+            value: json!({}),
+        };
+        Command::SetField(set).wants(&world.state)
+    };
+    let shop = Place::In(ns("shop"));
+    assert_eq!(wanted("shop/checkout"), Some((Role::Admin, shop)));
+    assert_eq!(wanted("shop"), Some((Role::Admin, Place::Everywhere)));
+}
+
+#[test]
+fn nothing_is_in_force_before_every_member_knows_it() {
+    let mut world = World::new();
+    let agent = world.agent(10, 4096);
+    let key = service_in("shop", "web");
+    world.serve(&key, spec("a", 3));
+    declare(&mut world, "shop", limit(0));
+    assert_eq!(try_launch(&mut world, &key, 0, agent), None);
+    upgrade(&mut world);
+    assert!(try_launch(&mut world, &key, 1, agent).is_some());
+}
+
+#[test]
+fn whoever_waits_for_a_limit_is_offered_room_once_it_is_raised() {
+    let mut leader = Leader::new();
+    upgrade(&mut leader.world);
+    let agent = leader.world.agent(10, 4096);
+    declare(&mut leader.world, "shop", limit(2));
+    leader.wanting("shop/checkout", 5);
+    for (raised, offer) in [(2, 2), (3, 1)] {
+        declare(&mut leader.world, "shop", limit(raised));
+        let turn = leader.one();
+        assert_eq!(offered(&turn), [(agent, offer)]);
+        let workload = turn.request.offers[0].workload;
+        leader.count(&turn, |wish| {
+            let slots = 0..offer;
+            let ops = slots.map(|slot| alone(launch(workload, 1, slot + 10 * offer, agent)));
+            wish.operations = ops.collect();
+        });
+        leader.settle();
+    }
+}
+
+const PATHS: [&str; 3] = ["a", "a/b", "a/b/c"];
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn no_launch_goes_beyond_a_limit_at_any_level(
+        steps in prop::collection::vec((0..4_u8, 0..PATHS.len(), 0..6_u64), 1..40)
+    ) {
+        let mut world = World::new();
+        upgrade(&mut world);
+        let agent = world.agent(100, 65_536);
+        let keys = PATHS.map(|path| service_in(path, "web"));
+        for key in &keys {
+            world.serve(key, spec("a", 40));
+        }
+        for (slot, (what, place, cpus)) in (0..).zip(steps) {
+            let key = &keys[place];
+            match what {
+                0 | 1 => {
+                    if try_launch(&mut world, key, slot, agent).is_some() {
+                        continue;
+                    }
+                    for path in key.namespace.around() {
+                        let declared = world.state.declared(path);
+                        let most = declared.and_then(|spec| spec.limit.get("cpus"));
+                        let held = world.state.held_in(path).cpus.0;
+                        prop_assert!(most.is_none_or(|most| held <= most), "{}: {}", path, held);
+                    }
+                }
+                2 => {
+                    let live = world.state.live_tasks_of(world.workload(key)).next();
+                    if let Some(task) = live.map(|task| task.id()) {
+                        world.say(task, TaskState::Finished);
+                    }
+                }
+                _ => declare(&mut world, PATHS[place], limit(cpus)),
+            }
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Preemption, quota enforcement and rebalancing.
+
+mod preemption;
+mod preemption_placement;
+pub(crate) mod quotas;
+mod rebalance;

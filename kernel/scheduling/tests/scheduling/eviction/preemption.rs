@@ -1,0 +1,655 @@
+//! Who gives way to a higher priority, who does not, and what becomes of the room.
+
+use std::collections::BTreeSet;
+
+use kelson_model::id::{AgentId, TaskId};
+use kelson_model::object::ObjectKey;
+use kelson_model::request::DrainAgent;
+use kelson_model::task::{CheckState, StopReason, TaskState};
+use kelson_model::time::ClusterTime;
+use kelson_scheduler_api::{Demand, Together};
+use kelson_scheduling::explain::explain_object;
+use kelson_scheduling::preemption::Lookout;
+use kelson_scheduling::round::RoundMemory;
+use kelson_state::command::{Command, CommitTurn, Preempt, SettleAgents};
+use kelson_state::report::task_row;
+use serde_json::{Value, json};
+
+use crate::allocator::priorities::{allow, ranked, want};
+use crate::leader::{Leader, offered};
+use crate::support::world::{
+    World, counted, demand, seat, service_in, status, template, through_snapshot, with_volume,
+};
+
+/// Runs healthy tasks of one cpu on an agent.
+pub(super) fn fill(
+    world: &mut World,
+    namespace: &str,
+    spec: Value,
+    agent: AgentId,
+    count: u32,
+) -> Vec<TaskId> {
+    let key = service_in(namespace, "web");
+    world.serve(&key, spec);
+    let tasks: Vec<TaskId> = (0..count)
+        .map(|slot| world.launch(&key, slot, agent))
+        .collect();
+    tasks
+        .iter()
+        .for_each(|task| world.say(*task, TaskState::Running));
+    tasks
+}
+
+/// One that may lose so many tasks at a time.
+fn sparing(instances: u32, priority: i32, most: Value) -> Value {
+    let mut spec = ranked(instances, priority);
+    spec["update"] = json!({"maxUnavailable": most});
+    spec
+}
+
+/// Has room made wherever the leader would ask for it.
+pub(super) fn look(world: &mut World) -> usize {
+    look_with(&mut Lookout::default(), world)
+}
+
+/// The same, by a leader that has looked before.
+fn look_with(lookout: &mut Lookout, world: &mut World) -> usize {
+    let wanted = lookout.look(&world.state, world.now);
+    let count = wanted.len();
+    for preempt in wanted {
+        world.done(Command::Preempt(preempt));
+    }
+    count
+}
+
+pub(super) fn settle(world: &mut World, agent: AgentId) {
+    let agents = vec![agent];
+    world.done(Command::SettleAgents(SettleAgents { agents }));
+}
+
+/// The tasks that give way on an agent.
+pub(super) fn leaving(world: &World, agent: AgentId) -> Vec<TaskId> {
+    let agent = world.the_agent(agent);
+    let mut leaving = agent
+        .claim
+        .as_ref()
+        .map_or_else(Vec::new, |claim| claim.leaving.clone());
+    leaving.sort();
+    leaving
+}
+
+/// What `why` says, by its reasons.
+fn why(world: &World, key: &ObjectKey, reason: &str) -> Option<String> {
+    let lines = explain_object(&world.state, &RoundMemory::default(), key, world.now);
+    let mut lines = lines.unwrap().into_iter();
+    let line = lines.find(|line| line.reason == reason);
+    line.map(|line| line.message)
+}
+
+/// A cluster in which `shop` comes first.
+pub(super) fn urgent_shop() -> Leader {
+    let mut leader = Leader::new();
+    let spec = json!({"maxPriority": 100, "preempts": true});
+    allow(&mut leader.world, "shop", spec);
+    leader
+}
+
+#[test]
+fn others_give_way_after_a_notice_and_the_room_is_for_whoever_asked() {
+    let mut leader = urgent_shop();
+    let agent = leader.world.agent(2, 4096);
+    let world = &mut leader.world;
+    let [old, young] = fill(world, "data", ranked(2, 0), agent, 2)[..] else {
+        panic!("not two tasks");
+    };
+    let workload = want(world, "shop", 1, 100);
+    assert_eq!(look(world), 1);
+    assert_eq!(leaving(world, agent), [young]);
+    assert_eq!(look(world), 0, "nobody is asked twice");
+    assert!(through_snapshot(&world.state) == world.state);
+    let (data, shop) = (service_in("data", "web"), service_in("shop", "web"));
+    assert_eq!(
+        why(world, &data, "GivesWay").unwrap(),
+        "web.1 on agt_1 to give way to Service shop/web, which has priority 100; what is left in 10s is ended"
+    );
+    assert_eq!(
+        why(world, &shop, "MakesRoom").unwrap(),
+        "1 task to start once there is room on agt_1, where tasks of Service data/web give way"
+    );
+    for (key, other) in [(&data, "shop"), (&shop, "data")] {
+        let state = world.state.narrowed_to(&key.namespace);
+        let told = explain_object(&state, &RoundMemory::default(), key, world.now);
+        let told = format!("{told:?}");
+        assert!(told.contains("give way") && !told.contains(other), "{told}");
+    }
+    let row = task_row(&world.state, world.seen(young));
+    assert_eq!(row.message.unwrap(), "gives way to Service shop/web");
+    let unnamed = "gives way to an object of another namespace";
+    let row = task_row(&world.state.read_by(&data.namespace), world.seen(young));
+    assert_eq!(row.message.unwrap(), unnamed);
+    let event = world.state.events.iter().find(|it| it.reason == "GivesWay");
+    assert!(event.unwrap().message.contains(unnamed), "{event:?}");
+    world.wait(9999);
+    settle(world, agent);
+    assert_eq!(world.task(young).stop, None);
+    world.wait(1);
+    settle(world, agent);
+    assert_eq!(
+        world.task(young).stop.unwrap().reason,
+        StopReason::Preempted
+    );
+    world.say(young, TaskState::Killed);
+    // Its own Service wants it back, and is not served before.
+    want(world, "data", 1, 0);
+    let turns = leader.plan().turns;
+    let offers = turns.iter().filter(|turn| !offered(turn).is_empty());
+    let [turn] = offers.collect::<Vec<_>>()[..] else {
+        panic!("not one seat is offered room");
+    };
+    assert_eq!(
+        (&turn.request.seat, &*offered(turn)),
+        (&seat("shop"), &[(agent, 1)][..])
+    );
+    let world = &mut leader.world;
+    world.launch(&shop, 0, agent);
+    assert_eq!(world.the_agent(agent).claim, None);
+    assert_eq!(world.state.live_tasks_of(workload).count(), 1);
+    assert_eq!(world.task(old).stop, None);
+}
+
+#[test]
+fn room_that_was_made_for_somebody_is_all_that_it_is_offered_and_nobody_elses_choice() {
+    let mut leader = urgent_shop();
+    let world = &mut leader.world;
+    let full = world.agent(1, 4096);
+    let task = fill(world, "data", ranked(1, 0), full, 1)[0];
+    for (namespace, priority) in [("shop", 100), ("other", 0)] {
+        want(world, namespace, 1, priority);
+        world.choose(&seat(namespace), 3);
+    }
+    assert_eq!(look(world), 1);
+    world.say(task, TaskState::Killed);
+    let free = [0; 2].map(|_| world.agent(1, 4096));
+    let turns = leader.plan().turns;
+    let agents_of = |namespace: &str| -> BTreeSet<AgentId> {
+        let turn = turns.iter().find(|it| it.request.seat == seat(namespace));
+        let offers = offered(turn.unwrap()).into_iter();
+        offers.map(|(agent, _)| agent).collect()
+    };
+    assert_eq!(agents_of("shop"), BTreeSet::from([full]));
+    assert_eq!(agents_of("other"), BTreeSet::from(free));
+}
+
+#[test]
+fn the_lowest_priority_goes_first_and_then_the_fewest_tasks() {
+    let scene = |cpus: u64| {
+        let mut world = urgent_shop().world;
+        let agent = world.agent(6, 65_536);
+        let revocable = fill(&mut world, "rest", ranked(1, -5), agent, 1);
+        let mut large = ranked(1, 0);
+        large["resources"]["cpus"] = json!("3");
+        let large = fill(&mut world, "large", large, agent, 1);
+        fill(&mut world, "small", ranked(2, 0), agent, 2);
+        let mut wanted = ranked(1, 100);
+        wanted["resources"]["cpus"] = json!(cpus.to_string());
+        let workload = world.serve(&service_in("shop", "web"), wanted);
+        let turn = CommitTurn {
+            demand: Some(vec![demand(1, workload, 1, 1)]),
+            ..world.turn(&seat("shop"))
+        };
+        counted(world.apply(Command::CommitTurn(turn)));
+        look(&mut world);
+        (leaving(&world, agent), revocable, large)
+    };
+    let (gone, revocable, _) = scene(1);
+    assert_eq!(gone, revocable);
+    for cpus in [2, 3] {
+        let (gone, _, large) = scene(cpus);
+        assert_eq!(
+            gone, large,
+            "one instead of several, and nobody who could stay"
+        );
+    }
+}
+
+#[test]
+fn only_revocable_tasks_give_way_where_no_namespace_says_more() {
+    let mut world = World::new();
+    let agent = world.agent(2, 4096);
+    allow(&mut world, "shop", json!({"maxPriority": 100}));
+    fill(&mut world, "data", ranked(1, 0), agent, 1);
+    let rest = fill(&mut world, "rest", ranked(1, -1), agent, 1);
+    want(&mut world, "shop", 2, 100);
+    look(&mut world);
+    assert_eq!(leaving(&world, agent), rest);
+    world.say(rest[0], TaskState::Killed);
+    world.launch(&service_in("shop", "web"), 0, agent);
+    want(&mut world, "shop", 1, 100);
+    assert_eq!(look(&mut world), 0);
+    let waits = why(&world, &service_in("shop", "web"), "NoRoom").unwrap();
+    assert!(
+        waits.ends_with("since no Namespace says `preempts: true`"),
+        "{waits}"
+    );
+    // Nor does anybody give way to a revocable one, or to an equal.
+    want(&mut world, "rest", 1, -1);
+    want(&mut world, "other", 1, 0);
+    assert_eq!(look(&mut world), 0);
+}
+
+#[test]
+fn a_service_loses_no_more_tasks_than_may_be_away() {
+    for (most, gone) in [
+        (json!(0), 0),
+        (json!(1), 1),
+        (json!("50%"), 2),
+        (json!(9), 4),
+    ] {
+        let mut world = urgent_shop().world;
+        let agents = [world.agent(2, 4096), world.agent(2, 4096)];
+        let spec = sparing(4, 0, most.clone());
+        fill(&mut world, "data", spec, agents[0], 2);
+        let key = service_in("data", "web");
+        for slot in [2, 3] {
+            let task = world.launch(&key, slot, agents[1]);
+            world.say(task, TaskState::Running);
+        }
+        want(&mut world, "shop", 4, 100);
+        for _ in 0..3 {
+            look(&mut world);
+        }
+        let all = agents.map(|agent| leaving(&world, agent).len());
+        assert_eq!(all.iter().sum::<usize>(), gone, "{most}");
+    }
+}
+
+#[test]
+fn as_many_give_way_as_a_limit_lets_start_and_nobody_once_it_is_reached() {
+    let mut world = World::new();
+    let limit = |world: &mut World, cpus: &str| {
+        let spec = json!({"maxPriority": 100, "limit": {"cpus": cpus}});
+        allow(world, "shop", spec);
+    };
+    limit(&mut world, "2");
+    let agents = [world.agent(4, 4096), world.agent(4, 4096)];
+    for (namespace, agent) in ["rest", "more"].into_iter().zip(agents) {
+        fill(&mut world, namespace, ranked(4, -1), agent, 4);
+    }
+    let shop = service_in("shop", "web");
+    for namespace in ["shop", "shop/checkout"] {
+        want(&mut world, namespace, 4, 0);
+    }
+    let gone = |world: &World| -> usize {
+        let gone = agents.map(|agent| leaving(world, agent).len());
+        gone.iter().sum()
+    };
+    for _ in 0..3 {
+        look(&mut world);
+        assert_eq!(gone(&world), 2);
+    }
+    let waits = why(&world, &shop, "MakesRoom").unwrap();
+    assert!(waits.starts_with("2 tasks to start"), "{waits}");
+    limit(&mut world, "0");
+    assert!(why(&world, &shop, "Limit").is_some());
+    agents
+        .into_iter()
+        .for_each(|agent| settle(&mut world, agent));
+    assert_eq!(gone(&world), 0);
+}
+
+#[test]
+fn what_never_found_room_is_not_away_and_what_has_gone_is() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(4, 4096);
+    fill(&mut world, "data", sparing(12, 0, json!("50%")), agent, 4);
+    want(&mut world, "shop", 4, 100);
+    look(&mut world);
+    let gone = leaving(&world, agent);
+    assert_eq!(gone.len(), 2);
+    for (slot, task) in (0..).zip(gone) {
+        world.say(task, TaskState::Killed);
+        world.launch(&service_in("shop", "web"), slot, agent);
+    }
+    want(&mut world, "shop", 2, 100);
+    assert_eq!(look(&mut world), 0);
+}
+
+#[test]
+fn whoever_has_not_gone_stays_where_the_room_is_not_wanted_any_more() {
+    let stays = |end: &dyn Fn(&mut World, AgentId)| {
+        let mut world = urgent_shop().world;
+        let agent = world.agent(1, 4096);
+        let task = fill(&mut world, "data", ranked(1, 0), agent, 1)[0];
+        want(&mut world, "shop", 1, 100);
+        look(&mut world);
+        assert!(world.state.leaves_by(world.seen(task)).is_some());
+        let before = world.state.index;
+        end(&mut world, agent);
+        let due = world.state.settles_at(&world.the_agent(agent));
+        assert!(
+            due.is_some_and(|at| at <= world.now),
+            "it is noticed at once"
+        );
+        settle(&mut world, agent);
+        assert_eq!(world.the_agent(agent).claim, None);
+        assert_eq!(world.state.leaves_by(world.seen(task)), None);
+        assert!(world.seen(task).changed() > before, "its scheduler is told");
+        assert_eq!(world.task(task).stop, None);
+    };
+    stays(&|world, _| {
+        want(world, "shop", 0, 100);
+    });
+    stays(&|world, agent| {
+        world.done(Command::DrainAgent(DrainAgent {
+            agent,
+            reason: String::new(),
+            deadline: None,
+        }));
+    });
+}
+
+#[test]
+fn nobody_gives_way_while_room_is_on_its_way_or_to_what_fails_again_and_again() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(2, 4096);
+    let tasks = fill(&mut world, "data", ranked(2, 0), agent, 2);
+    want(&mut world, "shop", 1, 100);
+    world.kill(tasks[0], StopReason::ScaledDown);
+    assert_eq!(look(&mut world), 0);
+    world.say(tasks[0], TaskState::Killed);
+    let key = service_in("shop", "web");
+    for _ in 0..3 {
+        assert_eq!(look(&mut world), 0, "there is room");
+        let task = world.launch(&key, 0, agent);
+        world.say(task, TaskState::Failed);
+    }
+    world.launch(&service_in("data", "web"), 2, agent);
+    assert_eq!(look(&mut world), 0);
+    // Another version may do better.
+    let mut other = ranked(1, 100);
+    other["run"]["command"] = json!("b");
+    world.serve(&key, other);
+    let generation = world.object(&key).generation;
+    let mut rows = world.state.seats[&seat("shop")].demand.to_vec();
+    rows[0].generation = generation;
+    let turn = CommitTurn {
+        demand: Some(rows),
+        ..world.turn(&seat("shop"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+    assert_eq!(look(&mut world), 1);
+}
+
+/// Has `shop` state its demand otherwise.
+fn restate(world: &mut World, change: impl FnOnce(&mut Demand)) {
+    let mut rows = world.state.seats[&seat("shop")].demand.to_vec();
+    change(&mut rows[0]);
+    let turn = CommitTurn {
+        demand: Some(rows),
+        ..world.turn(&seat("shop"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+}
+
+/// Has `shop` want so many tasks that start together.
+fn want_together(world: &mut World, count: u32) {
+    restate(world, |row| {
+        row.count = count;
+        row.together = Some(Together {
+            min: count,
+            until: ClusterTime(u64::MAX),
+        });
+    });
+}
+
+#[test]
+fn nobody_gives_way_to_a_demand_that_spares_others_and_who_has_not_gone_stays() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(1, 4096);
+    fill(&mut world, "rest", ranked(1, -1), agent, 1);
+    want(&mut world, "shop", 1, 100);
+    assert_eq!(look(&mut world), 1);
+    restate(&mut world, |row| row.spares_others = true);
+    settle(&mut world, agent);
+    assert_eq!(world.the_agent(agent).claim, None);
+    assert_eq!(look(&mut world), 0);
+    world.done(Command::Preempt(Preempt {
+        seat: seat("shop"),
+        key: 1,
+        agents: vec![agent],
+    }));
+    assert_eq!(world.the_agent(agent).claim, None);
+    let waits = why(&world, &service_in("shop", "web"), "NoRoom").unwrap();
+    assert!(
+        waits.ends_with("since the scheduler wants nobody to go"),
+        "{waits}"
+    );
+}
+
+#[test]
+fn others_give_way_to_all_that_start_together_and_what_is_free_is_kept_until_it_is_enough() {
+    let mut leader = urgent_shop();
+    let agents = [0; 2].map(|_| leader.world.agent(2, 4096));
+    let world = &mut leader.world;
+    let rest = fill(world, "rest", ranked(2, -1), agents[0], 2);
+    // One that can spare nothing, beside which there is room for one.
+    fill(world, "data", sparing(1, 0, json!(0)), agents[1], 1);
+    want(world, "shop", 4, 100);
+    want_together(world, 4);
+    assert_eq!(look(world), 0, "one of four would have no place");
+    want_together(world, 3);
+    assert_eq!(look(world), 1);
+    assert_eq!(leaving(world, agents[0]), rest);
+    let claims = agents.map(|agent| world.the_agent(agent).claim.clone().unwrap());
+    assert_eq!(claims.map(|claim| claim.count), [2, 1]);
+    assert_eq!(look(world), 0, "nobody is asked twice");
+    assert!(through_snapshot(&world.state) == world.state);
+
+    leader.wanting("other", 1);
+    for turn in &leader.plan().turns {
+        assert!(offered(turn).is_empty());
+        leader.nothing(turn);
+    }
+    for task in rest {
+        leader.world.say(task, TaskState::Killed);
+    }
+    leader.world.wait(200);
+    let turns = leader.plan().turns;
+    let offers = turns.iter().filter(|turn| !offered(turn).is_empty());
+    let [turn] = offers.collect::<Vec<_>>()[..] else {
+        panic!("not one seat is offered room");
+    };
+    assert_eq!(turn.request.seat, seat("shop"));
+    assert_eq!(offered(turn), [(agents[0], 2), (agents[1], 1)]);
+    for (slot, agent) in (0..).zip([agents[0], agents[0], agents[1]]) {
+        leader.world.launch(&service_in("shop", "web"), slot, agent);
+    }
+    let claims = agents.map(|agent| leader.world.the_agent(agent).claim.clone());
+    assert_eq!(claims, [None, None]);
+}
+
+#[test]
+fn an_agent_that_keeps_room_for_tasks_that_start_together_counts_once() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(2, 4096);
+    let rest = fill(&mut world, "rest", ranked(1, -1), agent, 1);
+    let reserved = json!([{"name": "db", "resources": {"memory": "1Gi"}}]);
+    let spec = json!({"maxPriority": 100, "reservations": reserved});
+    allow(&mut world, "shop", spec);
+    want(&mut world, "shop", 2, 100);
+    want_together(&mut world, 2);
+    assert_eq!(look(&mut world), 1);
+    assert_eq!(leaving(&world, agent), rest);
+}
+
+#[test]
+fn whoever_has_not_gone_stays_where_tasks_that_start_together_would_not_have_room_for_all() {
+    let mut world = urgent_shop().world;
+    let agents = [0; 2].map(|_| world.agent(1, 4096));
+    let tasks = ["rest", "more"].map(|namespace| {
+        let agent = agents[usize::from(namespace == "more")];
+        fill(&mut world, namespace, ranked(1, -1), agent, 1)[0]
+    });
+    want(&mut world, "shop", 2, 100);
+    want_together(&mut world, 2);
+    assert_eq!(look(&mut world), 1);
+    let gone = agents.map(|agent| leaving(&world, agent));
+    assert_eq!(gone, tasks.map(|task| vec![task]));
+    world.done(Command::DrainAgent(DrainAgent {
+        agent: agents[1],
+        reason: String::new(),
+        deadline: None,
+    }));
+    world.wait(10_000);
+    settle(&mut world, agents[0]);
+    assert_eq!(world.the_agent(agents[0]).claim, None);
+    assert_eq!(world.task(tasks[0]).stop, None);
+}
+
+#[test]
+fn room_is_held_back_for_nobody_to_whom_others_give_way() {
+    for is_made in [false, true] {
+        let mut leader = urgent_shop();
+        let agent = leader.world.agent(2, 4096);
+        fill(&mut leader.world, "rest", ranked(2, -1), agent, 2);
+        want(&mut leader.world, "shop", 1, 100);
+        if is_made {
+            assert_eq!(look(&mut leader.world), 1);
+        }
+        want_together(&mut leader.world, 2);
+        leader.settle();
+        leader.wanting("other", 1);
+        leader.settle();
+        assert_eq!(leader.memory.held_back_for().is_none(), is_made);
+    }
+}
+
+#[test]
+fn who_gives_way_is_found_out_when_it_is_applied() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(1, 4096);
+    fill(&mut world, "data", ranked(1, 0), agent, 1);
+    want(&mut world, "shop", 1, 0);
+    let ask = |key| {
+        Command::Preempt(Preempt {
+            seat: seat("shop"),
+            key,
+            agents: vec![AgentId(99), agent],
+        })
+    };
+    for key in [1, 2] {
+        world.done(ask(key));
+        assert_eq!(world.the_agent(agent).claim, None);
+    }
+    want(&mut world, "shop", 1, 1);
+    world.done(ask(1));
+    assert_eq!(leaving(&world, agent).len(), 1);
+}
+
+#[test]
+fn nobody_gives_way_again_soon_to_whoever_has_left_the_room_that_was_made() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(1, 4096);
+    want(&mut world, "shop", 1, 100);
+    let mut lookout = Lookout::default();
+    let mut rests = Vec::new();
+    for _ in 0..7 {
+        let task = fill(&mut world, "data", ranked(1, 0), agent, 1)[0];
+        let mut minutes = 0;
+        while look_with(&mut lookout, &mut world) == 0 {
+            world.wait(60_000);
+            settle(&mut world, agent);
+            minutes += 1;
+        }
+        rests.push(minutes);
+        world.say(task, TaskState::Killed);
+        look_with(&mut lookout, &mut world);
+        world.wait(100_000);
+        settle(&mut world, agent);
+        assert_eq!(world.the_agent(agent).claim, None);
+    }
+    assert_eq!(rests, [0, 2, 4, 8, 16, 32, 32]);
+    fill(&mut world, "data", ranked(1, 0), agent, 1);
+    assert_eq!(look_with(&mut lookout, &mut world), 0);
+    want(&mut world, "shop", 2, 100);
+    assert_eq!(look_with(&mut lookout, &mut world), 1, "git has changed it");
+}
+
+#[test]
+fn ten_thousand_hopeless_rows_of_one_seat_keep_no_other_waiting() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(1, 4096);
+    let task = fill(&mut world, "data", ranked(1, -1), agent, 1)[0];
+    let huge = world.serve(&service_in("a", "web"), template("a", 9000, 1));
+    let turn = CommitTurn {
+        demand: Some((0..10_000).map(|key| demand(key, huge, 1, 1)).collect()),
+        ..world.turn(&seat("a"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+    let mut lookout = Lookout::default();
+    assert_eq!(look_with(&mut lookout, &mut world), 0);
+    want(&mut world, "b", 1, 0);
+    look_with(&mut lookout, &mut world);
+    assert_eq!(leaving(&world, agent), [task]);
+}
+
+#[test]
+fn whoever_was_to_give_way_stays_where_others_of_its_service_have_failed_meanwhile() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(3, 4096);
+    let tasks = fill(&mut world, "data", sparing(3, 0, json!(1)), agent, 3);
+    want(&mut world, "shop", 1, 100);
+    look(&mut world);
+    assert_eq!(leaving(&world, agent), [tasks[2]]);
+    let mut sick = status(tasks[0], 2, TaskState::Running);
+    (sick.health, sick.ready) = (CheckState::Unhealthy, false);
+    world.report(sick);
+    world.wait(10_000);
+    settle(&mut world, agent);
+    assert_eq!(world.task(tasks[2]).stop, None);
+    assert_eq!(world.the_agent(agent).claim, None);
+}
+
+#[test]
+fn what_has_volumes_spares_no_task_unless_it_says_how_many_or_is_revocable() {
+    for (spec, gone) in [
+        (ranked(2, 0), 0),
+        (sparing(2, 0, json!(1)), 1),
+        (ranked(2, -1), 2),
+    ] {
+        let mut world = urgent_shop().world;
+        let agent = world.agent(2, 4096);
+        fill(&mut world, "data", with_volume(spec, 1), agent, 2);
+        want(&mut world, "shop", 2, 100);
+        look(&mut world);
+        assert_eq!(leaving(&world, agent).len(), gone);
+    }
+}
+
+#[test]
+fn whoever_was_to_give_way_stays_where_what_was_free_beside_it_is_taken_meanwhile() {
+    let mut world = urgent_shop().world;
+    let agent = world.agent(3, 4096);
+    let tasks = fill(&mut world, "data", ranked(2, 0), agent, 2);
+    world.kill(tasks[0], StopReason::ScaledDown);
+    let mut large = ranked(1, 100);
+    large["resources"]["cpus"] = json!("3");
+    let workload = world.serve(&service_in("shop", "web"), large);
+    let turn = CommitTurn {
+        demand: Some(vec![demand(1, workload, 1, 1)]),
+        ..world.turn(&seat("shop"))
+    };
+    counted(world.apply(Command::CommitTurn(turn)));
+    let mut lookout = Lookout::default();
+    assert_eq!(look_with(&mut lookout, &mut world), 1);
+    settle(&mut world, agent);
+    assert_eq!(leaving(&world, agent), [tasks[1]], "what ends is room");
+    // A turn that was under way takes what it was offered.
+    let other = fill(&mut world, "other", ranked(1, 0), agent, 1)[0];
+    world.wait(10_000);
+    settle(&mut world, agent);
+    assert_eq!(world.task(tasks[1]).stop, None);
+    assert_eq!(world.the_agent(agent).claim, None);
+    assert_eq!(look_with(&mut lookout, &mut world), 1, "it may ask again");
+    assert_eq!(leaving(&world, agent), [tasks[1], other]);
+}

@@ -1,0 +1,5 @@
+//! Property tests over random histories.
+
+mod months;
+mod preemption;
+mod rounds;

@@ -1,0 +1,233 @@
+//! Scheduling with task messages.
+
+use kelson_model::id::{AgentId, TaskId};
+use kelson_model::task::TaskState;
+use kelson_scheduler_api::{Op, TaskRow, TurnOutcome};
+use kelson_scheduling::round::{PlannedTurn, says_nothing};
+use kelson_state::command::{CallFramework, Command, RecordWords, SetClusterVersion, TaskWords};
+
+use crate::leader::{Leader, trapped};
+use crate::support::world::{ns, service, spec, through_snapshot};
+
+/// A leader whose cluster knows messages, with two tasks whose seat has nothing to do.
+fn leader() -> (Leader, AgentId, [TaskId; 2]) {
+    let mut leader = Leader::new();
+    let version = Command::SetClusterVersion(SetClusterVersion { version: 2 });
+    leader.world.done(version);
+    let agent = leader.world.agent(4, 1024);
+    leader.world.serve(&service("web"), spec("a", 2));
+    let tasks = [0, 1].map(|slot| leader.world.launch(&service("web"), slot, agent));
+    leader.settle();
+    (leader, agent, tasks)
+}
+
+fn words(task: TaskId, first: u64, said: &[&str], taken: u64) -> TaskWords {
+    TaskWords {
+        task,
+        first,
+        said: said.iter().map(|body| (*body).to_owned()).collect(),
+        taken,
+        recorded: 0,
+    }
+}
+
+fn record(leader: &mut Leader, agent: AgentId, tasks: Vec<TaskWords>) {
+    leader.world.done(Command::RecordWords(RecordWords {
+        agent,
+        incarnation: 1,
+        tasks,
+    }));
+}
+
+/// What a turn hears, by task and number.
+fn heard(turn: &PlannedTurn) -> Vec<(TaskId, u64, &str)> {
+    let messages = turn.request.messages.iter();
+    messages
+        .map(|one| (one.task, one.number, &*one.body))
+        .collect()
+}
+
+/// Commits a turn that wants nothing, as a leader does.
+fn commit(leader: &mut Leader, turn: &PlannedTurn, is_full: bool) {
+    let outcome = TurnOutcome {
+        is_full,
+        ..TurnOutcome::default()
+    };
+    let (state, now) = (&leader.world.state, leader.world.now);
+    assert!(!says_nothing(state, &turn.request.seat, &outcome, now));
+    leader.world.apply(turn.commit(outcome, &leader.memory));
+    leader.memory.turn_counted(turn, &leader.world.state);
+}
+
+#[test]
+fn what_tasks_say_is_heard_in_their_order_by_one_turn_that_counts_whole() {
+    let (mut leader, agent, [one, other]) = leader();
+    let said = vec![words(one, 1, &["1", "2"], 0), words(other, 1, &["3"], 0)];
+    record(&mut leader, agent, said);
+    let turn = leader.one();
+    let expected = [(one, 1, "1"), (one, 2, "2"), (other, 1, "3")];
+    assert_eq!(heard(&turn), expected);
+    // Said again with more, and with one missing in between.
+    let said = vec![
+        words(one, 2, &["2", "4"], 0),
+        words(other, 3, &["lost"], 0),
+        words(TaskId(999), 1, &["whose?"], 0),
+    ];
+    record(&mut leader, agent, said);
+    assert!(through_snapshot(&leader.world.state) == leader.world.state);
+    commit(&mut leader, &turn, false);
+    let turn = leader.one();
+    assert_eq!(heard(&turn), [(one, 3, "4")]);
+    commit(&mut leader, &turn, true);
+    let turn = leader.one();
+    assert_eq!(heard(&turn), [(one, 3, "4")], "what it did may be missing");
+    commit(&mut leader, &turn, false);
+    assert!(leader.is_quiet());
+    assert_eq!(leader.world.state.talk_of(one).unwrap().said, 3);
+}
+
+#[test]
+fn a_burst_is_heard_in_parts_and_the_end_of_its_task_comes_with_the_last() {
+    let (mut leader, agent, [task, _]) = leader();
+    let body = format!("\"{}\"", "x".repeat(3838));
+    for number in 1..=40 {
+        record(&mut leader, agent, vec![words(task, number, &[&body], 0)]);
+    }
+    leader.world.say(task, TaskState::Finished);
+    let mut shown = Vec::new();
+    for _ in 0..3 {
+        let turn = leader.one();
+        let state = |rows: &[TaskRow]| rows.iter().find(|it| it.id == task).map(|it| it.state);
+        let warm = state(&turn.request.changed.tasks);
+        assert_eq!(warm, state(&turn.request.view.all_rows().tasks));
+        shown.push((heard(&turn).len(), warm.unwrap()));
+        commit(&mut leader, &turn, false);
+    }
+    let (stopping, finished) = (TaskState::Stopping, TaskState::Finished);
+    assert_eq!(shown, [(16, stopping), (16, stopping), (8, finished)]);
+    assert!(leader.is_quiet());
+}
+
+#[test]
+fn what_a_task_says_goes_on_where_the_cluster_before_had_got() {
+    let (mut leader, agent, [task, _]) = leader();
+    record(&mut leader, agent, vec![words(task, 1, &["1"], 0)]);
+    let later = TaskWords {
+        recorded: 9,
+        ..words(task, 10, &["10"], 0)
+    };
+    record(&mut leader, agent, vec![later]);
+    assert_eq!(heard(&leader.one()), [(task, 1, "1"), (task, 10, "10")]);
+    record(&mut leader, agent, vec![words(task, 10, &["10", "11"], 0)]);
+    assert_eq!(leader.world.state.talk_of(task).unwrap().said, 11);
+}
+
+#[test]
+fn messages_that_void_turn_after_turn_are_given_up() {
+    let (mut leader, agent, [task, _]) = leader();
+    record(&mut leader, agent, vec![words(task, 1, &["0"], 0)]);
+    let mut void = 0;
+    for _ in 0..600 {
+        if let Some(turn) = leader.plan().turns.first() {
+            if turn.request.messages.is_empty() {
+                commit(&mut leader, turn, false);
+            } else {
+                let now = leader.world.now;
+                leader.memory.turn_was_void(turn, &trapped(), now);
+                void += 1;
+            }
+        }
+        leader.world.wait(1000);
+    }
+    assert_eq!(void, 8);
+    assert!(leader.is_quiet());
+    record(&mut leader, agent, vec![words(task, 2, &["1"], 0)]);
+    assert_eq!(heard(&leader.one()), [(task, 2, "1")]);
+}
+
+#[test]
+fn a_call_that_voids_turns_costs_no_message() {
+    let (mut leader, agent, [task, _]) = leader();
+    let call = Command::CallFramework(CallFramework {
+        framework: "service".to_owned(),
+        namespace: ns("default"),
+        verb: "trap".to_owned(),
+        arguments: "{}".to_owned(),
+    });
+    record(&mut leader, agent, vec![words(task, 1, &["0"], 0)]);
+    let mut hearings = Vec::new();
+    for second in 0..700 {
+        // Its caller tries again and again.
+        if second % 3 == 0 && second < 190 {
+            leader.world.done(call.clone());
+        }
+        if let Some(turn) = leader.plan().turns.first() {
+            if turn.request.calls.is_empty() {
+                let commit = turn.commit(TurnOutcome::default(), &leader.memory);
+                leader.world.apply(commit);
+                leader.memory.turn_counted(turn, &leader.world.state);
+                hearings.extend(heard(turn).iter().map(|_| second));
+            } else {
+                let now = leader.world.now;
+                leader.memory.turn_was_void(turn, &trapped(), now);
+            }
+        }
+        leader.world.wait(1000);
+    }
+    assert!(matches!(hearings[..], [..10]), "{hearings:?}");
+}
+
+#[test]
+fn what_finds_no_room_does_not_count_and_counts_when_it_is_said_again() {
+    let (mut leader, agent, [task, other]) = leader();
+    let many = ["0"; 70];
+    record(&mut leader, agent, vec![words(task, 1, &many, 0)]);
+    let said = |leader: &Leader| leader.world.state.talk_of(task).unwrap().said;
+    assert_eq!(said(&leader), 64);
+    let rest = words(task, 65, &["0"; 6], 0);
+    assert!(!leader.world.state.is_news(agent, &rest));
+    let others = words(other, 1, &["0"], 0);
+    assert!(leader.world.state.is_news(agent, &others));
+    let turn = leader.one();
+    assert_eq!(turn.request.messages.len(), 64);
+    commit(&mut leader, &turn, false);
+    record(&mut leader, agent, vec![rest]);
+    assert_eq!(said(&leader), 70);
+}
+
+#[test]
+fn what_is_said_to_a_task_waits_until_it_has_taken_it_or_ended() {
+    let (mut leader, agent, [task, other]) = leader();
+    let send = |task, body: &str| {
+        let body = body.to_owned();
+        Op::Send { task, body }
+    };
+    let before = leader.world.state.index;
+    let ops = vec![
+        send(task, "1"),
+        send(task, "2"),
+        send(other, "3"),
+        send(TaskId(999), "4"),
+    ];
+    let refusals = leader.world.operate("default", ops);
+    let refused: Vec<u64> = refusals.iter().map(|row| row.subject).collect();
+    assert_eq!(refused, [999]);
+    let state = &leader.world.state;
+    let told = state.told_since(before).unwrap();
+    assert_eq!(told, [(agent, task), (agent, other)]);
+    assert!(state.told_since(state.index).unwrap().is_empty());
+    record(&mut leader, agent, vec![words(task, 1, &[], 1)]);
+    let talk = leader.world.state.talk_of(task).unwrap();
+    let waiting: Vec<&str> = talk.waiting.iter().map(|body| &**body).collect();
+    assert_eq!((talk.first_waiting(), waiting), (Some(2), vec!["2"]));
+    leader.world.say(task, TaskState::Finished);
+    assert_eq!(
+        leader.world.state.talk_of(task).unwrap().first_waiting(),
+        None
+    );
+    let mut ops = vec![send(task, "5")];
+    ops.extend((0..64).map(|_| send(other, "6")));
+    let refusals = leader.world.operate("default", ops);
+    let refused: Vec<u64> = refusals.iter().map(|row| row.subject).collect();
+    assert_eq!(refused, [task.0, other.0], "it has ended, and 64 wait");
+}

@@ -1,0 +1,139 @@
+//! The audit: who has changed what, from where, and what came of it.
+//!
+//! Each row is derived from its entry when that is applied, so that nothing more has to travel.
+//! *What is in it:* what people and git have asked for, and machines that joined; not what the
+//! kernel, agents and schedulers do by themselves, nor what the reconciler notes on its way. Values
+//! are left out: what somebody sets by hand may be a secret.
+
+use kelson_model::cluster::ClusterChange;
+use kelson_model::object::Namespace;
+use kelson_model::text;
+
+use crate::command::{ChangeUpgrade, Command, RecordDeed, ReplaceAuthority};
+
+impl Command {
+    /// What it is called in the audit.
+    pub(crate) fn deed(&self) -> &'static str {
+        if let Self::RecordDeed(deed) = self {
+            return deed.name();
+        }
+        self.name()
+    }
+
+    /// What it is about, for the audit; `None`: it is not audited.
+    pub(crate) fn subject(&self) -> Option<String> {
+        let there = |namespace: &Option<Namespace>| {
+            let place = namespace.as_ref().map(|place| format!(" in {place}"));
+            place.unwrap_or_default()
+        };
+        let about = match self {
+            Self::Accept(accept) => format!("{} {}", accept.source, accept.revision),
+            Self::SetField(set) => format!("{} {}", set.object, set.path),
+            Self::SetOverride(set) => {
+                let end = if set.lifts { " no more" } else { "" };
+                format!("{} {}{end}", set.source, set.order)
+            }
+            Self::DeclareSource(declare) => declare.object.key.to_string(),
+            Self::RemoveObject(remove) => remove.object.to_string(),
+            Self::StopTask(stop) => stop.task.to_string(),
+            Self::SkipWorkload(skip) => format!("{} skips={}", skip.object, skip.skips),
+            Self::CallFramework(call) => {
+                format!("{}@{} {}", call.framework, call.namespace, call.verb)
+            }
+            Self::Confirm(confirm) => format!("{} {}", confirm.source, confirm.revision),
+            Self::SetNamespace(set) => format!("{} weight {}", set.namespace, set.weight),
+            Self::DrainAgent(drain) => drain.agent.to_string(),
+            Self::ResumeAgent(resume) => resume.agent.to_string(),
+            Self::DeclareGone(gone) => gone.agent.to_string(),
+            Self::SetLossLimit(limit) => format!("{} %", limit.percent),
+            Self::MoveTasks(moving) => {
+                let tasks = moving.tasks.iter().map(ToString::to_string);
+                tasks.collect::<Vec<_>>().join(" ")
+            }
+            Self::DeleteVolume(delete) => delete.volume.to_string(),
+            Self::AdmitMember(admit) => {
+                let description = &admit.description;
+                format!("{} at {}", description.name, description.address)
+            }
+            Self::DismissMember(dismiss) => dismiss.member.to_string(),
+            Self::CreateToken(create) => {
+                let place = there(&create.namespace);
+                format!("{} {}{place}", create.role, create.name)
+            }
+            Self::UseToken(joining) => joining.token.to_string(),
+            Self::RevokeToken(revoke) => revoke.token.to_string(),
+            Self::GrantRole(grant) => {
+                let place = there(&grant.namespace);
+                format!("{} {}{place}", grant.who, grant.role)
+            }
+            Self::RevokeRole(revoke) => format!("{}{}", revoke.who, there(&revoke.namespace)),
+            Self::LockOut(lock) => lock.who.to_string(),
+            Self::LetIn(unlock) => unlock.who.to_string(),
+            Self::RecordDeed(deed) => match deed {
+                RecordDeed::Promote(member) | RecordDeed::Transfer(member) => member.to_string(),
+                RecordDeed::Reset {
+                    framework,
+                    namespace,
+                } => format!("{framework}{}", there(namespace)),
+                RecordDeed::Save => "the whole cluster".to_owned(),
+                RecordDeed::ShowSecret(secret) => secret.to_string(),
+                RecordDeed::MakeKey(key) | RecordDeed::DropKey(key) => key.clone(),
+            },
+            #[cfg(feature = "next")]
+            Self::Note(note) => note.text.clone(),
+            Self::SetProvider(set) => {
+                let issuer = set
+                    .provider
+                    .as_ref()
+                    .map(|provider| provider.issuer.as_str());
+                issuer.unwrap_or("none").to_owned()
+            }
+            Self::ReplaceAuthority(step) => match **step {
+                ReplaceAuthority::Begin { .. } => "a new CA is believed",
+                ReplaceAuthority::Certify { .. } => "the new CA certifies",
+                ReplaceAuthority::Drop { .. } => "the old CA is dropped",
+            }
+            .to_owned(),
+            Self::ChangeUpgrade(change) => match &**change {
+                ChangeUpgrade::Asked(ClusterChange::Upload(program)) => {
+                    format!("upload {}", program.signed.name)
+                }
+                ChangeUpgrade::Asked(ClusterChange::Retry) => "retry".to_owned(),
+                ChangeUpgrade::Told(..) | ChangeUpgrade::Halt(_) | ChangeUpgrade::Glance(_) => {
+                    return None;
+                }
+            },
+            Self::FoundCluster(_)
+            | Self::RegisterAgent(_)
+            | Self::SetAgentState(_)
+            | Self::RecordStatuses(_)
+            | Self::RecordAgentDrift(_)
+            | Self::Together(_)
+            | Self::SettleAgents(_)
+            | Self::Preempt(_)
+            | Self::EnforceLimit(_)
+            | Self::CommitTurn(_)
+            | Self::InstallFramework(_)
+            | Self::UpgradeFramework(_)
+            | Self::EndProbation(_)
+            | Self::AdvanceUpgrade(_)
+            | Self::FailFramework(_)
+            | Self::Stage(_)
+            | Self::ReportSource(_)
+            | Self::RecordDrift(_)
+            | Self::RecordFate(_)
+            | Self::AskFetch(_)
+            | Self::RecordTold(_)
+            | Self::SetClusterVersion(_)
+            | Self::SetClock(_)
+            | Self::RecordMember(_)
+            | Self::FollowAuthorities(_)
+            | Self::RecordBlobs(_)
+            | Self::ForgetBlobs(_)
+            | Self::RecordStrangers(_)
+            | Self::RecordVolumes(_)
+            | Self::RecordWords(_) => return None,
+        };
+        Some(text::message(&about))
+    }
+}

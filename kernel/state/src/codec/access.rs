@@ -1,0 +1,271 @@
+//! Roles, tokens, and how somebody came to ask.
+
+use core::net::IpAddr;
+
+use kelson_model::access::{Role, Subject};
+use kelson_model::enrol::Joining;
+use kelson_model::secret::SecretName;
+
+use super::error::FormError;
+use super::reader::Reader;
+use super::schema::Form;
+use super::writer::Writer;
+use crate::command::{
+    CreateToken, FollowAuthorities, GrantRole, LetIn, LockOut, RecordDeed, ReplaceAuthority,
+    RevokeRole, RevokeToken, SetProvider, UseToken,
+};
+use crate::entry::Asked;
+use crate::record::{
+    Authorities, Deed, Grant, GrantKey, Joined, KeySource, Lockout, Provider, TokenRecord,
+};
+
+#[cfg(feature = "next")]
+use crate::command::Note;
+
+numbers!(Role, "role" { 0 = Reader, 1 = Operator, 2 = Admin, 3 = Agent, 4 = Member });
+form!(CreateToken {
+    role,
+    namespace,
+    name,
+    hash,
+    ttl,
+    uses
+});
+form!(UseToken {
+    token,
+    hash,
+    key,
+    joining
+});
+form!(RevokeToken { token });
+form!(TokenRecord {
+    id,
+    role,
+    namespace,
+    name,
+    hash,
+    by,
+    made,
+    made_wall,
+    ttl,
+    uses,
+    joined
+});
+form!(Joined { key, id });
+form!(GrantRole {
+    who,
+    role,
+    namespace
+});
+form!(RevokeRole { who, namespace });
+form!(GrantKey { who, namespace });
+form!(Grant { role, by, made });
+form!(LockOut { who });
+form!(SecretName { namespace, name });
+form!(LetIn { who });
+form!(Lockout { by, made, until });
+form!(Deed {
+    index, at, by, from, what as Name, about, refused,
+    #[cfg(feature = "next")] member since 3,
+});
+form!(SetProvider { provider });
+form!(Provider {
+    issuer,
+    audience,
+    name_claim,
+    groups_claim,
+    keys
+});
+form!(Authorities {
+    believed,
+    newest_certifies,
+    since
+});
+form!(FollowAuthorities { machine, since });
+form!(Asked {
+    rules,
+    from,
+    #[cfg(feature = "next")] member since 3,
+});
+#[cfg(feature = "next")]
+form!(Note { text });
+
+impl Form for Subject {
+    fn put(&self, to: &mut Writer) {
+        to.name(self.as_str());
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        let name = from.name()?.parse();
+        name.map_err(|_| FormError::Value("a name of somebody"))
+    }
+}
+
+impl Form for ReplaceAuthority {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Begin { present, next } => {
+                to.number(0);
+                present.put(to);
+                next.put(to);
+            }
+            Self::Certify { anyway } => {
+                to.number(1);
+                anyway.put(to);
+            }
+            Self::Drop { anyway } => {
+                to.number(2);
+                anyway.put(to);
+            }
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        Ok(match from.number()? {
+            0 => Self::Begin {
+                present: Form::take(from)?,
+                next: Form::take(from)?,
+            },
+            1 => Self::Certify {
+                anyway: Form::take(from)?,
+            },
+            2 => Self::Drop {
+                anyway: Form::take(from)?,
+            },
+            number => {
+                return Err(FormError::Unknown {
+                    what: "step from one CA to the next",
+                    number,
+                });
+            }
+        })
+    }
+}
+
+impl Form for RecordDeed {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Promote(member) => {
+                to.number(0);
+                member.put(to);
+            }
+            Self::Transfer(member) => {
+                to.number(1);
+                member.put(to);
+            }
+            Self::Reset {
+                framework,
+                namespace,
+            } => {
+                to.number(2);
+                framework.put(to);
+                namespace.put(to);
+            }
+            Self::Save => to.number(3),
+            Self::ShowSecret(secret) => {
+                to.number(4);
+                secret.put(to);
+            }
+            Self::MakeKey(key) => {
+                to.number(5);
+                key.put(to);
+            }
+            Self::DropKey(key) => {
+                to.number(6);
+                key.put(to);
+            }
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        Ok(match from.number()? {
+            0 => Self::Promote(Form::take(from)?),
+            1 => Self::Transfer(Form::take(from)?),
+            2 => Self::Reset {
+                framework: Form::take(from)?,
+                namespace: Form::take(from)?,
+            },
+            3 => Self::Save,
+            4 => Self::ShowSecret(Form::take(from)?),
+            5 => Self::MakeKey(Form::take(from)?),
+            6 => Self::DropKey(Form::take(from)?),
+            number => {
+                let what = "deed";
+                return Err(FormError::Unknown { what, number });
+            }
+        })
+    }
+}
+
+/// How many bytes it has, 4 or 16, and these.
+impl Form for IpAddr {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::V4(address) => to.bytes(&address.octets()),
+            Self::V6(address) => to.bytes(&address.octets()),
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        let bytes = from.bytes()?;
+        let short = <[u8; 4]>::try_from(bytes).map(Self::from);
+        let long = || <[u8; 16]>::try_from(bytes).map(Self::from);
+        short
+            .or_else(|_| long())
+            .map_err(|_| FormError::Value("an address"))
+    }
+}
+
+impl Form for KeySource {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Discovered => to.number(0),
+            Self::At(url) => {
+                to.number(1);
+                url.put(to);
+            }
+            Self::Given(keys) => {
+                to.number(2);
+                keys.put(to);
+            }
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        Ok(match from.number()? {
+            0 => Self::Discovered,
+            1 => Self::At(Form::take(from)?),
+            2 => Self::Given(Form::take(from)?),
+            number => {
+                return Err(FormError::Unknown {
+                    what: "place of keys",
+                    number,
+                });
+            }
+        })
+    }
+}
+
+impl Form for Joining {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Agent { name, directory } => {
+                to.number(0);
+                name.put(to);
+                directory.put(to);
+            }
+            Self::Member(description) => {
+                to.number(1);
+                description.put(to);
+            }
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        match from.number()? {
+            0 => Ok(Self::Agent {
+                name: Form::take(from)?,
+                directory: Form::take(from)?,
+            }),
+            1 => Form::take(from).map(Self::Member),
+            number => Err(FormError::Unknown {
+                what: "way to join",
+                number,
+            }),
+        }
+    }
+}

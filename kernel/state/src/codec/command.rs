@@ -1,0 +1,196 @@
+//! The registry of commands: their numbers, their versions, and since when each is known.
+
+use kelson_model::code::Code;
+use kelson_model::request::Refusal;
+
+use super::error::FormError;
+use super::reader::Reader;
+use super::schema::Form;
+use super::templates::allow_templates;
+use super::version::{Since, level_of, newest};
+use super::writer::Writer;
+use crate::command::Command;
+use crate::reply::refusal;
+use crate::state::State;
+
+/// What is known of a command's form.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CommandForm {
+    /// Names it for ever; a number is never used again.
+    pub number: u64,
+    /// As people see it.
+    pub name: &'static str,
+    /// Since which cluster version each version of its form is known, from version 1 on.
+    pub since: &'static [u32],
+}
+
+macro_rules! commands {
+    ($($(#[$when:meta])* $number:literal $name:ident $word:literal $since:expr;)*) => {
+        /// All commands, in the order of their numbers.
+        pub const COMMANDS: &[CommandForm] = &[$($(#[$when])* CommandForm {
+            number: $number,
+            name: $word,
+            since: $since,
+        },)*];
+
+        /// What is known of the form of a command.
+        pub fn command_form(command: &Command) -> CommandForm {
+            match command {
+                $($(#[$when])* Command::$name(_) => CommandForm {
+                    number: $number,
+                    name: $word,
+                    since: $since,
+                },)*
+            }
+        }
+
+        fn put_body(command: &Command, to: &mut Writer) {
+            match command {
+                $($(#[$when])* Command::$name(body) => body.put(to),)*
+            }
+        }
+
+        fn take_body(number: u64, from: &mut Reader<'_>) -> Result<Command, FormError> {
+            match number {
+                $($(#[$when])* $number => Form::take(from).map(Command::$name),)*
+                _ => Err(FormError::Unknown { what: "command", number }),
+            }
+        }
+    };
+}
+
+const FIRST: Since = &[0];
+/// Those that came with the second version of clusters.
+const SECOND: Since = &[2];
+
+commands! {
+    1 FoundCluster "foundCluster" FIRST;
+    2 RegisterAgent "registerAgent" &[0, 2];
+    3 SetAgentState "setAgentState" FIRST;
+    4 RecordStatuses "recordStatuses" FIRST;
+    5 RecordAgentDrift "recordAgentDrift" FIRST;
+    6 CommitTurn "commitTurn" &[0, 2];
+    7 InstallFramework "installFramework" FIRST;
+    8 FailFramework "failFramework" FIRST;
+    9 Stage "stage" &[0, 2];
+    10 Accept "accept" &[0, 2];
+    11 ReportSource "reportSource" FIRST;
+    12 RecordDrift "recordDrift" FIRST;
+    13 SetField "setField" FIRST;
+    14 StopTask "stopTask" FIRST;
+    15 Confirm "confirm" FIRST;
+    16 SetNamespace "setNamespace" FIRST;
+    17 SetClusterVersion "setClusterVersion" FIRST;
+    18 AdmitMember "admitMember" FIRST;
+    19 RecordMember "recordMember" FIRST;
+    20 DismissMember "dismissMember" FIRST;
+    21 SetClock "setClock" &[2];
+    30 CreateToken "createToken" FIRST;
+    31 UseToken "useToken" FIRST;
+    32 RevokeToken "revokeToken" FIRST;
+    40 Together "together" &[0, 2];
+    45 SettleAgents "settleAgents" FIRST;
+    46 DrainAgent "drainAgent" FIRST;
+    47 ResumeAgent "resumeAgent" FIRST;
+    48 DeclareGone "declareGone" FIRST;
+    49 SetLossLimit "setLossLimit" FIRST;
+    50 RecordBlobs "recordBlobs" FIRST;
+    51 ForgetBlobs "forgetBlobs" FIRST;
+    52 RecordStrangers "recordStrangers" FIRST;
+    60 GrantRole "grantRole" FIRST;
+    61 RevokeRole "revokeRole" FIRST;
+    62 LockOut "lockOut" FIRST;
+    63 LetIn "letIn" FIRST;
+    64 SetProvider "setProvider" FIRST;
+    65 ReplaceAuthority "replaceAuthority" FIRST;
+    66 FollowAuthorities "followAuthorities" FIRST;
+    67 RecordDeed "recordDeed" SECOND;
+    70 DeleteVolume "deleteVolume" SECOND;
+    71 RecordVolumes "recordVolumes" SECOND;
+    80 CallFramework "callFramework" SECOND;
+    81 RecordWords "recordWords" SECOND;
+    82 UpgradeFramework "upgradeFramework" SECOND;
+    83 EndProbation "endProbation" SECOND;
+    84 SkipWorkload "skipWorkload" SECOND;
+    90 Preempt "preempt" SECOND;
+    91 MoveTasks "moveTasks" SECOND;
+    92 EnforceLimit "enforceLimit" SECOND;
+    100 SetOverride "setOverride" SECOND;
+    101 RecordFate "recordFate" SECOND;
+    102 DeclareSource "declareSource" SECOND;
+    103 RemoveObject "removeObject" SECOND;
+    104 AskFetch "askFetch" SECOND;
+    105 RecordTold "recordTold" SECOND;
+    109 ChangeUpgrade "changeUpgrade" SECOND;
+    110 AdvanceUpgrade "advanceUpgrade" SECOND;
+    #[cfg(feature = "next")]
+    1000 Note "note" &[3];
+}
+
+impl CommandForm {
+    /// Refuses the command where a cluster of this version does not know a form that is known
+    /// `since` another.
+    ///
+    /// # Errors
+    /// It does not.
+    pub(crate) fn allow(&self, since: u32, cluster_version: u32) -> Result<(), Refusal> {
+        if since <= cluster_version {
+            return Ok(());
+        }
+        let message = format!(
+            "{} is known since cluster version {since}, and the cluster has version {cluster_version}",
+            self.name
+        );
+        let hint = "it is taken once every member runs a program that knows it";
+        Err(refusal(Code::NotKnownYet, message, hint))
+    }
+}
+
+/// Refuses a command that not every member of the cluster knows, or would read alike; to be asked
+/// before it is written.
+///
+/// # Errors
+/// They do not.
+pub fn allow(command: &Command, state: &State) -> Result<(), Refusal> {
+    let form = command_form(command);
+    form.allow(first_since(&form), state.cluster_version)?;
+    allow_templates(command, state)
+}
+
+/// Since which cluster version a command is known at all.
+pub(crate) fn first_since(form: &CommandForm) -> u32 {
+    form.since.first().copied().unwrap_or(u32::MAX)
+}
+
+pub(super) fn put_command(
+    command: &Command,
+    cluster_version: u32,
+    to: &mut Writer,
+) -> Result<(), FormError> {
+    let form = command_form(command);
+    let (version, level) = newest(form.since, form.name, cluster_version)?;
+    to.number(form.number);
+    to.number(version);
+    to.set_level(level);
+    put_body(command, to);
+    Ok(())
+}
+
+pub(super) fn take_command(from: &mut Reader<'_>) -> Result<Command, FormError> {
+    let number = from.number()?;
+    let version = from.number()?;
+    let known = COMMANDS.iter().find(|form| form.number == number);
+    let form = known.ok_or(FormError::Unknown {
+        what: "command",
+        number,
+    })?;
+    from.set_level(level_of(form.since, form.name, version)?);
+    take_body(number, from)
+}
+
+impl Command {
+    /// What it is called, for people.
+    pub fn name(&self) -> &'static str {
+        command_form(self).name
+    }
+}

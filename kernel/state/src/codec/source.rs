@@ -1,0 +1,130 @@
+//! Sources, and what is asked about them.
+
+use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::overrides::{Order, Override, SetOverride};
+use kelson_model::request::{
+    Accept, AskFetch, Confirm, DeclareSource, DriftReportUpdate, RecordFate, Refusal, RemoveObject,
+    SetField, SetNamespace, SourceReport, Stage, StopTask,
+};
+use kelson_model::source::{
+    Fate, Fault, Held, Kept, Pruned, Related, Release, Replacement, SourceRecord,
+};
+
+use super::error::FormError;
+use super::reader::Reader;
+use super::schema::Form;
+use super::writer::Writer;
+use crate::command::RecordTold;
+
+form!(Stage { source as Name, revision, part, objects, prune });
+form!(Accept {
+    source as Name, revision, previous, parts, prune, objects, going, released, hands,
+    consent since 2, transfers since 2,
+});
+form!(SourceReport {
+    source as Name, branch as Name, observed, sync, held, holds, errors, prune_window, kept,
+    waiting_more, observed_by as Name, applied_by as Name,
+});
+form!(DriftReportUpdate { source as Name, items, is_delta });
+form!(SetField {
+    object,
+    path,
+    value
+});
+form!(StopTask { task });
+form!(Confirm { source as Name, revision, hold });
+form!(SetNamespace { namespace, weight });
+form!(Refusal { code, message as Words, hint as Words });
+
+form!(Fault {
+    code, file as Name, line, column, message, hint, source_line, source_column, end_line,
+    end_column, related, replacement,
+});
+form!(Related { file as Name, line, column, message });
+form!(Replacement {
+    line,
+    column,
+    end_line,
+    end_column,
+    text,
+    certain
+});
+form!(Held {
+    reason,
+    confirm,
+    message,
+    objects,
+    more,
+    digest
+});
+form!(Release { reason, digest });
+form!(Pruned { at, objects });
+form!(Kept {
+    object,
+    reason,
+    message
+});
+form!(SourceRecord {
+    name as Name, branch as Name, observed, applied, sync, held, holds, errors,
+    confirmed as Nothing, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
+    applied_by as Name, overrides since 2, fate since 2, asked since 2, consent since 2,
+});
+form!(Fate {
+    health,
+    since,
+    settled
+});
+form!(Override {
+    order,
+    by,
+    reason,
+    at,
+    lasts
+});
+form!(SetOverride { source as Name, order, lifts, reason, lasts, soak });
+form!(RecordFate { source as Name, revision, health, message });
+form!(AskFetch { source as Name });
+form!(RecordTold { number });
+form!(DeclareSource { object });
+form!(RemoveObject { object });
+form!(Happening {
+    number, index, at, by, source as Name, revision, outcome, message as Words, changes, more,
+    plan,
+});
+form!(Change {
+    object,
+    operation,
+    generation,
+    fields
+});
+
+numbers!(Outcome, "outcome" {
+    0 = Applied, 1 = Refused, 2 = Held, 3 = Confirmed, 4 = Healthy, 5 = Degraded, 6 = Overridden,
+    7 = Lifted, 8 = Removed, 9 = Restored, 10 = Edited,
+});
+numbers!(Operation, "operation" {
+    0 = Created, 1 = Changed, 2 = Removed, 3 = Transferred, 4 = Renamed, 5 = Formerly,
+});
+
+impl Form for Order {
+    fn put(&self, to: &mut Writer) {
+        match self {
+            Self::Suspend(object) => (0_u8, object.clone()).put(to),
+            Self::Pin(revision) => (1_u8, revision.clone()).put(to),
+            Self::Promote(revision) => (2_u8, revision.clone()).put(to),
+            Self::Approve(plan) => (3_u8, plan.clone()).put(to),
+        }
+    }
+    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+        match from.number()? {
+            0 => Form::take(from).map(Self::Suspend),
+            1 => Form::take(from).map(Self::Pin),
+            2 => Form::take(from).map(Self::Promote),
+            3 => Form::take(from).map(Self::Approve),
+            number => Err(FormError::Unknown {
+                what: "override",
+                number,
+            }),
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Templates: which of their fields members of an older version do not know.
+//!
+//! A specification is text, which no form guards. Such a member passes over the field, or cannot
+//! read the template at all, and would have another state from then on.
+
+use kelson_model::code::Code;
+use kelson_model::declared::declares;
+use kelson_model::object::ObjectKey;
+use kelson_model::request::{Refusal, SetField};
+use serde_json::Value;
+
+use super::template_fields::newer_field;
+use crate::command::{Command, RecordDeed, set_at};
+use crate::reply::refusal;
+use crate::state::State;
+use crate::version::{CLUSTER_VERSION, SINCE};
+
+/// Rejects a command that sets a field which the cluster version does not have.
+pub(super) fn allow_templates(command: &Command, state: &State) -> Result<(), Refusal> {
+    if state.cluster_version >= CLUSTER_VERSION {
+        return Ok(());
+    }
+    if let Command::Stage(stage) = command {
+        let mut objects = stage.objects.iter();
+        return objects.try_for_each(|it| check(state, &it.key, &it.spec.value()));
+    }
+    if let Command::RecordDeed(
+        deed @ (RecordDeed::ShowSecret(_) | RecordDeed::MakeKey(_) | RecordDeed::DropKey(_)),
+    ) = command
+    {
+        return require(state, SINCE, deed.name());
+    }
+    if matches!(command, Command::SetField(set) if set.is_revert()) {
+        return require(state, SINCE, "'drift revert'");
+    }
+    if let Command::SetField(set) = command
+        && let Some(spec) = spec_after(state, set)
+    {
+        return check(state, &set.object, &spec);
+    }
+    Ok(())
+}
+
+/// What the specification of an object comes to; nothing where the command will be refused.
+fn spec_after(state: &State, set: &SetField) -> Option<Value> {
+    let mut spec = state.objects.get(&set.object)?.spec.value();
+    set_at(&mut spec, set.path.strip_prefix("/spec")?, &set.value)?;
+    Some(spec)
+}
+
+fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
+    // An older member would let a declared source change any object.
+    if declares(&key.kind) {
+        require(state, SINCE, &format!("'kind' of {key}"))?;
+    }
+    let pointers = state.template_pointers(key);
+    let newer = |pointer: &String| newer_field(spec, pointer, state.cluster_version);
+    match pointers.iter().find_map(newer) {
+        Some((field, since)) => require(state, since, &format!("'{field}' of {key}")),
+        None => Ok(()),
+    }
+}
+
+fn require(state: &State, since: u32, what: &str) -> Result<(), Refusal> {
+    let version = state.cluster_version;
+    if since <= version {
+        return Ok(());
+    }
+    let message = format!(
+        "{what} is known since cluster version {since}, and the cluster has version {version}"
+    );
+    let hint = "bring every member to the newer version, then ask again";
+    Err(refusal(Code::NotKnownYet, message, hint))
+}

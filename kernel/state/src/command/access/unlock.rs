@@ -1,0 +1,35 @@
+//! LetIn: whoever was locked out may come again, with what they had.
+
+use kelson_model::access::Subject;
+use kelson_model::code::Code;
+use kelson_model::request::Refusal;
+
+use crate::context::Context;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+/// Lets somebody in again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LetIn {
+    /// Who.
+    pub who: Subject,
+}
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &LetIn,
+) -> Result<Reply, Refusal> {
+    let who = &command.who;
+    if !state.lockouts.contains_key(who) {
+        let message = format!("{who} is not locked out");
+        return Err(refusal(
+            Code::GrantRefused,
+            message,
+            "see `kelson access list`",
+        ));
+    }
+    state.drop_lockout(who);
+    state.push_event(context.event("LetIn", None, format!("{who} is let in again")));
+    Ok(context.done(None))
+}

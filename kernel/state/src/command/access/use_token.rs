@@ -1,0 +1,169 @@
+//! UseToken: a machine joins by a token.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
+use kelson_model::code::Code;
+use kelson_model::enrol::Joining;
+use kelson_model::id::{AgentId, Digest, Index, TokenId};
+use kelson_model::request::Refusal;
+use kelson_model::resources::Resources;
+use kelson_model::time::{ClusterTime, WallTime};
+
+use crate::command::cluster::member;
+use crate::context::Context;
+use crate::record::{Agent, Joined};
+use crate::reply::{Reply, refusal};
+use crate::state::{State, token_of_no_use};
+
+/// Longest name of a machine or of a data directory, in bytes.
+const NAME_BYTES: usize = 64;
+
+/// A machine joins. Asked again under the same token and key, it is given the same id; an agent
+/// with another directory is one more agent then, for which the connections of the first one speak.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UseToken {
+    /// Which token.
+    pub token: TokenId,
+    /// The hash of the secret that was shown.
+    pub hash: Digest,
+    /// The digest of the machine's public key.
+    pub key: Digest,
+    /// What it joins as.
+    pub joining: Joining,
+}
+
+impl UseToken {
+    /// The id that this machine was given before; `None` where it may join now.
+    ///
+    /// # Errors
+    /// The token does not hold, is for another role, or is used up.
+    pub fn joined_as(
+        &self,
+        state: &State,
+        now: ClusterTime,
+        wall: WallTime,
+    ) -> Result<Option<u64>, Refusal> {
+        let token = state.shown_token(self.token, &self.hash, now, wall)?;
+        let role = self.joining.role();
+        if token.role != role {
+            let message = format!("this token is for an {}, not for an {role}", token.role);
+            return Err(refusal(Code::TokenRefused, message, "ask for another one"));
+        }
+        let is_same = |joined: &&Joined| match &self.joining {
+            Joining::Agent { directory, .. } => {
+                let agent = state.agents.get(&AgentId(joined.id));
+                agent.is_some_and(|agent| *agent.token == **directory)
+            }
+            Joining::Member(_) => true,
+        };
+        let mut of_key = token.joined.iter().filter(|one| one.key == self.key);
+        if let Some(again) = of_key.find(is_same) {
+            return Ok(Some(again.id));
+        }
+        let used = u32::try_from(token.joined.len()).unwrap_or(u32::MAX);
+        if used >= token.uses {
+            return Err(token_of_no_use());
+        }
+        Ok(None)
+    }
+}
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &UseToken,
+) -> Result<Reply, Refusal> {
+    let (now, wall) = (context.now, context.wall);
+    if let Some(id) = command.joined_as(state, now, wall)? {
+        return Ok(Reply::Joined { id });
+    }
+    let token = state.shown_token(command.token, &command.hash, now, wall)?;
+    let mut token = (**token).clone();
+    let first = token.joined.iter().find(|one| one.key == command.key);
+    let first = first.map(|first| AgentId(first.id));
+    let id = match &command.joining {
+        Joining::Agent { name, directory } => {
+            admit_agent(state, context, command.token, name, directory, first)?.0
+        }
+        Joining::Member(description) => {
+            member::admit(state, context, Some(&command.key), description)?.0
+        }
+    };
+    token.joined.push(Joined {
+        key: command.key.clone(),
+        id,
+    });
+    state.put_token(token);
+    Ok(Reply::Joined { id })
+}
+
+/// Gives an agent its id; it has nothing to offer until it attaches.
+fn admit_agent(
+    state: &mut State,
+    context: &Context,
+    token: TokenId,
+    name: &str,
+    directory: &str,
+    speaker: Option<AgentId>,
+) -> Result<AgentId, Refusal> {
+    if name.len() > NAME_BYTES || directory.len() > NAME_BYTES {
+        return Err(refusal(
+            Code::TokenRefused,
+            format!("names of machines and directories have at most {NAME_BYTES} bytes"),
+            "give another name with --name",
+        ));
+    }
+    if let Some(known) = state.agent_of(directory).cloned() {
+        // Its tasks are there, and nobody else has its data directory.
+        let id = known.id;
+        let message = format!("{id} ({}) has joined anew by {}", name, token);
+        state.push_event(context.event("AgentJoined", None, message));
+        state.put_agent(Agent {
+            speaker,
+            ..(*known).clone()
+        });
+        return Ok(id);
+    }
+    let id = state.next_agent();
+    let message = format!("{id} ({name}) has joined by {token}");
+    state.push_event(context.event("AgentJoined", None, message));
+    let room_version = state.next_room_version();
+    state.put_agent(Agent {
+        id,
+        token: directory.into(),
+        speaker,
+        incarnation: 0,
+        session: Index::default(),
+        description: Arc::new(AgentDescription {
+            name: name.to_owned(),
+            address: String::new(),
+            resources: Resources::default(),
+            devices: Devices::new(),
+            ports: PortRange { first: 1, last: 1 },
+            attributes: std::collections::BTreeMap::new(),
+            pid: 0,
+            version: String::new(),
+        }),
+        attributes: Arc::default(),
+        state: AgentState::Unreachable,
+        state_since: context.now,
+        state_at: context.wall,
+        // Nothing runs there yet that could be lost.
+        is_written_off: true,
+        is_awaited: false,
+        drain: None,
+        claim: None,
+        used: Resources::default(),
+        used_ports: OrdMap::new(),
+        used_in_range: 0,
+        last_port: 0,
+        taken_ports: OrdMap::new(),
+        unfit_until: ClusterTime(0),
+        used_devices: OrdMap::new(),
+        reservations: Vec::new(),
+        room_version,
+    });
+    Ok(id)
+}

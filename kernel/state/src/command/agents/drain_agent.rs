@@ -1,0 +1,67 @@
+//! DrainAgent and ResumeAgent: an agent is offered no more and its tasks move off, at the pace that
+//! their schedulers keep; or it is offered again.
+
+use std::sync::Arc;
+
+use kelson_model::request::{DrainAgent, Refusal, ResumeAgent};
+use kelson_model::text;
+
+use super::declare_gone::known;
+use crate::context::Context;
+use crate::lifecycle::fill_reservations;
+use crate::record::{Agent, Drain};
+use crate::reply::Reply;
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &DrainAgent,
+) -> Result<Reply, Refusal> {
+    let agent = known(state, command.agent)?;
+    let drain = Drain {
+        by: context.principal.clone(),
+        reason: text::message(&command.reason),
+        since: context.now,
+        at: context.wall,
+        deadline: command.deadline,
+    };
+    let why = match drain.reason.as_str() {
+        "" => String::new(),
+        reason => format!(": {reason}"),
+    };
+    let until = drain.deadline.map_or_else(String::new, |span| {
+        format!("; what is left after {span} is ended")
+    });
+    put(state, &agent, Some(drain));
+    let message = format!(
+        "{} is drained{why}; its tasks move off{until}",
+        command.agent
+    );
+    state.push_event(context.event("AgentDrained", None, message));
+    Ok(context.done(None))
+}
+
+pub(crate) fn apply_resume(
+    state: &mut State,
+    context: &Context,
+    command: &ResumeAgent,
+) -> Result<Reply, Refusal> {
+    let agent = known(state, command.agent)?;
+    if agent.drain.is_some() {
+        put(state, &agent, None);
+        let message = format!("{} takes tasks again", command.agent);
+        state.push_event(context.event("AgentResumed", None, message));
+        fill_reservations(state, context, Some(command.agent));
+    }
+    Ok(context.done(None))
+}
+
+fn put(state: &mut State, agent: &Agent, drain: Option<Drain>) {
+    let room_version = state.next_room_version();
+    state.put_agent(Agent {
+        drain: drain.map(Arc::new),
+        room_version,
+        ..agent.clone()
+    });
+}

@@ -1,0 +1,12 @@
+//! Commands for agent registration, sessions, drains and loss.
+
+pub(super) mod agent_state;
+pub(super) mod batch;
+pub(super) mod declare_gone;
+pub(super) mod drain_agent;
+pub(super) mod record_agent_drift;
+pub(super) mod record_unknown_tasks;
+pub(super) mod register_agent;
+pub(super) mod session;
+pub(super) mod set_loss_limit;
+pub(super) mod settle_agents;

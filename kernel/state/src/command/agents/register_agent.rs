@@ -1,0 +1,162 @@
+//! RegisterAgent: attaches an agent, new or known.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use kelson_model::agent::{AgentDescription, AgentState, Devices};
+use kelson_model::id::AgentId;
+use kelson_model::resources::{Others, Resources};
+use kelson_model::session::SessionEnd;
+use kelson_model::time::ClusterTime;
+use serde::Deserialize;
+
+use super::session::{over, unknown};
+use crate::context::Context;
+use crate::lifecycle::fill_reservations;
+use crate::record::Agent;
+use crate::reply::Reply;
+use crate::state::State;
+
+/// Attaches an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RegisterAgent {
+    /// The id it was given before; absent: it is new.
+    pub agent: Option<AgentId>,
+    /// Names its data directory.
+    pub token: String,
+    /// Grows with each start of the agent.
+    pub incarnation: u64,
+    /// What it says about itself.
+    pub description: AgentDescription,
+    /// The cluster that it belongs to; empty: it has not been told yet.
+    #[serde(default)]
+    pub cluster: String,
+}
+
+impl RegisterAgent {
+    /// Whether a cluster of this version knows all that the agent has.
+    pub fn is_known_since(&self, cluster_version: u32) -> bool {
+        let has = &self.description;
+        cluster_version >= 2 || (has.devices.is_empty() && has.resources.others.is_empty())
+    }
+
+    /// The same as far as a cluster of this version knows what an agent may have. One that has more
+    /// attaches again when that is known.
+    #[must_use]
+    pub fn known_since(mut self, cluster_version: u32) -> Self {
+        if !self.is_known_since(cluster_version) {
+            self.description.devices = Devices::new();
+            self.description.resources.others = Others::default();
+        }
+        self
+    }
+}
+
+pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgent) -> Reply {
+    if !command.cluster.is_empty() && command.cluster != state.cluster {
+        let message = format!(
+            "the agent belongs to the cluster {}, and this one is {}",
+            command.cluster, state.cluster
+        );
+        return over(SessionEnd::OtherCluster, message);
+    }
+    let known = match command.agent {
+        // An agent that lost the answer to its first registration asks again under the same token.
+        None => state.agent_of(&command.token).cloned(),
+        Some(id) => match state.agents.get(&id) {
+            Some(known) => Some(known.clone()),
+            None => return unknown(id),
+        },
+    };
+    let description = Arc::new(command.description.clone());
+    let attributes = Arc::new(description.attributes.clone().into_iter().collect());
+    let was_given_up = known
+        .as_ref()
+        .filter(|known| known.incarnation > 0)
+        .is_some_and(|known| known.is_written_off || known.state == AgentState::Gone);
+    let agent = match known {
+        Some(known) if *known.token != command.token => {
+            let message = format!("{} belongs to another data directory", known.id);
+            return over(SessionEnd::OtherDirectory, message);
+        }
+        Some(known) if known.incarnation > command.incarnation => {
+            let message = format!(
+                "incarnation {} of {} is over; {} has attached",
+                command.incarnation, known.id, known.incarnation
+            );
+            return over(SessionEnd::Superseded, message);
+        }
+        Some(known) => {
+            let range = description.ports;
+            let used_in_range = known
+                .used_ports
+                .keys()
+                .filter(|port| (range.first..=range.last).contains(*port))
+                .count();
+            let is_awaited = known.is_awaited && state.tells_volumes(&description);
+            Agent {
+                incarnation: command.incarnation,
+                session: context.index,
+                description,
+                attributes,
+                state: AgentState::Ready,
+                state_since: context.now,
+                state_at: context.wall,
+                is_written_off: false,
+                is_awaited,
+                used_in_range: u32::try_from(used_in_range).unwrap_or(u32::MAX),
+                room_version: state.next_room_version(),
+                ..(*known).clone()
+            }
+        }
+        None => Agent {
+            id: state.next_agent(),
+            token: command.token.as_str().into(),
+            speaker: None,
+            incarnation: command.incarnation,
+            session: context.index,
+            attributes,
+            state: AgentState::Ready,
+            state_since: context.now,
+            state_at: context.wall,
+            is_written_off: false,
+            is_awaited: false,
+            drain: None,
+            claim: None,
+            used: Resources::default(),
+            used_ports: OrdMap::new(),
+            used_in_range: 0,
+            last_port: description.ports.last,
+            taken_ports: OrdMap::new(),
+            unfit_until: ClusterTime(0),
+            used_devices: OrdMap::new(),
+            reservations: Vec::new(),
+            description,
+            room_version: state.next_room_version(),
+        },
+    };
+    let (id, name) = (agent.id, agent.description.name.clone());
+    let mut resources = agent.description.resources.to_string();
+    if agent.is_overfull() {
+        resources.push_str(
+            "; its tasks hold more than that and go on, and nothing new goes there until there is room",
+        );
+    }
+    let event = if was_given_up {
+        let message = format!(
+            "{id} ({name}) is back with {resources}; what was lost there and still runs is ended"
+        );
+        context.event("AgentBack", None, message)
+    } else {
+        let message = format!("{id} ({name}) attached with {resources}");
+        context.event("AgentAttached", None, message)
+    };
+    state.push_event(event);
+    state.put_agent(agent);
+    fill_reservations(state, context, Some(id));
+    Reply::Attached {
+        agent: id,
+        session: context.index,
+    }
+}

@@ -1,0 +1,33 @@
+//! SetLossLimit: how large a share of all agents may be lost at once before nothing there counts as
+//! lost by itself.
+
+use kelson_model::code::Code;
+use kelson_model::request::{Refusal, SetLossLimit};
+
+use crate::context::Context;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &SetLossLimit,
+) -> Result<Reply, Refusal> {
+    if command.percent > 100 {
+        return Err(refusal(
+            Code::BadShare,
+            format!("{}% is more than all agents", command.percent),
+            "a share is a number from 0 to 100",
+        ));
+    }
+    state.set_loss_limit(command.percent);
+    state.push_event(context.event(
+        "LossLimitSet",
+        None,
+        format!(
+            "up to {}% of the agents may be lost at once and have their tasks replaced",
+            command.percent
+        ),
+    ));
+    Ok(context.done(None))
+}

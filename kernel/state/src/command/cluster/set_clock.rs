@@ -1,0 +1,28 @@
+//! SetClock: what time it is on the wall, by the clock of whoever leads.
+
+use kelson_model::time::WallTime;
+
+use crate::context::Context;
+use crate::reply::Reply;
+use crate::state::State;
+
+/// Sets the wall time that schedulers are told; it may go back by that.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SetClock {
+    /// The wall time at which cluster time was 0.
+    pub epoch: WallTime,
+}
+
+pub(crate) fn apply(state: &mut State, context: &Context, command: &SetClock) -> Reply {
+    let SetClock { epoch } = command;
+    let was_set = state.epoch != WallTime::default();
+    let before = state.wall_at(context.now);
+    state.set_epoch(*epoch);
+    // Where nobody had said it yet, nothing has changed for anybody.
+    if was_set {
+        let wall = state.wall_at(context.now);
+        let message = format!("it is {wall} for schedulers, and was {before} before that");
+        state.push_event(context.event("ClockSet", None, message));
+    }
+    context.done(None)
+}

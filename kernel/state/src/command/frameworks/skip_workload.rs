@@ -1,0 +1,57 @@
+//! SkipWorkload: a scheduler that fails over one workload goes on with the others.
+//!
+//! The workload's rows are shown as before, so that its tasks and what is kept of it stay; its
+//! specification is not.
+
+use kelson_model::code::Code;
+use kelson_model::request::{Refusal, SkipWorkload};
+
+use crate::context::Context;
+use crate::record::Seat;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+/// How many workloads of one seat may be skipped at a time.
+const MOST: usize = 100;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &SkipWorkload,
+) -> Result<Reply, Refusal> {
+    let key = &command.object;
+    let object = state.objects.get(key).filter(|it| !it.is_removed);
+    let seat = state.seat_of(key).and_then(|seat| state.seats.get(&seat));
+    let workload = object.and_then(|object| Some((object.workload?, object.generation)));
+    let Some((seat, (workload, generation))) = seat.zip(workload) else {
+        let message = format!("there is no {key} that a scheduler handles");
+        return Err(refusal(Code::NoSuchObject, message, "see `kelson status`"));
+    };
+    let mut seat = Seat::clone(seat);
+    let others = seat.skipped.iter().filter(|(other, _)| {
+        let object = state.object_of(**other);
+        **other != workload && object.is_some_and(|it| state.is_skipped(&seat.id, it))
+    });
+    seat.skipped = others.map(|(id, generation)| (*id, *generation)).collect();
+    if command.skips && seat.skipped.len() >= MOST {
+        let message = format!(
+            "{MOST} workloads of {} are skipped, and no more can be",
+            seat.id
+        );
+        let hint = "mend the scheduler, or go back to a component that works";
+        return Err(refusal(Code::UnsettableField, message, hint));
+    }
+    let (reason, message) = if command.skips {
+        seat.skipped.insert(workload, generation);
+        (
+            "Skipped",
+            format!("{} has its scheduler skip {key}", context.principal),
+        )
+    } else {
+        ("Unskipped", format!("{key} is scheduled again"))
+    };
+    state.push_edit(context, key, None, &message);
+    state.push_event(context.event(reason, Some(key), message));
+    state.put_seat(seat);
+    Ok(context.done(None))
+}

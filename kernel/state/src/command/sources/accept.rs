@@ -1,0 +1,337 @@
+//! Accept: flips to a staged revision. Objects, inventory and revision change in one step.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::declared::{Approving, Tenancy, declares};
+use kelson_model::drift;
+use kelson_model::history::{Happening, Outcome};
+use kelson_model::id::Digest;
+use kelson_model::object::{DesiredObject, ObjectKey, PrunePolicy};
+use kelson_model::overrides::Order;
+use kelson_model::reason::HoldReason;
+use kelson_model::request::{Accept, Refusal};
+use kelson_model::source::{Pruned, Release, SourceRecord};
+use kelson_model::time::WallTime;
+
+use super::report_source::of_source;
+use super::set_override::end_expired;
+use crate::context::Context;
+use crate::lifecycle::{
+    check_source_count, hand_over, let_go, remove_object, rename, set_object, why_it_stays,
+};
+use crate::record::Staged;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &Accept,
+) -> Result<Reply, Refusal> {
+    end_expired(state, context, &command.source);
+    let source = state
+        .sources
+        .get(&command.source)
+        .map(|record| SourceRecord::clone(record))
+        .unwrap_or_default();
+    if source.applied != command.previous {
+        let applied = source
+            .applied
+            .as_ref()
+            .map_or("nothing", |revision| revision.short());
+        return Err(refusal(
+            Code::StalePlan,
+            format!("the plan was made against another revision; {applied} is applied now"),
+            "plan again",
+        ));
+    }
+    let is_released = |digest: &Digest| {
+        source
+            .released
+            .iter()
+            .any(|release| release.digest == *digest)
+            || source.is_approved(digest, context.wall)
+    };
+    if !command.released.iter().all(is_released) {
+        return Err(refusal(
+            Code::StalePlan,
+            "the plan relies on a confirmation that has expired",
+            "plan again",
+        ));
+    }
+    let staged = match state.staged.get(&command.source) {
+        // Whatever lies there is of another revision, or was given up.
+        _ if command.parts == 0 => Arc::new(Staged {
+            revision: command.revision.clone(),
+            parts: 0,
+            objects: imbl::Vector::new(),
+            prune: imbl::Vector::new(),
+        }),
+        Some(staged) if staged.revision == command.revision && staged.parts == command.parts => {
+            staged.clone()
+        }
+        Some(_) | None => {
+            let message = format!(
+                "revision {} is not staged in {} parts",
+                command.revision.short(),
+                command.parts
+            );
+            return Err(refusal(
+                Code::NotStaged,
+                message,
+                "stage the revision again from part 0",
+            ));
+        }
+    };
+    let announced = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
+    if staged.objects.len() != announced(command.objects)
+        || staged.prune.len() != announced(command.going)
+    {
+        let message = format!(
+            "{} objects are staged and {} are to go, where {} and {} were announced",
+            staged.objects.len(),
+            staged.prune.len(),
+            command.objects,
+            command.going
+        );
+        return Err(refusal(
+            Code::NotStaged,
+            message,
+            "stage the revision again from part 0",
+        ));
+    }
+    let going = || staged.prune.iter().chain(&command.prune);
+    let tenancy = check_rights(state, command, &staged)?;
+    check_overrides(state, context, command, &source, &staged)?;
+    let set = staged.objects.iter().map(|desired| &desired.key);
+    let seen = command.hands.as_ref();
+    if seen.is_some_and(|seen| *seen != hands_on(state, set.chain(going()))) {
+        return Err(refusal(
+            Code::StalePlan,
+            "what it sets was changed by hand since the plan was made",
+            "plan again",
+        ));
+    }
+    let is_new = source.applied.as_ref() != Some(&command.revision);
+    // After a suspension, the applied revision may ask for something that is new to an object.
+    let goes_back = |it: &Arc<DesiredObject>| {
+        let object = state.objects.get(&it.key);
+        let by_hand = object.and_then(|object| object.by_hand.as_ref());
+        let accepted = by_hand.map(|by_hand| &by_hand.accepted);
+        accepted.is_some_and(|spec| it.lifecycle.keeping_ignored(&it.spec, spec) == *spec)
+    };
+    let only_goes_back = staged.objects.iter().all(goes_back) && going().next().is_none();
+    let outcome = match !is_new && only_goes_back {
+        true => Outcome::Restored,
+        false => Outcome::Applied,
+    };
+    let mut changes = Vec::new();
+    for desired in &staged.objects {
+        changes.extend(rename(state, context, &command.source, desired)?);
+    }
+    for desired in &staged.objects {
+        state.check_blobs(&desired.key, &desired.spec)?;
+        let from = (command.source.as_str(), Some(&command.revision));
+        changes.extend(set_object(state, context, from, desired));
+    }
+    let heirs = state.heirs(&command.source);
+    if going().filter(|key| heirs.contains_key(key)).count() < announced(command.transfers) {
+        return Err(stale(
+            "another source no longer wants what was to go over".to_owned(),
+        ));
+    }
+    let mut unasked = 0_u32;
+    for key in going() {
+        if let Some(heir) = heirs.get(key) {
+            changes.extend(hand_over(state, context, key, heir));
+        } else if let Some(objection) = tenancy.objection_to_key(key) {
+            return Err(beyond_rights(objection));
+        } else if let Some((policy, change)) = remove_object(state, context, key) {
+            unasked += u32::from(policy == PrunePolicy::Auto);
+            changes.push(change);
+        }
+    }
+    if staged.objects.iter().any(|it| declares(&it.key.kind)) {
+        check_source_count(state)?;
+    }
+    let_go(state);
+    for key in going() {
+        if let Some(reason) = why_it_stays(state, key) {
+            let message = format!("framework {} stays: {reason}", key.name);
+            state.push_event(context.event("FrameworkHeld", Some(key), message));
+        }
+    }
+    state.drop_staged(&command.source);
+    let message = format!(
+        "revision {} accepted: {} objects set, {} removed",
+        command.revision.short(),
+        staged.objects.len(),
+        going().filter(|key| !heirs.contains_key(key)).count()
+    );
+    // How other objects have done says nothing of these.
+    let is_same = !is_new && (changes.is_empty() || outcome == Outcome::Restored);
+    if is_new || !changes.is_empty() {
+        let (name, revision) = (&command.source, Some(&command.revision));
+        let row = context.happening(name, revision, outcome, &message);
+        let mut released = command.released.iter();
+        let plan = released.find(|it| source.has_approval(it, context.wall));
+        state.push_history(Happening {
+            changes,
+            plan: plan.cloned(),
+            ..row
+        });
+    }
+    if is_new {
+        state.push_event(context.event(
+            "RevisionAccepted",
+            None,
+            of_source(&command.source, message),
+        ));
+    }
+    let accepted = Some(command.revision.clone());
+    // A confirmation is for one hold: the same revision may be held again later.
+    let (used, released): (Vec<Release>, Vec<Release>) = source
+        .released
+        .iter()
+        .cloned()
+        .partition(|release| command.released.contains(&release.digest));
+    let pruned = if used
+        .iter()
+        .any(|release| release.reason == HoldReason::PruneGuard)
+    {
+        // A person has seen what went and what goes: the count begins anew.
+        Vec::new()
+    } else {
+        count_pruned(source.pruned.clone(), unasked, context.wall)
+    };
+    let mut overrides = source.overrides.clone();
+    overrides
+        .retain(|it| !matches!(&it.order, Order::Approve(plan) if command.released.contains(plan)));
+    state.put_source(SourceRecord {
+        overrides,
+        fate: source.fate.filter(|_| is_same),
+        consent: command.consent.clone(),
+        released,
+        pruned,
+        name: command.source.clone(),
+        applied: accepted,
+        held: None,
+        holds: Vec::new(),
+        ..source
+    });
+    Ok(context.done(None))
+}
+
+fn stale(message: String) -> Refusal {
+    refusal(Code::StalePlan, message, "plan again")
+}
+
+fn beyond_rights(objection: String) -> Refusal {
+    let hint = "give the source more in `spec.may`, where it is declared";
+    refusal(Code::BeyondRights, objection, hint)
+}
+
+/// A source sets what it was given, and touches nothing that another one has. Gives its rights:
+/// what it lets go of needs them only where it is removed.
+fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<Tenancy, Refusal> {
+    let source = &command.source;
+    let Some(tenancy) = state.tenancy(source) else {
+        return Err(stale(format!("the source {source} is declared no more")));
+    };
+    if let Some(why) = tenancy.orphaned() {
+        return Err(stale(why));
+    }
+    for desired in &staged.objects {
+        let before = state.objects.get(&desired.key).map(|it| it.accepted_spec());
+        let kept = before.map(|before| desired.lifecycle.keeping_ignored(&desired.spec, before));
+        if let Some(objection) =
+            tenancy.objection(&desired.key, kept.as_ref().unwrap_or(&desired.spec))
+        {
+            return Err(beyond_rights(objection));
+        }
+    }
+    let others = |key: &ObjectKey| {
+        let object = state.objects.get(key)?;
+        (object.source.as_ref()? != source).then_some(object)
+    };
+    let set = staged.objects.iter().filter_map(|it| others(&it.key));
+    let taken = set.filter(|it| !it.is_removed && !state.is_orphan(it));
+    let going = staged.prune.iter().chain(&command.prune);
+    match taken.chain(going.filter_map(others)).next() {
+        Some(object) => Err(refusal(
+            Code::StalePlan,
+            format!("{} belongs to another source", object.key),
+            "only the owner of an object sets or removes it",
+        )),
+        None => Ok(tenancy),
+    }
+}
+
+/// What a person has said holds from its entry on, whatever was planned before.
+fn check_overrides(
+    state: &State,
+    context: &Context,
+    command: &Accept,
+    record: &SourceRecord,
+    staged: &Staged,
+) -> Result<(), Refusal> {
+    let set = staged.objects.iter().map(|it| &it.key);
+    let touched = || set.clone().chain(&staged.prune).chain(&command.prune);
+    let suspending = record.in_force(context.wall).find(|it| match &it.order {
+        Order::Suspend(None) => true,
+        Order::Suspend(Some(object)) => {
+            let is_moved =
+                |it: &Arc<DesiredObject>| it.lifecycle.former(&it.key).as_ref() == Some(object);
+            let is_there = state.objects.contains_key(object);
+            touched().any(|key| key == object) || is_there && staged.objects.iter().any(is_moved)
+        }
+        Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => false,
+    });
+    if let Some(suspending) = suspending {
+        return Err(stale(suspending.to_string()));
+    }
+    let is_applied = record.applied.as_ref() == Some(&command.revision);
+    match record.pin(context.wall) {
+        Some((pinned, by)) if *pinned != command.revision && !is_applied => {
+            return Err(stale(by.to_string()));
+        }
+        // Who pins a revision approves it.
+        Some((pinned, by)) if *pinned == command.revision && matches!(by.order, Order::Pin(_)) => {
+            return Ok(());
+        }
+        Some(_) | None => {}
+    }
+    let declaration = state.declaration(&command.source);
+    let is_manual = declaration.is_some_and(|it| it.approve == Approving::Manual);
+    let approves = |plan: &Digest| record.has_approval(plan, context.wall);
+    let goes_on = (command.consent.is_none() || command.consent == record.consent)
+        && (is_applied || command.consent.is_some() || touched().next().is_none());
+    if is_manual && !goes_on && !command.released.iter().any(approves) {
+        return Err(stale("nobody has approved the plan".to_owned()));
+    }
+    Ok(())
+}
+
+/// Names what of these objects is changed by hand.
+fn hands_on<'a>(state: &State, keys: impl Iterator<Item = &'a ObjectKey>) -> Digest {
+    let known = keys.filter_map(|key| state.objects.get_key_value(key));
+    let changed = known.filter(|(_, object)| object.by_hand.is_some() && !object.is_removed);
+    drift::hands(changed.map(|(key, object)| (key, object.generation)))
+}
+
+/// Adds what a revision took away to what is known of those before it.
+fn count_pruned(mut pruned: Vec<Pruned>, objects: u32, at: WallTime) -> Vec<Pruned> {
+    if objects > 0 {
+        pruned.push(Pruned { at, objects });
+    }
+    if pruned.len() > SourceRecord::KEPT_PRUNED {
+        // The two oldest become one, as new as the newer: they are counted for too long rather than
+        // too short a time.
+        let oldest = pruned.remove(0);
+        if let Some(next) = pruned.first_mut() {
+            next.objects = next.objects.saturating_add(oldest.objects);
+        }
+    }
+    pruned
+}

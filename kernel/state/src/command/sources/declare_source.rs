@@ -1,0 +1,44 @@
+//! DeclareSource: a source that no manifest declares, such as the first of a cluster.
+
+use kelson_model::code::Code;
+use kelson_model::declared::{BY_HAND, SourceSpec, declares};
+use kelson_model::object::DesiredObject;
+use kelson_model::request::{DeclareSource, Refusal};
+use kelson_model::spec::Spec;
+
+use crate::context::Context;
+use crate::lifecycle::{check_source_count, set_object};
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &DeclareSource,
+) -> Result<Reply, Refusal> {
+    let desired = &command.object;
+    let key = &desired.key;
+    let fits =
+        desired.size() <= DesiredObject::MAX_BYTES && desired.spec.depth() <= Spec::MAX_DEPTH;
+    if !fits || !declares(&key.kind) || SourceSpec::from_spec(&desired.spec).is_err() {
+        let message = format!("{key} declares no source");
+        return Err(refusal(
+            Code::UnsettableField,
+            message,
+            "use `kelson source add`",
+        ));
+    }
+    let known = state.objects.get(key).filter(|it| !state.is_orphan(it));
+    let owner = known.and_then(|it| it.source.as_deref());
+    if let Some(owner) = owner.filter(|owner| *owner != BY_HAND) {
+        let message = format!("the source {owner} has {key}");
+        return Err(refusal(Code::OwnedBySource, message, "change it there"));
+    }
+    let change = set_object(state, context, (BY_HAND, None), desired);
+    check_source_count(state)?;
+    let generation = change.as_ref().map(|change| change.generation);
+    if change.is_some() {
+        state.push_edit(context, key, change, &format!("{key} is declared by hand"));
+    }
+    Ok(context.done(generation))
+}

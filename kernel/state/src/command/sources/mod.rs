@@ -1,0 +1,15 @@
+//! Commands for revisions from git, overrides, drift and manual changes to objects.
+
+pub(super) mod accept;
+pub(super) mod confirm;
+pub(super) mod declare_source;
+pub(super) mod record_drift;
+pub(super) mod record_notified;
+pub(super) mod record_revision_health;
+pub(super) mod remove_object;
+pub(super) mod report_source;
+pub(super) mod request_fetch;
+pub(super) mod set_field;
+pub(super) mod set_namespace;
+pub(super) mod set_override;
+pub(super) mod stage;

@@ -1,0 +1,37 @@
+//! RemoveObject: an orphan goes, or a source that was declared by hand.
+
+use kelson_model::code::Code;
+use kelson_model::declared::BY_HAND;
+use kelson_model::history::{Happening, Outcome};
+use kelson_model::request::{Refusal, RemoveObject};
+
+use crate::context::Context;
+use crate::lifecycle::{let_go, remove_object};
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &RemoveObject,
+) -> Result<Reply, Refusal> {
+    let key = &command.object;
+    let Some(object) = state.objects.get(key).filter(|it| !it.is_removed) else {
+        let message = format!("there is no {key}");
+        return Err(refusal(Code::NoSuchObject, message, "see `kelson status`"));
+    };
+    let owner = object.source.clone().unwrap_or_default();
+    if owner != BY_HAND && !state.is_orphan(object) {
+        let message = format!("the source {owner} has {key}");
+        let hint = "take its manifest out of git";
+        return Err(refusal(Code::OwnedBySource, message, hint));
+    }
+    let changes = remove_object(state, context, key).map(|(_, change)| change);
+    let_go(state);
+    let message = format!("{key} is removed by hand");
+    state.push_history(Happening {
+        changes: changes.into_iter().collect(),
+        ..context.happening(&owner, None, Outcome::Removed, &message)
+    });
+    Ok(context.done(None))
+}

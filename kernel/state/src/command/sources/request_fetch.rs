@@ -1,0 +1,30 @@
+//! AskFetch: somebody knows that a repository has moved. It goes through the log, so that any
+//! member can take a webhook, and the one that leads hears of it.
+
+use kelson_model::request::{AskFetch, Refusal};
+use kelson_model::source::SourceRecord;
+
+use super::set_override::no_source;
+use crate::context::Context;
+use crate::reply::Reply;
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &AskFetch,
+) -> Result<Reply, Refusal> {
+    let name = &command.source;
+    let record = match state.sources.get(name) {
+        Some(record) => SourceRecord::clone(record),
+        // Its first fetch may have begun before the push.
+        None if state.declaration(name).is_some() => SourceRecord::default(),
+        None => return Err(no_source(name)),
+    };
+    state.put_source(SourceRecord {
+        name: name.clone(),
+        asked: context.index,
+        ..record
+    });
+    Ok(context.done(None))
+}

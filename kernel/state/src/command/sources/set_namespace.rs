@@ -1,0 +1,42 @@
+//! SetNamespace: the weight of a namespace in fair share that no manifest declares.
+
+use kelson_model::code::Code;
+use kelson_model::request::{Refusal, SetNamespace};
+
+use crate::context::Context;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &SetNamespace,
+) -> Result<Reply, Refusal> {
+    if !(1..=1_000_000).contains(&command.weight) {
+        return Err(refusal(
+            Code::BadWeight,
+            format!("{} is not a weight", command.weight),
+            "a weight is a number from 1 to 1000000",
+        ));
+    }
+    if state.declared(command.namespace.as_str()).is_some() {
+        return Err(refusal(
+            Code::UnsettableField,
+            format!("a manifest says how much {} weighs", command.namespace),
+            "change the weight there; `kelson set Namespace/NAME spec.weight=NUMBER` changes it by hand",
+        ));
+    }
+    let mut record = state
+        .namespaces
+        .get(&command.namespace)
+        .cloned()
+        .unwrap_or_default();
+    record.weight = command.weight;
+    state.put_namespace(command.namespace.clone(), record);
+    state.push_event(context.event(
+        "NamespaceSet",
+        None,
+        format!("{} weighs {}", command.namespace, command.weight),
+    ));
+    Ok(context.done(None))
+}

@@ -1,0 +1,173 @@
+//! SetOverride: begins or ends a suspension, a pin, a promotion or an approval.
+
+use kelson_model::code::Code;
+use kelson_model::history::{Happening, Outcome};
+use kelson_model::id::Revision;
+use kelson_model::overrides::{Order, Override, SetOverride};
+use kelson_model::principal::Principal;
+use kelson_model::request::Refusal;
+use kelson_model::source::SourceRecord;
+
+use crate::context::Context;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &SetOverride,
+) -> Result<Reply, Refusal> {
+    let SetOverride { source, order, .. } = command;
+    end_expired(state, context, source);
+    let Some(record) = state.sources.get(source) else {
+        return Err(no_source(source));
+    };
+    let mut record = SourceRecord::clone(record);
+    let before = record
+        .overrides
+        .iter()
+        .position(|it| order.replaces(&it.order));
+    let before = before.map(|place| record.overrides.remove(place));
+    let (outcome, order, message) = match (command.lifts, before) {
+        (true, Some(before)) => {
+            let message = before.order.ended();
+            (Outcome::Lifted, before.order, message)
+        }
+        (true, None) => {
+            let message = format!("{source} has no such override");
+            return Err(refused(message, "`kelson status` shows those that it has"));
+        }
+        (false, _) => {
+            check(state, context, command, &record)?;
+            let new = Override {
+                order: order.clone(),
+                by: context.principal.clone(),
+                reason: command.reason.chars().take(Override::MAX_REASON).collect(),
+                at: context.wall,
+                lasts: command.lasts,
+            };
+            let message = new.to_string();
+            record.overrides.push(new);
+            (Outcome::Overridden, order.clone(), message)
+        }
+    };
+    tell(state, context, source, outcome, &order, &message);
+    state.put_source(record);
+    Ok(context.done(None))
+}
+
+/// Drops the overrides of a source whose time is over, each with a row. None of them has held
+/// since then, whenever this comes.
+pub(crate) fn end_expired(state: &mut State, context: &Context, source: &str) {
+    let is_over = |it: &Override| !it.holds(context.wall);
+    let record = state.sources.get(source);
+    let Some(record) = record.filter(|it| it.overrides.iter().any(is_over)) else {
+        return;
+    };
+    let mut record = SourceRecord::clone(record);
+    let by_itself = Context {
+        principal: Principal::kernel(),
+        ..context.clone()
+    };
+    for Override { order, by, .. } in record.overrides.iter().filter(|it| is_over(it)) {
+        let message = format!("{}: the time that {by} gave it is over", order.ended());
+        tell(state, &by_itself, source, Outcome::Lifted, order, &message);
+    }
+    record.overrides.retain(|it| !is_over(it));
+    state.put_source(record);
+}
+
+/// Makes the event and the row of an override that begins or ends.
+fn tell(
+    state: &mut State,
+    context: &Context,
+    source: &str,
+    outcome: Outcome,
+    order: &Order,
+    message: &str,
+) {
+    let (revision, object, plan) = match order {
+        Order::Pin(revision) | Order::Promote(revision) => (Some(revision), None, None),
+        Order::Suspend(object) => (None, object.as_ref(), None),
+        Order::Approve(plan) => (None, None, Some(plan.clone())),
+    };
+    let reason = if outcome == Outcome::Lifted {
+        "OverrideLifted"
+    } else {
+        "Overridden"
+    };
+    state.push_event(context.event(reason, object, format!("source {source}: {message}")));
+    let row = context.happening(source, revision, outcome, message);
+    state.push_history(Happening { plan, ..row });
+}
+
+fn check(
+    state: &State,
+    context: &Context,
+    command: &SetOverride,
+    record: &SourceRecord,
+) -> Result<(), Refusal> {
+    let source = &command.source;
+    // Whoever may suspend single objects leaves room for a pin, and for a stop of the whole.
+    let is_one_of_many = matches!(command.order, Order::Suspend(Some(_)) | Order::Approve(_));
+    if is_one_of_many && record.overrides.len() + 3 >= Override::MOST {
+        let message = format!("{source} has as many overrides as it may have");
+        return Err(refused(message, "end some, or suspend the whole source"));
+    }
+    match &command.order {
+        Order::Suspend(Some(key)) => {
+            let owner = state.objects.get(key).and_then(|it| it.source.as_ref());
+            if owner == Some(source) {
+                return Ok(());
+            }
+            let message = format!("{source} has no {key}");
+            Err(refusal(Code::NoSuchObject, message, "see `kelson status`"))
+        }
+        Order::Promote(revision) => check_promotion(state, context, command, revision),
+        Order::Suspend(None) | Order::Pin(_) | Order::Approve(_) => Ok(()),
+    }
+}
+
+/// A revision is promoted from the environment before, as that stands now.
+fn check_promotion(
+    state: &State,
+    context: &Context,
+    command: &SetOverride,
+    revision: &Revision,
+) -> Result<(), Refusal> {
+    let source = &command.source;
+    let Some(before) = state.declaration(source).and_then(|it| it.before(source)) else {
+        let message = format!("{source} comes after no environment");
+        return Err(refused(message, "give it `after:`, or pin it"));
+    };
+    let record = state.sources.get(&before);
+    let short = revision.short();
+    let Some(record) = record.filter(|it| it.applied.as_ref() == Some(revision)) else {
+        let message = format!("{before} has not applied {short}");
+        return Err(refusal(Code::StalePlan, message, "look again"));
+    };
+    let Some(soak) = command.soak else {
+        return Ok(());
+    };
+    let healthy = record.soaked(soak);
+    if healthy.is_some_and(|(_, due)| due <= context.wall) {
+        return Ok(());
+    }
+    let message = match healthy {
+        Some(_) => format!("{short} has not been healthy in {before} for {soak}"),
+        None if record.is_off_trial() => {
+            format!("{before} {}", SourceRecord::off_trial(&record.overrides))
+        }
+        None => format!("{short} is not healthy in {before}"),
+    };
+    Err(refused(message, "wait for it, or say --force"))
+}
+
+fn refused(message: String, hint: &str) -> Refusal {
+    refusal(Code::OverrideRefused, message, hint)
+}
+
+pub(crate) fn no_source(name: &str) -> Refusal {
+    let message = format!("there is no source {name:.200}");
+    refusal(Code::NoSuchSource, message, "see `kelson source`")
+}

@@ -1,0 +1,89 @@
+//! DeleteVolume: a person gives a volume up. Nothing else ever deletes one.
+
+use kelson_model::agent::AgentState;
+use kelson_model::code::Code;
+use kelson_model::id::TaskId;
+use kelson_model::object::ObjectKey;
+use kelson_model::request::{DeleteVolume, Refusal};
+use kelson_model::task::StopReason;
+use kelson_model::volume::VolumeState;
+
+use crate::context::Context;
+use crate::lifecycle::{lose, order_stop};
+use crate::record::Volume;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &DeleteVolume,
+) -> Result<Reply, Refusal> {
+    let id = command.volume;
+    let Some(volume) = state.volumes.get(&id).cloned() else {
+        return Err(refusal(
+            Code::NoSuchVolume,
+            format!("there is no volume {id}"),
+            "see `kelson volumes -A`",
+        ));
+    };
+    let agent = state.agents.get(&volume.agent).map(|agent| agent.state);
+    let may_come_back = matches!(agent, Some(AgentState::Ready | AgentState::Unreachable));
+    if volume.state == VolumeState::Going && may_come_back {
+        return Ok(context.done(None));
+    }
+    if volume.orphaned.is_none() && !command.owned {
+        return Err(refusal(
+            Code::VolumeOwned,
+            format!(
+                "{id} ({}) belongs to slot {} of {}",
+                volume.name, volume.slot, volume.object
+            ),
+            format!("`kelson volumes delete {id} --yes` gives it up with all that is in it"),
+        ));
+    }
+    let users: Vec<TaskId> = state.users_of(&volume).map(|task| task.id()).collect();
+    for task in users {
+        // Where nobody can end it, nobody waits for it any more.
+        if agent == Some(AgentState::Ready) {
+            order_stop(state, context, task, StopReason::ByHand);
+        } else {
+            lose(
+                state,
+                context,
+                task,
+                &format!("its volume {id} was given up"),
+            );
+        }
+    }
+    let message = format!(
+        "{id} ({}, slot {}) on {} is given up with all that is in it",
+        volume.name, volume.slot, volume.agent
+    );
+    state.push_event(context.event("VolumeDeleted", Some(&volume.object), message));
+    if may_come_back {
+        state.put_volume(Volume {
+            state: VolumeState::Going,
+            ..Volume::clone(&volume)
+        });
+        // Its session tells it so.
+        state.touch_agent(volume.agent);
+    } else {
+        state.drop_volume(id);
+    }
+    state.show_again(&volume.object);
+    show_successors(state, &volume.object);
+    Ok(context.done(None))
+}
+
+/// The row of an object says whether volumes are left under its former name.
+fn show_successors(state: &mut State, former: &ObjectKey) {
+    if state.objects.contains_key(former) || state.volumes_of(former).next().is_some() {
+        return;
+    }
+    let all = state.objects.values();
+    let successors = all.filter(|it| it.lifecycle.former(&it.key).as_ref() == Some(former));
+    for key in successors.map(|it| it.key.clone()).collect::<Vec<_>>() {
+        state.show_again(&key);
+    }
+}

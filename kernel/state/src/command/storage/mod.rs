@@ -1,0 +1,6 @@
+//! Commands for blobs and volumes.
+
+pub(super) mod delete_volume;
+pub(super) mod forget_blobs;
+pub(super) mod record_blobs;
+pub(super) mod record_volumes;

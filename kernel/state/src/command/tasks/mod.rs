@@ -1,0 +1,8 @@
+//! Commands for task status, task messages, eviction and preemption.
+
+pub(super) mod enforce_limit;
+pub(super) mod move_tasks;
+pub(super) mod preempt;
+pub(super) mod record_statuses;
+pub(super) mod record_task_messages;
+pub(super) mod stop_task;

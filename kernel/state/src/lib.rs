@@ -1,0 +1,64 @@
+//! The kernel's replicated state machine: records, the commands that change them, and their codec.
+//!
+//! [`apply()`] alone decides whether a change is valid. Schedulers and the leader propose; every
+//! launch, preemption and eviction is checked again when its log entry is applied. Other crates can
+//! read a [`State`] but change it only through an entry. It is built from persistent maps, so a
+//! clone is cheap: snapshots, previews and the rollback of a rejected command all use one.
+//!
+//! # Determinism
+//!
+//! The same entries must produce the same state on every member. The crate therefore uses no I/O,
+//! clock, randomness, unordered map or float: the proposer puts the time, client ID and principal
+//! into the [`Entry`]. Members run different releases during an upgrade, so a new stored field or a
+//! change in what `apply` does needs a new cluster [`version`].
+//!
+//! # Layers
+//!
+//! A module imports only those listed before it. `cargo xtask layers` rejects cycles.
+//!
+//! | Modules | Contents |
+//! |---|---|
+//! | `reply`, `context`, [`object`], [`record`], `ports`, `tasks` | stored values |
+//! | `state`, [`version`] | tables, derived indexes, the change journal |
+//! | [`placement`] | capacity, constraints, preemption victims, quotas |
+//! | [`lifecycle`], [`upgrade`] | transitions that commands share |
+//! | [`command`], `entry` | one file per command, grouped by topic |
+//! | [`codec`] | entries, snapshots, state hashes, recordings |
+//! | [`access`], `audit`, `apply` | authorization, the audit log, deduplication of requests |
+//! | [`assignment`], [`report`], `invariant` | read-only views and checks |
+//!
+//! Decisions that only the leader makes, such as offers, are in `kelson-scheduling`. Read
+//! `state.rs` first, then `apply.rs`.
+
+pub mod access;
+mod apply;
+pub mod assignment;
+mod audit;
+pub mod codec;
+pub mod command;
+mod context;
+mod entry;
+mod invariant;
+pub mod lifecycle;
+pub mod object;
+pub mod placement;
+mod ports;
+pub mod record;
+mod reply;
+pub mod report;
+mod state;
+#[doc(hidden)]
+pub mod steps;
+mod tasks;
+pub mod upgrade;
+pub mod version;
+
+pub use self::apply::{apply, apply_form};
+pub use self::context::Context;
+pub use self::entry::{Asked, Entry};
+pub use self::invariant::broken_invariants;
+pub use self::reply::Reply;
+pub use self::state::{
+    Counts, Farewell, LEASE, LimitReached, Losses, NOTICE, Records, RowKey, State, desired_count,
+};
+pub use self::tasks::{TaskRef, Tasks};

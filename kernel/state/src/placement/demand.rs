@@ -1,0 +1,28 @@
+//! Resolves a demand to the task template that it may launch.
+
+use std::sync::Arc;
+
+use kelson_model::template::TaskTemplate;
+use kelson_scheduler_api::{Demand, SeatId};
+
+use super::volumes::with_volumes;
+use crate::state::State;
+
+/// Whether a launch for this demand could count at all: only then is anything shown for it.
+pub fn may_launch(state: &State, seat: &SeatId, demand: &Demand) -> bool {
+    state.object_of(demand.workload).is_some_and(|object| {
+        !object.is_removed
+            && object.quarantined_generation() != demand.generation
+            && state.is_of_seat(&object.key, seat)
+    })
+}
+
+/// The template whose shape a demand asks for, those of its volumes included that are not there
+/// yet; nothing where the demand names something that is not there any more.
+pub fn demanded_template(state: &State, demand: &Demand) -> Option<Arc<TaskTemplate>> {
+    let object = state.object_of(demand.workload)?;
+    let generation = object.generation_of(demand.generation)?;
+    let place = usize::try_from(demand.template).ok()?;
+    let template = generation.templates.get(place)?;
+    Some(with_volumes(state, object, demand, template))
+}

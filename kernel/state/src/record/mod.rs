@@ -1,0 +1,23 @@
+//! The kernel's records of tasks, agents, seats, frameworks, sources and clients.
+
+mod access;
+mod agent;
+mod cluster;
+mod framework;
+mod probation;
+mod storage;
+mod task;
+pub mod upgrade;
+
+pub use self::access::{
+    Authorities, Deed, Grant, GrantKey, Joined, KeySource, LOCKED_FOR, Lockout, MOST_GRANTS,
+    MOST_LOCKOUTS, MOST_TOKENS, Provider, TokenRecord,
+};
+pub use self::agent::{Agent, Claim, Drain, HeldDevice};
+pub use self::cluster::{Client, MemberRecord, NamespaceRecord, Staged};
+pub use self::framework::{CALL_PATIENCE, Call, Framework, Seat, Talk, TaskWords};
+pub use self::probation::{DryRun, Foretold, MOST_STRIKES, Probation};
+pub use self::storage::{BlobRecord, MOST_BLOBS, Volume};
+pub use self::task::{
+    KEPT_FORGOTTEN, KEPT_TRIES_OF_SLOT, MOST_STRANGERS, STEADY, StopOrder, Stranger, Task,
+};

@@ -1,0 +1,87 @@
+//! Queries about workloads: desired instances, task templates and retry counts.
+
+use std::sync::Arc;
+
+use kelson_model::id::WorkloadId;
+use kelson_model::task::{ExitCause, StopReason};
+use kelson_model::template::TaskTemplate;
+
+use super::State;
+use crate::object::Object;
+use crate::record::STEADY;
+use crate::tasks::TaskRef;
+
+/// How many tasks an object asks for, where its kind says so.
+pub fn desired_count(state: &State, object: &Object) -> Option<u64> {
+    let framework = state.framework_for(&object.key.kind, &object.key.namespace)?;
+    let (_, kind) = framework.kind(&object.key.kind)?;
+    let count = object.spec.pointer(kind.count.as_ref()?)?;
+    count.as_u64()
+}
+
+/// Whether tasks of other templates than its first are no instances of an object.
+pub(crate) fn counts_first_only(state: &State, object: &Object) -> bool {
+    let framework = state.framework_for(&object.key.kind, &object.key.namespace);
+    let kind = framework.and_then(|it| it.kind(&object.key.kind));
+    kind.is_some_and(|(_, kind)| kind.counts_first_only())
+}
+
+/// What a task runs, where that is kept: the template of the newest generation that runs the same.
+pub(crate) fn template_of(state: &State, task: TaskRef<'_>) -> Option<Arc<TaskTemplate>> {
+    template_among(state.object_of(task.workload())?, task).cloned()
+}
+
+pub(crate) fn template_among<'a>(
+    object: &'a Object,
+    task: TaskRef<'_>,
+) -> Option<&'a Arc<TaskTemplate>> {
+    let place = usize::try_from(task.template()).unwrap_or(usize::MAX);
+    let mut newest_first = object.history.iter().rev();
+    let same = newest_first
+        .find(|generation| generation.template_ids.get(place) == Some(&task.template_id()))?;
+    same.templates.get(place)
+}
+
+/// The attempt that a new task of a slot is: one more than that of the slot's youngest task, unless
+/// that one stayed healthy or was asked to end. A signal from outside asks for nothing: a program
+/// that is killed again and again is no better off than one that fails. One that was refused its
+/// ports, or by its machine, was no attempt; how often that happened in a row is counted beside it.
+pub(crate) fn next_try(
+    state: &State,
+    workload: WorkloadId,
+    slot: u32,
+    template_id: u64,
+) -> (u32, u32) {
+    let fails_on = |task: &TaskRef<'_>| {
+        task.template_id() == template_id && task.state().is_terminal() && !is_blameless(*task)
+    };
+    let Some(task) = state.newest_of_slot(workload, slot).filter(fails_on) else {
+        return (1, 0);
+    };
+    if task.is_refused() {
+        return (task.attempts(), task.refusals().saturating_add(1));
+    }
+    let was_steady = task
+        .healthy_since()
+        .is_some_and(|since| task.state_since().since(since) >= STEADY);
+    if was_steady {
+        (1, 0)
+    } else {
+        (task.attempts().saturating_add(1), 0)
+    }
+}
+
+/// Whether a task ended for no fault of its own: it was asked to, or its agent went away under it.
+fn is_blameless(task: TaskRef<'_>) -> bool {
+    let is_planned = task.stop().is_some_and(|stop| match stop.reason {
+        StopReason::Replaced
+        | StopReason::ScaledDown
+        | StopReason::Removed
+        | StopReason::ByHand
+        | StopReason::Drained
+        | StopReason::Preempted => true,
+        StopReason::Unhealthy => false,
+    });
+    let cause = task.exit().and_then(|exit| exit.cause);
+    is_planned || cause.is_some_and(ExitCause::is_death_of_the_agent)
+}

@@ -1,0 +1,6 @@
+//! Authentication, authorization and the audit log.
+
+mod audit;
+mod authorities;
+mod authorization;
+mod tokens;

@@ -1,0 +1,272 @@
+//! Orders to agents.
+
+use std::collections::BTreeMap;
+
+use kelson_model::id::{Digest, TaskId};
+use kelson_model::object::DriftPolicy;
+use kelson_model::task::TaskState;
+use kelson_scheduler_api::Op;
+use kelson_state::RowKey;
+use kelson_state::assignment::{Order, assignment, full_assignment, needs_file, secret_of};
+use kelson_state::report::task_row;
+use serde_json::json;
+
+use crate::support::world::{World, desired, ns, service, spec};
+
+#[test]
+fn a_task_is_told_what_to_run_then_to_end_then_to_be_forgotten_under_growing_generations() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    world.serve(&service("web"), spec("a", 1));
+    let task = world.launch(&service("web"), 2, agent);
+    let run = assignment(&world.state, world.seen(task));
+    let Order::Run(order) = &run.order else {
+        panic!("{run:?}");
+    };
+    assert_eq!(order.template.run.command, "a");
+    world.kill(task, kelson_model::task::StopReason::ScaledDown);
+    let stop = assignment(&world.state, world.seen(task));
+    assert!(matches!(stop.order, Order::Stop(_)));
+    world.say(task, TaskState::Killed);
+    let forget = assignment(&world.state, world.seen(task));
+    assert_eq!(forget.order, Order::Forget);
+    assert!(run.generation < stop.generation && stop.generation < forget.generation);
+    assert!(full_assignment(&world.state, agent).is_empty());
+}
+
+#[test]
+fn a_task_gets_the_variables_of_its_launch_and_one_that_has_too_many_is_refused() {
+    let mut world = World::new();
+    let agent = world.agent(8, 1024);
+    let workload = world.serve(&service("web"), spec("a", 1));
+    let launch = |slot, environment: BTreeMap<String, String>| Op::Launch {
+        workload,
+        generation: 1,
+        template: 0,
+        slot,
+        agent,
+        environment,
+        resources: BTreeMap::new(),
+    };
+    let variables = |count: u32, length: usize| -> BTreeMap<String, String> {
+        let variable = |number: u32| (format!("V{number:02}"), "x".repeat(length));
+        (0..count).map(variable).collect()
+    };
+    let most = variables(32, 4096 / 32 - 3);
+    let launches = vec![
+        launch(0, variables(33, 1)),
+        launch(1, variables(32, 4096 / 32 - 2)),
+        launch(2, [("A=B".to_owned(), String::new())].into()),
+        launch(3, most.clone()),
+    ];
+    let refusals = world.operate("default", launches);
+    let reasons: Vec<&str> = refusals.iter().map(|row| row.reason.as_str()).collect();
+    let too_many = "a launch has at most 32 variables, of 4096 bytes together";
+    let wrong = "'A=B' is no variable of an environment";
+    assert_eq!(reasons, [too_many, too_many, wrong]);
+    let task = world.state.last_task;
+    let seen = world.seen(task);
+    assert_eq!((seen.slot(), seen.environment()), (3, most));
+    world.say(task, TaskState::Finished);
+    assert!(
+        world.task(task).environment.is_empty(),
+        "nobody asks for it"
+    );
+}
+
+#[test]
+fn a_task_takes_less_where_its_launch_says_so_and_never_more_than_its_template_asks_for() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let web = service("web");
+    let workload = world.serve(&web, spec("a", 9));
+    let launch = |slot, resources: &[(&str, u64)]| {
+        let resources = resources.iter();
+        let resources = resources.map(|(name, amount)| ((*name).to_owned(), *amount));
+        Op::Launch {
+            workload,
+            generation: 1,
+            template: 0,
+            slot,
+            agent,
+            environment: BTreeMap::new(),
+            resources: resources.collect(),
+        }
+    };
+    let launches = vec![
+        launch(0, &[("cpus", 1001)]),
+        launch(1, &[("gpus", 1)]),
+        launch(2, &[("cpus", 250), ("gpus", 0)]),
+        launch(3, &[]),
+    ];
+    let refusals = world.operate("default", launches);
+    let reasons: Vec<&str> = refusals.iter().map(|row| row.reason.as_str()).collect();
+    let more = |name| format!("the task would take more {name} than its template asks for");
+    assert_eq!(reasons, [more("cpus"), more("gpus")]);
+
+    let (whole, small) = (world.state.last_task, TaskId(world.state.last_task.0 - 1));
+    let taken = |task| world.seen(task).resources().cpus.0;
+    assert_eq!((taken(small), taken(whole)), (250, 1000));
+    assert_eq!(world.the_agent(agent).used.cpus.0, 1250);
+    assert_eq!(world.state.namespaces[&ns("default")].used.cpus.0, 1250);
+    // They run the same all the same: nobody replaces one for it.
+    assert_eq!(world.task(small).template_id, world.task(whole).template_id);
+
+    let told = |task| match assignment(&world.state, world.seen(task)).order {
+        Order::Run(order) => order.resources,
+        other => panic!("it is not told to run: {other:?}"),
+    };
+    assert_eq!(told(small), [("cpus".to_owned(), 250)].into());
+    assert!(told(whole).is_empty());
+    let shown = task_row(&world.state, world.seen(small)).resources.unwrap();
+    assert_eq!(shown.cpus.0, 250);
+
+    world.say(small, TaskState::Finished);
+    assert_eq!(world.the_agent(agent).used.cpus.0, 1000);
+}
+
+#[test]
+fn a_launch_that_leaves_its_task_less_than_a_page_of_memory_is_refused() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let workload = world.serve(&service("web"), spec("a", 1));
+    for (memory, refusals) in [(0, 1), (4095, 1), (4096, 0)] {
+        let launch = Op::Launch {
+            workload,
+            generation: 1,
+            template: 0,
+            slot: 0,
+            agent,
+            environment: BTreeMap::new(),
+            resources: [("memory".to_owned(), memory)].into(),
+        };
+        assert_eq!(world.operate("default", vec![launch]).len(), refusals);
+    }
+}
+
+#[test]
+fn a_secret_is_for_the_agent_of_a_task_that_names_it_and_while_that_has_to_run() {
+    let mut world = World::new();
+    let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
+    let web = service("web");
+    let with = |file: &Digest| {
+        let mut specification = spec("a", 1);
+        specification["run"]["env"] = json!({"A": {"secretRef": "db", "digest": file}});
+        specification
+    };
+    let (old, new) = (Digest::of(b"old"), Digest::of(b"new"));
+    world.serve(&web, with(&old));
+    let task = world.launch(&web, 0, one);
+    world.serve(&web, with(&new));
+    let given = |world: &World, agent, name| {
+        let given = secret_of(&world.state, Some(agent), task, name);
+        given.map(|(secret, file)| (secret.to_string(), file))
+    };
+    let in_use = |world: &World| world.state.secrets_in_use().len();
+    assert_eq!(
+        given(&world, one, "db"),
+        Some(("default/db".into(), old.clone()))
+    );
+    assert_eq!(given(&world, other, "db"), None);
+    assert_eq!(given(&world, one, "bank"), None);
+    assert_eq!(in_use(&world), 2);
+    world.say(task, TaskState::Failed);
+    assert_eq!(given(&world, one, "db"), None);
+    assert_eq!(in_use(&world), 1);
+    // It can be gone back to.
+    assert!(world.state.named_blobs().contains(&old));
+}
+
+#[test]
+fn an_agent_needs_the_files_of_its_living_tasks_and_no_others() {
+    let mut world = World::new();
+    let (one, other) = (world.agent(4, 1024), world.agent(4, 1024));
+    let web = service("web");
+    let mut specification = spec("a", 1);
+    let pinned = Digest::of(b"pinned");
+    specification["run"]["files"] = json!([
+        {"path": "a", "source": "a", "digest": pinned.to_string()},
+        {"path": "b", "content": "in place"},
+    ]);
+    world.serve(&web, specification);
+    let task = world.launch(&web, 0, one);
+    for own in [pinned.clone(), Digest::of(b"in place")] {
+        assert!(needs_file(&world.state, one, &own));
+        assert!(!needs_file(&world.state, other, &own));
+    }
+    assert!(!needs_file(&world.state, one, &Digest::of(b"another")));
+    world.say(task, TaskState::Failed);
+    assert!(!needs_file(&world.state, one, &pinned));
+}
+
+#[test]
+fn a_task_runs_on_while_a_kept_generation_has_its_template() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let web = service("web");
+    world.serve(&web, spec("a", 1));
+    let task = world.launch(&web, 0, agent);
+    for instances in 2..=20 {
+        world.serve(&web, spec("a", instances));
+    }
+    assert!(world.object(&web).generation_of(1).is_none());
+    let order = assignment(&world.state, world.seen(task)).order;
+    assert!(matches!(order, Order::Run(_)), "{order:?}");
+}
+
+#[test]
+fn a_task_of_the_good_generation_runs_on_however_old_it_is() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let web = service("web");
+    let workload = world.serve(&web, spec("a", 1));
+    let good = Op::SetGoodGeneration {
+        workload,
+        generation: 1,
+    };
+    world.operate("default", vec![good]);
+    let task = world.launch(&web, 0, agent);
+    for number in 2..=20 {
+        world.serve(&web, spec(&format!("b{number}"), 1));
+    }
+    let order = assignment(&world.state, world.seen(task)).order;
+    assert!(matches!(order, Order::Run(_)), "{order:?}");
+}
+
+#[test]
+fn enforced_drift_is_told_to_the_agent() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let web = service("web");
+    world.serve(&web, spec("a", 1));
+    let task = world.launch(&web, 0, agent);
+    let order = assignment(&world.state, world.seen(task)).order;
+    assert!(matches!(order, Order::Run(run) if run.is_drift_enforced));
+    world.set_by_hand(&web, "/spec/instances", json!(2));
+    assert_eq!(
+        world.task(task).assignment,
+        1,
+        "a scale is no news for a task"
+    );
+}
+
+#[test]
+fn a_change_of_the_drift_policy_reaches_the_tasks_that_run() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let web = service("web");
+    world.serve(&web, spec("a", 2));
+    let task = world.launch(&web, 0, agent);
+    let stopped = world.launch(&web, 1, agent);
+    world.kill(stopped, kelson_model::task::StopReason::ScaledDown);
+    let before = (world.task(stopped), world.state.index);
+    let mut reported = desired(&web, spec("a", 2));
+    reported.lifecycle.drift = DriftPolicy::Report;
+    world.commit(vec![reported], Vec::new());
+    let told = assignment(&world.state, world.seen(task));
+    assert_eq!(told.generation, 2);
+    assert!(matches!(told.order, Order::Run(run) if !run.is_drift_enforced));
+    let changed = world.state.changed_since(before.1).unwrap();
+    assert!(changed.contains(&RowKey::Task(task)));
+    assert_eq!(world.task(stopped), before.0, "it is asked to end already");
+}

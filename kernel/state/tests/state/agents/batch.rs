@@ -1,0 +1,52 @@
+use kelson_model::agent::AgentState;
+use kelson_model::id::AgentId;
+use kelson_model::session::SessionEnd;
+use kelson_model::task::TaskState;
+use kelson_state::Reply;
+use kelson_state::command::{Command, OfAgent, RecordStatuses, SetAgentState, Together};
+
+use crate::support::world::{World, service, session_over, spec, status};
+
+fn unreachable(agent: AgentId) -> OfAgent {
+    OfAgent::State(SetAgentState {
+        agent,
+        incarnation: 1,
+        session: None,
+        state: AgentState::Unreachable,
+        is_leaving: false,
+    })
+}
+
+#[test]
+fn what_comes_together_counts_each_for_itself_and_in_its_order() {
+    let mut world = World::new();
+    let (one, two) = (world.agent(8, 8192), world.agent(8, 8192));
+    let web = service("web");
+    world.serve(&web, spec("true", 1));
+    let task = world.launch(&web, 0, two);
+    let statuses = |agent, incarnation, sequence, state| {
+        OfAgent::Statuses(RecordStatuses {
+            agent,
+            incarnation,
+            statuses: vec![status(task, sequence, state)],
+        })
+    };
+    let commands = vec![
+        unreachable(one),
+        statuses(two, 1, 1, TaskState::Running),
+        unreachable(AgentId(99)),
+        statuses(two, 9, 2, TaskState::Failed),
+        statuses(two, 1, 3, TaskState::Stopping),
+    ];
+    let Reply::Together(replies) = world.apply(Command::Together(Together { commands })) else {
+        panic!("one reply for each");
+    };
+    let [first, second, unknown, older, last] = replies.try_into().unwrap();
+    for done in [first, second, last] {
+        assert!(matches!(done, Reply::Done { .. }), "{done:?}");
+    }
+    assert_eq!(session_over(unknown), SessionEnd::UnknownAgent);
+    assert_eq!(session_over(older), SessionEnd::Superseded);
+    assert_eq!(world.the_agent(one).state, AgentState::Unreachable);
+    assert_eq!(world.seen(task).state(), TaskState::Stopping);
+}

@@ -1,0 +1,84 @@
+//! Agents that are drained, and those that are declared gone.
+
+use kelson_model::agent::AgentState;
+use kelson_model::code::Code;
+use kelson_model::id::AgentId;
+use kelson_model::quantity::Millis;
+use kelson_model::request::{DeclareGone, DrainAgent, ResumeAgent};
+use kelson_model::task::{StopReason, TaskState};
+use kelson_state::assignment::{Order, assignment};
+use kelson_state::command::{Command, SettleAgents};
+
+use crate::support::world::{World, launch, service, spec};
+
+fn drain(agent: AgentId, deadline: Option<Millis>) -> Command {
+    Command::DrainAgent(DrainAgent {
+        agent,
+        reason: "new disk".to_owned(),
+        deadline,
+    })
+}
+
+#[test]
+fn a_drained_agent_gets_nothing_new_and_ends_nothing_by_itself() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    let workload = world.serve(&service("web"), spec("a", 2));
+    let task = world.launch(&service("web"), 0, agent);
+    world.as_person("alice", drain(agent, None));
+    let known = world.the_agent(agent);
+    assert_eq!(known.free().cpus.0, 0);
+    assert_eq!(known.drain.as_ref().unwrap().by.actor, "alice");
+    let refused = world.operate("default", vec![launch(workload, 1, 1, agent)]);
+    assert_eq!(refused[0].reason, "the agent is drained");
+    world.wait(10_000_000);
+    let agents = vec![agent];
+    world.done(Command::SettleAgents(SettleAgents { agents }));
+    assert_eq!(world.task(task).stop, None);
+    world.done(Command::ResumeAgent(ResumeAgent { agent }));
+    world.launch(&service("web"), 1, agent);
+}
+
+#[test]
+fn what_a_drain_has_left_is_ended_at_its_deadline_and_not_before() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    world.serve(&service("web"), spec("a", 2));
+    let task = world.launch(&service("web"), 0, agent);
+    world.done(drain(agent, Some(Millis(60_000))));
+    let settle = || {
+        let agents = vec![agent];
+        Command::SettleAgents(SettleAgents { agents })
+    };
+    world.wait(59_999);
+    world.done(settle());
+    assert_eq!(world.task(task).stop, None);
+    world.wait(1);
+    world.done(settle());
+    assert_eq!(world.task(task).stop.unwrap().reason, StopReason::Drained);
+    let order = assignment(&world.state, world.seen(task)).order;
+    assert_eq!(order, Order::Stop(StopReason::Drained));
+    assert!(!world.seen(task).is_ended_by_hand());
+    // Nothing more is due.
+    assert_eq!(world.state.settles_at(&world.the_agent(agent)), None);
+    world.say(task, TaskState::Killed);
+    world.done(Command::ResumeAgent(ResumeAgent { agent }));
+    let next = world.launch(&service("web"), 0, agent);
+    assert_eq!(world.task(next).attempts, 1, "it was no failure");
+}
+
+#[test]
+fn only_an_agent_that_cannot_be_reached_is_declared_gone() {
+    let mut world = World::new();
+    let agent = world.agent(4, 1024);
+    world.serve(&service("web"), spec("a", 1));
+    let task = world.launch(&service("web"), 0, agent);
+    let gone = |agent| Command::DeclareGone(DeclareGone { agent });
+    assert_eq!(world.refused(gone(agent)).code, Code::AgentReachable);
+    assert_eq!(world.refused(gone(AgentId(9))).code, Code::NoSuchAgent);
+    world.set_agent(agent, AgentState::Unreachable);
+    world.done(gone(agent));
+    assert_eq!(world.task(task).state, TaskState::Lost);
+    assert_eq!(world.the_agent(agent).state, AgentState::Gone);
+    world.done(gone(agent));
+}

@@ -1,0 +1,11 @@
+//! Agent registration, assignments, drains and loss.
+
+mod agent_state;
+mod assignments;
+mod batch;
+mod drain_agent;
+mod pools;
+mod record_agent_drift;
+mod register_agent;
+mod settle_agents;
+mod unknown_tasks;

@@ -1,0 +1,683 @@
+//! Upgrades of the cluster, with machines that do what a test says.
+
+use kelson_model::agent::{AgentDescription, AgentState};
+use kelson_model::cluster::{
+    CLUSTER, ClusterChange, Machine, PROGRAM, Program, ProgramName, ProgramNews, SignedProgram,
+};
+use kelson_model::code::Code;
+use kelson_model::id::{AgentId, Digest, MemberId};
+use kelson_model::member::{MemberDescription, Supports};
+use kelson_model::object::{DriftPolicy, Health, ObjectKey, RolloutState};
+use kelson_model::time::WallTime;
+use kelson_scheduler_api::Op;
+use kelson_state::command::{
+    AdmitMember, AdvanceUpgrade, ChangeUpgrade, Command, ForgetBlobs, RecordBlobs, RecordMember,
+    RegisterAgent, SetClusterVersion,
+};
+use kelson_state::record::upgrade::Upgrade;
+use kelson_state::report::object_status;
+use kelson_state::upgrade::plan_upgrade;
+use serde_json::{Value, json};
+
+use crate::support::world::{World, desired, machine, ns, service, spec, through_snapshot};
+
+mod setbacks;
+
+/// Version 1.0.0 knows cluster version 2, and each after it one more, up to 8.0.0.
+const OLD: u32 = 1;
+const NEW: u32 = 2;
+const HOUR: u64 = 3_600_000;
+const DEADLINE: u64 = 60_000;
+const STAY: u64 = 10_000;
+
+fn name(number: u32) -> ProgramName {
+    let version = format!("{number}.0.0");
+    let digest = Digest::of(version.as_bytes());
+    ProgramName { version, digest }
+}
+
+fn member(id: u64) -> Machine {
+    Machine::Member(MemberId(id))
+}
+
+fn agent(id: u64) -> Machine {
+    Machine::Agent(AgentId(id))
+}
+
+fn key(name: &str) -> ObjectKey {
+    ObjectKey::new(CLUSTER, ns("default"), name)
+}
+
+fn naming(number: u32) -> Value {
+    json!({
+        "kernel": name(number), "agentsAtOnce": 3, "deadline": "1m", "minHealthyTime": "10s",
+        "soak": "1h",
+    })
+}
+
+fn change(change: ChangeUpgrade) -> Command {
+    Command::ChangeUpgrade(Box::new(change))
+}
+
+fn upload(number: u32, signed_at: WallTime) -> Command {
+    let signed = SignedProgram {
+        name: name(number),
+        size: 5,
+        signed_at,
+        signature: "5".repeat(128),
+    };
+    let parts = vec![name(number).digest];
+    let program = Program { signed, parts };
+    change(ChangeUpgrade::Asked(ClusterChange::Upload(program)))
+}
+
+/// One of each command, for their forms.
+pub(crate) fn commands() -> Vec<Command> {
+    let (leader, present) = (MemberId(1), vec![MemberId(1), MemberId(3)]);
+    vec![
+        upload(NEW, WallTime(1_700_000_000_000)),
+        Command::AdvanceUpgrade(AdvanceUpgrade { leader, present }),
+    ]
+}
+
+/// Takes the one member of a world into its second upgrade, so that the row has something to say.
+pub(crate) fn put_row(world: World) -> World {
+    let (leader, present) = (MemberId(1), vec![MemberId(1)]);
+    let sight = AdvanceUpgrade { leader, present };
+    let mut fleet = Fleet { world, sight };
+    fleet.start(member(1), OLD);
+    fleet.sign(OLD);
+    fleet.sign(NEW);
+    let mut at_once = naming(OLD);
+    at_once["soak"] = json!("0s");
+    fleet.declare(at_once);
+    fleet.declare(naming(NEW));
+    fleet.replace(member(1));
+    fleet.look();
+    fleet.world
+}
+
+struct Fleet {
+    world: World,
+    sight: AdvanceUpgrade,
+}
+
+impl Fleet {
+    /// Members and agents that run the old program, which has soaked; the new one is uploaded.
+    fn new(members: u64, agents: u64) -> Self {
+        let mut fleet = Self::undeclared(members, agents);
+        fleet.declare(naming(OLD));
+        fleet.wait(HOUR);
+        assert_eq!(fleet.reason(), "");
+        fleet
+    }
+
+    /// The same before there has been a Cluster.
+    fn undeclared(members: u64, agents: u64) -> Self {
+        let present = (1..=members).map(MemberId).collect();
+        let leader = MemberId(1);
+        let mut fleet = Self {
+            world: World::new(),
+            sight: AdvanceUpgrade { leader, present },
+        };
+        fleet.world.done(raise(2));
+        for id in 1..=members {
+            if id > 1 {
+                let description = describe(id, OLD);
+                let admit = Command::AdmitMember(AdmitMember { description });
+                fleet.world.apply(admit);
+            }
+            fleet.start(member(id), OLD);
+        }
+        (1..=agents).for_each(|id| fleet.start(agent(id), OLD));
+        fleet.sign(OLD);
+        fleet.sign(NEW);
+        fleet
+    }
+
+    fn sign(&mut self, number: u32) {
+        let blobs = vec![(name(number).digest, 5)];
+        self.world.done(Command::RecordBlobs(RecordBlobs { blobs }));
+        self.world.wait(1);
+        let now = self.world.state.wall_at(self.world.now);
+        self.world.done(upload(number, now));
+    }
+
+    fn declare(&mut self, spec: Value) {
+        self.world.commit(vec![desired(&key("main"), spec)], vec![]);
+        self.look();
+    }
+
+    /// What the leader does, until nothing more is due; each time out of a snapshot.
+    fn look(&mut self) {
+        self.world.wait(1);
+        for _ in 0..3 {
+            self.world.state = through_snapshot(&self.world.state);
+            let outlook = plan_upgrade(&self.world.state, &self.sight, self.world.now);
+            if outlook.changes(&self.world.state) {
+                self.world.done(outlook.command(self.sight.clone()));
+            } else if let Some(successor) = outlook.successors.first() {
+                self.sight.leader = *successor;
+            }
+        }
+        let outlook = plan_upgrade(&self.world.state, &self.sight, self.world.now);
+        assert!(!outlook.changes(&self.world.state), "entries without end");
+    }
+
+    /// Time passes; a member whose order is over installs its program, and says so.
+    fn wait(&mut self, millis: u64) {
+        self.world.wait(millis);
+        self.look();
+        for who in self.turns() {
+            let told = self.world.state.told_to(who);
+            if let (Some(digest), None) = (told.runs, told.order) {
+                self.tell(who, ProgramNews::Runs(digest));
+                self.look();
+            }
+        }
+    }
+
+    /// A machine starts with a program.
+    fn start(&mut self, who: Machine, number: u32) {
+        let ProgramName { version, digest } = name(number);
+        match who {
+            Machine::Member(member) => {
+                let description = describe(member.0, number);
+                let record = RecordMember {
+                    member,
+                    description,
+                };
+                self.world.done(Command::RecordMember(record));
+                self.tell(who, ProgramNews::Runs(digest));
+            }
+            Machine::Agent(id) => {
+                self.world.apply(Command::RegisterAgent(RegisterAgent {
+                    agent: None,
+                    token: id.to_string(),
+                    incarnation: 1,
+                    description: AgentDescription {
+                        attributes: [(PROGRAM.to_owned(), digest.to_string())].into(),
+                        version,
+                        ..machine(4, 1024)
+                    },
+                    cluster: String::new(),
+                }));
+            }
+        }
+    }
+
+    fn tell(&mut self, who: Machine, news: ProgramNews) {
+        self.world.done(change(ChangeUpgrade::Told(who, news)));
+    }
+
+    fn prepare(&mut self, who: Machine) {
+        let given = self.world.state.told_to(who).order.unwrap().given;
+        self.tell(who, ProgramNews::Prepared(given));
+        self.look();
+    }
+
+    fn fail(&mut self, who: Machine, why: &str) {
+        let given = self.world.state.told_to(who).order.unwrap().given;
+        self.tell(who, ProgramNews::Failed(given, why.to_owned()));
+        self.look();
+    }
+
+    fn may_go(&self, who: Machine) -> bool {
+        let order = self.world.state.told_to(who).order;
+        order.is_some_and(|order| order.may_go)
+    }
+
+    /// A machine does as it is told, and is back.
+    fn replace(&mut self, who: Machine) {
+        self.prepare(who);
+        assert!(self.may_go(who), "{who}: {}", self.message());
+        let order = self.world.state.told_to(who).order.unwrap();
+        self.start(who, order.program.name.version[..1].parse().unwrap());
+    }
+
+    /// All do as they are told; gives who went together, in their order.
+    fn play(&mut self) -> Vec<Vec<Machine>> {
+        let mut order = Vec::new();
+        while !self.turns().is_empty() {
+            let together = self.turns();
+            together.iter().for_each(|who| self.replace(*who));
+            self.look();
+            assert_eq!(self.turns(), together, "they have to stay first");
+            self.wait(STAY);
+            order.push(together);
+        }
+        order
+    }
+
+    fn turns(&self) -> Vec<Machine> {
+        self.world.state.replaced_machines()
+    }
+
+    fn reason(&self) -> String {
+        let status = object_status(&self.world.state, &self.world.object(&key("main")));
+        status.reason.unwrap_or_default()
+    }
+
+    fn message(&self) -> String {
+        let status = object_status(&self.world.state, &self.world.object(&key("main")));
+        status.message.unwrap_or_default()
+    }
+
+    #[track_caller]
+    fn assert_says(&self, reason: &str, words: &str) {
+        let said = format!("{}: {}", self.reason(), self.message());
+        assert!(self.reason() == reason && said.contains(words), "{said}");
+    }
+
+    fn degrade(&mut self, name: &str) {
+        let workload = self.world.serve(&service(name), spec("a", 1));
+        let status = Op::SetStatus {
+            workload,
+            generation: 1,
+            health: Health::Degraded,
+            rollout: RolloutState::Complete,
+            reason: String::new(),
+            message: String::new(),
+        };
+        assert!(self.world.operate("default", vec![status]).is_empty());
+        self.look();
+    }
+}
+
+fn describe(id: u64, number: u32) -> MemberDescription {
+    let (oldest, newest) = (0, number.min(8) + 1);
+    MemberDescription {
+        name: format!("m{id}"),
+        address: format!("10.0.0.{id}:7460"),
+        version: name(number).version,
+        supports: Supports { oldest, newest },
+    }
+}
+
+fn raise(version: u32) -> Command {
+    Command::SetClusterVersion(SetClusterVersion { version })
+}
+
+#[test]
+fn members_go_one_by_one_the_leader_last_then_one_agent_alone_and_then_several() {
+    let mut fleet = Fleet::new(3, 6);
+    fleet.declare(naming(NEW));
+    fleet.assert_says("Replacing", "3 members and 6 agents are left");
+    let members = [2, 3, 1].map(|id| vec![member(id)]);
+    let agents = [&[1][..], &[2, 3, 4], &[5, 6]];
+    let agents = agents.map(|ids| ids.iter().copied().map(agent).collect::<Vec<_>>());
+    assert_eq!(fleet.play(), [members, agents].concat());
+    assert_ne!(fleet.sight.leader, MemberId(1), "it has handed over");
+    fleet.assert_says("Soaking", "members run 2.0.0");
+}
+
+#[test]
+fn the_version_rises_after_a_soak_in_which_no_member_has_started_again_also_of_one_alone() {
+    let mut fleet = Fleet::new(1, 0);
+    fleet.declare(naming(NEW));
+    assert_eq!(fleet.play(), [[member(1)]]);
+    fleet.wait(HOUR - 100);
+    assert_eq!(fleet.world.refused(raise(3)).code, Code::UpgradeRefused);
+    fleet.start(member(1), NEW);
+    fleet.look();
+    fleet.wait(HOUR - 100);
+    assert_eq!(fleet.world.state.cluster_version, 2);
+    fleet.wait(100);
+    assert_eq!(fleet.world.state.cluster_version, 3);
+    assert_eq!(fleet.reason(), "");
+}
+
+#[test]
+fn without_a_soak_the_version_still_waits_until_the_last_member_has_installed_its_program() {
+    let mut fleet = Fleet::new(1, 0);
+    let mut at_once = naming(NEW);
+    at_once["soak"] = json!("0s");
+    fleet.declare(at_once);
+    fleet.replace(member(1));
+    fleet.look();
+    fleet.world.wait(STAY);
+    fleet.look();
+    let told = fleet.world.state.told_to(member(1));
+    assert_eq!((told.runs, told.order), (Some(name(NEW).digest), None));
+    assert_eq!(fleet.world.state.cluster_version, 2);
+
+    // It is killed before it has heard that, and starts as the program before.
+    fleet.start(member(1), OLD);
+    fleet.look();
+    fleet.fail(member(1), "its process has ended");
+    fleet.assert_says("Halted", "its process has ended");
+    let retry = change(ChangeUpgrade::Asked(ClusterChange::Retry));
+    fleet.world.done(retry);
+    fleet.look();
+    assert_eq!(fleet.play(), [[member(1)]]);
+    assert_eq!(fleet.world.state.cluster_version, 3);
+}
+
+#[test]
+fn the_deadline_of_a_member_that_is_held_begins_anew_when_it_may_go_or_is_away() {
+    for present in [vec![1, 2, 3], vec![1, 3]] {
+        let mut fleet = Fleet::new(3, 0);
+        fleet.declare(naming(NEW));
+        fleet.prepare(member(2));
+        fleet.sight.present.pop();
+        fleet.look();
+        fleet.wait(HOUR);
+        fleet.assert_says("Waiting", "mbr_3 (m3) is away");
+        let order = fleet.world.state.told_to(member(2)).order.unwrap();
+        assert_eq!(serde_json::from_value(json!(order)).ok(), Some(order));
+        fleet.sight.present = present.into_iter().map(MemberId).collect();
+        fleet.look();
+        fleet.wait(DEADLINE);
+        assert!(fleet.may_go(member(2)), "{}", fleet.message());
+        fleet.wait(STAY);
+        fleet.assert_says("Halted", "mbr_2 (m2) has not come back");
+    }
+}
+
+#[test]
+fn an_agent_that_was_lost_before_an_upgrade_of_the_kernel_holds_nothing_up_and_a_later_one_does() {
+    let mut fleet = Fleet::new(1, 3);
+    fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
+    fleet.wait(HOUR);
+    let mut of_kernel = naming(NEW);
+    of_kernel["agents"] = json!(name(OLD));
+    fleet.declare(of_kernel);
+    assert_eq!(fleet.play(), [[member(1)]]);
+    fleet.world.set_agent(AgentId(2), AgentState::Unreachable);
+    fleet.wait(HOUR);
+    fleet.assert_says("Waiting", "the soak does not end: 1 agent with");
+    fleet.start(agent(2), OLD);
+    fleet.look();
+    assert_eq!(fleet.world.state.cluster_version, 3);
+}
+
+#[test]
+fn no_member_is_let_go_while_another_is_away_or_while_it_leads_whoever_that_is_by_then() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    let all = fleet.sight.present.clone();
+    fleet.sight.present = vec![MemberId(1), MemberId(2)];
+    fleet.prepare(member(2));
+    fleet.wait(HOUR);
+    assert!(!fleet.may_go(member(2)));
+    fleet.assert_says("Waiting", "mbr_3 (m3) is away");
+
+    // The one that waits is elected.
+    (fleet.sight.leader, fleet.sight.present) = (MemberId(2), all.clone());
+    fleet.look();
+    assert_eq!(fleet.turns(), [member(1)]);
+    fleet.prepare(member(1));
+    assert!(fleet.may_go(member(1)));
+
+    // Another one leads, and still reaches the one that is about to go; git goes back meanwhile.
+    fleet.sight.leader = MemberId(3);
+    fleet.start(member(2), NEW);
+    fleet.declare(naming(OLD));
+    assert_eq!(fleet.turns(), [member(1)]);
+}
+
+#[test]
+fn a_machine_that_fails_or_stays_away_halts_all_until_a_person_says_so() {
+    let mut fleet = Fleet::new(3, 1);
+    fleet.declare(naming(NEW));
+    fleet.fail(member(2), "Exec format error");
+    fleet.wait(HOUR);
+    fleet.assert_says("Halted", "mbr_2 (m2) cannot run 2.0.0");
+    fleet.assert_says("Halted", "Exec format error");
+    assert_eq!(fleet.turns(), []);
+
+    let retry = change(ChangeUpgrade::Asked(ClusterChange::Retry));
+    fleet.world.done(retry.clone());
+    fleet.look();
+    fleet.wait(DEADLINE);
+    fleet.assert_says("Halted", "has not fetched");
+
+    // It runs the program, and never catches up.
+    fleet.world.done(retry);
+    fleet.look();
+    fleet.replace(member(2));
+    fleet.sight.present.retain(|id| *id != MemberId(2));
+    fleet.wait(DEADLINE + STAY);
+    fleet.assert_says("Halted", "mbr_2 (m2) has not come back");
+    // Too late: it must not take the end of its turn for a success.
+    fleet.sight.present.push(MemberId(2));
+    fleet.look();
+    fleet.wait(HOUR);
+    assert_eq!(
+        (fleet.turns(), fleet.may_go(member(2))),
+        (vec![member(2)], false)
+    );
+    fleet.start(member(2), OLD);
+    fleet.declare(naming(OLD));
+    assert_eq!(fleet.turns(), []);
+}
+
+#[test]
+fn before_the_soak_is_over_a_commit_takes_all_back_and_agents_first() {
+    let mut fleet = Fleet::new(3, 1);
+    fleet.declare(naming(NEW));
+    fleet.play();
+    fleet.declare(naming(OLD));
+    let order = [agent(1), member(1), member(3), member(2)];
+    let (agents_first, members) = order.split_at(1);
+    let played = fleet.play().concat();
+    assert!(played.starts_with(agents_first) && members.iter().all(|it| played.contains(it)));
+    fleet.wait(HOUR);
+    assert_eq!(fleet.world.state.cluster_version, 2);
+}
+
+#[test]
+fn a_cluster_that_is_taken_out_of_git_in_its_soak_leaves_the_way_back_open() {
+    let mut fleet = Fleet::new(1, 0);
+    fleet.declare(naming(NEW));
+    fleet.play();
+    fleet.world.commit(vec![], vec![key("main")]);
+    fleet.wait(2 * HOUR);
+    assert_eq!(fleet.world.refused(raise(3)).code, Code::UpgradeRefused);
+    assert!(!fleet.world.state.has_upgrades(), "the leader may sleep");
+    fleet
+        .world
+        .done(change(ChangeUpgrade::Asked(ClusterChange::Retry)));
+    fleet.world.done(raise(3));
+}
+
+#[test]
+fn after_the_soak_an_older_program_counts_only_with_a_newer_signature() {
+    let mut fleet = Fleet::new(1, 1);
+    fleet.declare(naming(NEW));
+    fleet.play();
+    fleet.wait(HOUR);
+    fleet.world.commit(vec![], vec![key("main")]);
+    fleet.look();
+    fleet.declare(naming(OLD));
+    fleet.assert_says("Refused", "is older than 2.0.0");
+    let mut of_agents = naming(NEW);
+    of_agents["agents"] = json!(name(OLD));
+    fleet.declare(of_agents.clone());
+    fleet.assert_says("Refused", "is older than 2.0.0");
+    let mut lying = naming(OLD);
+    lying["kernel"]["version"] = json!("3.0.0");
+    fleet.declare(lying);
+    fleet.assert_says("Refused", "is signed as version 1.0.0");
+    assert_eq!(fleet.turns(), []);
+    fleet.sign(OLD);
+    fleet.declare(of_agents);
+    assert_eq!(fleet.turns(), [agent(1)]);
+}
+
+#[test]
+fn nothing_is_replaced_by_what_is_not_uploaded_nor_by_agents_ahead_nor_by_one_of_two_clusters() {
+    let mut fleet = Fleet::new(1, 1);
+    fleet.declare(naming(3));
+    fleet.assert_says("Waiting", "the members do not have 3.0.0");
+    let mut ahead = naming(OLD);
+    ahead["agents"] = json!(name(NEW));
+    fleet.declare(ahead);
+    fleet.assert_says("Refused", "newer than the kernel's");
+    let other = desired(&key("other"), naming(NEW));
+    fleet.world.commit(vec![other], vec![]);
+    fleet.declare(naming(NEW));
+    fleet.assert_says("Refused", "both say");
+    assert_eq!(fleet.turns(), []);
+    let unstored = upload(3, WallTime(1));
+    assert_eq!(fleet.world.refused(unstored).code, Code::UpgradeRefused);
+}
+
+#[test]
+fn workloads_that_degrade_hold_up_what_is_new_and_never_the_way_back() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.degrade("before");
+    fleet.declare(naming(NEW));
+    fleet.replace(member(2));
+    fleet.degrade("web");
+    fleet.wait(STAY);
+    fleet.assert_says("Waiting", "Service default/web");
+    assert_eq!(fleet.turns(), []);
+    fleet.declare(naming(OLD));
+    fleet.degrade("db");
+    assert_eq!(fleet.play(), [[member(2)]]);
+}
+
+#[test]
+fn an_agent_that_is_away_holds_nobody_up_and_is_drift_that_is_put_right_when_it_is_back() {
+    let mut fleet = Fleet::new(1, 2);
+    fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
+    fleet.world.attach(machine(1, 64));
+    fleet.declare(naming(NEW));
+    assert_eq!(fleet.play().concat(), [member(1), agent(2)]);
+    fleet.wait(HOUR);
+    fleet.assert_says(
+        "",
+        "1 agent away with another program; 1 agent without a signer",
+    );
+
+    let mut reporting = desired(&key("main"), naming(NEW));
+    reporting.lifecycle.drift = DriftPolicy::Report;
+    fleet.world.commit(vec![reporting], vec![]);
+    fleet.start(agent(1), OLD);
+    fleet.look();
+    fleet.assert_says("Drift", "agt_1 (machine) runs 1.0.0");
+    assert_eq!(fleet.turns(), []);
+    fleet.declare(naming(NEW));
+    assert_eq!(fleet.play(), [[agent(1)]]);
+    assert_eq!(fleet.reason(), "", "nothing soaks again");
+}
+
+#[test]
+fn where_no_member_has_a_signer_a_cluster_is_at_rest_and_holds_no_version() {
+    let mut world = World::new();
+    world.done(raise(2));
+    let (leader, present) = (MemberId(1), vec![MemberId(1)]);
+    let sight = AdvanceUpgrade { leader, present };
+    let mut fleet = Fleet { world, sight };
+    fleet.declare(naming(NEW));
+    fleet.assert_says("NoSigner", "kelson dev");
+    fleet.world.done(raise(3));
+}
+
+#[test]
+fn few_programs_are_kept_with_their_blobs_and_the_one_that_runs_is_among_them() {
+    let mut fleet = Fleet::new(1, 0);
+    (3..10).for_each(|number| fleet.sign(number));
+    fleet.wait(2 * HOUR);
+    let blobs = fleet.world.state.blobs.keys().cloned().collect();
+    fleet
+        .world
+        .done(Command::ForgetBlobs(ForgetBlobs { blobs }));
+    assert_eq!(fleet.world.state.blobs.len(), Upgrade::KEPT_PROGRAMS);
+    assert!(fleet.world.state.blobs.contains_key(&name(OLD).digest));
+}
+
+#[test]
+fn one_agent_that_is_ahead_sends_no_other_ahead_of_the_members() {
+    let mut fleet = Fleet::new(1, 3);
+    fleet.declare(naming(NEW));
+    fleet.start(agent(3), 3);
+    fleet.fail(member(1), "its disk is full");
+    fleet
+        .world
+        .done(change(ChangeUpgrade::Asked(ClusterChange::Retry)));
+    fleet.look();
+    assert_eq!(fleet.turns(), [member(1)]);
+}
+
+#[test]
+fn an_agent_that_hangs_after_its_turn_holds_up_the_others() {
+    assert_a_hanging_agent_holds_up_the_others(Fleet::new(1, 4));
+}
+
+fn assert_a_hanging_agent_holds_up_the_others(mut fleet: Fleet) {
+    fleet.declare(naming(NEW));
+    for who in [member(1), agent(1)] {
+        fleet.replace(who);
+        fleet.look();
+        fleet.wait(STAY);
+    }
+    fleet.world.set_agent(AgentId(1), AgentState::Unreachable);
+    fleet.prepare(agent(2));
+    assert!(!fleet.may_go(agent(2)));
+    fleet.assert_says("Waiting", "1 agent with the new program cannot be reached");
+    let mut slower = naming(NEW);
+    slower["agentsAtOnce"] = json!(1);
+    fleet.declare(slower);
+    assert!(!fleet.may_go(agent(2)), "a commit does not excuse it");
+}
+
+#[test]
+fn a_member_that_was_let_go_stays_once_another_has_gone_away() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.prepare(member(2));
+    assert!(fleet.may_go(member(2)));
+    fleet.sight.present.pop();
+    fleet.look();
+    assert!(!fleet.may_go(member(2)));
+}
+
+#[test]
+fn a_machine_that_was_let_go_and_has_not_gone_stays_once_its_program_is_reverted() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.prepare(member(2));
+    fleet.degrade("web");
+    assert!(!fleet.may_go(member(2)));
+    let order = |fleet: &Fleet| fleet.world.state.told_to(member(2)).order.unwrap();
+    assert!(!order(&fleet).is_withdrawn);
+    fleet.declare(naming(OLD));
+    assert!(!fleet.may_go(member(2)), "{}", fleet.message());
+    // It gives its turn back, which holds up nobody then.
+    assert!(order(&fleet).is_withdrawn);
+    fleet.fail(member(2), "the order was withdrawn");
+    fleet.assert_says("Soaking", "members run 1.0.0");
+}
+
+#[test]
+fn a_leader_that_gives_up_handing_over_halts_the_upgrade_and_leaves_the_way_back_open() {
+    let mut fleet = Fleet::new(3, 0);
+    fleet.declare(naming(NEW));
+    fleet.replace(member(2));
+    fleet.look();
+    fleet.wait(STAY);
+    fleet.replace(member(3));
+    fleet.look();
+    let halt = ChangeUpgrade::Halt("it still leads".to_owned());
+    fleet.world.done(change(halt));
+    fleet.wait(STAY);
+    assert_eq!((fleet.turns(), fleet.sight.leader), (vec![], MemberId(1)));
+    fleet.assert_says("Halted", "it still leads");
+    fleet.declare(naming(OLD));
+    assert_eq!(fleet.play(), [[member(2)], [member(3)]]);
+}
+
+#[test]
+fn a_release_that_the_signer_has_taken_back_is_not_brought_back_by_a_commit() {
+    let mut fleet = Fleet::new(1, 0);
+    for number in [9, 8] {
+        fleet.sign(number);
+        fleet.declare(naming(number));
+        fleet.play();
+        fleet.wait(HOUR);
+    }
+    fleet.declare(naming(9));
+    fleet.assert_says("Refused", "was signed before 8.0.0");
+}

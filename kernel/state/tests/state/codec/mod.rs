@@ -1,0 +1,9 @@
+//! The storage format. Golden files hold one line for each command, reply and table.
+
+mod golden;
+mod hashes;
+mod replies;
+mod samples;
+mod sources;
+mod turn;
+mod versions;

@@ -1,0 +1,105 @@
+//! What a source is told to be wrong and held, with everything that can be said of it.
+
+use kelson_model::code::Code;
+use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, Lifecycle};
+use kelson_model::object::{DriftPolicy, Health, PrunePolicy};
+use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::quantity::Millis;
+use kelson_model::reason::HoldReason;
+use kelson_model::request::{AskFetch, DeclareSource, RecordFate, RemoveObject};
+use kelson_model::source::{Fault, Held, Related, Replacement};
+use kelson_state::command::{Command, RecordTold};
+
+use super::samples::digest;
+use crate::support::world::{desired, ns, revision, service};
+
+pub(super) fn held() -> Held {
+    Held {
+        reason: HoldReason::PruneGuard,
+        confirm: Some("kelson confirm 0000000".to_owned()),
+        message: "two objects would go".to_owned(),
+        objects: vec![service("web"), service("db")],
+        more: 3,
+        digest: Some(digest()),
+    }
+}
+
+pub(super) fn fault() -> Fault {
+    Fault {
+        line: 3,
+        column: 5,
+        source_line: "instancs: 3".to_owned(),
+        source_column: 1,
+        end_line: 3,
+        end_column: 13,
+        related: vec![Related {
+            file: "b.yaml".to_owned(),
+            line: 1,
+            column: 1,
+            message: "the other".to_owned(),
+        }],
+        replacement: Some(Replacement {
+            line: 3,
+            column: 5,
+            end_line: 3,
+            end_column: 13,
+            text: "instances".to_owned(),
+            certain: true,
+        }),
+        ..Fault::of_file(
+            Code::UnknownField,
+            "a.yaml",
+            "it is not known",
+            "write instances",
+        )
+    }
+}
+
+pub(super) fn lifecycle() -> Lifecycle {
+    let db = Dependency {
+        kind: "Service".to_owned(),
+        name: "db".to_owned(),
+        namespace: Some(ns("shop")),
+        until: Condition::Accepted,
+    };
+    let (path, owner) = ("/spec/instances".to_owned(), "scaler".to_owned());
+    Lifecycle {
+        prune: PrunePolicy::Confirm,
+        drift: DriftPolicy::Report,
+        wave: -1,
+        depends_on: vec![db],
+        hook: Some(Hook::OnFailure),
+        ignore: vec![Ignored { path, owner }],
+        moved_from: Some(kelson_model::lifecycle::MovedFrom {
+            name: Some("www".to_owned()),
+            namespace: Some(ns("shop")),
+        }),
+    }
+}
+
+/// The commands about declared sources, overrides and fates.
+pub(super) fn commands() -> Vec<Command> {
+    let (source, object) = ("dev".to_owned(), service("web"));
+    vec![
+        Command::SetOverride(SetOverride {
+            source: source.clone(),
+            order: Order::Suspend(Some(object.clone())),
+            lifts: false,
+            reason: "it leaks".to_owned(),
+            lasts: Some(Millis(60_000)),
+            soak: Some(Millis(1)),
+        }),
+        Command::RecordFate(RecordFate {
+            source: source.clone(),
+            revision: revision(4),
+            health: Health::Healthy,
+            message: "all do well".to_owned(),
+        }),
+        Command::DeclareSource(Box::new(DeclareSource {
+            object: desired(&object, serde_json::json!({})),
+        })),
+        Command::RemoveObject(RemoveObject { object }),
+        Command::AskFetch(AskFetch { source }),
+        Command::RecordTold(RecordTold { number: 3 }),
+    ]
+}

@@ -1,0 +1,145 @@
+//! What a cluster's version allows.
+
+use kelson_model::code::Code;
+use kelson_model::id::Index;
+use kelson_model::request::{SetField, SetNamespace, Stage};
+use kelson_state::codec::{FormError, allow, decode_entry, decode_reply, encode_entry};
+use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::{Reply, apply_form};
+use serde_json::{Value, json};
+
+use super::samples;
+use crate::support::world::{
+    SOURCE, World, desired, is_unchanged, ns, revision, service, spec, with_volume,
+};
+
+fn raise(version: u32) -> Command {
+    Command::SetClusterVersion(SetClusterVersion { version })
+}
+
+#[test]
+fn a_clusters_version_only_goes_up() {
+    let mut world = World::new();
+    let before = world.state.cluster_version;
+    world.done(raise(before + 1));
+    world.done(raise(before + 4));
+    for version in [0, before + 1, before + 4] {
+        assert!(world.refused(raise(version)).code == Code::ClusterVersion);
+    }
+    assert_eq!(world.state.cluster_version, before + 4);
+    assert!(crate::support::world::through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn what_a_clusters_version_does_not_know_is_refused_by_name_and_changes_nothing() {
+    let mut world = World::new();
+    world.done(raise(3));
+    let before = world.state.clone();
+    let set = SetNamespace {
+        namespace: ns("shop"),
+        weight: 2,
+    };
+    let mut entry = samples::entry(Command::SetNamespace(set));
+    entry.client = None;
+    entry.asked = None;
+    let index = Index(world.state.index.0 + 1);
+    let reply = apply_form(&mut world.state, index, &entry, 4);
+    let Reply::Refused(refusal) = reply else {
+        panic!("{reply:?}");
+    };
+    assert!(refusal.code == Code::NotKnownYet);
+    assert!(
+        refusal
+            .message
+            .starts_with("setNamespace is known since cluster version 4")
+    );
+    assert!(is_unchanged(&before, &world.state));
+    let index = Index(world.state.index.0 + 1);
+    let reply = apply_form(&mut world.state, index, &entry, 3);
+    assert!(matches!(reply, Reply::Done { .. }));
+}
+
+#[test]
+fn what_a_turn_says_is_never_lost_where_not_every_member_knows_it() {
+    let mut commands = samples::commands().into_iter();
+    let turn = commands.find(|command| matches!(command, Command::CommitTurn(_)));
+    let error = encode_entry(&samples::entry(turn.unwrap()), 1).unwrap_err();
+    assert!(
+        matches!(error, FormError::NotYet { since: 2, .. }),
+        "{error}"
+    );
+}
+
+#[test]
+fn fields_of_templates_that_not_every_member_knows_are_not_written_down() {
+    let mut world = World::new();
+    let stage = |spec: &Value| {
+        Command::Stage(Stage {
+            source: SOURCE.to_owned(),
+            revision: revision(9),
+            part: 0,
+            objects: vec![desired(&service("web"), spec.clone())],
+            prune: Vec::new(),
+        })
+    };
+    let plain = spec("a", 1);
+    let [mut placed, mut with_gpus, mut urgent] = [(); 3].map(|()| plain.clone());
+    placed["placement"] = json!({"constraints": [{"attribute": "zone", "is": "a"}]});
+    with_gpus["resources"]["gpus"] = json!("1");
+    urgent["priority"] = json!(-1);
+    let with_volume = with_volume(plain.clone(), 64);
+    let all = [
+        ("placement", &placed),
+        ("volumes", &with_volume),
+        ("gpus", &with_gpus),
+        ("priority", &urgent),
+    ];
+    assert_eq!(allow(&stage(&plain), &world.state), Ok(()));
+    for (field, spec) in all {
+        let refusal = allow(&stage(spec), &world.state).unwrap_err();
+        assert!(refusal.code == Code::NotKnownYet);
+        let told = format!("'{field}' of Service");
+        assert!(refusal.message.starts_with(&told), "{refusal}");
+    }
+    world.serve(&service("web"), plain);
+    let set = Command::SetField(SetField {
+        object: service("web"),
+        path: "/spec/resources/gpus".to_owned(),
+        value: json!("1"),
+    });
+    assert!(allow(&set, &world.state).unwrap_err().code == Code::NotKnownYet);
+    world.done(raise(2));
+    assert_eq!(allow(&set, &world.state), Ok(()));
+    for (_, spec) in all {
+        assert_eq!(allow(&stage(spec), &world.state), Ok(()));
+    }
+}
+
+#[test]
+fn an_unknown_form_command_or_version_is_an_error_that_names_it() {
+    let good = encode_entry(&samples::entry(raise(1)), 1).unwrap();
+    let [.., command, version, body] = good[..] else {
+        panic!("{good:?}");
+    };
+    assert_eq!((good[0], good[1], command, version, body), (2, 1, 17, 1, 1));
+    let with = |from_end: usize, byte: u8| {
+        let mut bytes = good.clone();
+        let place = bytes.len() - from_end;
+        bytes[place] = byte;
+        decode_entry(&bytes).unwrap_err().to_string()
+    };
+    assert_eq!(with(good.len(), 3), "form 3 is not known to this program");
+    assert_eq!(
+        with(good.len() - 1, 9),
+        "version 9 of the head of an entry is not known to this program"
+    );
+    assert_eq!(with(3, 99), "command 99 is not known to this program");
+    assert_eq!(
+        with(2, 2),
+        "version 2 of setClusterVersion is not known to this program"
+    );
+    let mut longer = good.clone();
+    longer.push(0);
+    assert_eq!(decode_entry(&longer), Err(FormError::Trailing(1)));
+    assert_eq!(decode_reply(&[]), Err(FormError::Short));
+}

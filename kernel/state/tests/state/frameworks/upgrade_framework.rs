@@ -1,0 +1,167 @@
+use kelson_model::framework::FaultCause;
+use kelson_model::id::TaskId;
+use kelson_model::object::{Health, ObjectKey};
+use kelson_model::task::{StopReason, TaskState};
+use kelson_scheduler_api::Op;
+use kelson_state::Reply;
+use kelson_state::command::{Command, FailFramework};
+use kelson_state::report::object_status;
+
+use crate::support::framework_upgrades::{
+    PROBATION, birds, commit, end, flock, on_probation, seat, turn, upgrade,
+};
+use crate::support::world::{World, component, counted, kind, ns, spec, through_snapshot};
+
+fn kills(tasks: &[TaskId]) -> Vec<Op> {
+    let reason = StopReason::Replaced;
+    tasks
+        .iter()
+        .map(|task| Op::Kill {
+            task: *task,
+            reason,
+        })
+        .collect()
+}
+
+#[test]
+fn the_component_before_comes_back_with_its_pairs_and_the_tasks_run_on() {
+    let (mut world, tasks) = on_probation(0);
+    let before = world.state.seats[&seat()].clone();
+    counted(turn(
+        &mut world,
+        Vec::new(),
+        &[("seeds", "many"), ("new", "x")],
+    ));
+    world.state = through_snapshot(&world.state);
+    assert!(world.state.named_blobs().contains(&component("1")));
+    let again = end(&world, Some("it traps"));
+    world.done(again.clone());
+    let (framework, after) = (
+        &world.state.frameworks[&birds()],
+        &world.state.seats[&seat()],
+    );
+    assert_eq!(framework.component, Some(component("1")));
+    assert_eq!(
+        (&after.pairs, after.pairs_size),
+        (&before.pairs, before.pairs_size)
+    );
+    assert!(after.pairs_before.is_empty() && world.state.probations.is_empty());
+    assert!(tasks.iter().all(|task| world.task(*task).stop.is_none()));
+    let status = object_status(&world.state, &world.object(&birds()));
+    assert_eq!(
+        (status.health, status.reason.as_deref()),
+        (Health::Degraded, Some("WentBack"))
+    );
+    world.refused(again);
+    // No leader tries it again, until git says something else.
+    let same = commit(&mut world, "2");
+    world.refused(upgrade(&world, same.clone(), 0));
+    world.refused(Command::InstallFramework(Box::new(same)));
+    let third = commit(&mut world, "3");
+    world.done(upgrade(&world, third, 0));
+    assert_eq!(world.state.frameworks[&birds()].fault, None);
+}
+
+#[test]
+fn a_new_component_is_not_healthy_before_a_turn_of_it_has_counted() {
+    let (mut world, tasks) = on_probation(0);
+    let health = |world: &World| object_status(&world.state, &world.object(&birds())).health;
+    assert_eq!(health(&world), Health::Progressing);
+    let reply = turn(&mut world, kills(&tasks), &[]);
+    assert!(matches!(reply, Reply::Void { .. }), "{reply:?}");
+    assert_eq!(health(&world), Health::Progressing);
+    counted(turn(&mut world, Vec::new(), &[]));
+    assert_eq!(health(&world), Health::Healthy);
+}
+
+#[test]
+fn that_a_component_fails_is_kept_no_longer_than_its_probation_lasts() {
+    for (failure, after) in [(None, None), (Some("it traps"), Some("WentBack"))] {
+        let (mut world, _) = on_probation(0);
+        let reason = |world: &World| object_status(&world.state, &world.object(&birds())).reason;
+        let fails = FailFramework::new(birds(), component("2"), FaultCause::Failing, "it traps");
+        counted(turn(&mut world, Vec::new(), &[]));
+        world.done(Command::FailFramework(fails.clone()));
+        world.state = through_snapshot(&world.state);
+        assert_eq!(reason(&world).as_deref(), Some("Failing"));
+        world.wait(PROBATION);
+        world.done(end(&world, failure));
+        world.done(Command::FailFramework(fails));
+        assert_eq!(reason(&world).as_deref(), after);
+    }
+}
+
+#[test]
+fn a_first_turn_that_ends_more_than_the_dry_run_is_void_unless_something_has_happened() {
+    let (mut world, tasks) = on_probation(1);
+    let reply = turn(&mut world, kills(&tasks), &[]);
+    assert!(matches!(reply, Reply::Void { .. }), "{reply:?}");
+    counted(turn(&mut world, kills(&tasks[..1]), &[]));
+    counted(turn(&mut world, kills(&tasks[1..]), &[]));
+    let (mut world, tasks) = on_probation(0);
+    world.wait(1);
+    world.serve(&flock("tits"), spec("a", 0));
+    counted(turn(&mut world, kills(&tasks), &[]));
+    let (mut world, tasks) = on_probation(0);
+    world.say(tasks[0], TaskState::Failed);
+    counted(turn(&mut world, kills(&tasks), &[]));
+}
+
+#[test]
+fn a_component_does_not_go_back_where_tasks_would_lose_their_scheduler() {
+    let (mut world, _) = on_probation(0);
+    let mut third = commit(&mut world, "3");
+    third.description.kinds.push(kind("Herd", &[""]));
+    world.done(upgrade(&world, third, 0));
+    let workload = world.serve(&ObjectKey::new("Herd", ns("shop"), "cows"), spec("a", 1));
+    let launch = crate::support::world::launch(workload, 1, 0, world.state.last_agent);
+    assert_eq!(counted(turn(&mut world, vec![launch], &[])), []);
+    world.done(end(&world, Some("it traps")));
+    let framework = &world.state.frameworks[&birds()];
+    assert_eq!(framework.component, Some(component("3")));
+    assert_eq!(framework.cause, FaultCause::Held);
+    let said = object_status(&world.state, &world.object(&birds()))
+        .message
+        .unwrap();
+    assert!(said.contains("cannot come back"), "{said}");
+    world.say(world.state.last_task, TaskState::Failed);
+    world.done(end(&world, Some("it traps")));
+    assert_eq!(world.state.frameworks[&birds()].cause, FaultCause::WentBack);
+}
+
+#[test]
+fn the_way_back_outlasts_further_commits_and_is_taken_by_a_revert_and_by_one_that_leaves() {
+    for is_reverted in [true, false] {
+        let (mut world, _) = on_probation(0);
+        let before = world.state.seats[&seat()].pairs.clone();
+        counted(turn(&mut world, Vec::new(), &[("seeds", "many")]));
+        let third = commit(&mut world, "3");
+        world.done(upgrade(&world, third, 0));
+        if is_reverted {
+            let first = commit(&mut world, "1");
+            world.done(Command::InstallFramework(Box::new(first)));
+        } else {
+            world.commit(Vec::new(), vec![birds()]);
+            world.done(end(&world, Some("it traps")));
+        }
+        assert_eq!(
+            world.state.frameworks[&birds()].component,
+            Some(component("1"))
+        );
+        assert_eq!(world.state.seats[&seat()].pairs, before);
+        assert!(world.state.probations.is_empty());
+    }
+}
+
+#[test]
+fn a_component_is_said_to_work_again_though_its_framework_has_left_git() {
+    let (mut world, _) = on_probation(0);
+    let says = |reason: &str| {
+        let fault = FailFramework::new(birds(), component("2"), FaultCause::Failing, reason);
+        Command::FailFramework(fault)
+    };
+    world.done(says("it traps"));
+    world.commit(Vec::new(), vec![birds()]);
+    world.done(says(""));
+    assert_eq!(world.state.frameworks[&birds()].fault, None);
+}

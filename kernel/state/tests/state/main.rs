@@ -1,0 +1,18 @@
+//! Tests of the state machine, grouped by topic like the commands.
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "tests"
+)]
+
+mod access;
+mod agents;
+mod cluster;
+mod codec;
+mod frameworks;
+mod properties;
+mod sources;
+mod storage;
+mod support;
+mod tasks;

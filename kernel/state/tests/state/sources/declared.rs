@@ -1,0 +1,631 @@
+//! Several sources: what each may touch, overrides, and the history.
+
+use kelson_model::access::Role;
+use kelson_model::code::Code;
+use kelson_model::declared::{MAX_SOURCES, SOURCE as KIND};
+use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::id::Digest;
+use kelson_model::lifecycle::Ignored;
+use kelson_model::object::{DesiredObject, Health, ObjectKey, PrunePolicy, Sync};
+use kelson_model::overrides::{Order, SetOverride};
+use kelson_model::quantity::Millis;
+use kelson_model::reason::KeptReason;
+use kelson_model::request::{
+    Accept, DeclareSource, RecordFate, RemoveObject, SetField, SkipWorkload, SourceReport, Stage,
+    StopTask,
+};
+use kelson_model::source::Kept;
+use kelson_model::time::WallTime;
+use kelson_state::access::Place;
+use kelson_state::command::{Command, RecordBlobs, RecordTold};
+use kelson_state::report::{object_status, status_report};
+use serde_json::{Value, json};
+
+use crate::support::sources::{SHOP, accept, declaring, order, web, with_shop};
+use crate::support::world::{
+    SOURCE, World, desired, ns, revision, service, spec, through_snapshot,
+};
+
+fn refusal(world: &mut World, source: &str, objects: Vec<DesiredObject>) -> Code {
+    let command = world.stage(source, objects, Vec::new());
+    world.refused(command).code.known().unwrap()
+}
+
+fn newest(world: &World) -> &Happening {
+    world.state.history.last().unwrap()
+}
+
+fn claim(world: &mut World, source: &str, object: &ObjectKey) {
+    let kept = Kept {
+        object: object.clone(),
+        reason: KeptReason::OtherSource,
+        message: String::new(),
+    };
+    world.done(Command::ReportSource(SourceReport {
+        source: source.to_owned(),
+        kept: vec![kept],
+        ..SourceReport::default()
+    }));
+}
+
+#[test]
+fn a_source_sets_what_it_was_given_and_nothing_else() {
+    let mut world = with_shop(json!({"may": {"namespaces": ["shop"]}}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    let elsewhere = desired(&service("web"), spec("a", 1));
+    let reserved = desired(&ObjectKey::new("Namespace", ns("shop"), "big"), json!({}));
+    for object in [elsewhere, reserved] {
+        assert_eq!(
+            refusal(&mut world, SHOP, vec![web("b"), object]),
+            Code::BeyondRights
+        );
+    }
+}
+
+#[test]
+fn a_source_removes_nothing_where_it_has_lost_its_rights_and_may_hand_it_over() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    accept(&mut world, SHOP, vec![web("a")]);
+    let narrow = json!({"may": {"namespaces": ["bank"]}});
+    world.commit(vec![declaring(KIND, "shop", narrow)], Vec::new());
+    let letting_go = world.stage(SHOP, Vec::new(), vec![key.clone()]);
+    assert_eq!(world.refused(letting_go.clone()).code, Code::BeyondRights);
+    claim(&mut world, SOURCE, &key);
+    world.done(letting_go);
+    assert_eq!(world.object(&key).source.as_deref(), Some(SOURCE));
+}
+
+#[test]
+fn nor_does_it_remove_that_by_a_source_which_it_has_declared() {
+    let may = |namespaces: Value| json!({"may": {"namespaces": namespaces, "kinds": ["*", KIND]}});
+    let mut world = with_shop(may(json!(["bank", "shop"])));
+    let below = ObjectKey::new(KIND, ns("bank"), "below");
+    let deleting = json!({"may": {"namespaces": ["shop"]}, "onRemove": "delete"});
+    accept(&mut world, SHOP, vec![desired(&below, deleting)]);
+    accept(&mut world, "Source/bank/below", vec![web("a")]);
+    let narrow = declaring(KIND, "shop", may(json!(["bank"])));
+    world.commit(vec![narrow], Vec::new());
+    let removal = world.stage(SHOP, Vec::new(), vec![below]);
+    world.done(removal);
+    assert!(world.state.is_orphan(&world.object(&web("a").key)));
+}
+
+#[test]
+fn no_source_takes_what_another_has_and_it_goes_over_with_its_tasks_once_that_lets_go() {
+    let mut world = with_shop(json!({}));
+    let (key, agent) = (web("a").key, world.agent(4, 1024));
+    world.commit(vec![web("a")], Vec::new());
+    let task = world.launch(&key, 0, agent);
+    assert_eq!(refusal(&mut world, SHOP, vec![web("b")]), Code::StalePlan);
+    claim(&mut world, SHOP, &key);
+    world.commit(vec![web("a")], Vec::new());
+    assert_eq!(world.object(&key).source.as_deref(), Some(SOURCE));
+    world.commit(Vec::new(), vec![key.clone()]);
+    assert_eq!(world.object(&key).source.as_deref(), Some(SHOP));
+    assert!(world.task(task).stop.is_none());
+}
+
+#[test]
+fn what_has_gone_over_is_a_change_in_the_history_of_who_takes_it() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    world.commit(vec![web("a")], Vec::new());
+    accept(&mut world, SHOP, vec![desired(&service("a"), spec("a", 1))]);
+    claim(&mut world, SHOP, &key);
+    world.commit(Vec::new(), vec![key.clone()]);
+    let observed = world.applied(SHOP);
+    world.done(Command::ReportSource(SourceReport {
+        source: SHOP.to_owned(),
+        observed: observed.clone(),
+        ..SourceReport::default()
+    }));
+    let row = newest(&world);
+    assert_eq!((row.source.as_str(), &row.revision), (SHOP, &observed));
+    assert_eq!(row.outcome, Outcome::Applied);
+    assert_eq!(row.changes[0].object, key);
+    assert_eq!(row.changes[0].operation, Operation::Transferred);
+}
+
+#[test]
+fn of_two_that_want_an_object_it_does_not_go_to_the_one_that_is_held() {
+    let mut world = with_shop(json!({}));
+    let (key, held) = (web("a").key, "Source/held");
+    let objects = vec![web("a"), declaring(KIND, "held", json!({}))];
+    world.commit(objects, Vec::new());
+    // It has applied another revision than it says that it has seen.
+    accept(&mut world, held, vec![desired(&service("a"), spec("a", 1))]);
+    claim(&mut world, held, &key);
+    claim(&mut world, SHOP, &key);
+    world.commit(Vec::new(), vec![key.clone()]);
+    assert_eq!(world.object(&key).source.as_deref(), Some(SHOP));
+}
+
+#[test]
+fn what_a_source_wants_and_may_not_have_does_not_go_over() {
+    let mut world = with_shop(json!({"may": {"namespaces": ["bank"]}}));
+    let key = web("a").key;
+    world.commit(vec![web("a")], Vec::new());
+    claim(&mut world, SHOP, &key);
+    world.commit(Vec::new(), vec![key.clone()]);
+    assert!(!world.state.objects.contains_key(&key));
+}
+
+#[test]
+fn a_source_that_goes_leaves_orphans_which_a_person_removes_or_another_source_takes() {
+    let mut world = with_shop(json!({}));
+    let api = desired(&service("api"), spec("a", 1));
+    accept(&mut world, SHOP, vec![web("a"), api.clone()]);
+    let remove = || {
+        Command::RemoveObject(RemoveObject {
+            object: api.key.clone(),
+        })
+    };
+    assert_eq!(world.refused(remove()).code, Code::OwnedBySource);
+    let late = world.stage(SHOP, vec![web("b")], Vec::new());
+    world.commit(
+        Vec::new(),
+        vec![ObjectKey::new(KIND, ns("default"), "shop")],
+    );
+    world.refused(late);
+    assert!(!world.state.sources.contains_key(SHOP));
+    assert!(world.state.is_orphan(&world.object(&api.key)));
+    world.done(remove());
+    world.commit(vec![web("a")], Vec::new());
+    assert!(!world.state.is_orphan(&world.object(&web("a").key)));
+    assert!(through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn with_a_source_that_says_so_goes_what_may_go_by_itself() {
+    let mut world = with_shop(json!({"onRemove": "delete"}));
+    let mut db = desired(&service("db"), spec("a", 1));
+    db.lifecycle.prune = PrunePolicy::Confirm;
+    accept(&mut world, SHOP, vec![web("a"), db.clone()]);
+    world.commit(
+        Vec::new(),
+        vec![ObjectKey::new(KIND, ns("default"), "shop")],
+    );
+    let left: Vec<&ObjectKey> = world.state.objects.keys().collect();
+    assert_eq!(left, [&db.key]);
+}
+
+#[test]
+fn no_more_sources_are_declared_than_are_followed() {
+    let mut world = with_shop(json!({}));
+    let many = (0..2 * MAX_SOURCES).map(|n| declaring(KIND, &format!("s{n}"), json!({})));
+    assert_eq!(
+        refusal(&mut world, SOURCE, many.collect()),
+        Code::TooMuchAtOnce
+    );
+}
+
+#[test]
+fn a_suspension_and_a_pin_stop_what_was_planned_before_them_until_they_end() {
+    let key = web("a").key;
+    for said in [
+        Order::Suspend(None),
+        Order::Suspend(Some(key)),
+        Order::Pin(revision(2)),
+    ] {
+        let mut world = with_shop(json!({}));
+        accept(&mut world, SHOP, vec![web("a")]);
+        let planned = world.stage(SHOP, vec![web("b")], Vec::new());
+        let lasts = Some(Millis(60_000));
+        world.done(Command::SetOverride(SetOverride {
+            lasts,
+            ..order(SHOP, said)
+        }));
+        world.state = through_snapshot(&world.state);
+        let told = world.refused(planned.clone()).message;
+        assert!(told.contains("it leaks"), "{told}");
+        world.wait(60_000);
+        world.done(planned);
+    }
+}
+
+#[test]
+fn an_operator_pins_what_was_applied_and_only_an_administrator_anything_else() {
+    let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    let wants =
+        |revision| Command::SetOverride(order(SHOP, Order::Pin(revision))).wants(&world.state);
+    let applied = world.applied(SHOP).unwrap();
+    assert_eq!(wants(applied), Some((Role::Operator, Place::Everywhere)));
+    assert_eq!(wants(revision(99)), Some((Role::Admin, Place::Everywhere)));
+}
+
+#[test]
+fn an_approval_lets_one_plan_through_once() {
+    let mut world = with_shop(json!({"approve": "manual"}));
+    accept(&mut world, SHOP, Vec::new());
+    assert_eq!(refusal(&mut world, SHOP, vec![web("a")]), Code::StalePlan);
+    let plan = Digest::of(b"plan");
+    world.done(Command::SetOverride(order(
+        SHOP,
+        Order::Approve(plan.clone()),
+    )));
+    let approved = |world: &mut World| match world.stage(SHOP, vec![web("a")], Vec::new()) {
+        Command::Accept(accept) => Command::Accept(Accept {
+            released: vec![plan.clone()],
+            ..accept
+        }),
+        _ => unreachable!(),
+    };
+    let first = approved(&mut world);
+    world.done(first);
+    let rows = world.state.history.iter();
+    let of_plan = rows.filter(|row| row.plan.as_ref() == Some(&plan));
+    let of_plan: Vec<Outcome> = of_plan.map(|row| row.outcome).collect();
+    assert_eq!(of_plan, [Outcome::Overridden, Outcome::Applied]);
+    let second = approved(&mut world);
+    world.refused(second);
+}
+
+#[test]
+fn consent_is_given_up_without_approval_and_not_changed() {
+    let mut world = with_shop(json!({"approve": "manual"}));
+    accept(&mut world, SHOP, Vec::new());
+    let plan = Digest::of(b"plan");
+    let approval = order(SHOP, Order::Approve(plan.clone()));
+    world.done(Command::SetOverride(approval));
+    let with = |world: &mut World, consent: Option<&[u8]>, released| {
+        let Command::Accept(accept) = world.stage(SHOP, Vec::new(), Vec::new()) else {
+            unreachable!()
+        };
+        Command::Accept(Accept {
+            consent: consent.map(Digest::of),
+            released,
+            ..accept
+        })
+    };
+    let approved = with(&mut world, Some(b"one"), vec![plan]);
+    world.done(approved);
+    let other = with(&mut world, Some(b"other"), Vec::new());
+    world.refused(other);
+    assert_eq!(refusal(&mut world, SHOP, vec![web("a")]), Code::StalePlan);
+    let none = with(&mut world, None, Vec::new());
+    world.done(none);
+    assert_eq!(refusal(&mut world, SHOP, vec![web("a")]), Code::StalePlan);
+}
+
+#[test]
+fn a_revision_is_promoted_only_while_it_has_been_healthy_for_long_enough() {
+    let mut world = with_shop(json!({}));
+    let environments = [
+        ("staging", json!({})),
+        ("prod", json!({"after": "staging", "soak": "1s"})),
+    ];
+    world.commit(
+        environments
+            .map(|(name, it)| declaring("Environment", name, it))
+            .into(),
+        Vec::new(),
+    );
+    let (staging, prod) = ("Environment/staging", "Environment/prod");
+    claim(&mut world, prod, &service("none"));
+    accept(&mut world, staging, vec![web("a")]);
+    let revision = world.applied(staging).unwrap();
+    let fate = |health| {
+        Command::RecordFate(RecordFate {
+            source: staging.to_owned(),
+            revision: revision.clone(),
+            health,
+            message: String::new(),
+        })
+    };
+    let soak = Some(Millis(1000));
+    let promote = Command::SetOverride(SetOverride {
+        soak,
+        ..order(prod, Order::Promote(revision.clone()))
+    });
+    let told = |world: &World| {
+        let key = ObjectKey::new("Environment", ns("default"), "prod");
+        object_status(&world.state, &world.object(&key)).message
+    };
+    world.done(fate(Health::Suspended));
+    let off_trial = world.refused(promote.clone()).message;
+    assert!(off_trial.contains("on its branch"), "{off_trial}");
+    for health in [Health::Healthy, Health::Progressing, Health::Healthy] {
+        world.done(fate(health));
+        let next = match world.state.sources[staging].healthy() {
+            Some((_, since)) => format!("is promoted at {}", WallTime(since.0 + 1000)),
+            None => format!("is not promoted while it is Progressing in {staging}"),
+        };
+        assert!(told(&world).unwrap().contains(&next), "{:?}", told(&world));
+        let status = json!(status_report(&world.state, Some(&ns("shop")), WallTime(0)));
+        assert!(status["sources"].to_string().contains(&next), "{status}");
+        world.wait(600);
+        assert_eq!(world.refused(promote.clone()).code, Code::OverrideRefused);
+    }
+    world.wait(600);
+    world.done(promote);
+    assert_eq!(told(&world), None);
+    world.commit(
+        vec![declaring("Environment", "prod", json!({}))],
+        Vec::new(),
+    );
+    assert!(
+        world.state.sources[prod].overrides.is_empty(),
+        "it follows its branch again"
+    );
+    let healthy = world
+        .state
+        .history
+        .iter()
+        .filter(|it| it.outcome == Outcome::Healthy);
+    assert_eq!(healthy.count(), 1, "a task that is replaced makes no row");
+}
+
+#[test]
+fn what_its_owner_sets_in_an_ignored_field_is_no_drift_and_outlasts_commits() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    let scaled = |version| {
+        let mut web = web(version);
+        let (path, owner) = ("/spec/instances".to_owned(), "scaler-*".to_owned());
+        web.lifecycle.ignore = vec![Ignored { path, owner }];
+        web
+    };
+    let set = |world: &mut World, who, instances: u32| {
+        let path = "/spec/instances".to_owned();
+        let set = SetField {
+            object: key.clone(),
+            path,
+            value: json!(instances),
+        };
+        world.as_person(who, Command::SetField(set));
+        world.object(&key).sync()
+    };
+    world.commit(vec![scaled("a")], Vec::new());
+    assert_eq!(set(&mut world, "scaler-1", 5), Sync::Synced);
+    assert_eq!(newest(&world).outcome, Outcome::Applied);
+    assert_eq!(set(&mut world, "bob", 9), Sync::OutOfSync);
+    world.commit(vec![scaled("b")], Vec::new());
+    assert_eq!(world.object(&key).spec.value(), spec("b", 5));
+    assert!(through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn who_owns_one_item_of_a_list_and_takes_it_away_doubles_no_other() {
+    let mut world = with_shop(json!({}));
+    let listing = |version| {
+        let (mut web, mut listed) = (web(version), spec(version, 1));
+        listed["more"] = json!(["a", "b"]);
+        web.spec = listed.into();
+        let (path, owner) = ("/spec/more/0".to_owned(), "ada".to_owned());
+        web.lifecycle.ignore = vec![Ignored { path, owner }];
+        web
+    };
+    let key = web("a").key;
+    world.commit(vec![listing("a")], Vec::new());
+    let set = SetField {
+        object: key.clone(),
+        path: "/spec/more/0".to_owned(),
+        value: json!(null),
+    };
+    world.as_person("ada", Command::SetField(set));
+    assert_eq!(world.object(&key).sync(), Sync::OutOfSync);
+    world.commit(vec![listing("b")], Vec::new());
+    assert_eq!(world.object(&key).spec.value()["more"], json!(["a", "b"]));
+}
+
+#[test]
+fn the_history_is_bounded_in_rows_and_in_changes_at_the_cost_of_the_source_that_has_most() {
+    let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    for _ in 0..Happening::KEPT + 10 {
+        world.done(Command::SetOverride(order(SOURCE, Order::Pin(revision(1)))));
+    }
+    assert_eq!(world.state.history.len(), Happening::KEPT);
+    for source in [SOURCE, SHOP] {
+        let applied = world.applied(source).unwrap();
+        assert!(world.state.has_applied(source, &applied), "{source}");
+    }
+    let earlier = world.state.hashed();
+    let many =
+        (0..2 * Happening::MAX_CHANGES).map(|n| declaring("Note", &format!("n{n}"), json!({})));
+    accept(&mut world, SHOP, many.collect());
+    let last = world.state.history.last().unwrap();
+    assert_eq!(
+        (last.changes.len(), last.more),
+        (Happening::MAX_CHANGES, 1000)
+    );
+    // A row has gone from the middle.
+    assert_eq!(world.state.hashed_from(&earlier).hash(), world.state.hash());
+}
+
+#[test]
+fn what_was_to_go_over_is_not_removed_where_nobody_wants_it_any_more() {
+    let mut world = with_shop(json!({}));
+    world.commit(vec![web("a")], Vec::new());
+    let Command::Accept(accept) = world.stage(SOURCE, Vec::new(), vec![web("a").key]) else {
+        unreachable!()
+    };
+    world.refused(Command::Accept(Accept {
+        transfers: 1,
+        ..accept
+    }));
+}
+
+#[test]
+fn a_source_that_was_declared_by_one_that_is_gone_sets_and_removes_nothing() {
+    let mut world = with_shop(json!({"may": {"kinds": ["*", KIND]}}));
+    accept(&mut world, SHOP, vec![declaring(KIND, "child", json!({}))]);
+    accept(&mut world, "Source/child", vec![web("a")]);
+    world.commit(
+        Vec::new(),
+        vec![ObjectKey::new(KIND, ns("default"), "shop")],
+    );
+    let removing = world.stage("Source/child", Vec::new(), vec![web("a").key]);
+    assert!(world.refused(removing).message.contains("orphan"));
+}
+
+#[test]
+fn the_secrets_of_a_source_are_in_use_and_their_files_are_kept() {
+    let mut world = with_shop(json!({}));
+    let [key, hook] = [&b"key"[..], &b"hook"[..]].map(Digest::of);
+    let blobs = vec![(key.clone(), 9), (hook.clone(), 9)];
+    world.done(Command::RecordBlobs(RecordBlobs { blobs }));
+    let git = json!({
+        "auth": {"secretRef": "key", "digest": key},
+        "webhookSecret": {"secretRef": "hook", "digest": hook},
+    });
+    world.commit(
+        vec![declaring(KIND, "shop", json!({"git": git}))],
+        Vec::new(),
+    );
+    assert_eq!(world.state.secrets_in_use().len(), 2);
+    assert!(world.state.named_blobs().is_superset(&[key, hook].into()));
+}
+
+#[test]
+fn an_override_whose_time_is_over_gets_one_row() {
+    let mut world = with_shop(json!({}));
+    accept(&mut world, SHOP, vec![web("a")]);
+    world.done(Command::SetOverride(SetOverride {
+        lasts: Some(Millis(1000)),
+        ..order(SHOP, Order::Suspend(None))
+    }));
+    for (wait, rows) in [(999, 0), (1, 1), (1, 1)] {
+        world.wait(wait);
+        claim(&mut world, SHOP, &service("none"));
+        let all = world.state.history.iter();
+        assert_eq!(all.filter(|it| it.outcome == Outcome::Lifted).count(), rows);
+        assert_eq!(world.state.sources[SHOP].overrides.len(), 1 - rows);
+    }
+}
+
+#[test]
+fn a_row_names_the_fields_that_differ_and_of_too_many_what_they_are_in() {
+    let mut world = with_shop(json!({}));
+    let mut fields = |spec: Value| {
+        accept(&mut world, SHOP, vec![declaring("Note", "n", spec)]);
+        newest(&world).changes[0].fields.join(" ")
+    };
+    assert_eq!(fields(json!({"a": {"b": 1, "c": 1}, "gone": 1})), "");
+    let some = json!({"a": {"b": 1, "c": [2], "d/e": 2}});
+    assert_eq!(fields(some), "/spec/a/c /spec/a/d~1e /spec/gone");
+    let many = (0..=Change::MAX_FIELDS).map(|n| (n.to_string(), json!(1)));
+    let many = Value::Object(many.collect());
+    assert_eq!(fields(json!({"a": many, "z": 1})), "/spec/a /spec/z");
+    let long = "x".repeat(Change::MAX_POINTER);
+    assert_eq!(fields(json!({long: 1})), "/spec");
+}
+
+#[test]
+fn what_is_done_by_hand_has_a_row_with_who_and_no_value() {
+    let mut world = with_shop(json!({}));
+    let (key, agent) = (web("a").key, world.agent(4, 1024));
+    world.commit(vec![web("a")], Vec::new());
+    let task = world.launch(&key, 0, agent);
+    world.set_by_hand(&key, "/spec/word", json!("canary"));
+    let row = newest(&world);
+    assert_eq!((row.outcome, &*row.source), (Outcome::Edited, SOURCE));
+    assert_eq!(row.by.actor, "alice");
+    assert_eq!(row.changes[0].fields, ["/spec/word"]);
+    assert!(!json!(row).to_string().contains("canary"));
+    let skip = SkipWorkload {
+        object: key,
+        skips: true,
+    };
+    let object = declaring(KIND, "zoo", json!({}));
+    for (who, command) in [
+        ("bob", Command::StopTask(StopTask { task })),
+        ("cy", Command::SkipWorkload(skip)),
+        (
+            "di",
+            Command::DeclareSource(Box::new(DeclareSource { object })),
+        ),
+    ] {
+        world.as_person(who, command);
+        let row = newest(&world);
+        assert_eq!((row.outcome, &*row.by.actor), (Outcome::Edited, who));
+    }
+    world.as_person("eve", Command::StopTask(StopTask { task }));
+    assert_eq!(newest(&world).by.actor, "di", "it was asked to end already");
+    assert!(through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
+    let mut world = with_shop(json!({}));
+    for number in [2, 1] {
+        world.done(Command::RecordTold(RecordTold { number }));
+    }
+    assert_eq!(through_snapshot(&world.state).told, 2);
+}
+
+#[test]
+fn the_revision_that_takes_over_what_was_set_by_hand_has_the_change_also_after_a_suspension() {
+    let key = web("a").key;
+    for is_late in [false, true] {
+        let mut world = with_shop(json!({}));
+        accept(&mut world, SHOP, vec![web("a")]);
+        world.set_by_hand(&key, "/spec/instances", json!(2));
+        let taking = world.stage(SHOP, vec![desired(&key, spec("a", 2))], Vec::new());
+        let Command::Accept(mut taking) = taking else {
+            unreachable!()
+        };
+        if is_late {
+            // The revision is applied without the object first.
+            world.done(Command::Accept(Accept {
+                parts: 0,
+                objects: 0,
+                ..taking.clone()
+            }));
+            world.done(Command::Stage(Stage {
+                source: SHOP.to_owned(),
+                revision: taking.revision.clone(),
+                part: 0,
+                objects: vec![desired(&key, spec("a", 2))],
+                prune: Vec::new(),
+            }));
+            taking.previous = world.applied(SHOP);
+        }
+        world.done(Command::Accept(taking));
+        let row = newest(&world);
+        assert_eq!(
+            (row.outcome, row.changes[0].generation),
+            (Outcome::Applied, 2)
+        );
+        assert_eq!(row.changes[0].fields, ["/spec/instances"]);
+    }
+}
+
+#[test]
+fn a_revert_is_one_generation_with_one_row_and_wants_the_role_of_what_it_changes() {
+    let mut world = with_shop(json!({}));
+    let key = web("a").key;
+    accept(&mut world, SHOP, vec![web("a")]);
+    world.set_by_hand(&key, "/spec/instances", json!(2));
+    world.set_by_hand(&key, "/spec/run/command", json!("b"));
+    let revert = |object: &ObjectKey| {
+        Command::SetField(SetField {
+            object: object.clone(),
+            path: "/spec".to_owned(),
+            value: Value::Null,
+        })
+    };
+    world.done(revert(&key));
+    let (object, row) = (world.object(&key), newest(&world));
+    assert_eq!((object.sync(), object.generation), (Sync::Synced, 4));
+    assert_eq!(object.spec.value(), spec("a", 1));
+    assert_eq!(row.outcome, Outcome::Restored);
+    assert_eq!(
+        row.changes[0].fields,
+        ["/spec/instances", "/spec/run/command"]
+    );
+    assert_eq!(world.refused(revert(&key)).code, Code::UnsettableField);
+
+    let birds = declaring("Framework", "birds", json!({}));
+    let key = birds.key.clone();
+    world.commit(vec![birds], Vec::new());
+    for (path, role) in [
+        ("/spec/digest", Role::Operator),
+        ("/spec/certified", Role::Admin),
+    ] {
+        world.set_by_hand(&key, path, json!({}));
+        assert_eq!(revert(&key).wants(&world.state).unwrap().0, role);
+    }
+}

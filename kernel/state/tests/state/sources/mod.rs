@@ -1,0 +1,13 @@
+//! Revisions, objects and drift.
+
+mod accept;
+mod confirm;
+mod declared;
+mod record_drift;
+mod removal;
+pub(crate) mod renames;
+mod report_source;
+mod set_field;
+mod set_namespace;
+mod stage;
+mod status;

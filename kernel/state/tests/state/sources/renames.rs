@@ -1,0 +1,114 @@
+//! A workload that gets another name.
+
+use kelson_model::code::Code;
+use kelson_model::id::VolumeId;
+use kelson_model::lifecycle::MovedFrom;
+use kelson_model::object::{DesiredObject, ObjectKey};
+use kelson_model::overrides::{self, SetOverride};
+use kelson_model::request::DeleteVolume;
+use kelson_model::task::TaskState;
+use kelson_state::Reply;
+use kelson_state::assignment::{Order, assignment};
+use kelson_state::command::{Command, SetClusterVersion};
+use serde_json::Value;
+
+use crate::support::world::{
+    SOURCE, World, desired, keeper, ns, seat, service, service_in, spec, through_snapshot,
+    with_volume,
+};
+
+fn world() -> World {
+    let mut world = World::new();
+    for version in [1, 2] {
+        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    }
+    world
+}
+
+pub(crate) fn moved(key: &ObjectKey, from: &str, spec: Value) -> DesiredObject {
+    let mut object = desired(key, spec);
+    object.lifecycle.moved_from = Some(MovedFrom {
+        name: Some(from.to_owned()),
+        namespace: Some(ns("default")),
+    });
+    object
+}
+
+#[test]
+fn a_renamed_workload_keeps_its_tasks_and_volumes_and_no_turn_counts_that_knew_the_old_name() {
+    let mut world = world();
+    let agent = world.attach(keeper(4, 1024));
+    let (db, with_data) = (service("db"), || with_volume(spec("a", 1), 8));
+    let workload = world.serve(&db, with_data());
+    let task = world.launch(&db, 0, agent);
+    world.say(task, TaskState::Running);
+    let told = |world: &World, task| assignment(&world.state, world.seen(task));
+    let (before, under_way) = (told(&world, task), world.turn(&seat("default")));
+    for (from, to) in [("db", "store"), ("store", "ledger")] {
+        world.commit(vec![moved(&service(to), from, with_data())], Vec::new());
+        assert!(!world.state.objects.contains_key(&service(from)));
+        assert_eq!(world.workload(&service(to)), workload);
+        assert_eq!(world.object(&service(to)).generation, 1);
+        assert_eq!(*world.seen(task).object(), service(to));
+        assert_eq!(told(&world, task), before);
+    }
+    let reply = world.apply(Command::CommitTurn(under_way));
+    assert!(matches!(reply, Reply::Void { .. }), "{reply:?}");
+    assert!(through_snapshot(&world.state) == world.state);
+
+    // The next task gets the volume, by what is written on it.
+    world.say(task, TaskState::Failed);
+    let next = world.launch(&service("ledger"), 0, agent);
+    let (Order::Run(first), Order::Run(second)) = (before.order, told(&world, next).order) else {
+        panic!("they are not told to run");
+    };
+    assert_eq!(first.volumes, second.volumes);
+}
+
+#[test]
+fn nothing_is_renamed_that_is_elsewhere_is_suspended_or_would_get_the_volumes_of_another() {
+    let mut world = world();
+    let agent = world.attach(keeper(4, 1024));
+    let (old, web) = (service("old"), service("web"));
+    world.serve(&old, with_volume(spec("a", 1), 8));
+    let task = world.launch(&old, 0, agent);
+    world.say(task, TaskState::Running);
+    world.say(task, TaskState::Failed);
+    world.commit(Vec::new(), vec![old.clone()]);
+    let workload = world.serve(&web, spec("a", 1));
+
+    let elsewhere = service_in("shop", "web");
+    world.commit(vec![moved(&elsewhere, "web", spec("a", 1))], Vec::new());
+    assert_ne!(world.workload(&elsewhere), workload);
+    let onto_volumes = world.stage(SOURCE, vec![moved(&old, "web", spec("a", 1))], Vec::new());
+    assert_eq!(world.refused(onto_volumes).code, Code::VolumeOwned);
+    world.done(Command::SetOverride(SetOverride {
+        source: SOURCE.to_owned(),
+        order: overrides::Order::Suspend(Some(web.clone())),
+        lifts: false,
+        reason: "it leaks".to_owned(),
+        lasts: None,
+        soak: None,
+    }));
+    let www = moved(&service("www"), "web", spec("a", 1));
+    let suspended = world.stage(SOURCE, vec![www], Vec::new());
+    assert_eq!(world.refused(suspended).code, Code::StalePlan);
+    assert_eq!(world.workload(&web), workload);
+}
+
+#[test]
+fn watchers_hear_when_the_last_volume_under_a_former_name_goes() {
+    let mut world = world();
+    let agent = world.attach(keeper(4, 1024));
+    let (web, www) = (service("web"), service("www"));
+    world.serve(&web, with_volume(spec("a", 1), 8));
+    let task = world.launch(&web, 0, agent);
+    world.say(task, TaskState::Running);
+    world.say(task, TaskState::Failed);
+    world.commit(Vec::new(), vec![web]);
+    world.commit(vec![moved(&www, "web", spec("a", 1))], Vec::new());
+    let before = world.object(&www).row_changed;
+    let (volume, owned) = (VolumeId(1), false);
+    world.done(Command::DeleteVolume(DeleteVolume { volume, owned }));
+    assert!(world.object(&www).row_changed > before);
+}

@@ -1,0 +1,3 @@
+//! Blobs and volumes.
+
+mod blobs;

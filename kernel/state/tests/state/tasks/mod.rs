@@ -1,0 +1,4 @@
+//! Task status, messages and stops.
+
+mod record_statuses;
+mod stop_task;
