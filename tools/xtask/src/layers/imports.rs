@@ -50,7 +50,9 @@ pub(crate) fn violations(packages: &[Package]) -> Vec<Violation> {
 fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
     let name = dependency.name.as_str();
     // A crate names itself to enable one of its features in its own tests.
-    if (name == TEST_SUPPORT || name == room.package) && dependency.kind == Kind::Dev {
+    let is_for_tests =
+        (name == TEST_SUPPORT || name == room.package) || FOR_TESTS.contains(&(room.package, name));
+    if is_for_tests && dependency.kind == Kind::Dev {
         return None;
     }
     match room.imports {
@@ -198,5 +200,13 @@ mod tests {
             problems(&[("kelson-novelty", &[])]),
             ["kelson-novelty: has no rule; give it a line in the table of rooms"]
         );
+    }
+
+    #[test]
+    fn the_host_may_import_the_state_in_its_tests_only() {
+        let count = |dependency| {
+            problems(&[("kelson-state", &[]), ("kelson-plugin-host", &[dependency])]).len()
+        };
+        assert_eq!((count("kelson-state:dev"), count("kelson-state")), (0, 1));
     }
 }
