@@ -13,13 +13,13 @@ const MOST_ANCESTORS: usize = 32;
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Parent {
-    /// Which: Job/extract, or CronJob/nightly.
+    /// The dependency, such as Job/extract or CronJob/nightly.
     #[schemars(extend("format" = "workload"))]
     pub(crate) workload: String,
-    /// What must have come of its last run.
+    /// The required result of its latest run.
     #[serde(default)]
     pub(crate) when: When,
-    /// Outputs of that run, which tasks of this one get as variables of the same names.
+    /// Outputs of that run to pass to tasks as environment variables of the same names.
     #[serde(default)]
     #[schemars(length(max = MOST_PARAMETERS), inner(length(max = 64)))]
     pub(crate) outputs: Vec<String>,

@@ -28,30 +28,29 @@ const BEHIND: u64 = 60_000;
 const ROWS_OF_NEXT: usize = 60;
 const ROWS_OF_NEWEST: usize = 2000;
 
-/// Runs tasks until they have succeeded, again and again: by a schedule, or each time that those of
-/// `after` have all had a run.
+/// Runs tasks to completion on a schedule, or whenever all dependencies in `after` have run.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct CronJob {
-    /// A line of cron, "30 2 * * *", which may have seconds in front; @hourly, @daily, @weekly,
-    /// @monthly, @yearly; or a repeat of ISO 8601, R/2026-01-01T03:00:00/P1D.
+    /// A cron expression with optional leading seconds (`30 2 * * *`); @hourly, @daily, @weekly,
+    /// @monthly or @yearly; or an ISO 8601 repeating interval (R/2026-01-01T03:00:00/P1D).
     #[schemars(with = "Option<String>", length(max = 256))]
     schedule: Option<Schedule>,
-    /// Whose clocks the schedule goes by: a name such as Europe/Berlin.
+    /// The schedule's time zone, such as Europe/Berlin.
     #[serde(default)]
     #[schemars(with = "String", length(max = 64), extend("default" = "UTC"))]
     time_zone: Zone,
-    /// What becomes of a run that is due while another is under way: it is left out (forbid), waits
-    /// (queue), ends the other and begins then (replace), or runs beside it (allow).
+    /// How to handle a run that is due while another is active: skip it (forbid), wait (queue),
+    /// stop the active run first (replace), or run both (allow).
     #[serde(default)]
     concurrency: Concurrency,
-    /// How late a run may still begin, where the kernel was away or it has waited for another.
+    /// How late a run may start after a kernel outage or queueing.
     #[serde(default = "an_hour")]
     starting_deadline: Span,
-    /// Where several are late: only the latest has a run, or all have, in their order.
+    /// Whether to start only the latest missed run, or all of them in order.
     #[serde(default)]
     missed: Missed,
-    /// Any text: when it changes to another that is not empty, there is one more run.
+    /// An arbitrary string. Changing it to a non-empty value starts an extra run.
     #[serde(default)]
     #[schemars(length(max = 256))]
     trigger: String,

@@ -15,11 +15,10 @@ use crate::{outputs, status};
 /// Under which name it is kept what was run last.
 const DONE: &str = "done";
 
-/// Runs tasks until they have succeeded, once. It runs again when its task, `completions` or
-/// `trigger` changes.
+/// Runs tasks to completion once. Runs again when its template, `completions` or `trigger` changes.
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct Job {
-    /// Any text: when it changes, the Job runs again.
+    /// An arbitrary string. Changing it runs the Job again.
     #[serde(default)]
     #[schemars(length(max = 256))]
     trigger: String,

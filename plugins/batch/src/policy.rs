@@ -22,39 +22,39 @@ pub(crate) const MOST_PARAMETERS: usize = 24;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Policy {
-    /// How many indexes a run has; each needs one task that ends with status 0, and finds its own
-    /// number, from 0 on, in KELSON_INDEX.
+    /// Number of indexes in a run. Each needs one task to exit with status 0. KELSON_INDEX holds
+    /// the zero-based index.
     #[schemars(range(min = 1, max = MOST_COMPLETIONS))]
     pub(crate) completions: u32,
-    /// How many tasks of a run there are at a time.
+    /// Maximum number of concurrent tasks in a run.
     #[schemars(range(min = 1, max = MOST_PARALLEL))]
     pub(crate) parallelism: u32,
-    /// Whether the tasks that there are at a time, 1000 at the most, start all or none. When one is
-    /// tried again, those that still run are ended and start again with it.
+    /// Gang-schedules the concurrent tasks, at most 1000. Retrying one also restarts those still
+    /// running.
     pub(crate) together: bool,
-    /// How often an index is tried again after a failure.
+    /// Number of retries for each index.
     #[schemars(range(max = 100))]
     pub(crate) retries: u32,
-    /// The pauses before an index is tried again.
+    /// Delays between retries.
     pub(crate) backoff: Backoff,
-    /// How long one task may run; then it is ended, and has failed.
+    /// Time limit for one task, after which it is stopped and fails.
     pub(crate) timeout: Option<Span>,
-    /// How long a run may take, waiting for room included; then it has failed.
+    /// Time limit for a run, including time spent pending.
     pub(crate) deadline: Option<Span>,
-    /// When a run has succeeded; without a word, when all its indexes have.
+    /// Success criteria for a run. By default, all indexes must succeed.
     pub(crate) success: Success,
-    /// What follows from a task that has not succeeded: the first rule that fits. Without one, lost
-    /// and stopped are ignored and all else is retried.
+    /// Rules for failed tasks; the first match applies. By default, lost and stopped are ignored
+    /// and other failures are retried.
     #[schemars(length(max = 32))]
     pub(crate) on_failure: Vec<Rule>,
-    /// Jobs and CronJobs of the same namespace, for all of which it waits.
+    /// Jobs and CronJobs in the same namespace to wait for.
     #[schemars(length(max = 32))]
     pub(crate) after: Vec<Parent>,
-    /// How many runs `kelson jobs history` tells of.
+    /// Number of runs kept for `kelson jobs history`.
     #[schemars(range(max = MOST_HISTORY))]
     pub(crate) history: u32,
-    /// Holds it. A Job ends its tasks and goes on later where it was; a CronJob lets its runs end
-    /// and leaves out what is due meanwhile.
+    /// Suspends the workload. A Job stops its tasks and keeps its progress. A CronJob finishes
+    /// active runs and skips new ones.
     pub(crate) suspend: bool,
     pub(crate) unreachable: Unreachable,
 }
@@ -82,15 +82,14 @@ impl Default for Policy {
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Success {
-    /// How many indexes must succeed: all, or none beside `indexes` where there are such.
+    /// Number of indexes that must succeed. Defaults to all, or only those in `indexes` if set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = MOST_COMPLETIONS))]
     pub(crate) at_least: Option<u32>,
-    /// These must be among them. A change holds from the next run on.
+    /// Indexes that must succeed. Changes apply from the next run.
     #[schemars(length(max = 100))]
     pub(crate) indexes: Vec<u32>,
-    /// What becomes of the other indexes once the run has succeeded, or cannot any more: they are
-    /// ended, or each is tried to its end.
+    /// Whether remaining indexes are stopped or run to completion once the run's result is decided.
     pub(crate) others: Others,
 }
 
@@ -105,22 +104,21 @@ pub(crate) enum Others {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Rule {
-    /// It fits a task that has exited with one of these.
+    /// Matches any of these exit codes.
     #[serde(default)]
     #[schemars(length(max = 255), inner(range(min = 1, max = 255)))]
     exit_codes: Vec<i32>,
-    /// It fits a task that has ended so: by its own exit, a signal or a start that failed (crash),
-    /// its memory limit, its timeout, its health check, the loss or drain of its machine or a
-    /// higher priority (lost), `kelson stop` (stopped).
+    /// Matches any of these causes: exit, signal or failed start (crash), memory limit, timeout,
+    /// health check, node loss, drain or preemption (lost), `kelson stop` (stopped).
     #[serde(default)]
     #[schemars(length(max = 7))]
     causes: Vec<Cause>,
-    /// It is tried again and uses up a retry, or uses up none (ignore); or its index has failed, or
-    /// the whole run.
+    /// The action: retry, retry without counting the attempt (ignore), fail the index, or fail the
+    /// run.
     then: Then,
 }
 
-/// Why a task has not succeeded.
+/// The cause of a task failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Cause {
@@ -133,7 +131,7 @@ pub(crate) enum Cause {
     Stopped,
 }
 
-/// What follows from that.
+/// The action to take after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Then {
@@ -146,8 +144,8 @@ pub(crate) enum Then {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Unreachable {
-    /// How long it is waited for before its index is tried elsewhere, at least 10s, which needs
-    /// `tasks: fence`; or never, where a person says that its agent is gone.
+    /// Delay before retrying the index elsewhere: at least 10s, which requires `tasks: fence`, or
+    /// never, to wait for `kelson agents gone`.
     replace_after: String,
     tasks: String,
 }
@@ -180,7 +178,7 @@ impl Policy {
             .map_or(usual, |it| it.then)
     }
 
-    /// How many tasks of a run there are at a time.
+    /// Maximum number of concurrent tasks in a run.
     pub(crate) fn width(&self) -> u32 {
         self.parallelism.min(self.completions)
     }

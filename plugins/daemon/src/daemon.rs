@@ -6,11 +6,11 @@ use kelson_sdk::{Backoff, Problem, Rolling, Slots, Spec, Work, field};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Keeps one task running on each agent that meets its constraints, and rolls new versions out
-/// agent by agent. Of an agent that is drained, its task is the last to go.
+/// Runs one task on each matching agent and updates them agent by agent. During a drain, its task
+/// stops last.
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct Daemon {
-    /// How a task that ended is replaced.
+    /// Restart backoff for tasks that exit.
     #[serde(default)]
     restart: Restart,
     #[serde(default)]
@@ -29,8 +29,8 @@ struct Restart {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 struct Unreachable {
-    /// After how long it counts as lost, at least 10s; it is ended and started anew when its agent
-    /// is back. With never it goes on.
+    /// Delay before the task counts as lost, at least 10s. A lost task is restarted when its agent
+    /// returns. With never, it keeps running.
     replace_after: String,
 }
 

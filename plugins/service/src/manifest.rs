@@ -12,32 +12,32 @@ use crate::sidecars::Sidecars;
 use crate::spec::OnFailure;
 use crate::steps::Step;
 
-/// Keeps a number of tasks running, and rolls new versions out with their health in view.
+/// Keeps a number of tasks running, with health-checked rolling updates.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename = "Service", rename_all = "camelCase")]
 pub(crate) struct Manifest {
-    /// How many tasks run.
+    /// Number of instances.
     #[serde(default = "one")]
     #[schemars(range(max = 20_000))]
     pub(crate) instances: u32,
-    /// How a task that ended is replaced.
+    /// Restart backoff for tasks that exit.
     #[serde(default)]
     #[schemars(extend("default" = {}))]
     pub(crate) restart: Restart,
-    /// How a new version is rolled out.
+    /// Rollout strategy.
     #[serde(default)]
     #[schemars(extend("default" = {}))]
     pub(crate) update: Update,
-    /// Which instances go first when fewer are wanted, after those that do not work: the youngest
-    /// or the oldest. Without it, those with the highest slots.
+    /// Which instances to stop first when scaling down, after unhealthy ones. Defaults to the
+    /// highest slots.
     pub(crate) kill_selection: Option<Selection>,
-    /// Tasks that run beside each instance, on its agent: they start together or not at all, and
-    /// where one ends, all do. A change is rolled out like a new version.
+    /// Tasks that run on the same agent as each instance, and start and stop together with it.
+    /// Changes trigger a rollout.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = SIDECARS))]
     pub(crate) sidecars: Vec<Sidecar>,
-    /// Tasks that end: run as the gates of a step, or by `kelson run`. They find working instances
-    /// in TARGET_<PORT> and TARGETS_<PORT>. A change replaces no instance.
+    /// One-off tasks, run as rollout gates or by `kelson run`. `TARGET_<PORT>` and `TARGETS_<PORT>`
+    /// hold the addresses of healthy instances. Changes replace no instance.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub(crate) actions: Vec<Action>,
@@ -63,24 +63,20 @@ pub(crate) struct Restart {
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Update {
-    /// How many instances may be away for rollouts, drains and higher priorities together: a
-    /// number, or a percentage such as "25%". 1 where the old version may hold a port that the new
-    /// one asks for by its number.
+    /// Disruption budget shared by rollouts, drains and preemption: a number, or a percentage such
+    /// as "25%". It is 1 if the old version may hold a static port that the new one needs.
     pub(crate) max_unavailable: Amount,
-    /// How many tasks there may be beyond instances meanwhile: a number, or a percentage such as
-    /// "25%".
+    /// Extra tasks allowed during a rollout: a number, or a percentage such as "25%".
     pub(crate) max_surge: Amount,
-    /// How long a new task must be healthy to count.
+    /// How long a new task must be healthy to count as available.
     pub(crate) min_healthy_time: Span,
-    /// How long the rollout may go on without a task that becomes healthy.
+    /// The rollout fails if no task becomes healthy for this long.
     pub(crate) progress_deadline: Span,
-    /// Where a new version waits on its way: canaries, or blue and green. Behind the last it goes
-    /// to all instances.
+    /// Canary or blue-green steps. After the last step, all instances are updated.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub(crate) steps: Vec<Step>,
-    /// What happens then, or where a gate fails: back to the version before, or stop and wait for a
-    /// person.
+    /// Whether to roll back or pause when the progress deadline passes or a gate fails.
     pub(crate) on_failure: OnFailure,
 }
 
@@ -103,7 +99,7 @@ fn ten_minutes() -> Span {
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct Sidecar {
-    /// Tells it from the others.
+    /// A unique name.
     #[schemars(extend("format" = "name"))]
     pub(crate) name: String,
     #[serde(skip)]
@@ -114,10 +110,10 @@ pub(crate) struct Sidecar {
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct Action {
-    /// Tells it from the others.
+    /// A unique name.
     #[schemars(extend("format" = "name"))]
     pub(crate) name: String,
-    /// After which it is ended, and has failed.
+    /// Time limit, after which the action is stopped and fails.
     #[serde(default = "ten_minutes")]
     pub(crate) timeout: Span,
     #[serde(skip)]

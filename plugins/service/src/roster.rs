@@ -12,7 +12,7 @@ use crate::spec::Spec;
 /// Among how many instances at the most attributes of agents are looked up: that takes fuel.
 const EVENED: usize = 4000;
 
-/// Which instances go first when fewer are wanted.
+/// Which instances to stop first when scaling down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Selection {

@@ -67,13 +67,13 @@ pub struct Update {
     pub on_failure: OnFailure,
 }
 
-/// What happens when a rollout has not come on within its deadline.
+/// The action to take when a rollout exceeds its progress deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum OnFailure {
     /// The generation is quarantined and the good one runs again.
     Rollback,
-    /// Nothing more is rolled until git changes.
+    /// The rollout pauses until git changes.
     Pause,
 }
 

@@ -15,21 +15,21 @@ use crate::spec::Spec;
 /// Under which name it is kept how far a rollout is.
 const PROGRESS: &str = "steps";
 
-/// A share of the instances, and when the rollout goes beyond it.
+/// A share of the instances and the conditions for advancing past it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(description = "")]
 pub struct Step {
-    /// How many instances get it: a number, or a percentage such as "25%".
+    /// Instances to update: a number, or a percentage such as "25%".
     pub share: Amount,
-    /// For how long they must then be healthy before it goes on. With neither this nor gates, it
-    /// waits for `kelson rollout promote`.
+    /// How long they must stay healthy before the rollout advances. Without soak or gates, it waits
+    /// for `kelson rollout promote`.
     pub soak: Option<Span>,
-    /// Whether the tasks that it replaces run on beside it until then.
+    /// Keeps the replaced tasks running until the step completes.
     #[serde(default)]
     pub keep_old: bool,
-    /// Names of actions that are run once they are healthy. It goes on when all have succeeded;
-    /// where one fails, onFailure says what happens.
+    /// Actions to run once the instances are healthy. All must succeed; otherwise onFailure
+    /// applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 4), extend("items" = {"type": "string", "format": "name"}))]
     pub gates: Vec<String>,

@@ -14,18 +14,19 @@ pub(crate) const RECOVER: &str = "recover";
 
 #[derive(Clone, Default, Deserialize, JsonSchema)]
 pub(crate) struct Plan {
-    /// deploy is for new members, update for those whose tasks have changed, and recover for those
-    /// that have lost their data; any other is started by hand.
+    /// Plan name. deploy runs for new members, update for changed tasks, and recover after data
+    /// loss. Other plans start manually.
     #[schemars(regex(pattern = NAME))]
     pub(crate) name: String,
-    /// Whether its phases come one after the other, or at once.
+    /// Whether phases run serially or in parallel.
     #[serde(default)]
     pub(crate) strategy: Strategy,
-    /// What is said as it is started. Its tasks that run to an end get them as variables.
+    /// Parameters supplied at the start, passed as environment variables to tasks that run to
+    /// completion.
     #[serde(default)]
     #[schemars(length(max = 8))]
     pub(crate) parameters: Vec<Parameter>,
-    /// Its phases. Each has a step for each of its members.
+    /// The plan's phases, each with one step per member.
     #[schemars(length(min = 1, max = 16))]
     pub(crate) phases: Vec<Phase>,
 }
@@ -35,33 +36,33 @@ pub(crate) struct Parameter {
     /// The name of the variable.
     #[schemars(regex(pattern = "^[A-Z][A-Z0-9_]{0,31}$"))]
     pub(crate) name: String,
-    /// Its value where none is said; without one it has to be said.
+    /// Default value. If omitted, the parameter is required.
     #[schemars(length(max = 256))]
     pub(crate) default: Option<String>,
 }
 
 #[derive(Clone, Default, Deserialize, JsonSchema)]
 pub(crate) struct Phase {
-    /// Tells it from the other phases of its plan.
+    /// A name unique within the plan.
     #[schemars(regex(pattern = NAME))]
     pub(crate) name: String,
-    /// The group whose members it is for.
+    /// The target group.
     pub(crate) group: String,
-    /// Only for the members with these numbers.
+    /// Limits the phase to these member indexes.
     #[schemars(length(min = 1, max = 100))]
     pub(crate) only: Option<Vec<u32>>,
-    /// Only for the primary, or for its followers.
+    /// Limits the phase to the primary or its followers.
     pub(crate) role: Option<Role>,
-    /// What a step does: these tasks of its member reach their goals, one after the other.
+    /// Tasks that each step brings to their goals, in order.
     #[schemars(length(min = 1, max = 16))]
     pub(crate) tasks: Vec<String>,
-    /// Whether its steps come one after the other, or at once.
+    /// Whether steps run serially or in parallel.
     #[serde(default)]
     pub(crate) strategy: Strategy,
-    /// Where it waits for a person to say continue: before its first step, or after it.
+    /// Waits for a manual continue before or after the first step.
     pub(crate) gate: Option<Gate>,
-    /// In recover: its step makes a follower the primary, once the old one has ended, is fenced or
-    /// gone; its tasks are those of the new one.
+    /// In recover, promotes a follower once the old primary has stopped, is fenced or is gone. The
+    /// tasks run on the new primary.
     #[serde(default)]
     pub(crate) promote: bool,
 }

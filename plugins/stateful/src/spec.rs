@@ -16,26 +16,26 @@ pub(crate) const NAME: &str = "^[a-z][a-z0-9-]{0,23}$";
 /// How many slots each group has: those of the second begin at 100.
 pub(crate) const SLOTS_OF_A_GROUP: u32 = 100;
 
-/// Runs members that have a name and data of their own, and starts, changes and replaces them in
-/// the order of its plans.
+/// Runs members with stable identities and persistent data, using plans to order deployment,
+/// updates and recovery.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Stateful {
-    /// The groups of members that are alike. A group keeps its place in this list.
+    /// Groups of identical members. A group must keep its position in this list.
     #[schemars(length(min = 1, max = 8))]
     pub(crate) groups: Vec<Group>,
     /// The tasks that members run.
     #[schemars(length(min = 1, max = 32))]
     pub(crate) tasks: Vec<TaskType>,
-    /// In which order things are done. deploy, update and recover begin by themselves, and need not
-    /// be written; all others are started by hand.
+    /// Ordered operations. deploy, update and recover have defaults and start automatically. Other
+    /// plans start manually.
     #[serde(default)]
     #[schemars(length(max = 8))]
     pub(crate) plans: Vec<Plan>,
-    /// How long a task must be healthy and ready before its step goes on.
+    /// How long a task must be healthy and ready before its step advances.
     #[serde(default = "five_seconds")]
     pub(crate) min_healthy_time: Span,
-    /// How a task that failed is tried again.
+    /// Restart backoff for failed tasks.
     #[serde(default)]
     pub(crate) restart: Restart,
 }
@@ -48,30 +48,30 @@ pub(crate) struct Restart {
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct Group {
-    /// Its members are called NAME-0, NAME-1 and so on.
+    /// Group name. Members are named NAME-0, NAME-1 and so on.
     #[schemars(regex(pattern = NAME))]
     pub(crate) name: String,
-    /// How many members it has. Where it had more, the highest go first, one at a time.
+    /// Number of members. Scaling down removes one at a time, highest index first.
     #[serde(default = "one")]
     #[schemars(range(max = 100))]
     pub(crate) count: u32,
-    /// One member is the primary, at first NAME-0, and the others follow it. The group's first task
-    /// with the goal running is its server.
+    /// Enables failover, with NAME-0 as the initial primary. The server is the group's first task
+    /// with the goal running.
     pub(crate) primary: Option<Primary>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Primary {
-    /// How long a server that has ended is tried again before a follower is promoted. One that is
-    /// fenced or gone is not waited for.
+    /// How long to retry an exited server before promoting a follower. Does not apply if it is
+    /// fenced or gone.
     #[serde(default = "ten_seconds")]
     pub(crate) fail_over_after: Span,
-    /// How long a server that is started may not be ready before it is ended for a follower.
+    /// Time for a started server to become ready before it is stopped and a follower is promoted.
     #[serde(default = "two_minutes")]
     pub(crate) ready_within: Span,
-    /// How long the primary may work while a follower is not ready before that is not in sync any
-    /// more. Keep it above the time in which a dead machine is found unreachable.
+    /// How long a follower may be unready while the primary runs before it counts as out of sync.
+    /// Keep this above the time needed to detect an unreachable node.
     #[serde(default = "one_minute")]
     pub(crate) stale_after: Span,
 }
@@ -79,17 +79,17 @@ pub(crate) struct Primary {
 #[derive(Deserialize, JsonSchema)]
 #[schemars(transform = wait_without_end)]
 pub(crate) struct TaskType {
-    /// Tells it from the other tasks of its group.
+    /// A name unique within the group.
     #[schemars(regex(pattern = NAME))]
     pub(crate) name: String,
-    /// The group whose members run it. All tasks of a member are on one machine.
+    /// The group that runs this task. All tasks of a member share a node.
     pub(crate) group: String,
-    /// It is kept running; or it runs to its end for each version of it (finish), or once for the
-    /// data of its member (once).
+    /// Keep running, run to completion for each version (finish), or run once for the member's data
+    /// (once).
     #[serde(default)]
     pub(crate) goal: Goal,
-    /// Whose addresses it is given as it starts: GROUP for the hosts in PEERS_<GROUP>, GROUP:PORT
-    /// for hosts with ports in PEERS_<GROUP>_<PORT>.
+    /// Peer addresses passed at startup: GROUP puts hosts in `PEERS_<GROUP>`, and GROUP:PORT puts
+    /// hosts and ports in `PEERS_<GROUP>_<PORT>`.
     #[serde(default)]
     #[schemars(length(max = 8))]
     pub(crate) peers: Vec<String>,

@@ -7,16 +7,16 @@ use crate::problem::{Field, Problem};
 use crate::quantity::Span;
 use crate::rows::Task;
 
-/// The pauses before a slot is tried again after failures in a row.
+/// Exponential backoff after consecutive failures of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Backoff {
-    /// The first pause.
+    /// Initial delay.
     pub initial: Span,
-    /// By what each further pause is longer.
+    /// Multiplier for each further delay.
     #[schemars(range(min = 1, max = 100))]
     pub factor: f64,
-    /// The longest pause.
+    /// Maximum delay.
     pub max: Span,
 }
 

@@ -21,17 +21,17 @@ use crate::work::Work;
 /// The highest slot.
 const LAST_SLOT: u32 = 1_000_000;
 
-/// How a new version is rolled out.
+/// Rollout strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Rolling {
-    /// How many tasks may be away meanwhile: a number, or a percentage such as "25%". At least 1
-    /// where there is no surge.
+    /// Maximum unavailable tasks: a number, or a percentage such as "25%". At least 1 without
+    /// surge.
     pub max_unavailable: Amount,
-    /// How many new tasks may run beside those that they replace: a number, or a percentage. None
-    /// do where tasks have volumes, or ask for a port by its number.
+    /// Extra tasks allowed during a rollout: a number or a percentage. Tasks with volumes or static
+    /// ports do not surge.
     pub max_surge: Amount,
-    /// How long a new task must be healthy to count.
+    /// How long a new task must be healthy to count as available.
     pub min_healthy_time: Span,
 }
 

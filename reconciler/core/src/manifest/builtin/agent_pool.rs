@@ -13,13 +13,13 @@ pub(crate) fn pool_schema() -> Value {
     };
     json!({
         "title": "AgentPool",
-        "description": "What is expected of some machines. It sets nothing: what differs is drift.",
+        "description": "The expected state of a group of agents. Differences are reported as drift, not corrected.",
         "type": "object", "additionalProperties": false,
         "properties": {
-            "select": patterns("Which agents are meant: those whose attributes are like all of these, such as machine: gpu-*. * stands for any characters, | between alternatives."),
-            "attributes": patterns("What their attributes are to be like."),
+            "select": patterns("Selects agents that match all these attribute patterns, such as `machine: gpu-*`. `*` is a wildcard and | separates alternatives."),
+            "attributes": patterns("Expected attribute patterns."),
             "atLeast": {
-                "description": "How many of them are to be ready.",
+                "description": "Expected number of ready agents.",
                 "type": "integer", "minimum": 0, "maximum": 1_000_000, "default": 0,
             },
         },

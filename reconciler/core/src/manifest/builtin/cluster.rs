@@ -11,29 +11,29 @@ pub(crate) fn cluster_schema() -> Value {
             "type": "object", "additionalProperties": false, "required": ["version", "digest"],
             "properties": {
                 "version": {
-                    "description": "What `kelson version` of that program says.",
+                    "description": "The version that the binary reports.",
                     "type": "string", "maxLength": 64,
                     "pattern": "^[0-9]+\\.[0-9]+\\.[0-9]+([-+][0-9A-Za-z.+-]+)?$",
                 },
-                "digest": {"description": "The sha256 of its file.", "type": "string", "format": "digest"},
+                "digest": {"description": "SHA-256 of the binary.", "type": "string", "format": "digest"},
             },
         })
     };
     let duration = |description: &str, default: &str| json!({"description": description, "type": "string", "format": "duration", "default": default});
     json!({
         "title": "Cluster",
-        "description": "The programs that members and agents run. A cluster has one such object at the most.",
+        "description": "The Kelson binaries that members and agents run. At most one per cluster.",
         "type": "object", "additionalProperties": false, "required": ["kernel"],
         "properties": {
-            "kernel": program("What members run: a program that `kelson cluster upload` has given them."),
-            "agents": program("What agents run, which is never newer. Without it: the same."),
+            "kernel": program("The members' binary, uploaded with `kelson cluster upload`."),
+            "agents": program("The agents' binary, no newer than the members'. Default: the same."),
             "agentsAtOnce": {
-                "description": "How many agents are replaced at a time, once the first has been.",
+                "description": "Number of agents to upgrade at a time, after the first.",
                 "type": "integer", "minimum": 1, "maximum": ClusterSpec::MOST_AT_ONCE, "default": 1,
             },
-            "deadline": duration("How long a machine may take to fetch the program, and again to come back with it.", "5m"),
-            "minHealthyTime": duration("How long it has to stay before its turn is over.", "15s"),
-            "soak": duration("How long the way back stays open once all are replaced.", "1h"),
+            "deadline": duration("Timeout for a node to download the binary, and again to restart.", "5m"),
+            "minHealthyTime": duration("How long a node must stay up to count as upgraded.", "15s"),
+            "soak": duration("How long rollback remains possible after all nodes are upgraded.", "1h"),
         },
     })
 }

@@ -41,12 +41,12 @@ pub fn framework_schema() -> Value {
                 },
             },
             "digest": {
-                "description": "The sha256 of the component. Without it the commit pins the component; with it another component is refused.",
+                "description": "Required SHA-256 of the component. If omitted, the commit pins it.",
                 "type": "string",
                 "format": "digest",
             },
             "namespaces": {
-                "description": "The namespaces that it serves, and those below them. Without it: its own.",
+                "description": "Namespaces to serve, including descendants. Default: its own.",
                 "type": "array",
                 "maxItems": 1000,
                 "uniqueItems": true,
@@ -54,7 +54,7 @@ pub fn framework_schema() -> Value {
                 "default": [],
             },
             "limits": {
-                "description": "What it may use.",
+                "description": "Resource limits.",
                 "type": "object",
                 "additionalProperties": false,
                 "default": {},
@@ -78,17 +78,17 @@ pub fn framework_schema() -> Value {
                 },
             },
             "config": {
-                "description": "Handed to the component, and checked by the schema that it brings.",
+                "description": "Configuration passed to the component and validated against its schema.",
                 "type": "object",
                 "default": {},
             },
             "probation": {
-                "description": "For how long after an upgrade the component before comes back where the new one fails. Without it: 10m.",
+                "description": "Period after an upgrade in which a failure restores the previous component. Default: 10m.",
                 "type": "string",
                 "format": "duration",
             },
             "confirmed": {
-                "description": "The sha256 of a component that is put in force although its dry run fails or ends many tasks.",
+                "description": "SHA-256 of a component to activate even if its dry run fails or stops many tasks.",
                 "type": "string",
                 "format": "digest",
             },
@@ -99,17 +99,17 @@ pub fn framework_schema() -> Value {
 
 fn certified_schema() -> Value {
     json!({
-        "description": "What the component must be certified for, and by whom.",
+        "description": "Certification requirements.",
         "type": "object",
         "additionalProperties": false,
         "required": ["level", "signers", "path"],
         "properties": {
             "level": {
-                "description": "The least that will do.",
+                "description": "Minimum level.",
                 "type": "string", "enum": Level::ALL,
             },
             "signers": {
-                "description": "Whose word counts, as `kelson framework signer` prints them.",
+                "description": "Trusted signers, from `kelson framework signer`.",
                 "type": "array", "minItems": 1, "maxItems": 100,
                 "items": {"type": "string", "pattern": "^ed25519:[0-9a-f]{64}$"},
             },

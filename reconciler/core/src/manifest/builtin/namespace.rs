@@ -17,30 +17,30 @@ use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
 pub(crate) fn namespace_schema() -> Value {
     json!({
         "title": "Namespace",
-        "description": "How much a namespace gets and may hold: `checkout` in the namespace `shop` is shop/checkout, and what stands in `default` is at the top.",
+        "description": "A namespace's share and quota. `checkout` declared in `shop` is shop/checkout; one declared in `default` is top-level.",
         "type": "object",
         "additionalProperties": false,
         "properties": {
             "weight": {
-                "description": "Its share beside its neighbours, where there is not room for all.",
+                "description": "Fair-share weight relative to sibling namespaces.",
                 "type": "integer", "minimum": 1, "maximum": NamespaceSpec::MAX_WEIGHT, "default": 1,
             },
-            "guarantee": amounts("What it gets before anybody gets more than is guaranteed to them."),
-            "limit": amounts("The most that it holds, with all that is below it; of what does not stand here, any amount."),
+            "guarantee": amounts("Guaranteed resources, allocated before any namespace exceeds its guarantee."),
+            "limit": amounts("Quota for the namespace and its descendants. Unlisted resources are unlimited."),
             "enforceLimit": {
-                "description": "Whether tasks are ended where it holds more than its limit: those of the lowest priority first, after a notice, as far as their objects can spare them. Without it: no, and what runs goes on.",
+                "description": "Evicts tasks that exceed the quota, lowest priority first, after a notice and within disruption budgets. Default: false.",
                 "type": "boolean",
             },
             "maxPriority": {
-                "description": "The highest priority that objects in it may ask for, and no more than the namespace around it has. Without it: what that one has, and 0 at the top.",
+                "description": "Maximum priority of its objects, capped by the parent's. Default: inherited, or 0 at the top level.",
                 "type": "integer", "minimum": 0, "maximum": Priority::MOST,
             },
             "preempts": {
-                "description": "Whether tasks of a lower priority give way where its own find no room; only where that is so around it, too. Without it: as around it, and at the top no. Revocable tasks, of a priority below 0, always give way.",
+                "description": "Lets its tasks preempt lower priorities, if the parent also allows it. Default: inherited, or off at the top level. Tasks below priority 0 can always be preempted.",
                 "type": "boolean",
             },
             "reservations": {
-                "description": "Room on agents that nobody else gets, whether it is used or not: for the tasks in it and in all below it.",
+                "description": "Agent capacity reserved for the namespace and its descendants, even when unused.",
                 "type": "array", "maxItems": ReservationWish::MOST,
                 "items": reservation(),
             },
@@ -49,7 +49,7 @@ pub(crate) fn namespace_schema() -> Value {
 }
 
 fn reservation() -> Value {
-    let mut resources = amounts("How much on each of them.");
+    let mut resources = amounts("Resources to reserve on each agent.");
     if let Some(resources) = resources.as_object_mut() {
         resources.remove("default");
         resources.insert("minProperties".to_owned(), json!(1));
@@ -60,15 +60,15 @@ fn reservation() -> Value {
         "required": ["name", "resources"],
         "properties": {
             "name": {
-                "description": "Tells it from the others. With another name it is another one, and its agents are chosen anew.",
+                "description": "A unique name. Changing it selects agents again.",
                 "type": "string", "format": "name",
             },
             "agents": {
-                "description": "On how many agents. They are chosen once, and stay until one is gone.",
+                "description": "Number of agents. A selected agent is kept until it is gone.",
                 "type": "integer", "minimum": 1, "maximum": ReservationWish::MOST_AGENTS, "default": 1,
             },
             "constraints": {
-                "description": "What must hold of them; each says one thing of an attribute.",
+                "description": "Agent constraints, each with one operator on an attribute.",
                 "type": "array", "maxItems": 32, "default": [],
                 "items": constraint(),
             },
@@ -86,16 +86,16 @@ fn constraint() -> Value {
         "oneOf": [{"required": ["is"]}, {"required": ["like"]}, {"required": ["unlike"]}],
         "properties": {
             "attribute": {
-                "description": "The name of an attribute. Every agent has machine, the name of its machine.",
+                "description": "Attribute name. Every agent has the attribute machine, its node name.",
                 "type": "string", "minLength": 1, "maxLength": 256,
             },
-            "is": {"description": "It has this value.", "type": "string", "maxLength": 1024},
+            "is": {"description": "The attribute must equal this value.", "type": "string", "maxLength": 1024},
             "like": {
-                "description": "Its value is like this: * stands for any characters, | stands between alternatives.",
+                "description": "The attribute must match this pattern: * is a wildcard and | separates alternatives.",
                 "type": "string", "minLength": 1, "maxLength": 1024,
             },
             "unlike": {
-                "description": "Its value is not like this, or the agent does not have it.",
+                "description": "The attribute must be absent or not match this pattern.",
                 "type": "string", "minLength": 1, "maxLength": 1024,
             },
         },
@@ -121,7 +121,7 @@ fn amounts(description: &str) -> Value {
         "type": "object", "maxProperties": Amounts::MOST,
         "propertyNames": {"format": "resource"},
         "additionalProperties": {
-            "description": "Of anything else that some agents declare, by its name.",
+            "description": "Amount of a custom resource that agents declare.",
             "type": ["number", "string"], "format": "amount", "minimum": 0,
         },
         "default": {},

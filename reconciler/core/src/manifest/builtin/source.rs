@@ -18,35 +18,35 @@ pub(crate) fn source_schema() -> Value {
     let text = |description: &str| json!({"description": description, "type": "string", "minLength": 1, "maxLength": 1024});
     let own = json!({
         "git": {
-            "description": "The repository. Without branch, tag, commit or semver, the branch that its HEAD names is followed.",
+            "description": "The repository. Tracks its HEAD unless branch, tag, commit or semver is set.",
             "type": "object", "additionalProperties": false, "required": ["url"],
             "properties": {
                 "url": text("https://…, ssh://…, git@host:path or file://…, without a password."),
-                "branch": text("The branch that is followed."),
-                "tag": text("The tag that is followed."),
+                "branch": text("Branch to track."),
+                "tag": text("Tag to track."),
                 "commit": text("The one commit that is applied: 40 hex digits."),
-                "semver": text("A range, such as '>=1.2, <2': the highest tag in it is followed."),
-                "path": text("The folder of the manifests. Without it: kelson/ if it is there, else the top."),
+                "semver": text("Tracks the highest tag in a range, such as '>=1.2, <2'."),
+                "path": text("Manifest directory. Default: kelson/ if it exists, otherwise the root."),
                 "interval": {
-                    "description": "How often the repository is asked, a tenth more or less.",
+                    "description": "Polling interval, with 10% jitter.",
                     "type": "string", "format": "duration", "default": "30s",
                 },
                 "maxBytes": {
-                    "description": "How much the manifests of a commit may have together, up to 512Mi; only a source with every namespace gives it. Without it: 16Mi.",
+                    "description": "Total size limit for a commit's manifests, up to 512Mi. Only a source with access to all namespaces can set it. Default: 16Mi.",
                     "type": "string", "format": "bytes",
                 },
-                "credentials": name("The name of credentials that the members hold."),
+                "credentials": name("Name of credentials stored on the members."),
                 "auth": {
                     "description": "In place of credentials: a secret of the Source's namespace.",
                     "type": "object", "additionalProperties": false, "required": ["secretRef"],
                     "properties": {
                         "secretRef": name("The secret: a token or password for https, a private key for ssh."),
                         "digest": {"description": "The sha256 of the secret's file; filled in from the commit.", "type": "string", "format": "digest"},
-                        "username": text("For https. Without it: git."),
+                        "username": text("For https. Default: git."),
                         "knownHosts": {"description": "For ssh, required: the keys of the server, as lines of known_hosts.", "type": "string", "minLength": 1, "maxLength": 16384},
                     },
                 },
-                "webhook": name("The name of the secret, held by the members, with which its webhooks are signed."),
+                "webhook": name("Name of the webhook signing secret stored on the members."),
                 "webhookSecret": {
                     "description": "In place of webhook: a secret of the Source's namespace.",
                     "type": "object", "additionalProperties": false, "required": ["secretRef"],
@@ -58,29 +58,29 @@ pub(crate) fn source_schema() -> Value {
             },
         },
         "verify": {
-            "description": "Whose signatures count; also for the environments that read this repository. That of --repo has no Source: add it by `kelson source add --signer` instead.",
+            "description": "Commit signature verification, also for environments that read this repository. Instead of --repo, which has no Source, use `kelson source add --signer`.",
             "type": "object", "additionalProperties": false,
             "properties": {
                 "mode": {
-                    "description": "warn tells of a newest commit that nobody of the signers has signed, head holds it, and strict holds it for any such commit since the one that is applied.",
+                    "description": "If the latest commit lacks a trusted signature, warn reports it and head holds it. strict checks every commit since the applied one.",
                     "type": "string", "enum": ["off", "warn", "head", "strict"], "default": "head",
                 },
                 "signers": {
-                    "description": "Public keys: each a line of OpenSSH, or an armoured block of OpenPGP.",
+                    "description": "Public keys, each an OpenSSH line or an armored OpenPGP block.",
                     "type": "array", "maxItems": 64,
                     "items": {"type": "string", "minLength": 1, "maxLength": 16384},
                 },
             },
         },
         "forcePush": {
-            "description": "What becomes of rewritten history, also in the environments that read this repository; always held where verify is head or strict. Without it: hold.",
+            "description": "Handling of force pushes, also for environments that read this repository. Always held if verify is head or strict. Default: hold.",
             "type": "string", "enum": ["hold", "warn", "allow"],
         },
-        "overlay": name("The Overlay whose objects it asks for, in place of the manifests."),
+        "overlay": name("Overlay to deploy instead of the plain manifests."),
     });
     schema(
         "Source",
-        "A repository that the cluster follows.",
+        "A git repository that the cluster tracks.",
         "git",
         own,
     )
@@ -89,15 +89,15 @@ pub(crate) fn source_schema() -> Value {
 /// The JSON Schema of an Environment.
 pub(crate) fn environment_schema() -> Value {
     let own = json!({
-        "overlay": name("The Overlay whose objects it asks for."),
-        "source": name("The Source of this namespace whose repository it reads. Without it: the repository that it stands in."),
-        "after": name("The Environment of this namespace in which a revision has to be healthy first. Without it, the newest revision is followed."),
+        "overlay": name("Overlay to deploy."),
+        "source": name("Source in this namespace that provides the repository. Default: the declaring repository."),
+        "after": name("Environment in this namespace where a revision must be healthy first. If omitted, tracks the latest revision."),
         "soak": {
-            "description": "For how long it has to be healthy there.",
+            "description": "How long the revision must stay healthy there.",
             "type": "string", "format": "duration",
         },
     });
-    let description = "One overlay of a repository, followed as a source of its own.";
+    let description = "A source that deploys one overlay of a repository.";
     schema("Environment", description, "overlay", own)
 }
 
@@ -110,74 +110,74 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
         |description: &str| json!({"description": description, "type": "string", "maxLength": 256});
     let common = json!({
         "may": {
-            "description": "What it may touch; never more than the source that declares it.",
+            "description": "Permissions, limited to those of the declaring source.",
             "type": "object", "additionalProperties": false,
             "properties": {
                 "namespaces": {
-                    "description": "These and below. Without it: its own namespace, or all where that is default.",
+                    "description": "Allowed namespaces and their descendants. Default: its own, or all if declared in default.",
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "format": "namespace"},
                 },
                 "dependOn": {
-                    "description": "Further namespaces, these and below, whose objects it may name in dependsOn: it is told how they do.",
+                    "description": "Further namespaces, with descendants, allowed in dependsOn. This exposes their objects' status.",
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "format": "namespace"},
                 },
                 "urls": {
-                    "description": "The prefixes of the URLs that the Sources below it may have. Without it: any.",
+                    "description": "Allowed URL prefixes for nested Sources. Default: any.",
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "minLength": 1, "maxLength": 1024},
                 },
                 "kinds": {
-                    "description": "* stands for all but Source, Environment, Policy, Framework, Namespace, Cluster and AgentPool, which have to be named. Without it: *.",
+                    "description": "Allowed kinds. `*` excludes Source, Environment, Policy, Framework, Namespace, Cluster and AgentPool, which must be listed. Default: `*`.",
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "pattern": "^(\\*|[A-Z][A-Za-z0-9]{0,62})$"},
                 },
             },
         },
         "apply": {
-            "description": "What an error keeps back: its file, or the whole revision.",
+            "description": "Whether an error blocks its file or the whole revision.",
             "type": "string", "enum": ["isolated", "atomic"], "default": "isolated",
         },
         "approve": {
-            "description": "Whether each plan waits for a person.",
+            "description": "Whether each plan requires manual approval.",
             "type": "string", "enum": ["auto", "manual"], "default": "auto",
         },
         "windows": {
-            "description": "When new revisions are applied. One that denies goes before one that allows; where any allows, all other times are denied.",
+            "description": "Deployment windows. Deny takes precedence. If any allow window exists, all other times are denied.",
             "type": "array", "maxItems": 16,
             "items": {
                 "type": "object", "additionalProperties": false, "required": ["duration"],
                 "oneOf": [{"required": ["allow"]}, {"required": ["deny"]}],
                 "properties": {
-                    "allow": cron("When a time begins in which they are, as cron says it."),
-                    "deny": cron("When a time begins in which they are not."),
-                    "duration": {"description": "How long it lasts.", "type": "string", "format": "duration"},
-                    "timeZone": cron("Such as Europe/Paris. Without it: UTC."),
+                    "allow": cron("Cron expression that starts an allow window."),
+                    "deny": cron("Cron expression that starts a deny window."),
+                    "duration": {"description": "Window duration.", "type": "string", "format": "duration"},
+                    "timeZone": cron("Such as Europe/Paris. Default: UTC."),
                 },
             },
         },
         "notify": {
-            "description": "Who is told what becomes of its revisions.",
+            "description": "Notifications about revisions.",
             "type": "array", "maxItems": 8,
             "items": {
                 "type": "object", "additionalProperties": false, "required": ["to"],
                 "properties": {
-                    "to": name("The name of a receiver that the members hold."),
+                    "to": name("Name of a receiver configured on the members."),
                     "on": {
-                        "description": "Of what. Without it: of everything.",
+                        "description": "Events to send. Default: all.",
                         "type": "array", "maxItems": 16,
                         "items": {"type": "string", "enum": [
                             "applied", "refused", "held", "confirmed", "healthy", "degraded",
                             "overridden", "lifted", "restored", "removed", "edited",
                         ]},
                     },
-                    "template": {"description": "The text, with ${revision} and the like.", "type": "string", "maxLength": 2000},
+                    "template": {"description": "Message template, with variables such as ${revision}.", "type": "string", "maxLength": 2000},
                 },
             },
         },
         "onRemove": {
-            "description": "What becomes of its objects when it goes: they stay as orphans, or, once a person has confirmed, those with `prune: auto` go too.",
+            "description": "When the source is removed, orphan its objects, or delete those with `prune: auto` after confirmation.",
             "type": "string", "enum": ["orphan", "delete"], "default": "orphan",
         },
     });

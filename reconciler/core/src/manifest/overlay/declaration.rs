@@ -36,12 +36,12 @@ pub(crate) fn overlay_schema() -> Value {
         "required": ["op", "path"],
         "properties": {
             "op": {
-                "description": "What is done.",
+                "description": "The operation.",
                 "type": "string", "enum": ["add", "remove", "replace", "move", "copy", "test"],
             },
-            "path": pointer("Where, in the document as it is written: /spec/run/args/0."),
-            "from": pointer("Of move and copy: from where."),
-            "value": {"description": "Of add, replace and test."},
+            "path": pointer("JSON pointer into the document as written: /spec/run/args/0."),
+            "from": pointer("Source path for move and copy."),
+            "value": {"description": "Value for add, replace and test."},
         },
     });
     let patch = json!({
@@ -51,7 +51,7 @@ pub(crate) fn overlay_schema() -> Value {
         "oneOf": [{"required": ["merge"]}, {"required": ["json"]}],
         "properties": {
             "target": {
-                "description": "Which objects, as the bases name them. All that is said here must hold, of one at least.",
+                "description": "Selects objects as named in the bases. At least one must match all conditions.",
                 "type": "object",
                 "additionalProperties": false,
                 "properties": {
@@ -62,7 +62,7 @@ pub(crate) fn overlay_schema() -> Value {
                 },
             },
             "merge": {
-                "description": "A part of a document, laid over it. null removes a field; lists whose items have a name or a path are merged by that.",
+                "description": "A merge patch. null removes a field; list items are merged by name or path if they have one.",
                 "type": "object",
             },
             "json": {
@@ -77,37 +77,37 @@ pub(crate) fn overlay_schema() -> Value {
         "required": ["name"],
         "oneOf": [{"required": ["tag"]}, {"required": ["digest"]}],
         "properties": {
-            "name": text("The image without tag and digest, as one object at least names it."),
-            "tag": text("Its version: it becomes NAME:TAG."),
-            "digest": text("Its content: it becomes NAME@DIGEST."),
+            "name": text("Image name without tag or digest. At least one object must use it."),
+            "tag": text("Sets the image to NAME:TAG."),
+            "digest": text("Sets the image to NAME@DIGEST."),
         },
     });
     json!({
         "title": OVERLAY,
-        "description": "Other manifests, changed for one environment. It is no object, nor are its bases; it counts where an Environment or a Source names it.",
+        "description": "Customizes base manifests for an environment. It and its bases take effect only when an Environment or Source refers to it.",
         "type": "object",
         "additionalProperties": false,
         "required": ["bases"],
         "properties": {
             "bases": {
-                "description": "Manifests, folders of them, or other overlays; from the folder of this file.",
+                "description": "Manifests, directories or other overlays, relative to this file.",
                 "type": "array", "minItems": 1, "maxItems": MAX_BASES,
                 "items": {"type": "string", "minLength": 1, "maxLength": 1024},
             },
             "vars": {
-                "description": "What $(vars.NAME) stands for in bases and in this file.",
+                "description": "Values for $(vars.NAME) in the bases and this file.",
                 "type": "object", "maxProperties": 256,
                 "propertyNames": {"pattern": "^[A-Za-z_][A-Za-z0-9_]*$", "maxLength": 63},
                 "additionalProperties": {"type": ["string", "number", "boolean"], "maxLength": 4096},
             },
             "images": {
-                "description": "Other versions for the fields that are called image, before the patches.",
+                "description": "Version overrides for fields named image, applied before patches.",
                 "type": "array", "maxItems": 256, "items": image,
             },
-            "namespace": text("The namespace of all its objects, whatever the bases say."),
+            "namespace": text("Overrides the namespace of all objects."),
             "labels": labels("Labels for all its objects."),
             "patches": {
-                "description": "Changes of single objects, made in this order.",
+                "description": "Patches, applied in order.",
                 "type": "array", "maxItems": 256, "items": patch,
             },
         },

@@ -15,24 +15,24 @@ use crate::manifest::yaml::tree::{Content, Node};
 pub(crate) fn policy_schema() -> Value {
     json!({
         "title": "Policy",
-        "description": "A rule that objects are held to: those of its namespace and below; in default, all.",
+        "description": "An admission rule for its namespace and descendants, or for all namespaces if declared in default.",
         "type": "object",
         "additionalProperties": false,
         "required": ["rule", "message"],
         "properties": {
             "match": {
-                "description": "Which of those objects it is about. All that is said here must hold.",
+                "description": "Selects objects that match all conditions.",
                 "type": "object",
                 "additionalProperties": false,
                 "default": {},
                 "properties": {
                     "kinds": {
-                        "description": "Of one of these kinds. Without any: of every kind.",
+                        "description": "Kinds to match. Default: all.",
                         "type": "array", "maxItems": 32, "default": [],
                         "items": {"type": "string", "pattern": "^[A-Z][A-Za-z0-9]*$", "maxLength": 63},
                     },
                     "namespaces": {
-                        "description": "In one of these namespaces, or below it.",
+                        "description": "Namespaces to match, including descendants.",
                         "type": "array", "maxItems": 32, "default": [],
                         "items": {"type": "string", "format": "namespace"},
                     },
@@ -44,15 +44,15 @@ pub(crate) fn policy_schema() -> Value {
                 },
             },
             "rule": {
-                "description": "What must be true of `object`, in CEL.",
+                "description": "A CEL expression over `object` that must be true.",
                 "type": "string", "minLength": 1, "maxLength": MAX_LENGTH,
             },
             "action": {
-                "description": "What happens where it is not: the object's file is at fault, or there is a warning.",
+                "description": "Whether a violation rejects the object's file or produces a warning.",
                 "type": "string", "enum": ["deny", "warn"], "default": "deny",
             },
             "message": {
-                "description": "What is said then, for the author of the object.",
+                "description": "Message shown on a violation.",
                 "type": "string", "minLength": 1, "maxLength": 512,
             },
         },

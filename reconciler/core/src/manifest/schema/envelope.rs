@@ -22,10 +22,10 @@ pub(crate) fn envelope_schema() -> Value {
         "additionalProperties": false,
         "required": ["apiVersion", "kind", "metadata", "spec"],
         "properties": {
-            "apiVersion": {"description": "The version of this form.", "const": API_VERSION},
-            "kind": {"description": "What the object is.", "type": "string"},
+            "apiVersion": {"description": "The manifest format version.", "const": API_VERSION},
+            "kind": {"description": "The object's kind.", "type": "string"},
             "metadata": {
-                "description": "What names the object, and how it is treated.",
+                "description": "The object's identity and lifecycle.",
                 "type": "object",
                 "additionalProperties": false,
                 "required": ["name"],
@@ -36,7 +36,7 @@ pub(crate) fn envelope_schema() -> Value {
                         "type": "string", "format": "namespace", "default": "default",
                     },
                     "labels": {
-                        "description": "For people and for searching.",
+                        "description": "Labels for organizing and selecting objects.",
                         "type": "object",
                         "maxProperties": 64,
                         "propertyNames": {"minLength": 1, "maxLength": 128, "pattern": "^[A-Za-z0-9][A-Za-z0-9._/-]*$"},
@@ -46,7 +46,7 @@ pub(crate) fn envelope_schema() -> Value {
                     "lifecycle": lifecycle_schema(),
                 },
             },
-            "spec": {"description": "What is asked for.", "type": "object"},
+            "spec": {"description": "The desired state.", "type": "object"},
         },
     })
 }
@@ -59,9 +59,9 @@ fn lifecycle_schema() -> Value {
         "properties": {
             "kind": {"description": "Its kind.", "type": "string", "maxLength": 63, "pattern": "^[A-Z][A-Za-z0-9]*$"},
             "name": {"description": "Its name.", "type": "string", "format": "name"},
-            "namespace": {"description": "Its namespace, where that is another one.", "type": "string", "format": "namespace"},
+            "namespace": {"description": "Its namespace, if different.", "type": "string", "format": "namespace"},
             "until": {
-                "description": "What is waited for: that it is healthy with what git asks of it, or only that the kernel has that.",
+                "description": "Whether the dependency's desired state must be healthy or only applied.",
                 "type": "string", "enum": ["healthy", "accepted"], "default": "healthy",
             },
         },
@@ -73,47 +73,47 @@ fn lifecycle_schema() -> Value {
         "properties": {
             "path": {"description": "The field, as a JSON pointer: /spec/instances.", "type": "string", "maxLength": 256},
             "owner": {
-                "description": "Who sets it; a * at the end stands for anything. What others set there is drift.",
+                "description": "The allowed writer; a trailing * is a wildcard. Changes by others are drift.",
                 "type": "string", "minLength": 1, "maxLength": 128,
             },
         },
     });
     json!({
-        "description": "When the object is changed, and what happens to it without a manifest and after a change by hand.",
+        "description": "Ordering, pruning and drift settings.",
         "type": "object",
         "additionalProperties": false,
         "default": {},
         "properties": {
             "prune": {
-                "description": "What happens when no manifest wants the object any more: it goes, it goes once a person has confirmed, or it stays.",
+                "description": "When the manifest is removed: delete the object, delete it after confirmation, or keep it.",
                 "type": "string", "enum": ["auto", "confirm", "never"], "default": "auto",
             },
             "drift": {
-                "description": "What happens when the object is changed by hand: it is undone, or reported.",
+                "description": "Whether manual changes are reverted or reported.",
                 "type": "string", "enum": ["enforce", "report"], "default": "enforce",
             },
             "wave": {
-                "description": "Its changes wait until the objects of lower waves of its source are healthy; it is removed before them. Without one it is in wave 0.",
+                "description": "Changes wait until the source's lower waves are healthy. Deletion runs in reverse order. Default: 0.",
                 "type": "integer", "minimum": -1000, "maximum": 1000,
             },
             "dependsOn": {
-                "description": "Objects, of any source, that its changes wait for; it is removed before them.",
+                "description": "Dependencies from any source. Changes wait for them, and the object is deleted before them.",
                 "type": "array", "maxItems": 32, "items": dependency,
             },
             "hook": {
-                "description": "Of a Job: it runs whenever its source changes: before its wave, after all waves, or when something has failed.",
+                "description": "Runs a Job on each change of its source: before its wave, after all waves, or on failure.",
                 "type": "string", "enum": ["before", "after", "onFailure"],
             },
             "movedFrom": {
-                "description": "What a workload was called before. In the same namespace it keeps its tasks and volumes; from another one, the old one goes once this one is healthy.",
+                "description": "The workload's previous identity. Within a namespace it keeps its tasks and volumes. Across namespaces, the old workload is deleted once this one is healthy.",
                 "type": "object", "additionalProperties": false, "minProperties": 1,
                 "properties": {
-                    "name": {"description": "Its name, where that was another one.", "type": "string", "format": "name"},
-                    "namespace": {"description": "Its namespace, where that was another one.", "type": "string", "format": "namespace"},
+                    "name": {"description": "Previous name, if different.", "type": "string", "format": "name"},
+                    "namespace": {"description": "Previous namespace, if different.", "type": "string", "format": "namespace"},
                 },
             },
             "ignore": {
-                "description": "Fields that git sets once, and somebody else from then on.",
+                "description": "Fields that git initializes and another writer then owns.",
                 "type": "array", "maxItems": 16, "items": ignored,
             },
         },

@@ -13,8 +13,8 @@ const MAX_DEPTH: usize = 12;
 /// Markdown: one table of fields for the envelope and one for each kind.
 pub fn reference(kinds: &Kinds) -> String {
     let mut page = String::from(
-        "# Manifests\n\nWritten from the schemas; do not edit.\n\n\
-         Every document of every `.yaml` and `.yml` file has this around its `spec`. A field that is not listed is refused.\n\n",
+        "# Manifests\n\nGenerated from the schemas; do not edit.\n\n\
+         Every document in a `.yaml` or `.yml` file has these common fields. Unknown fields are rejected.\n\n",
     );
     let envelope = envelope_schema();
     table(&mut page, &envelope, "");
@@ -32,7 +32,7 @@ pub fn reference(kinds: &Kinds) -> String {
 }
 
 fn table(page: &mut String, schema: &Value, prefix: &str) {
-    page.push_str("| field | takes | default | |\n|---|---|---|---|\n");
+    page.push_str("| Field | Type | Default | Description |\n|---|---|---|---|\n");
     rows(page, schema, schema, prefix, MAX_DEPTH);
 }
 
