@@ -67,7 +67,7 @@ fn every_error_page_has_its_parts_and_stands_in_its_part_of_the_index() {
         let (id, title) = (code.id(), code.title());
         let page = read(format!("docs/errors/{id}.md"));
         assert_eq!(page.lines().next(), Some(&*format!("# {id}: {title}")));
-        for part in ["\n## Cause\n", "\n## Cure\n", "\n## Example\n"] {
+        for part in ["\n## Cause\n", "\n## Fix\n", "\n## Example\n"] {
             let part_name = part.trim();
             assert!(
                 page.contains(part),

@@ -48,169 +48,169 @@ macro_rules! codes {
 codes! {
     Manifests {
         /// The bytes are not UTF-8.
-        NotUtf8 = "K0101", "A manifest is not UTF-8";
+        NotUtf8 = "K0101", "Invalid UTF-8";
         /// A field that the kind does not have.
-        UnknownField = "K0102", "A field is not known";
+        UnknownField = "K0102", "Unknown field";
         /// A document that no reader of YAML takes.
-        Syntax = "K0103", "A manifest is not valid YAML";
+        Syntax = "K0103", "Invalid YAML";
         /// A tab where YAML wants spaces.
-        Tab = "K0104", "A line is indented with a tab";
+        Tab = "K0104", "Tab in indentation";
         /// One key twice in one mapping.
-        DuplicateKey = "K0105", "A key stands twice";
+        DuplicateKey = "K0105", "Duplicate key";
         /// The file, its depth or its number of values is beyond what is read.
-        TooBig = "K0106", "A manifest is too big";
+        TooBig = "K0106", "Manifest too large";
         /// Aliases that would unfold to too much.
-        Expansion = "K0107", "Aliases unfold to too much";
+        Expansion = "K0107", "Alias expansion too large";
         /// Tags, merge keys, keys that are not text.
-        Unsupported = "K0108", "A form of YAML that manifests do not use";
+        Unsupported = "K0108", "Unsupported YAML feature";
         /// A plain value that YAML readers read differently.
-        Surprise = "K0109", "A value without quotes means different things to different readers";
+        Surprise = "K0109", "Ambiguous unquoted value";
         /// The two readers of this program do not agree on a file.
-        Disagreement = "K0110", "A file can be read in two ways";
+        Disagreement = "K0110", "YAML parsers disagree";
         /// A document that is a list or a single value.
-        NotAnObject = "K0111", "A document is not a mapping";
+        NotAnObject = "K0111", "Document is not a mapping";
         /// A field that must be there is not.
-        MissingField = "K0112", "A field is missing";
+        MissingField = "K0112", "Missing required field";
         /// A value of the wrong type.
-        WrongType = "K0113", "A value is of the wrong type";
+        WrongType = "K0113", "Wrong type";
         /// Another `apiVersion`.
-        ApiVersion = "K0114", "The apiVersion is not known";
+        ApiVersion = "K0114", "Unknown apiVersion";
         /// A kind that no framework brings.
-        UnknownKind = "K0115", "The kind is not known";
+        UnknownKind = "K0115", "Unknown kind";
         /// A name, namespace or port name that is not made of the allowed characters.
-        BadName = "K0116", "A name is not allowed";
+        BadName = "K0116", "Invalid name";
         /// A quantity without its unit, or with another.
-        BadQuantity = "K0117", "A quantity is not readable";
+        BadQuantity = "K0117", "Invalid quantity";
         /// A value outside what is allowed.
-        BadValue = "K0118", "A value is not allowed";
+        BadValue = "K0118", "Invalid value";
         /// None, or more than one, of fields that exclude each other.
-        ExactlyOne = "K0119", "Exactly one of several fields must be there";
+        ExactlyOne = "K0119", "Exactly one field required";
         /// Two documents name the same object.
-        DuplicateObject = "K0120", "Two manifests name the same object";
+        DuplicateObject = "K0120", "Duplicate object";
         /// A manifest refers to a file that the commit does not have.
-        MissingFile = "K0121", "A file that a manifest refers to is not there";
+        MissingFile = "K0121", "Referenced file missing or unusable";
         /// The file is there, and is not the one that the manifest pins.
-        DigestMismatch = "K0122", "A file is not the one that the manifest pins";
+        DigestMismatch = "K0122", "Digest mismatch";
         /// A path that leaves the repository, or names a folder.
-        BadPath = "K0123", "A path names no file of the repository";
+        BadPath = "K0123", "Invalid repository path";
         /// The framework that handles the kind refuses the specification.
-        Rejected = "K0124", "The framework refuses the specification";
+        Rejected = "K0124", "Specification rejected by framework";
         /// A file of the tree that cannot be a manifest.
-        UnreadableFile = "K0125", "A file cannot be read as a manifest";
+        UnreadableFile = "K0125", "Unreadable manifest file";
         /// More faults than are listed.
-        TooManyFaults = "K0126", "More faults than are listed";
+        TooManyFaults = "K0126", "Too many errors";
         /// A `secretRef` that names nothing which the cluster can open there.
-        BadSecret = "K0127", "A secret cannot be used";
+        BadSecret = "K0127", "Unusable secret";
         /// More drift than is listed.
-        TooMuchDrift = "K0128", "More drift than is listed";
+        TooMuchDrift = "K0128", "Drift list truncated";
         /// What is allowed, and is hardly ever meant: a warning.
-        Unlikely = "K0129", "A value is hardly what was meant";
+        Unlikely = "K0129", "Suspicious value";
         /// More is guaranteed in a namespace than it has itself.
-        Overcommitted = "K0130", "More is guaranteed than there is to give";
+        Overcommitted = "K0130", "Guarantees or reservations overcommitted";
         /// An object that its source may not touch.
-        BeyondRights = "K0131", "A source may not touch this";
+        BeyondRights = "K0131", "Source permission denied";
         /// An Overlay that cannot be laid over its bases.
-        BadOverlay = "K0132", "An overlay does not fit its bases";
+        BadOverlay = "K0132", "Overlay cannot be applied";
         /// An object that a Policy denies.
-        PolicyDenies = "K0133", "A policy denies an object";
+        PolicyDenies = "K0133", "Denied by policy";
         /// An object that a Policy warns of: a warning.
-        PolicyWarns = "K0134", "A policy warns of an object";
+        PolicyWarns = "K0134", "Policy warning";
         /// Objects that wait for each other.
-        Cycle = "K0135", "Objects wait for each other";
+        Cycle = "K0135", "Dependency cycle";
         /// A commit without a signature that counts, which is applied all the same: a warning.
-        Unsigned = "K0136", "A commit is not signed by anybody who may";
+        Unsigned = "K0136", "Commit has no trusted signature";
         /// An object that is put back only after a pause, since somebody keeps changing it: a
         /// warning.
-        KeepsDrifting = "K0137", "An object is changed by hand again and again";
+        KeepsDrifting = "K0137", "Repeated drift";
         /// A volume that tasks have, and would not have after a plan: a warning.
-        VolumeLeft = "K0138", "Tasks would start without the data of a volume";
+        VolumeLeft = "K0138", "Volume data would be left behind";
         /// A revision of the environment before that is older than the last one that was promoted:
         /// a warning.
-        OlderNotPromoted = "K0139", "An older commit is not promoted by itself";
+        OlderNotPromoted = "K0139", "Older commit not promoted automatically";
     }
     Requests {
         /// A plan that was made against another state than the present one.
-        StalePlan = "K0301", "The plan was made against another state";
+        StalePlan = "K0301", "Stale plan";
         /// An object, or a seat of a framework, that is not there.
-        NoSuchObject = "K0302", "There is no such object";
+        NoSuchObject = "K0302", "Object not found";
         /// A task that is not there, or that has ended.
-        NoSuchTask = "K0303", "There is no such task, or it has ended";
+        NoSuchTask = "K0303", "Task not found or already finished";
         /// A change by hand that the object's form does not take.
-        UnsettableField = "K0304", "A field cannot be changed so";
+        UnsettableField = "K0304", "Invalid field change";
         /// A request behind which its client has asked for more.
-        TooLate = "K0305", "A request comes too late";
+        TooLate = "K0305", "Request sequence too old";
         /// Parts of a revision that are missing, or that come out of order.
-        NotStaged = "K0306", "A revision is not staged as announced";
+        NotStaged = "K0306", "Staged revision mismatch";
         /// A revision, or a hold of it, that is not there to be confirmed.
-        NotHeld = "K0307", "There is no such held revision";
+        NotHeld = "K0307", "Held revision not found";
         /// A session of an agent that is over, or may not begin.
-        AgentRefused = "K0308", "An agent may not do this";
+        AgentRefused = "K0308", "Agent rejected";
         /// A weight of a namespace beyond what is allowed.
-        BadWeight = "K0309", "This is not a weight";
+        BadWeight = "K0309", "Invalid weight";
         /// A reply that only the kernel itself should see.
-        NotForClients = "K0310", "The kernel gave an answer that is not for clients";
+        NotForClients = "K0310", "Unexpected internal response";
         /// A request over HTTP that says nothing the kernel knows.
-        UnreadableRequest = "K0311", "A request over HTTP cannot be read";
+        UnreadableRequest = "K0311", "Malformed HTTP request";
         /// A kernel that cannot record or compute at the moment.
-        Unavailable = "K0312", "The kernel cannot answer now";
+        Unavailable = "K0312", "Kernel unavailable";
         /// A request that a browser sends for somebody else's page.
-        ForeignPage = "K0313", "A web page of another origin asked";
+        ForeignPage = "K0313", "Cross-origin request rejected";
         /// A request, or what it comes to, beyond a limit of the kernel.
-        TooMuchAtOnce = "K0314", "It is more than is taken at once";
+        TooMuchAtOnce = "K0314", "Request limit exceeded";
         /// A version of the cluster that is not above the present one.
-        ClusterVersion = "K0315", "A cluster's version only goes up";
+        ClusterVersion = "K0315", "Cluster version can only increase";
         /// A command that the cluster's version does not know.
-        NotKnownYet = "K0316", "Not every member knows this yet";
+        NotKnownYet = "K0316", "Cluster version too low";
         /// A request of a client of which nothing is remembered any more.
-        ClientForgotten = "K0317", "A client is not known any more";
+        ClientForgotten = "K0317", "Client session expired";
         /// A cluster without a leader, or a proposal whose outcome is not known.
-        NoLeader = "K0318", "No member leads at the moment";
+        NoLeader = "K0318", "No leader";
         /// A member that may not come, or that is not there.
-        MemberRefused = "K0319", "A member cannot be admitted or changed";
+        MemberRefused = "K0319", "Membership change rejected";
         /// The output of a task that its agent has dropped.
-        OutputGone = "K0320", "The output of a task is not kept any more";
+        OutputGone = "K0320", "Task logs no longer retained";
         /// The output of a task whose agent does not answer.
-        OutputAway = "K0321", "The output of a task cannot be read now";
+        OutputAway = "K0321", "Task logs unavailable";
         /// A program that does not know all that the members of its cluster write.
-        ProgramTooOld = "K0322", "A program is too old for its cluster";
+        ProgramTooOld = "K0322", "Binary too old for the cluster";
         /// A verb that the scheduler does not answer.
-        NoQueryAnswer = "K0330", "A framework does not answer a query";
+        NoQueryAnswer = "K0330", "Framework query or call failed";
         /// An agent that is not there.
-        NoSuchAgent = "K0331", "There is no such agent";
+        NoSuchAgent = "K0331", "Agent not found";
         /// An agent that is said to be gone, and is there.
-        AgentReachable = "K0332", "An agent that can be reached is not gone";
+        AgentReachable = "K0332", "Agent is still connected";
         /// A share of more than all.
-        BadShare = "K0333", "This is not a share";
+        BadShare = "K0333", "Invalid percentage";
         /// An agent that is said to be gone before what is fenced there has ended.
-        FenceOpen = "K0334", "A fenced task may still run";
+        FenceOpen = "K0334", "Fenced task may still be running";
         /// Nobody that the cluster knows: no certificate, no token, or one that does not hold.
-        NotKnown = "K0340", "It is not known who asks";
+        NotKnown = "K0340", "Authentication required";
         /// Somebody whose role does not allow it, or not there.
-        Denied = "K0341", "Whoever asks may not do this";
+        Denied = "K0341", "Permission denied";
         /// A token that does not hold, or is none that may be made.
-        TokenRefused = "K0342", "A token is refused";
+        TokenRefused = "K0342", "Token rejected";
         /// A role that cannot be granted, or that was not.
-        GrantRefused = "K0343", "A role cannot be granted or revoked so";
+        GrantRefused = "K0343", "Invalid role change";
         /// Somebody, or a machine, that is let in no more.
-        LockedOut = "K0344", "Whoever asks is locked out";
+        LockedOut = "K0344", "Identity locked out";
         /// A step from one CA to the next that cannot be taken now.
-        AuthorityRefused = "K0345", "The CA cannot be replaced so now";
+        AuthorityRefused = "K0345", "CA rotation step rejected";
         /// A file or component that is named, and that no quorum of the members holds.
-        BlobMissing = "K0350", "The members do not have a file that is named";
+        BlobMissing = "K0350", "Referenced content not stored";
         /// A volume that is not there.
-        NoSuchVolume = "K0360", "There is no such volume";
+        NoSuchVolume = "K0360", "Volume not found";
         /// A volume that is to go where no object has it, and one has.
-        VolumeOwned = "K0361", "An object has this volume";
+        VolumeOwned = "K0361", "Volume in use";
         /// A source that is not there.
-        NoSuchSource = "K0370", "There is no such source";
+        NoSuchSource = "K0370", "Source not found";
         /// An override that cannot begin or end.
-        OverrideRefused = "K0371", "An override is refused";
+        OverrideRefused = "K0371", "Override rejected";
         /// An object that a source has, and a hand is to set or remove.
-        OwnedBySource = "K0372", "A source has this object";
+        OwnedBySource = "K0372", "Object managed by a source";
         /// A secret that is not opened, or a key that is not made or dropped.
-        SecretRefused = "K0375", "A secret or its key is refused";
+        SecretRefused = "K0375", "Secret or key operation rejected";
         /// A program that is not signed as it has to be, or an upgrade that is not there.
-        UpgradeRefused = "K0380", "A program or a step of an upgrade is refused";
+        UpgradeRefused = "K0380", "Upgrade binary or step rejected";
     }
 }
 

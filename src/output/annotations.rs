@@ -262,10 +262,10 @@ mod tests {
         assert_eq!(
             github(&validation()),
             "::error file=kelson/a b%2Cc.yaml,line=5,col=3,endLine=5,endColumn=11,\
-             title=K0102%3A A field is not known::spec has no field `instnaces`%0A::error::x; \
+             title=K0102%3A Unknown field::spec has no field `instnaces`%0A::error::x; \
              did you mean `instances`?\n\
-             ::error title=K0126%3A More faults than are listed::7 more\n\
-             ::warning file=a.yaml,title=K0129%3A A value is hardly what was meant::a line\n"
+             ::error title=K0126%3A Too many errors::7 more\n\
+             ::warning file=a.yaml,title=K0129%3A Suspicious value::a line\n"
         );
     }
 }
