@@ -1,17 +1,17 @@
 #include <kelson.h>
 
-// What a manifest says, beside `run`, `resources` and all else that any task may say.
+// The kind's own fields, in addition to the task template (`run`, `resources` and so on).
 typedef struct {
     uint32_t count;
 } manifest;
 
 static const kelson_field fields[] = {
     {KELSON_FIELD("count", manifest, count), .by_default = "1", .max = 1000, .is_count = true,
-     .description = "How many tasks are to run."},
+     .description = "Number of tasks to run."},
     {0},
 };
 
-// Called for one workload whenever something about it has changed.
+// Called on every change that affects a workload.
 static void tend(const kelson_work *work) {
     const manifest *spec = work->spec;
     kelson_keep_slots(work, (kelson_slots){.count = spec->count});

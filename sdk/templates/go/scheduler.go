@@ -3,12 +3,12 @@ package main
 
 import kelson "github.com/kelson/kelson/sdk/go"
 
-// MyKind is what a manifest says beside run, resources and all else that a task may have.
+// MyKind holds the kind's own fields, in addition to the task template.
 type MyKind struct {
-	Count int `json:"count" default:"1" min:"0" max:"1000" doc:"How many tasks are to run."`
+	Count int `json:"count" default:"1" min:"0" max:"1000" doc:"Number of tasks to run."`
 }
 
-// Tend is called for one workload whenever something about it has changed.
+// Tend is called on every change that affects a workload.
 func (spec MyKind) Tend(work *kelson.Work) error {
 	kelson.Slots{Count: spec.Count}.Keep(work)
 	return nil

@@ -44,7 +44,7 @@ spec:
 
 /// For machines without python3: `tail` is everywhere, and a running task is a healthy one.
 const IDLE: &str = "\
-# Commit a change to this file and watch it roll out. It runs a program that does nothing, for ever; put yours in its place.
+# Commit a change to this file and watch it roll out. Replace the placeholder command with your own.
 apiVersion: kelson/v1
 kind: Service
 metadata: {name: web}
@@ -62,16 +62,16 @@ const PAGE: &str =
     "<!doctype html>\n<title>web</title>\n<p>Hello. This page came from a commit.</p>\n";
 
 const README: &str = "\
-# What should run
+# Cluster configuration
 
-Every manifest below `kelson/` is one thing that should run. A commit on this branch makes it so.
+The manifests in `kelson/` declare your workloads. Commit to this branch to deploy them.
 
-    kelson dev             # in one terminal: raises everything on this machine and follows this repository
+    kelson dev             # in one terminal: run a local cluster that tracks this repository
     kelson status          # in another one
     kelson tasks
-    kelson drift           # what somebody changed without a commit
-    kelson plan            # what a commit of the files as they are now would change
-    kelson validate        # whether they are valid
+    kelson drift           # show changes made outside git
+    kelson plan            # preview the changes in the working tree
+    kelson validate        # check the manifests
 ";
 
 pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {

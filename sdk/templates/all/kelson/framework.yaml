@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Framework
 metadata:
   name: my-framework
-  # Lets `kelson framework dev` stand in for the component. Take it out where nobody develops.
+  # Lets `kelson framework dev` replace the component. Remove this in production.
   lifecycle: {drift: report}
 spec:
   component: {path: frameworks/my-framework.wasm}

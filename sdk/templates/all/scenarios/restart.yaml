@@ -1,4 +1,4 @@
-# A task that fails is started again, and so are those of a machine that is lost.
+# Failed tasks and tasks on a lost node are replaced.
 steps:
   - agents: {count: 2}
   - apply: {kind: MyKind, name: first, spec: {count: 2}}

@@ -1,4 +1,4 @@
-"""Plays scenarios natively: no build, and `breakpoint()` works."""
+"""Runs scenarios natively: no build, and `breakpoint()` works."""
 
 from pathlib import Path
 

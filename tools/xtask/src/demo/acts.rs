@@ -45,13 +45,13 @@ pub(crate) const ACTS: &[Act] = &[
     },
     Act {
         name: "drift",
-        title: "a change by hand is healed, and reported",
+        title: "manual drift is reverted and reported",
         play: drift_acts::change_by_hand,
         is_played: true,
     },
     Act {
         name: "refusal",
-        title: "a bad commit is refused with its position",
+        title: "an invalid commit is rejected with its file and line",
         play: release_acts::refusal,
         is_played: true,
     },
@@ -63,19 +63,19 @@ pub(crate) const ACTS: &[Act] = &[
     },
     Act {
         name: "jobs",
-        title: "a job is tried again where it fails, and another follows it",
+        title: "a job retries a failed task, then a dependent job runs",
         play: job_acts::jobs,
         is_played: true,
     },
     Act {
         name: "adoption",
-        title: "the agent is killed and comes back to the same processes",
+        title: "the agent is killed, restarts and adopts its tasks",
         play: drift_acts::adoption,
         is_played: true,
     },
     Act {
         name: "fail-over",
-        title: "the leader of three members is killed while a client asks and a commit rolls out",
+        title: "the leader of three members is killed during a rollout under traffic",
         play: fail_over::fail_over,
         is_played: true,
     },

@@ -30,7 +30,7 @@ pub(crate) fn kill(stage: &mut Stage) -> Result<()> {
             Look::NotYet(format!("{tasks:?}"))
         })
     })?;
-    stage.saw("another task took its place and is healthy");
+    stage.saw("the replacement task is healthy");
     let item = drift_item(stage, "the death is in the drift report", |item| {
         item.get("plane").is_some_and(|plane| plane == "placement")
             && item.to_string().contains(&id)
@@ -40,7 +40,7 @@ pub(crate) fn kill(stage: &mut Stage) -> Result<()> {
         .cloned()
         .unwrap_or_default();
     stage.saw(&format!(
-        "kelson drift has it: plane placement, task {id}, by {actor}, {}",
+        "kelson drift reports it: plane placement, task {id}, by {actor}, {}",
         text(&item, "state")
     ));
     settle_here(stage)
@@ -79,7 +79,7 @@ pub(crate) fn change_by_hand(stage: &mut Stage) -> Result<()> {
             .unwrap_or_default()
     };
     stage.saw(&format!(
-        "kelson drift has it, healed: /spec/instances, git asks 3 ({}:{}), somebody set 5",
+        "kelson drift reports it, healed: /spec/instances, 3 in git ({}:{}), manually set to 5",
         origin("file"),
         origin("line")
     ));
@@ -109,7 +109,7 @@ pub(crate) fn adoption(stage: &mut Stage) -> Result<()> {
     {
         bail!("task {dead} died with its agent");
     }
-    stage.saw("the agent is dead, and every task lives");
+    stage.saw("the agent is down and all tasks are still running");
     let back = stage.wait_for("another agent has come", |_| {
         Ok(match stage.dev.agent() {
             Some(new) if new.pid != agent.pid => Look::Found(new.pid),
@@ -122,7 +122,7 @@ pub(crate) fn adoption(stage: &mut Stage) -> Result<()> {
         bail!("the tasks had the process ids {before:?} and now have {after:?}");
     }
     stage.saw(&format!(
-        "another agent ({back}) came and took them over: the same process ids {after:?}"
+        "a new agent ({back}) adopted them with the same process IDs {after:?}"
     ));
     Ok(())
 }

@@ -26,7 +26,7 @@ pub(crate) fn fail_over(stage: &mut Stage) -> Result<()> {
         members.join_agent(&[])?;
     }
     wait_for_agents(&members.cli())?;
-    stage.saw("three members and two agents, each a process, are one cluster");
+    stage.saw("three members and two agents, each a process, form a cluster");
     let first = repo.commit_file(WEB_FILE, web("version 1"), "web")?;
     wait_until(&members.cli(), |now| status::is_settled(now, &first))?;
 
@@ -42,11 +42,11 @@ pub(crate) fn fail_over(stage: &mut Stage) -> Result<()> {
     );
     wait_until(&cli, |now| status::source_is(now, "applied", &commit))?;
     let pid = members.pid(leader).context("the leader has ended")?;
-    println!("   $ kill -9 {pid}      # the member that leads");
+    println!("   $ kill -9 {pid}      # the leader");
     members.kill(leader)?;
     let waited = change(&cli)?;
     stage.saw(&format!(
-        "the next change was answered after {:.1} s, by another leader; in peace that takes {:.1} s",
+        "the next change took {:.1} s under a new leader; normally it takes {:.1} s",
         waited.as_secs_f32(),
         in_peace.as_secs_f32()
     ));
@@ -57,7 +57,7 @@ pub(crate) fn fail_over(stage: &mut Stage) -> Result<()> {
     stage.saw("the commit has rolled out, and all is synced and healthy");
     let visits = all_answered(visitor)?;
     stage.saw(&format!(
-        "a client asked web {} times meanwhile, and no request failed",
+        "a client sent {} requests to web, and none failed",
         visits.answered()
     ));
     Ok(())

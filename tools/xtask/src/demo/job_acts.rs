@@ -39,10 +39,10 @@ pub(crate) fn jobs(stage: &mut Stage) -> Result<()> {
     if !history.contains("3 of 3 done") {
         bail!("gather should be done before report is: {history}");
     }
-    stage.saw("gather.1 failed and was tried again; all three indexes have succeeded");
+    stage.saw("gather.1 failed and was retried; all three indexes succeeded");
     let said = stage.dev.ok(&["logs", "Job/report"])?;
-    stage.saw(&format!("then report ran, and said: {}", said.trim()));
+    stage.saw(&format!("then report ran and printed: {}", said.trim()));
     stage.repo.remove(FILE)?;
-    let commit = stage.commit("the report is read")?;
+    let commit = stage.commit("remove the finished jobs")?;
     stage.settle(&commit).map(drop)
 }

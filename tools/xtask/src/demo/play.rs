@@ -53,12 +53,12 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         }
         let began = Instant::now();
         println!("\n── {} ─ {}", act.name, act.title);
-        (act.play)(&mut stage).with_context(|| format!("the act {:?} was not seen", act.name))?;
-        println!("   seen, after {:.1} s", began.elapsed().as_secs_f32());
+        (act.play)(&mut stage).with_context(|| format!("the act {:?} failed", act.name))?;
+        println!("   passed in {:.1} s", began.elapsed().as_secs_f32());
         played += 1;
     }
     println!(
-        "\ndemo: {played} acts seen in {:.1} s",
+        "\ndemo: {played} acts passed in {:.1} s",
         started.elapsed().as_secs_f32()
     );
     if !is_check {

@@ -55,7 +55,10 @@ pub(crate) fn update(stage: &mut Stage) -> Result<()> {
             visits.answers
         );
     }
-    stage.saw(&format!("a client asked {} times meanwhile and was answered each time, first by version 1, then by version 2", visits.answered()));
+    stage.saw(&format!(
+        "all {} client requests were served, first by version 1, then by version 2",
+        visits.answered()
+    ));
     Ok(())
 }
 
@@ -88,7 +91,7 @@ pub(crate) fn rollback(stage: &mut Stage) -> Result<()> {
             Look::NotYet(web.to_string())
         })
     })?;
-    stage.saw("web is Degraded: RolledBack, and OutOfSync: it runs the version before, git asks for the broken one");
+    stage.saw("web is Degraded: RolledBack, and OutOfSync: it runs the previous version while git specifies the broken one");
     stage.wait_for("only the good version runs", |cli| {
         let tasks = cli.running(WEB)?.len();
         Ok(if tasks == 3 {
@@ -113,17 +116,17 @@ pub(crate) fn rollback(stage: &mut Stage) -> Result<()> {
     if waited.code != Some(1) {
         bail!("kelson wait for the broken revision should exit with 1: {waited}");
     }
-    stage.saw("kelson wait --for synced says at once that this revision was rolled back");
+    stage.saw("kelson wait --for synced reports immediately that this revision was rolled back");
     let visits = all_answered(visitor)?;
     stage.saw(&format!(
-        "a client asked {} times meanwhile and was answered each time by version {version}",
+        "all {} client requests were served by version {version}",
         visits.answered()
     ));
     stage.repo.write(WEB_FILE, manifest)?;
     let fixed = stage.commit("web: back to the version that works")?;
     stage.settle(&fixed)?;
     stage.saw(&format!(
-        "git asks for what runs again ({} is like {}): synced and healthy",
+        "git matches the cluster again ({} restores {}): synced and healthy",
         short(&fixed),
         short(&good)
     ));
@@ -141,7 +144,7 @@ pub(crate) fn refusal(stage: &mut Stage) -> Result<()> {
         .lines()
         .position(|line| line == "  instances: 3")
         .context("no instances in web.yaml")?;
-    let bad = stage.commit("web: a slip of the pen")?;
+    let bad = stage.commit("web: misspell a field")?;
     let error = stage.wait_for("the commit is refused", |cli| {
         let status = cli.status()?;
         let is_of_web = |error: &&Value| {
@@ -181,20 +184,20 @@ pub(crate) fn refusal(stage: &mut Stage) -> Result<()> {
     if validation.code != Some(1) {
         bail!("kelson validate should say no: {validation}");
     }
-    stage.saw("kelson validate says the same, before anybody commits");
+    stage.saw("kelson validate finds the same error without a commit");
     if pids(&stage.dev.running(WEB)?) != pids(&before) {
         bail!("a bad commit changed what runs");
     }
-    stage.saw("what was running still runs");
+    stage.saw("running tasks are unaffected");
     stage.repo.write(WEB_FILE, manifest)?;
-    let fixed = stage.commit("web: mend the slip")?;
+    let fixed = stage.commit("web: fix the typo")?;
     stage.settle(&fixed).map(drop)
 }
 
 /// A deletion → pruned.
 pub(crate) fn prune(stage: &mut Stage) -> Result<()> {
     stage.repo.remove("kelson/visitor-book.yaml")?;
-    let commit = stage.commit("the visitor book is closed")?;
+    let commit = stage.commit("remove visitor-book")?;
     stage.wait_for("visitor-book is gone", |cli| {
         let status = cli.status()?;
         let tasks = cli.running("Service/visitor-book")?;
@@ -206,7 +209,7 @@ pub(crate) fn prune(stage: &mut Stage) -> Result<()> {
         })
     })?;
     stage.settle(&commit)?;
-    stage.saw("visitor-book has no task any more and is gone from the status; web is as it was");
+    stage.saw("visitor-book and its tasks are deleted; web is unchanged");
     Ok(())
 }
 

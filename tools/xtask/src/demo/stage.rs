@@ -27,7 +27,7 @@ impl Stage {
         repo.copy_from(&root.join("examples/quickstart"))?;
         if !crate::shell::has("python3") {
             repo.remove("kelson/pages.yaml")?;
-            println!("   python3 is not here: the service `pages` is left out");
+            println!("   python3 not found: skipping the service `pages`");
         }
         println!("   repository: {}", repo.path().display());
         println!("   $ kelson dev");

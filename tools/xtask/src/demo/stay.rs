@@ -12,7 +12,7 @@ pub(crate) fn run_until_ended(stage: &mut Stage) -> Result<()> {
     let repo = stage.repo.path().display().to_string();
     let programs = kelson_testkit::programs::folder()?;
     println!(
-        "\nThe cluster stays up; Ctrl-C ends it. In another terminal:\n\n  \
+        "\nThe cluster keeps running until Ctrl-C. In another terminal:\n\n  \
          export PATH={}:$PATH KELSON_ADDR={}\n  \
          cd {repo}\n  \
          kelson status -A; kelson tasks -A; kelson drift -A\n  \

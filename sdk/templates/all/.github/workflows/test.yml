@@ -3,7 +3,7 @@ on: [push, pull_request]
 jobs:
   test:
     runs-on: ubuntu-latest
-    # The cluster runs the component that is committed, so that is the one which is tried.
+    # Test the committed component, because that is what the cluster runs.
     env:
       KELSON_COMPONENT: ${{ github.workspace }}/frameworks/my-framework.wasm
     steps:
