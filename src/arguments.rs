@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::output::Output;
 use crate::{commands, processes};
 
-/// Turns machines into one computer that is operated through git.
+/// A cluster manager operated through git.
 #[derive(Debug, Parser)]
 #[command(
     name = "kelson",
