@@ -93,7 +93,7 @@ pub(crate) fn state_home() -> Result<PathBuf> {
 /// The data directory of `dev` for a repository at `repository` (canonical), below `state_home`.
 pub(crate) fn of_repository(state_home: &Path, repository: &Path) -> PathBuf {
     let hash = Sha256::digest(repository.as_os_str().as_encoded_bytes());
-    let name: String = hash.iter().take(8).map(|b| format!("{b:02x}")).collect();
+    let name = hex::encode(hash.get(..8).unwrap_or_default());
     state_home.join("kelson/dev").join(name)
 }
 

@@ -87,7 +87,7 @@ impl Client {
     pub fn new(address: Address) -> std::io::Result<Self> {
         let mut random = [0_u8; 12];
         rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
-        let hex: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(random);
         Ok(Self {
             address,
             name: format!("cli-{hex}"),

@@ -1,7 +1,7 @@
 //! Small files: replaced in one step, read up to a limit.
 
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
@@ -13,27 +13,8 @@ use anyhow::{Context as _, Result, bail};
 /// # Errors
 /// When it cannot be written.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
-    let beside = path.with_file_name(name);
-    let write = || -> std::io::Result<()> {
-        let before = std::fs::metadata(path).ok();
-        // In a working tree, whoever can commit may have put one there.
-        if beside.is_symlink() {
-            std::fs::remove_file(&beside)?;
-        }
-        let mut file = File::create(&beside)?;
-        if let Some(before) = before {
-            file.set_permissions(before.permissions())?;
-        }
-        file.write_all(content)?;
-        file.sync_all()?;
-        std::fs::rename(&beside, path)?;
-        // A bare name has an empty one.
-        let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    kelson_durable::replace(path, content, kelson_durable::Mode::Preserve)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Makes a folder that its owner alone may read, where there is none yet: specifications and keys

@@ -233,8 +233,9 @@ impl Replacing {
             let fetched = fetch(client, program, &coming).await;
             // On a full disk it would keep the room that everything else needs.
             fetched.inspect_err(|_| drop(std::fs::remove_file(&coming)))?;
-            tokio::fs::rename(&coming, &file).await?;
-            File::open(&place).await?.sync_all().await?;
+            let target = file.clone();
+            let renamed = spawn_blocking(move || kelson_durable::rename(&coming, &target));
+            renamed.await.map_err(io::Error::other)??;
         }
         let Abilities { version, supports } = try_out(&file).await?;
         let works_with = |cluster: &u32| (supports.oldest..=supports.newest).contains(cluster);

@@ -14,22 +14,11 @@ const BYTES: usize = 20;
 pub struct ParseObjectIdError;
 
 fn parse(text: &str) -> Result<[u8; BYTES], ParseObjectIdError> {
-    let digits = text.as_bytes();
-    if digits.len() != BYTES * 2 {
-        return Err(ParseObjectIdError);
-    }
-    let mut raw = [0; BYTES];
-    for (byte, pair) in raw.iter_mut().zip(digits.chunks_exact(2)) {
-        for digit in pair {
-            let value = char::from(*digit).to_digit(16).ok_or(ParseObjectIdError)?;
-            *byte = (*byte << 4) | u8::try_from(value).map_err(|_| ParseObjectIdError)?;
-        }
-    }
-    Ok(raw)
+    hex::FromHex::from_hex(text).map_err(|_| ParseObjectIdError)
 }
 
 fn write(raw: &[u8], out: &mut fmt::Formatter<'_>) -> fmt::Result {
-    raw.iter().try_for_each(|byte| write!(out, "{byte:02x}"))
+    out.write_str(&hex::encode(raw))
 }
 
 /// Names the content of a file: two files with one `BlobId` have the same bytes, in any commit and

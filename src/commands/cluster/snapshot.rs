@@ -75,7 +75,7 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                 drop(std::fs::remove_file(&part));
             }
             let saved = saved?;
-            std::fs::rename(&part, file)
+            kelson_durable::rename(&part, file)
                 .with_context(|| format!("cannot write {}", file.display()))?;
             for digest in &saved.missing {
                 say(&format!("{digest} could not be had, and is not in it"));
