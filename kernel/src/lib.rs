@@ -40,6 +40,7 @@ mod simulation;
 #[path = "../tests/support/mod.rs"]
 mod support;
 mod trust;
+mod version;
 
 pub use attendance::run_attendance;
 pub use authorities::run_authorities;
@@ -51,8 +52,9 @@ pub use kelson_kernel_raft as raft;
 pub use kelson_kernel_runtime::wall_clock::WallClock;
 pub use kelson_kernel_runtime::watchdog::{Heart, Hearts};
 pub use kernel::{BuiltIn, Kernel, KernelConfig, KernelError, Place};
-pub use members::{AdmitError, MembersError, SUPPORTS, VERSION, run_record};
+pub use members::{AdmitError, MembersError, SUPPORTS, run_record};
 pub use metrics::Metrics;
 pub use proposing::SubmitError;
 pub use secrets::{Unopened, run_keys};
 pub use trust::{Believed, SecureDialer, Trust};
+pub use version::version;

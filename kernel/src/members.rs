@@ -36,11 +36,6 @@ use crate::leader::{DutyEnd, Tenure};
 use crate::proposing::SubmitError;
 use kelson_kernel_raft::{ChangeError, MemberView, Role};
 
-/// The version of this program; of the one that tests upgrade to, a higher one.
-pub const VERSION: &str = match cfg!(feature = "faults") {
-    true => "1000.0.0",
-    false => env!("CARGO_PKG_VERSION"),
-};
 /// Which versions of the cluster this program can work with.
 pub const SUPPORTS: Supports = Supports {
     oldest: 0,
@@ -179,7 +174,7 @@ impl Kernel {
         MemberDescription {
             name: place.name.clone(),
             address: place.address.clone(),
-            version: VERSION.to_owned(),
+            version: crate::version().to_owned(),
             supports: SUPPORTS,
         }
     }

@@ -8,16 +8,16 @@ use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::print;
 
-pub(crate) use kelson_kernel::VERSION;
-
 /// What may be typed behind `version`.
 #[derive(Debug, Args)]
 pub(crate) struct Version {}
 
 pub(crate) fn run(_: &Version, context: &Context) -> Result<Exit> {
     let answer = VersionAnswer {
-        version: VERSION.to_owned(),
+        version: kelson_kernel::version().to_owned(),
     };
-    print(context.format(), &answer, |_| format!("kelson {VERSION}\n"))?;
+    print(context.format(), &answer, |_| {
+        format!("kelson {}\n", kelson_kernel::version())
+    })?;
     Ok(Exit::Done)
 }

@@ -24,7 +24,6 @@ use super::loopback::ensure_loopback;
 use super::ranges::{DEFAULT, parse_range};
 use super::supplies::{parse_devices, parse_resource};
 use crate::commands::security::login::parse_token;
-use crate::commands::version::VERSION;
 use crate::exit::{Exit, Failure};
 
 /// Where the kernel is when nobody says otherwise.
@@ -252,7 +251,7 @@ async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOr
         tasks: arguments.kept_outputs,
         bytes: arguments.kept_output_bytes.0,
     };
-    config.version = VERSION.to_owned();
+    config.version = kelson_kernel::version().to_owned();
     config.authorities = authorities;
     let at_signal = if arguments.stop_tasks {
         ShutdownMode::StopTasks

@@ -15,7 +15,6 @@ use kelson_trust::{
 
 use super::place::{Certified, LOG};
 use super::whereabouts::Whereabouts;
-use crate::commands::version::VERSION;
 use crate::exit::{Exit, Failure};
 
 /// By what a machine joins.
@@ -72,7 +71,7 @@ pub(super) async fn join_as_member(
     let description = MemberDescription {
         name: own.name.clone(),
         address: own.address.clone(),
-        version: VERSION.to_owned(),
+        version: kelson_kernel::version().to_owned(),
         supports: SUPPORTS,
     };
     if let Some(objection) = description.objection() {

@@ -41,7 +41,6 @@ use super::dev::{
     Happened, Part, Voice, address_of, ending, flag, open_source, run_narrator, run_notes,
 };
 use super::ending::Endings;
-use crate::commands::version::VERSION;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tint, now};
@@ -220,7 +219,7 @@ async fn simulate(
         address: client.address().to_string(),
         pid: std::process::id(),
         agents: arguments.agents,
-        version: VERSION,
+        version: kelson_kernel::version(),
     };
     let dies = async {
         match &mut own {

@@ -50,12 +50,17 @@ fn events(cli: &Cli, reason: &str) -> Vec<String> {
 
 #[test]
 fn a_commit_upgrades_a_member_and_an_agent_in_place_and_a_program_that_fails_halts_it() {
-    upgrade(1, false);
+    upgrade(1, false, Newer::ClusterVersion);
+}
+
+#[test]
+fn a_commit_upgrades_to_a_release_of_the_same_cluster_version() {
+    upgrade(1, false, Newer::Release);
 }
 
 #[test]
 fn commits_upgrade_three_members_and_take_them_back_until_that_has_soaked() {
-    upgrade(3, true);
+    upgrade(3, true, Newer::ClusterVersion);
 }
 
 #[test]
@@ -102,12 +107,26 @@ fn a_program_that_hangs_on_trial_is_killed_and_one_whose_trial_is_over_is_not() 
     }
 }
 
+/// What is newer about the binary that a cluster upgrades to.
+#[derive(PartialEq)]
+enum Newer {
+    Release,
+    /// The release and the cluster version, which takes a second build.
+    ClusterVersion,
+}
+
 /// Takes so many members and an agent to the newer build; with `goes_back`, back and there again.
-fn upgrade(count: usize, goes_back: bool) {
+fn upgrade(count: usize, goes_back: bool, newer: Newer) {
     let desk = tempfile::tempdir().unwrap();
     let on_desk = |name: &str| desk.path().join(name);
     let old = stripped(&programs::kelson().unwrap(), on_desk("old"));
-    stripped(&programs::faulty_kelson().unwrap(), on_desk("new"));
+    match newer {
+        Newer::Release => programs::restamp(&stripped(&old, on_desk("new")), "1000.0.0").unwrap(),
+        Newer::ClusterVersion => drop(stripped(
+            &programs::faulty_kelson().unwrap(),
+            on_desk("new"),
+        )),
+    }
     std::fs::write(on_desk("foreign"), b"\x7fELF for another machine").unwrap();
     std::fs::write(on_desk("dying"), DYING).unwrap();
     let offline = Cli::new(&old, None, desk.path());
@@ -186,8 +205,10 @@ fn upgrade(count: usize, goes_back: bool) {
     succeeds(commit(&after, "1h"));
     all_run(&members, &after);
     assert_eq!(events(&cli, "MemberUpgraded").len(), count);
-    let too_early = note(&members, 0, "too early");
-    assert_eq!(too_early.as_deref(), Some(Code::NotKnownYet.id()));
+    if newer == Newer::ClusterVersion {
+        let too_early = note(&members, 0, "too early");
+        assert_eq!(too_early.as_deref(), Some(Code::NotKnownYet.id()));
+    }
 
     // The way back is open.
     if let Some(before) = &before {
@@ -197,7 +218,9 @@ fn upgrade(count: usize, goes_back: bool) {
 
     // After the soak it is not.
     succeeds(commit(&after, "0s"));
-    assert_eq!(note(&members, 0, "in time"), None);
+    if newer == Newer::ClusterVersion {
+        assert_eq!(note(&members, 0, "in time"), None);
+    }
     fails(commit(&foreign, "0s"), "is older than 1000.0.0");
     succeeds(commit(&after, "0s"));
 

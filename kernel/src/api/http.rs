@@ -668,7 +668,7 @@ async fn info(Shared(kernel): Shared<Kernel>) -> Answered {
     let hash = kernel.checkpoints().hash_of(state.clone()).await;
     reply(MemberInfo {
         cluster: state.cluster.clone(),
-        version: crate::VERSION.to_owned(),
+        version: crate::version().to_owned(),
         index: state.index,
         term: kernel.member().term(),
         state_hash: hash.to_string(),

@@ -19,7 +19,6 @@ use kelson_trust::Signer;
 use serde_json::json;
 
 use crate::arguments::Arguments;
-use crate::commands::version::VERSION;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{emit, print, say};
@@ -96,7 +95,7 @@ pub(crate) async fn run(arguments: &Cluster, context: &Context) -> Result<Exit> 
         ClusterVerb::Try { arguments } => {
             Arguments::try_parse_from(arguments)?;
             emit(&serde_json::to_string(&Abilities {
-                version: VERSION.to_owned(),
+                version: kelson_kernel::version().to_owned(),
                 supports: SUPPORTS,
             })?)?;
         }

@@ -25,7 +25,6 @@ use super::narrate::{run_narrator, run_notes};
 use super::part::{Happened, Part, ending};
 use super::port::ensure_free;
 use super::voice::Voice;
-use crate::commands::version::VERSION;
 use crate::context::Context;
 use crate::dev_directory::Ready;
 use crate::exit::{Exit, Failure};
@@ -148,7 +147,7 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
         repository,
         branch: source.branch().to_owned(),
         agent,
-        version: VERSION.to_owned(),
+        version: kelson_kernel::version().to_owned(),
     };
     directory.say_ready(&ready)?;
     voice.ready(&ready)?;

@@ -1,6 +1,7 @@
 //! Where the programs that tests start are.
 
 use std::ffi::OsString;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -20,8 +21,23 @@ pub fn kelson() -> Result<PathBuf> {
     find("kelson", "kelson")
 }
 
-/// The `kelson` that can be told to fail at named places, and that is one version newer than the
-/// other; built now if it has not been.
+/// Makes a copy of `kelson` report another release version.
+///
+/// # Errors
+/// When the file has no version stamp, the version does not fit, or the file cannot be written.
+pub fn restamp(copy: &Path, version: &str) -> Result<()> {
+    const MARKER: &str = "kelson-version-stamp=";
+    const WIDTH: usize = env!("CARGO_PKG_VERSION").len() + 8;
+    anyhow::ensure!(version.len() <= WIDTH, "\"{version}\" is too long");
+    let content = std::fs::read(copy)?;
+    let offset = memchr::memmem::find(&content, MARKER.as_bytes()).context("no version stamp")?;
+    let file = std::fs::File::options().write(true).open(copy)?;
+    let stamp = format!("{MARKER}{version:WIDTH$}");
+    Ok(file.write_all_at(stamp.as_bytes(), u64::try_from(offset)?)?)
+}
+
+/// A `kelson` of the next cluster version, built now if it is missing. That is a second build of
+/// the kernel, so tests that use it belong to the slow suite `upgrade`.
 ///
 /// # Errors
 /// When it cannot be built.
