@@ -28,16 +28,14 @@ pub(super) fn decode_entry(bytes: &[u8]) -> Result<Decoded, CodecError> {
     if envelope.version != VERSION {
         return Err(CodecError::Version(envelope.version));
     }
-    // As a state is read: each further type of reader is megabytes of code.
-    let body: &mut dyn Read = &mut envelope.body.as_slice();
     Ok(Decoded {
-        entry: rmp_serde::from_read(body)?,
+        entry: kelson_format_v1::read_entry(&mut envelope.body.as_slice())?,
         since: 0,
     })
 }
 
 /// Reads a state, behind the head of its snapshot.
 pub(super) fn read_state(from: &mut dyn Read) -> Result<State, CodecError> {
-    let records: Records = rmp_serde::from_read(from)?;
+    let records: Records = kelson_format_v1::read_records(from)?;
     Ok(State::from(records))
 }

@@ -45,10 +45,7 @@ fn most_taken(run: impl FnOnce()) -> usize {
 }
 
 fn unhex(hex: &str) -> Vec<u8> {
-    let pairs = (0..hex.len()).step_by(2);
-    pairs
-        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-        .collect()
+    hex::decode(hex).unwrap()
 }
 
 /// Reads every truncation, every flip of a bit, every byte set to its highest, and strange ends.

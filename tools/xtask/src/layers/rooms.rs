@@ -57,6 +57,7 @@ pub(crate) const ROOMS: &[Room] = &[
     room(
         "kelson-kernel",
         &[
+            "kelson-format-v1",
             "kelson-kernel-raft",
             "kelson-kernel-runtime",
             "kelson-model",
@@ -121,6 +122,7 @@ pub(crate) const ROOMS: &[Room] = &[
     // the result: it imports none of them.
     room("kelson-plugins-bundle", &["kelson-plugins-builder"]),
     room("kelson-plugins-builder", &[]),
+    room("kelson-format-v1", &["kelson-state"]),
     room("kelson-durable", &[]),
     room("kelson-sdk", &[]),
     room("kelson-sdk-bindings", &[]),

@@ -27,14 +27,11 @@ fn lines(text: &str) -> BTreeMap<(String, u32), String> {
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 pub(crate) fn unhex(hex: &str) -> Vec<u8> {
-    let pairs = (0..hex.len()).step_by(2);
-    pairs
-        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-        .collect()
+    hex::decode(hex).unwrap()
 }
 
 /// Compares what is written now with the lines of a file, and says which lines are missing or
