@@ -24,6 +24,7 @@ pub(super) fn translate(mut rest: &str) -> Option<String> {
                 '\\' => out.push_str(r"[\]"),
                 escaped => out.extend(['\\', escaped]),
             },
+            '/' if rest.starts_with('/') => return None,
             '{' | '}' => out.extend(['\\', next]),
             '*' if rest.starts_with("**") => {}
             '[' => out.push_str(&class(&mut rest)?),
