@@ -120,6 +120,15 @@ impl Members {
         Members::found(new_folder()?, program.to_owned(), &init, args, count)
     }
 
+    /// Bootstraps a cluster of `count` members that run this binary and track a repository.
+    ///
+    /// # Errors
+    /// As [`Members::raise`].
+    pub fn of_binary(program: &Path, repo: &Path, count: usize) -> Result<Members> {
+        let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
+        Members::found(new_folder()?, program.to_owned(), &[], args, count)
+    }
+
     fn found(
         folder: TempDir,
         program: PathBuf,

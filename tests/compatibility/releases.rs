@@ -1,0 +1,118 @@
+//! Runs each scenario of `scripts/observe.py` on the current build, and compares the result with
+//! what the same scenario recorded of each release.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use kelson_testkit::{compiled, processes, programs};
+use serde_json::Value;
+
+use crate::difference::losses;
+
+/// The deadline of every wait; it allows for a busy machine.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(180);
+
+/// The root of the checkout.
+pub(crate) fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The fixture directory of each release.
+pub(crate) fn releases() -> Vec<PathBuf> {
+    let entries = fs::read_dir(root().join("tests/compatibility/fixtures")).unwrap();
+    let all: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
+    assert!(!all.is_empty(), "there are no fixtures");
+    all
+}
+
+pub(crate) fn read_json(file: &Path) -> Value {
+    serde_json::from_slice(&fs::read(file).unwrap()).unwrap()
+}
+
+fn observe(scenario: &str, release: &Path) -> Value {
+    let work = tempfile::tempdir().unwrap();
+    compiled::share_as_cache(&work.path().join("cache")).unwrap();
+    let output = Command::new("python3")
+        .arg("-B")
+        .arg(root().join("tests/compatibility/scripts/observe.py"))
+        .arg(scenario)
+        .arg(programs::kelson().unwrap())
+        .args([root(), release, work.path()])
+        .output();
+    processes::kill_all(work.path(), DEADLINE).unwrap();
+    assert!(output.is_ok(), "cannot run python3: {output:?}");
+    let output = output.unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{scenario} failed:\n{stderr}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn assert_compatible(scenario: &str) {
+    for release in releases() {
+        let file = release.join(format!("{scenario}.json"));
+        let lost = losses("", &read_json(&file), &observe(scenario, &release));
+        assert!(
+            lost.is_empty(),
+            "incompatible with {}:\n{}",
+            file.display(),
+            lost.join("\n")
+        );
+    }
+}
+
+#[test]
+fn no_command_flag_or_environment_variable_is_lost() {
+    assert_compatible("commands");
+}
+
+#[test]
+fn no_manifest_field_is_lost_and_no_default_changes() {
+    assert_compatible("manifests");
+}
+
+#[test]
+fn no_sdk_loses_a_public_name_or_changes_a_signature() {
+    assert_compatible("sdks");
+}
+
+#[test]
+fn released_wit_versions_are_frozen_and_their_schemas_only_grow() {
+    assert_compatible("wit");
+}
+
+#[test]
+fn a_released_cluster_version_replays_to_the_same_hash_and_encodes_to_the_same_bytes() {
+    assert_compatible("encoding");
+}
+
+#[test]
+fn a_released_component_loads_and_its_recording_replays() {
+    assert_compatible("component");
+}
+
+#[test]
+fn a_kernel_opens_a_released_log_with_released_credentials() {
+    assert_compatible("log");
+}
+
+#[test]
+fn a_kernel_opens_a_released_snapshot() {
+    assert_compatible("snapshot");
+}
+
+#[test]
+fn a_released_backup_restores() {
+    assert_compatible("backup");
+}
+
+#[test]
+fn no_route_json_field_or_exit_code_is_lost() {
+    assert_compatible("api");
+}
+
+#[test]
+fn a_released_agent_resumes_with_its_volume_and_secret_and_a_saved_plan_applies() {
+    assert_compatible("resume");
+}
