@@ -2,8 +2,8 @@
 //!
 //! What a turn may say and what an entry of the log holds are one number. Whoever collects wishes
 //! counts them here, so that a turn that is complete always fits its entry. In an entry most rows
-//! take far less (`kernel/state/src/codec/turn.rs`): the prices are what they take where nothing is alike, and are
-//! held against that form.
+//! take far less (`kernel/state/src/codec/turn.rs`): the prices are what they take where nothing is
+//! alike, and are held against that form.
 
 use crate::outcome::{Demand, Op, Operation, StateWrite};
 

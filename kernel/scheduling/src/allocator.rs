@@ -17,11 +17,10 @@
 //! another order, the last may be refused. So may a task whose disk a volume has grown into since
 //! it was offered.
 //!
-//! `filling.rs` says whose turn it is, `capacity_index.rs` knows what agents have left and for whom,
-//! `pools.rs` which of them suit a template, `kernel/state/src/placement/domains.rs` what tasks must have in common or apart,
-//! `search.rs` finds the agents for one demand, `precedence.rs` says for which one room is held
-//! back, `gangs.rs` does that, `kernel/state/src/placement/victims.rs` says who gives way where there is none, and
-//! `backfill.rs` who may go there meanwhile.
+//! `filling.rs` picks the next seat, `capacity_index.rs` orders agents by free capacity, `pools.rs`
+//! filters them by constraints, and `search.rs` finds agents for one demand. `precedence.rs` picks
+//! the demand for which `gangs.rs` holds capacity, and `backfill.rs` uses agents on which a
+//! preemption is in progress. Constraints and victim selection are in [`kelson_state::placement`].
 
 mod backfill;
 mod capacity_index;

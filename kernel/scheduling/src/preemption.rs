@@ -4,11 +4,11 @@
 //! priority stands in a line, and each look takes demands from the lines in turn, from new ones
 //! first. Those that find no room anywhere are held against some of the agents that suit them;
 //! where least harm is done, a command asks for room. *Guarantees:* who gives way is found out once
-//! more when that is applied (`kernel/state/src/command/tasks/preempt.rs`); nobody does where room is on its way, nor for
-//! a part of the tasks that start together; a long line keeps no other waiting. Who has left room
-//! that was made for it gets none made for a while, ever longer. *Caveats:* a look takes
-//! [`MOST_DEMANDS`] demands and for each [`MOST_AGENTS`] agents. The next one goes on behind them,
-//! so that what is best among them need not be the best of all.
+//! more when that is applied (`kernel/state/src/command/tasks/preempt.rs`); nobody does where room
+//! is on its way, nor for a part of the tasks that start together; a long line keeps no other
+//! waiting. Who has left room that was made for it gets none made for a while, ever longer.
+//! *Caveats:* a look takes [`MOST_DEMANDS`] demands and for each [`MOST_AGENTS`] agents. The next
+//! one goes on behind them, so that what is best among them need not be the best of all.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

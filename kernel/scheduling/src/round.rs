@@ -10,9 +10,9 @@
 //! call waits. *Assumes:* one leader, which hands the same memory to every call and tells it once
 //! how each turn ended. *Caveats:* a demand for more than a part of what is free is offered nothing
 //! while other seats look at workloads that are new or have changed, and where that takes long its
-//! seat has no turn (`demand_grace.rs`). A turn that says nothing writes no entry, so that no cursor
-//! moves before the next turn that counts, of whichever seat, moves the common one: what was shown
-//! in between is shown once more by the next leader. A seat whose turns are void, or whose
+//! seat has no turn (`demand_grace.rs`). A turn that says nothing writes no entry, so that no
+//! cursor moves before the next turn that counts, of whichever seat, moves the common one: what was
+//! shown in between is shown once more by the next leader. A seat whose turns are void, or whose
 //! component is still being loaded, holds the common cursor back; the others then have their own.
 
 mod changes;

@@ -2,7 +2,7 @@
 //!
 //! *Flow:* whoever takes a question knows who asks ([`Who`]) and holds that against the rules
 //! before anything is answered or proposed; an entry carries the revision of these rules, and
-//! `apply` refuses it where they have changed meanwhile ([`Asked`]). *Guarantees:* what nobody may
+//! `apply` refuses it where they have changed meanwhile (`Asked`). *Guarantees:* what nobody may
 //! do is refused, and a right that was taken away is gone from the next entry on. *Assumes:*
 //! whoever takes the question has checked certificates and secrets.
 

@@ -4,11 +4,11 @@
 //! A clone costs nothing. What is stored are the [`Records`]; a [`State`] is these and what is
 //! derived from them: who changed when (`state/journal.rs`), which tasks belong to whom
 //! (`state/task_index.rs`), who is meant by a kind or a token (`state/directory.rs`), what holds
-//! for namespaces (`state/namespaces.rs`) and who comes first (`state/priorities.rs`). Rows are written in
-//! `state/write.rs`, what they take is accounted in `state/ledger.rs`, and what tasks and
-//! schedulers say to each other waits by the rules of `state/task_messages.rs`, which keep the derived
-//! parts in step. Commands call these, or what several of them share (`lifecycle/`), and touch no
-//! map themselves.
+//! for namespaces (`state/namespaces.rs`) and who comes first (`state/priorities.rs`). Rows are
+//! written in `state/write.rs`, what they take is accounted in `state/ledger.rs`, and what tasks
+//! and schedulers say to each other waits by the rules of `state/task_messages.rs`, which keep the
+//! derived parts in step. Commands call these, or what several of them share (`lifecycle/`), and
+//! touch no map themselves.
 
 mod access_rules;
 mod agent_loss;

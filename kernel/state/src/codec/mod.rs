@@ -1,4 +1,4 @@
-//! Forms: how entries, replies and rows of the state stand as bytes.
+//! The binary encoding of entries, replies and rows. The encoding of one type is its *form*.
 //!
 //! *What it decides:* one strict, positional, little binary form for everything that outlives the
 //! program that wrote it. Numbers are varints, lists and texts say their length, and a short text

@@ -1,4 +1,4 @@
-//! Enforcement: which tasks end where a namespace holds more than its limit, and asks for that.
+//! Quota enforcement: selects the tasks to evict from a namespace that exceeds an enforced limit.
 //!
 //! *Flow:* the leader looks again and again while some namespace asks for it, and has an entry give
 //! notice (`command/tasks/enforce_limit.rs`); what becomes of that is in `lifecycle/claims.rs`.

@@ -71,8 +71,8 @@ impl MemberRecord {
 pub struct NamespaceRecord {
     /// Its weight in fair share, where no manifest says another one.
     pub weight: u32,
-    /// What its own tasks hold; [`State::held_in`](crate::state::State::held_in) says what those below it
-    /// hold as well.
+    /// What its own tasks hold; [`State::held_in`](crate::state::State::held_in) says what those
+    /// below it hold as well.
     pub used: Resources,
 }
 

@@ -1,9 +1,9 @@
 //! Wall time, as a state has it: cluster time, counted from the wall time at which that was 0.
 //!
-//! No entry tells that time passes. One does (`command/cluster/set_clock.rs`) where a clock was set, or
-//! where cluster time stood still because nobody led. So the wall time of a moment follows from the
-//! state and the cluster time of that moment, for whoever asks: a turn, the same turn once more
-//! under another leader, or a preview. Unlike cluster time it may go back.
+//! No entry tells that time passes. One does (`command/cluster/set_clock.rs`) where a clock was
+//! set, or where cluster time stood still because nobody led. So the wall time of a moment follows
+//! from the state and the cluster time of that moment, for whoever asks: a turn, the same turn once
+//! more under another leader, or a preview. Unlike cluster time it may go back.
 
 use kelson_model::time::{ClusterTime, WallTime};
 

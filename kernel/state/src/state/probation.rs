@@ -1,9 +1,9 @@
 //! Probation: the first while of a new component, in which the one before it can come back.
 //!
-//! *Flow:* `command/frameworks/upgrade_framework.rs` begins it and sets the pairs of each seat aside;
-//! `command/frameworks/end_probation.rs` drops them, or puts them back with the component before.
-//! *Guarantees:* it lasts until each seat has had a turn that counts, and that first turn ends no
-//! more tasks than the dry run has foretold.
+//! *Flow:* `command/frameworks/upgrade_framework.rs` begins it and sets the pairs of each seat
+//! aside; `command/frameworks/end_probation.rs` drops them, or puts them back with the component
+//! before. *Guarantees:* it lasts until each seat has had a turn that counts, and that first turn
+//! ends no more tasks than the dry run has foretold.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

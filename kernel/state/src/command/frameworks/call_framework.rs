@@ -1,10 +1,10 @@
 //! CallFramework: somebody asks a framework's scheduler for something that may change something.
 //!
 //! *Flow:* the call waits in its seat, and the turns of that are shown it until one answers
-//! (`kernel/scheduling/src/round/delivery.rs`); whoever asked reads the answer from the state. *Guarantees:* a call has
-//! one answer, which becomes true together with the turn that gives it; it may be shown to more
-//! turns than one, since a turn can be void. *Assumes:* whoever asks repeats a request under its
-//! number, so that it stays one call.
+//! (`kernel/scheduling/src/round/delivery.rs`); whoever asked reads the answer from the state.
+//! *Guarantees:* a call has one answer, which becomes true together with the turn that gives it; it
+//! may be shown to more turns than one, since a turn can be void. *Assumes:* whoever asks repeats a
+//! request under its number, so that it stays one call.
 
 use std::sync::Arc;
 
