@@ -30,13 +30,13 @@ fn running(cli: &Cli, commit: &str, count: usize) -> BTreeMap<String, u32> {
 }
 
 #[test]
-#[ignore = "slow suite: upgrade"]
+#[ignore = "slow suite: release"]
 fn slow_upgrade_from_release_replaces_three_members_and_two_agents_without_restarting_a_task() {
     let released = PathBuf::from(std::env::var_os("KELSON_RELEASED_BINARY").unwrap_or_default());
     assert!(
         released.is_file(),
         "KELSON_RELEASED_BINARY must name a kelson binary built from the last release; \
-         `cargo xtask test --suite upgrade` builds one and sets it"
+         `cargo xtask test --suite release` builds one and sets it"
     );
     let repo = TestRepo::init().unwrap();
     let workloads = std::fs::read(crate::releases::root().join(WORKLOADS)).unwrap();
