@@ -53,7 +53,7 @@ impl Relays {
     /// Hands an entry to the leader and waits until it is applied there.
     ///
     /// # Errors
-    /// As [`Member::propose`](kelson_kernel_raft::Member::propose): only with `Unknown` may it be in the
+    /// As `Member::propose`: only with `Unknown` may it be in the
     /// log.
     pub(crate) async fn propose(
         &self,
