@@ -1,10 +1,5 @@
 //! A disk that fills up: a small tmpfs, so only for root; otherwise skipped, and said so.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::print_stderr,
-    reason = "tests"
-)]
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use crate::support;
 

@@ -153,6 +153,9 @@ struct Reader {
 
 impl Reader {
     fn new() -> Reader {
+        if !has_program("python3") {
+            kelson_testkit::skip("without python3, the output is not compared with the page");
+        }
         let home = tempfile::tempdir().unwrap();
         Reader {
             folder: home.path().canonicalize().unwrap(),
@@ -447,7 +450,7 @@ fn the_reference_of_verbs_names_every_verb_and_flag() {
             .filter(|flag| !common.contains(flag))
         {
             assert!(
-                section.contains(&format!("`{flag}")),
+                section.contains(&format!("`{}", flag.trim_end_matches('['))),
                 "docs/reference/cli.md does not name {flag} of {verb}"
             );
         }

@@ -38,7 +38,7 @@ fn an_interrupted_handshake_has_the_exit_code_of_a_refused_connection() {
             format!("wait web --addr {address} {admin}"),
             format!("logs web --follow --addr {address} {admin}"),
             format!("events --follow --addr {address} {admin}"),
-            format!("agent --data-dir agent --join {address} --token {token}"),
+            format!("agent join {address} --data-dir agent --token {token}"),
         ] {
             let outcome = run(line);
             assert_eq!(outcome.code, Some(3), "{outcome}");

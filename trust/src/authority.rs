@@ -78,7 +78,7 @@ impl Authority {
         let serial = random_bytes::<4>()?;
         name.push(
             DnType::CommonName,
-            format!("Kelson CA {}", hex::encode(&serial)),
+            format!("Kelson CA {}", hex::encode(serial)),
         );
         params.distinguished_name = name;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

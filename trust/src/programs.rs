@@ -49,7 +49,7 @@ impl PinnedSigner {
 
 impl fmt::Display for PinnedSigner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{NAME}{}", hex::encode(&self.0))
+        write!(f, "{NAME}{}", hex::encode(self.0))
     }
 }
 

@@ -216,6 +216,12 @@ pub(crate) fn isolate(command: &mut Command) {
     ] {
         command.env_remove(variable);
     }
+    if let Ok(programs) = crate::programs::folder() {
+        command.env(
+            "XDG_CACHE_HOME",
+            programs.with_file_name("tmp").join("cache"),
+        );
+    }
     command
         .env("NO_COLOR", "1")
         .env("GIT_CONFIG_GLOBAL", "/dev/null")

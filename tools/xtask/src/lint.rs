@@ -114,10 +114,8 @@ fn advisories(root: &Path) -> Result<()> {
     let Some(mut fetch) = command(root, "cargo-deny")? else {
         return Ok(());
     };
-    if shell::output(root, fetch.args(["fetch", "db"])).is_err() {
-        eprintln!(
-            "SKIPPED security advisories: `cargo deny fetch db` cannot download the database"
-        );
+    if let Err(error) = shell::output(root, fetch.args(["fetch", "db"])) {
+        eprintln!("SKIPPED security advisories, for lack of their database: {error:#}");
         return Ok(());
     }
     check(root, "cargo-deny", &["check", "advisories"])
