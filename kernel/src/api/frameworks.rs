@@ -209,7 +209,13 @@ pub(super) async fn query(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answer
             arguments.len()
         )));
     }
-    wait_for_built_ins(&kernel).await?;
+    let built_in = &kernel.config().built_in;
+    if built_in
+        .iter()
+        .any(|it| question.framework.ends_with(&it.name))
+    {
+        wait_for_built_ins(&kernel).await?;
+    }
     let state = kernel.state();
     let requests = named(&state, &question.framework)?
         .into_iter()

@@ -30,6 +30,9 @@ use crate::trusted;
 const BAD_BYTES: u64 = 16 << 10;
 /// How long another process's compilation is waited for: that process may be suspended.
 const CLAIM_WAIT: Duration = Duration::from_secs(30);
+/// How long "too costly" is remembered. The host may just have been short of memory, and the
+/// verdict affects every cluster of this user.
+const COST_VERDICT_LIFE: Duration = Duration::from_secs(600);
 
 /// The exclusive right to compile one component, until it is dropped.
 pub(crate) struct Claim {
@@ -121,11 +124,13 @@ impl CompileCache {
     }
 
     fn bad(&self, digest: &Digest, terms: &str) -> Option<LoadFault> {
-        let text = read(&self.path(digest, "bad"), BAD_BYTES)?;
+        let path = self.path(digest, "bad");
+        let text = read(&path, BAD_BYTES)?;
+        let age = fs::metadata(&path).ok()?.modified().ok()?.elapsed();
+        let is_recent = age.is_ok_and(|age| age < COST_VERDICT_LIFE);
         let bad: Bad = serde_json::from_slice(&text).ok()?;
         match bad.is_too_costly {
-            true if bad.terms == terms => Some(LoadFault::TooCostly(bad.reason)),
-            // The limits are others.
+            true if bad.terms == terms && is_recent => Some(LoadFault::TooCostly(bad.reason)),
             true => None,
             false => Some(LoadFault::NotAComponent(bad.reason)),
         }
@@ -366,6 +371,10 @@ mod tests {
         };
         assert_eq!(known("1 s"), Some(costly));
         assert_eq!(known("2 s"), None);
+        let file = fs::File::open(cache.path(&digest, "bad")).unwrap();
+        file.set_modified(SystemTime::now() - COST_VERDICT_LIFE)
+            .unwrap();
+        assert_eq!(known("1 s"), None, "it expires");
         let none = LoadFault::NotAComponent("it is a cat".to_owned());
         cache.put_bad(&digest, "1 s", &none);
         assert_eq!(known("2 s"), Some(none));
