@@ -94,6 +94,8 @@ pub struct KernelConfig {
     pub own_seal: Option<PathBuf>,
     /// Which member it is, and how it reaches the others.
     pub place: Place,
+    /// The heartbeat interval and election timeout of Raft.
+    pub timers: kelson_kernel_raft::Timers,
 }
 
 /// Which member of which cluster a kernel is.
@@ -231,7 +233,7 @@ impl Kernel {
             beginning: place.beginning,
             address: place.address.clone(),
             dialer: Arc::clone(&place.dialer),
-            ..MemberConfig::new(place.member.0, config.data_dir.join("raft"))
+            ..MemberConfig::new(place.member.0, config.data_dir.join("raft"), config.timers)
         };
         let member = Member::start(own, machine).await;
         let member = member.map_err(|error| KernelError::of_log(error, &outgrown))?;

@@ -130,7 +130,15 @@ impl<'a> Founding<'a> {
             address: own.address.clone(),
             ..Place::default()
         };
-        let member = start_member(data_dir, Ceiling::default(), None, None, place).await?;
+        let member = start_member(
+            data_dir,
+            Ceiling::default(),
+            None,
+            None,
+            place,
+            kelson_kernel::raft::Timers::default(),
+        )
+        .await?;
         let (cluster, id) = (member.state().cluster.clone(), member.member().id());
         member.member().shutdown().await;
         let now = now();

@@ -11,7 +11,7 @@ use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
 use kelson_kernel::Heart;
 use kelson_kernel::leader::{Duty, DutyEnd, run_leader};
-use kelson_kernel::raft::RaftError;
+use kelson_kernel::raft::{RaftError, Timers};
 use kelson_kernel::{
     Kernel as Member, KernelConfig, KernelError, Place, api, run_attendance, run_authorities,
     run_blobs, run_comparison, run_components, run_keys, run_record,
@@ -22,7 +22,6 @@ use kelson_model::framework::Ceiling;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::principal::Principal;
-use kelson_model::quantity::Millis;
 use kelson_model::report::LoopReport;
 use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
@@ -46,6 +45,7 @@ use super::doors;
 use super::ending::Endings;
 use super::founding::{self, Init};
 use super::joining::Invitation;
+use super::kernel_options::Run;
 use super::log;
 use super::note::Note;
 use super::place::{place_of, settle_at};
@@ -111,44 +111,6 @@ struct Join {
     whereabouts: Typed,
 }
 
-/// What may be typed to run a member.
-#[derive(Debug, Args)]
-struct Run {
-    /// Directory for the log and other persistent state
-    #[arg(
-        long,
-        env = "KELSON_DATA_DIR",
-        hide_env_values = true,
-        value_name = "FOLDER"
-    )]
-    data_dir: PathBuf,
-    /// Local repository to track; to require signed commits, use `kelson source add` instead
-    #[arg(long, value_name = "REPO")]
-    repo: Option<PathBuf>,
-    /// Branch to track [default: the current branch]
-    #[arg(long, requires = "repo", value_name = "BRANCH")]
-    branch: Option<String>,
-    /// Manifest directory, relative to the repository root
-    #[arg(long, requires = "repo", value_name = "FOLDER")]
-    path: Option<String>,
-    /// Time window in which the prune guard counts deletions
-    #[arg(long, default_value = "1h", requires = "repo", value_name = "DURATION")]
-    prune_window: Millis,
-    /// Individual and total limits for frameworks from git, such as memory=256Mi,totalMemory=2Gi
-    #[arg(long, value_name = "LIMITS")]
-    framework_limits: Option<Ceiling>,
-    /// Plain HTTP listen address for git webhooks [default: disabled]
-    #[arg(long, value_name = "HOST:PORT")]
-    webhooks: Option<String>,
-    /// File outside the data directory whose 32 or more random characters encrypt the secret keys
-    /// [default: ~/.config/kelson/seal, created if missing]
-    #[arg(long, env = "KELSON_SEAL", hide_env_values = true, value_name = "FILE")]
-    seal: Option<PathBuf>,
-    /// Exit when stdin closes
-    #[arg(long, hide = true)]
-    supervised: bool,
-}
-
 /// What the process says on stdout, and writes to `kernel.json`, once its API answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -191,6 +153,7 @@ async fn serve_as(
     invitation: Option<Invitation<'_>>,
 ) -> Result<Option<ReplacementOrder>> {
     let mut endings = Endings::watch(arguments.supervised)?;
+    let timers = arguments.timers()?;
     files::make_own_folder(&arguments.data_dir)?;
     let doors = doors::open(&arguments.data_dir, typed, invitation).await?;
     let (address, is_secure) = (doors.address, doors.renewal.is_some());
@@ -216,6 +179,7 @@ async fn serve_as(
         repository,
         arguments.seal.clone(),
         place,
+        timers,
     )
     .await?;
     let is_local = |source: &String| declared::key_of(source).is_none();
@@ -338,6 +302,7 @@ pub(super) async fn start_member(
     repository: Option<PathBuf>,
     seal: Option<PathBuf>,
     place: Place,
+    timers: Timers,
 ) -> Result<Member> {
     let host = WasmHost::new(HostConfig {
         compiler: compiler(),
@@ -352,6 +317,7 @@ pub(super) async fn start_member(
         seal,
         own_seal: own_seal(),
         place,
+        timers,
     };
     let host: Arc<dyn SchedulerHost> = Arc::new(host);
     let since = Instant::now();

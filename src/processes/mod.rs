@@ -11,6 +11,7 @@ pub(crate) mod ending;
 pub(crate) mod founding;
 mod joining;
 pub(crate) mod kernel;
+mod kernel_options;
 pub(crate) mod log;
 mod loopback;
 mod note;

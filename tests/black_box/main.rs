@@ -38,6 +38,7 @@ mod servers;
 mod simulate;
 mod sources;
 mod spark;
+mod stability;
 mod stateful;
 mod storm;
 mod treaty;

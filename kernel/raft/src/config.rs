@@ -97,7 +97,7 @@ pub struct MemberConfig {
 impl MemberConfig {
     /// Gives the settings for a member with this number in this directory.
     #[must_use]
-    pub fn new(member: u64, directory: impl Into<PathBuf>) -> Self {
+    pub fn new(member: u64, directory: impl Into<PathBuf>, timers: crate::Timers) -> Self {
         let (after_bytes, kept_entries) = small_log().unwrap_or((64 << 20, 100_000));
         Self {
             member,
@@ -114,9 +114,9 @@ impl MemberConfig {
             kept_bytes: 256 << 20,
             transfer_bytes_per_second: 64 << 20,
             reserve_bytes: 1 << 20,
-            heartbeat: Duration::from_millis(50),
-            election_min: Duration::from_millis(200),
-            election_max: Duration::from_millis(400),
+            heartbeat: timers.heartbeat(),
+            election_min: timers.election() / 2,
+            election_max: timers.election(),
             patience: Duration::from_secs(10),
             wall: WallClock::default(),
             hearts: Hearts::default(),

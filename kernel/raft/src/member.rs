@@ -129,7 +129,7 @@ impl Member {
 
     /// Says whether this member leads and has heard from a majority so lately that nobody else can
     /// lead: what is read then is not stale, as long as the clocks of the members run about equally
-    /// fast. Asks nobody.
+    /// fast. Asks the others only if their last answer is not recent.
     ///
     /// # Errors
     /// When another member leads, or no majority has been heard of in time.
@@ -142,6 +142,7 @@ impl Member {
             let barrier = self.inner.raft.get_read_linearizer(ReadPolicy::LeaseRead);
             let error = match timeout_at(deadline, barrier).await {
                 Err(_) => return Err(ReadError::NoQuorumInTime),
+                Ok(Ok(_)) if !self.has_shortest_lease() => return self.leader_barrier().await,
                 Ok(Ok(linearizer)) => {
                     let index = linearizer.read_log_id().index();
                     return self.wait_applied(index, deadline).await;
@@ -171,6 +172,15 @@ impl Member {
             }
             sleep(RETRY).await;
         }
+    }
+
+    /// openraft's lease is this member's election timeout, but the others may have shorter ones,
+    /// as during an upgrade, and may then have elected another leader within it.
+    fn has_shortest_lease(&self) -> bool {
+        let acknowledged = self.inner.raft.metrics().borrow_watched().last_quorum_acked;
+        acknowledged.is_some_and(|at| {
+            openraft::Instant::elapsed(&at.into_inner()) < crate::Timers::LAN.election()
+        })
     }
 
     async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {

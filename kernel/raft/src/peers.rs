@@ -33,8 +33,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// How long it counts what the clock of a member has shown. A leader sees it many times a second.
 const LATELY: Duration = Duration::from_secs(2);
-/// How long nothing may come back before the connection itself is taken for dead.
-const DEAD_AFTER: Duration = Duration::from_millis(400);
 
 /// A client of another member.
 pub(crate) type Client = MembersClient<Channel>;
@@ -100,6 +98,8 @@ pub(crate) struct Peers {
 }
 
 struct Shared {
+    /// How long a connection may be silent before it is replaced.
+    dead_after: Duration,
     cluster: ClusterId,
     member: u64,
     dialer: Arc<dyn Dialer>,
@@ -114,6 +114,7 @@ struct Shared {
 impl Peers {
     /// Starts with nobody.
     pub(crate) fn new(
+        dead_after: Duration,
         cluster: ClusterId,
         member: u64,
         dialer: Arc<dyn Dialer>,
@@ -121,6 +122,7 @@ impl Peers {
     ) -> Self {
         Self {
             shared: Arc::new(Shared {
+                dead_after,
                 cluster,
                 member,
                 dialer,
@@ -144,6 +146,7 @@ impl Peers {
         let mut links = self.links();
         let link = links.entry(member).or_insert_with(|| {
             Arc::new(Link {
+                dead_after: self.shared.dead_after,
                 member,
                 peers: Arc::downgrade(&self.shared),
                 dialer: Arc::clone(&self.shared.dialer),
@@ -240,6 +243,7 @@ impl Peers {
 
 /// The way to one member.
 pub(crate) struct Link {
+    dead_after: Duration,
     member: u64,
     peers: std::sync::Weak<Shared>,
     dialer: Arc<dyn Dialer>,
@@ -403,7 +407,7 @@ impl Link {
         let LinkState { lanes, address, .. } = &mut *state;
         let lane_state = lanes.entry(lane).or_default();
         let since = *lane_state.failing_since.get_or_insert(now);
-        let is_dead = now.duration_since(since) >= DEAD_AFTER;
+        let is_dead = now.duration_since(since) >= self.dead_after;
         if is_dead || matches!(failure, Failure::Broken(_)) {
             // What is sent into a connection that lost its way arrives after a time-out of the
             // system, if at all; a new one arrives at once when the way is free.
@@ -470,11 +474,13 @@ mod tests {
     use super::*;
     use crate::PlainDialer;
 
+    const DEAD_AFTER: Duration = Duration::from_millis(400);
+
     fn peers() -> (Peers, watch::Sender<Roster>) {
         let (sender, roster) = watch::channel(Roster::default());
         let cluster = ClusterId::from_bytes([1; 16]);
         let dialer = Arc::new(PlainDialer);
-        (Peers::new(cluster, 1, dialer, roster), sender)
+        (Peers::new(DEAD_AFTER, cluster, 1, dialer, roster), sender)
     }
 
     #[tokio::test(start_paused = true)]

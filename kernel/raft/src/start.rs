@@ -169,6 +169,7 @@ async fn start(
         Arc::clone(&compaction),
     );
     let peers = Peers::new(
+        config.election_max,
         cluster,
         config.member,
         Arc::clone(&config.dialer),
@@ -368,7 +369,7 @@ mod tests {
     async fn what_a_start_finds_is_synced_before_anybody_is_told_of_it() {
         let directory = tempfile::tempdir().unwrap();
         let open_and_close = || {
-            let opened = open(&MemberConfig::new(1, directory.path())).unwrap();
+            let opened = open(&MemberConfig::new(1, directory.path(), crate::Timers::LAN)).unwrap();
             opened.log.watch().close_and_wait();
         };
         open_and_close();

@@ -80,6 +80,7 @@ impl Machine {
             repository: None,
             seal: None,
             own_seal: None,
+            timers: crate::raft::Timers::LAN,
             place,
         };
         let kernel = Kernel::start(config, Arc::new(Keeper::default()))

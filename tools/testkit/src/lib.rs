@@ -19,6 +19,7 @@ mod dev;
 mod guardian;
 pub mod http;
 pub mod keys;
+pub mod latency;
 pub mod manifest;
 mod members;
 mod ports;

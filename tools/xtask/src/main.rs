@@ -26,7 +26,7 @@ Usage: cargo xtask TASK
 
   test [FILTER…]        set up what is missing, then run the tests of the whole workspace
        [--full]         also run every slow suite
-       [--suite NAME]…  run these slow suites alone: languages, upgrade, release
+       [--suite NAME]…  run these slow suites alone: languages, upgrade, stability, release
   lint                  check non-Rust files, licences of dependencies and the manual
   demo [--check]        play the acts on a cluster of its own; then stay up, or with --check end
        [--act NAME]…    play the first act and these only

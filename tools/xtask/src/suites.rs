@@ -42,6 +42,12 @@ pub(crate) const SUITES: &[Suite] = &[
         prepare: |_, _| programs::build_faulty_kelson(),
     },
     Suite {
+        name: "stability",
+        about: "runs Raft for ten minutes on a slow network and on a busy host",
+        tests: &["stability::for_ten_minutes_"],
+        prepare: |_, _| Ok(()),
+    },
+    Suite {
         name: "release",
         about: "upgrades three members from a build of the latest release",
         tests: &["slow_upgrade_from_release"],

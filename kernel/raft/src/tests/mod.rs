@@ -135,7 +135,7 @@ fn config(directory: &Path) -> MemberConfig {
         cache_bytes: 1024,
         kept_entries: 5,
         reserve_bytes: 4096,
-        ..MemberConfig::new(1, directory)
+        ..MemberConfig::new(1, directory, crate::Timers::LAN)
     }
 }
 

@@ -63,3 +63,16 @@ async fn a_follower_without_a_leader_refuses_in_time_and_a_lease_is_the_leaders(
     within(async { while cluster.member(follower).read_barrier().await.is_err() {} }).await;
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_election_timeout_does_not_extend_the_lease_beyond_that_of_the_others() {
+    let cluster = Cluster::start_with(3, |config| {
+        if config.member == 1 {
+            config.election_max = std::time::Duration::from_secs(30);
+        }
+    })
+    .await;
+    cluster.set_all(1, super::proxy::Way::HELD);
+    cluster.leader_of(&[2, 3]).await;
+    assert!(within(cluster.member(1).lease_barrier()).await.is_err());
+}
