@@ -145,6 +145,7 @@ impl Start {
             repository: None,
             seal: None,
             own_seal: None,
+            timers: kelson_kernel::raft::Timers::LAN,
             place,
         };
         // Of its own, so that nothing of a member that was stopped answers any more.
