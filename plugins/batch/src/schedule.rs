@@ -7,7 +7,7 @@ use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Year};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp};
+use jiff::{Span, SpanRelativeTo, Timestamp};
 use serde::Deserialize;
 
 /// More repeats than there are seconds until the year 9999.
@@ -103,8 +103,12 @@ impl TryFrom<String> for Schedule {
             Some(repeat) => read_repeat(repeat).ok_or(
                 "is no repeat of ISO 8601: write R/2026-01-01T03:00:00/P1D, or R5/… for five runs; the period is whole seconds, 1 at least",
             )?,
+            None if let Some(interval) = text.strip_prefix("@every") => read_every(interval).ok_or(
+                "is not a valid interval: write @every 90s, @every 1h30m or @every 2d, in whole seconds",
+            )?,
             None => {
                 let parser = CronParser::builder().year(Year::Disallowed);
+                let parser = parser.sloppy_ranges(true);
                 let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
                 let cron = parser.parse(&text).map_err(|error| {
                     format!("is no line of cron, such as \"30 2 * * *\" (minute, hour, day, month, weekday): {error}")
@@ -114,6 +118,17 @@ impl TryFrom<String> for Schedule {
         };
         Ok(Self { text, rule })
     }
+}
+
+/// Counts from the Unix epoch, so that the instants do not depend on the time of a commit.
+fn read_every(interval: &str) -> Option<Rule> {
+    let span: Span = interval.trim().parse().ok()?;
+    let length = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    (length.is_positive() && length.subsec_nanos() == 0).then_some(Rule::Repeat {
+        times: ENDLESS,
+        first: First::At(Timestamp::UNIX_EPOCH),
+        period: Span::new().try_seconds(length.as_secs()).ok()?,
+    })
 }
 
 fn read_repeat(text: &str) -> Option<Rule> {
@@ -270,6 +285,24 @@ mod tests {
                     "{text}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_step_may_have_a_start_without_an_end() {
+        let all = next("5/30 * * * *", "2026-01-01T00:00:00Z", 3);
+        assert_eq!(all, ["01-01T01:05+01", "01-01T01:35+01", "01-01T02:05+01"]);
+    }
+
+    #[test]
+    fn every_counts_elapsed_time_from_the_epoch() {
+        let all = next("@every 1h30m", "2026-01-01T00:07:00Z", 2);
+        assert_eq!(all, ["01-01T02:30+01", "01-01T04:00+01"]);
+        let all = next("@every 1d", "2026-03-28T12:00:00Z", 2);
+        assert_eq!(all, ["03-29T01:00+01", "03-30T02:00+02"]);
+        for interval in ["", "5", "0s", "-1h", "1500ms", "1 month"] {
+            let text = format!("@every {interval}");
+            assert!(Schedule::try_from(text).is_err(), "{interval}");
         }
     }
 

@@ -138,7 +138,7 @@ fn read(window: &Window) -> Result<Rule, (&'static str, String)> {
         }
     };
     let parser = CronParser::builder().seconds(Seconds::Disallowed);
-    let parser = parser.year(Year::Disallowed);
+    let parser = parser.year(Year::Disallowed).sloppy_ranges(true);
     let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
     let cron = parser.parse(line).map_err(|error| {
         let example = "\"0 18 * * 5\" (minute, hour, day, month, weekday)";
