@@ -140,6 +140,28 @@ fn validate_fixes_what_is_certain_and_shows_faults_to_machines() {
 }
 
 #[test]
+fn validate_checks_the_variables_of_a_template_file() {
+    let repo = TestRepo::init().unwrap();
+    let job = "apiVersion: kelson/v1\nkind: Job\nmetadata: {name: a}\n\
+               spec: {run: {command: env, files: [{path: a, source: a.conf, template: true}]}}\n";
+    repo.write("kelson/job.yaml", job).unwrap();
+    for (content, is_reported) in [
+        ("${KELSON_INDEX}", false),
+        ("${HSOT}", true),
+        ("$uri", true),
+    ] {
+        repo.write("a.conf", content).unwrap();
+        let done = alone(&repo).run(&["validate"]).unwrap();
+        assert_eq!(done.code, Some(0), "{done}");
+        assert_eq!(
+            done.stdout.contains("a.conf cannot be"),
+            is_reported,
+            "{done}"
+        );
+    }
+}
+
+#[test]
 fn the_quickstart_is_valid() {
     let repo = TestRepo::init().unwrap();
     repo.copy_from(&programs::workspace().unwrap().join("examples/quickstart"))

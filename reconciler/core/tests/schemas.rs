@@ -23,6 +23,12 @@ fn an_editor_accepts_a_good_manifest_and_marks_a_bad_one() {
     let schema = editor_schema(&kinds());
     let validator = jsonschema::validator_for(&schema).unwrap();
     assert!(validator.is_valid(&good()));
+    for env in [json!(["A=1"]), json!({"A": 1})] {
+        let mut short = good();
+        short["x-shared"] = json!({});
+        short["spec"]["run"] = json!({"command": "sleep", "args": [1], "env": env});
+        assert!(validator.is_valid(&short));
+    }
     let mut bad = good();
     bad["spec"]["instnaces"] = json!(3);
     assert!(!validator.is_valid(&bad));
@@ -170,7 +176,7 @@ fn a_value_set_by_hand_takes_its_canonical_form_or_is_refused() {
     );
     let wrong = kinds.normalise(
         "Service",
-        &json!({"run": {"command": "web"}, "resources": {"memory": "256MB"}}),
+        &json!({"run": {"command": "web"}, "resources": {"memory": "256m"}}),
     );
     assert!(wrong.unwrap_err().hint.contains("256Mi"));
     let wrong = kinds.normalise("Service", &json!({"run": {"command": 1}}));
@@ -435,7 +441,13 @@ fn each_published_format_takes_what_manifests_may_say_and_schedulers_see() {
         for text in texts.split('|') {
             let seen = kinds.normalise("Herd", &json!({"of": text}));
             let is_published = validator.is_valid(&json!(text));
-            assert_eq!(seen.is_ok(), is_published, "{format}: '{text}'");
+            let converted = [("bytes", "256MB"), ("bytes", "1.5Gi"), ("duration", "1d")];
+            let is_converted = converted.contains(&(format.as_str(), text));
+            assert_eq!(
+                seen.is_ok(),
+                is_published || is_converted,
+                "{format}: '{text}'"
+            );
             if let Ok(seen) = seen {
                 assert!(validator.is_valid(&seen["of"]), "{format}: {seen}");
                 taken += 1;

@@ -81,6 +81,7 @@ pub fn check_tree(
         all.errors = joined(all.errors, one.errors);
         all.warnings = joined(all.warnings, one.warnings);
     }
+    all.warnings = joined(all.warnings, checking.skipped());
     all.errors = tidy(all.errors);
     all.valid = all.errors.is_empty();
     Ok((all, plain.kinds))

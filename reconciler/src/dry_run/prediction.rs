@@ -23,6 +23,7 @@ use serde::Deserialize as _;
 
 use crate::load::desired::{Desired, Loader, Reading};
 use crate::load::kinds;
+use crate::load::template_files::template_warnings;
 use crate::load::validator::{Problem, Validator, before};
 use crate::source::{Artifact, ManifestSource, SourceError};
 
@@ -167,9 +168,16 @@ impl<'a> Checking<'a> {
             Some(unusable(object, error.to_string(), hint))
         });
         desired.warnings.extend(doubts(&desired.loaded, &kinds));
+        let templates = template_warnings(&desired.loaded, source, asked.as_ref());
+        desired.warnings.extend(templates);
         desired.components = hearing.faults;
         desired.components.extend(unusable);
         Ok((Foretold { desired, kinds }, hearing.rows))
+    }
+
+    /// Warns of manifests that the last check has skipped because of their extension.
+    pub(crate) fn skipped(&self) -> Vec<Fault> {
+        crate::source::skipped_manifests(self.source, self.loader.folder())
     }
 }
 

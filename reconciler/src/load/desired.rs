@@ -19,6 +19,7 @@ use kelson_reconciler_core::manifest::{
 use super::bases::Bases;
 use super::framework_validation::Judging;
 use super::parallel::side_by_side;
+use super::referenced_files::ReferencedFiles;
 use super::secrets::check_secrets;
 use super::validator::Validator;
 use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault, TreeFile};
@@ -151,6 +152,11 @@ impl Loader {
         self.policies.evaluated()
     }
 
+    /// The manifest directory of the last load.
+    pub(crate) fn folder(&self) -> &str {
+        &self.listing.folder
+    }
+
     /// How many files were parsed so far.
     pub fn parsed(&self) -> u64 {
         self.shelf.cache.parsed()
@@ -265,6 +271,19 @@ impl Loader {
         check_rights(&mut loaded, &self.tenancy);
         self.judging.judge(&mut loaded, kinds);
         let warnings = self.policies.judge(&mut loaded);
+        for path in loaded.bad_files.clone() {
+            // A file that cannot be read has been reported already.
+            let text = match listing.file(&path) {
+                Some(file) => source
+                    .read(file)
+                    .map(|it| String::from_utf8_lossy(&it).into_owned()),
+                None if listing.faults.iter().any(|it| *it.path == *path) => continue,
+                None => source
+                    .read_at(&path)
+                    .map(|it| String::from_utf8_lossy(&it.bytes).into_owned()),
+            };
+            loaded.find_invalid_hooks(&text.unwrap_or_default());
+        }
         let terms = Terms {
             tenancy: self.tenancy.clone(),
             own,
@@ -288,34 +307,16 @@ impl Loader {
         source: &dyn ManifestSource,
         loaded: &mut Loaded,
     ) -> Result<BTreeMap<String, Digest>, SourceError> {
-        let paths: Vec<&str> = loaded.needed_paths().into_iter().collect();
-        if paths.is_empty() {
+        if loaded.objects.iter().all(|it| it.needs.is_empty()) {
             return Ok(BTreeMap::new());
         }
-        let ids = source.blob_ids(&paths)?;
-        let mut known = BTreeMap::new();
-        let mut pinned = BTreeMap::new();
-        let mut refused: BTreeMap<&str, SourceError> = BTreeMap::new();
-        for (path, id) in paths.iter().zip(ids) {
-            if let Some((id, digest)) = id.and_then(|id| Some((id, self.digests.get(&id)?))) {
-                pinned.insert((*path).to_owned(), digest.clone());
-                known.insert(id, digest.clone());
-                continue;
-            }
-            match source.read_at(path) {
-                Ok(artifact) => {
-                    let digest = Digest::of(&artifact.bytes);
-                    pinned.insert((*path).to_owned(), digest.clone());
-                    known.insert(artifact.blob, digest);
-                }
-                Err(error @ SourceError::Gone { .. }) => return Err(error),
-                Err(SourceError::NoSuchPath { .. }) => {}
-                Err(error) => {
-                    self.is_unsure |= error.may_pass();
-                    refused.insert(path, error);
-                }
-            }
+        let mut files = ReferencedFiles::default();
+        files.read(source, loaded, &self.digests)?;
+        if loaded.expand_directories(|need| files.directory(source, need)) {
+            files.read(source, loaded, &self.digests)?;
         }
+        self.is_unsure |= files.is_unsure;
+        let (known, pinned, refused) = (files.known, files.pinned, files.refused);
         let mut faults = Vec::new();
         for object in loaded.objects.iter() {
             let is_there = |path: &str| pinned.contains_key(path);

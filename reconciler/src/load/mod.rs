@@ -5,5 +5,7 @@ pub(crate) mod desired;
 pub(crate) mod framework_validation;
 pub(crate) mod kinds;
 pub(crate) mod parallel;
+mod referenced_files;
 pub(crate) mod secrets;
+pub(crate) mod template_files;
 pub(crate) mod validator;

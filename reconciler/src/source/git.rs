@@ -8,6 +8,7 @@ use git2::{ErrorCode, ObjectType, Repository};
 use kelson_model::id::Revision;
 
 use super::commits::{SPEC_BYTES, revision_of, shortened, tree_of};
+use super::entries::{CommitTree, paths_below};
 use super::error::{SourceError, commit_place};
 use super::limits::Limits;
 use super::listing::{Artifact, Listing, ManifestSource, TreeFile};
@@ -352,6 +353,14 @@ impl ManifestSource for CommitFiles {
                 SourceError::NoManifestFolder { path, place }
             }
             other => other,
+        })
+    }
+
+    fn paths_below(&self, folder: &str, limit: usize) -> Result<Option<Vec<String>>, SourceError> {
+        let folder = normalised(folder)?;
+        self.source.read(|repository| {
+            let (tree, mut budget) = (tree_of(repository, &self.revision)?, limit);
+            paths_below(&CommitTree(repository, &tree), &folder, &mut budget)
         })
     }
 

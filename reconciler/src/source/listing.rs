@@ -49,6 +49,9 @@ pub enum FaultCause {
     /// A symbolic link that is named like a manifest.
     #[error("it is a symbolic link, which is not followed")]
     Symlink,
+    /// A symbolic link to a directory that may hold manifests.
+    #[error("it is a symbolic link, which is not followed: manifests behind it are not read")]
+    LinkedDirectory,
     /// Another repository.
     #[error(
         "it is another git repository, of which this one knows a commit at most: its manifests are not in here"
@@ -126,6 +129,7 @@ impl FaultCause {
         match self {
             Self::BadIgnoreFile { line, column, .. } => (*line, *column),
             Self::Symlink
+            | Self::LinkedDirectory
             | Self::OtherRepository
             | Self::NotAFile
             | Self::NameNotUtf8
@@ -144,6 +148,9 @@ impl FaultCause {
     pub fn hint(&self) -> &'static str {
         match self {
             Self::Symlink => "commit the file itself, or name the link in .kelsonignore",
+            Self::LinkedDirectory => {
+                "move the directory here, use it as an overlay's base, or list the link in .kelsonignore"
+            }
             Self::OtherRepository => {
                 "a submodule, or a repository within this one: copy its manifests into this one, or name the folder in .kelsonignore"
             }
@@ -320,6 +327,13 @@ pub trait ManifestSource: Send + Sync {
     /// # Errors
     /// `NoManifestFolder`, and when the source as a whole cannot be read.
     fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError>;
+
+    /// Lists the sorted paths of all files and links below a directory, also those that a
+    /// `.kelsonignore` names; `None` if it has more than `limit` entries.
+    ///
+    /// # Errors
+    /// When the directory cannot be read.
+    fn paths_below(&self, folder: &str, limit: usize) -> Result<Option<Vec<String>>, SourceError>;
 
     /// Reads a manifest of the listing.
     ///

@@ -4,6 +4,9 @@
 //! and `.yml`. Folders whose name starts with a dot are skipped, and so is what a `.kelsonignore`
 //! names. The folder that holds the manifests is itself neither: it was chosen.
 
+use super::ignore::IgnoreStack;
+use super::listing::FaultCause;
+
 /// The folder that is used where there is one.
 pub(super) const USUAL_FOLDER: &str = "kelson";
 
@@ -14,10 +17,17 @@ pub(super) fn is_manifest_name(name: &[u8]) -> bool {
         .any(|ending| name.len() > ending.len() && name.ends_with(ending))
 }
 
-/// Tells whether something that is no folder stands where manifests are looked for: one by its
-/// name, or all of them in the place of the usual folder, which a link there would hide.
-pub(super) fn is_looked_at(folder: &str, name: &[u8], is_link: bool) -> bool {
-    is_manifest_name(name) || is_link && folder.is_empty() && name == USUAL_FOLDER.as_bytes()
+/// Tells whether an entry that is no folder matters: a manifest, or a link that may hide some.
+pub(super) fn is_looked_at(name: &[u8], is_link: bool) -> bool {
+    is_manifest_name(name) || is_link && !is_skipped_folder(name) && str::from_utf8(name).is_ok()
+}
+
+/// The error for a link, unless it is ignored as a directory.
+pub(super) fn link_fault(path: &str, stack: &IgnoreStack) -> Option<FaultCause> {
+    if is_manifest_name(path.as_bytes()) || path == USUAL_FOLDER {
+        return Some(FaultCause::Symlink);
+    }
+    (!stack.ignores(path, true)).then_some(FaultCause::LinkedDirectory)
 }
 
 /// Tells whether a folder is skipped by its name.

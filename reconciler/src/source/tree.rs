@@ -6,13 +6,14 @@ use std::sync::Arc;
 use git2::{ObjectType, Odb, Oid, Repository, Tree};
 use imbl::OrdSet;
 
+use super::entries::{CommitTree, drop_harmless_links};
 use super::error::SourceError;
 use super::ignore::{BadIgnore, FILE_NAME, IgnoreFile, IgnoreStack};
 use super::limits::Limits;
 use super::listing::{FaultCause, FileMode, Listing, TreeFault, TreeFile, shown};
 use super::object_id::BlobId;
 use super::path::{folders_down_to, joined};
-use super::selection::{is_looked_at, is_skipped_folder};
+use super::selection::{is_looked_at, is_skipped_folder, link_fault};
 
 const LINK: i32 = 0o120_000;
 /// A commit of another repository: a submodule, or one within this one that was added like a file.
@@ -122,6 +123,7 @@ pub(super) fn list(
     if let Some((last, listing)) = &walk.cache.last
         && *last == key
         && faults.is_empty()
+        && walk.cache.root.as_ref().is_some_and(|it| !it.has_faults())
     {
         return Ok(Arc::clone(listing));
     }
@@ -144,6 +146,7 @@ pub(super) fn list(
     }
     follow(&mut cache.files, before.as_ref(), Some(&root));
     add_faults(&root, &mut faults);
+    drop_harmless_links(&CommitTree(repository, top), folder, limits, &mut faults);
     let files = (cache.files.clone(), root.bytes);
     let listing = Arc::new(Listing::bounded(folder, files, faults, limits));
     cache.sweep(&root, &listing);
@@ -292,7 +295,7 @@ impl<'r> Walk<'r, '_> {
             let skipped = match mode {
                 FOLDER => is_skipped_folder(entry.name_bytes()),
                 REPOSITORY => false,
-                mode => !is_looked_at(path, entry.name_bytes(), mode == LINK),
+                mode => !is_looked_at(entry.name_bytes(), mode == LINK),
             };
             if skipped {
                 continue;
@@ -327,7 +330,7 @@ impl<'r> Walk<'r, '_> {
                     None
                 }
                 REPOSITORY => Some(FaultCause::OtherRepository),
-                LINK => Some(FaultCause::Symlink),
+                LINK => link_fault(&inner, &stack),
                 mode => {
                     let size = self.size(entry.id(), &inner)?;
                     if size > self.limits.manifest_bytes {

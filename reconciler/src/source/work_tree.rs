@@ -13,6 +13,7 @@ use bytes::Bytes;
 use git2::{ObjectType, Oid, Repository};
 use kelson_model::id::Revision;
 
+use super::entries::{Entries, Entry, drop_harmless_links, paths_below};
 use super::error::SourceError;
 use super::ignore::{BadIgnore, FILE_NAME, IgnoreFile, IgnoreStack};
 use super::limits::Limits;
@@ -23,7 +24,7 @@ use super::listing::{
 use super::object_id::BlobId;
 use super::path::{folders_down_to, joined, normalised};
 use super::repository::discover;
-use super::selection::{USUAL_FOLDER, is_looked_at, is_skipped_folder};
+use super::selection::{USUAL_FOLDER, is_looked_at, is_skipped_folder, link_fault};
 
 /// Reads the working tree of a repository, or any folder.
 ///
@@ -175,6 +176,7 @@ impl WorkTree {
         if let Some(above) = above {
             walk.folder(&folder, &above, 0);
         }
+        drop_harmless_links(self, &folder, &self.limits, &mut walk.faults);
         let files = (walk.files.into_iter().collect(), walk.total);
         let listing = Listing::bounded(&folder, files, walk.faults, &self.limits);
         Ok((Arc::new(listing), walk.contents))
@@ -214,6 +216,37 @@ impl std::fmt::Debug for WorkTree {
     }
 }
 
+impl Entries for WorkTree {
+    fn entry(&self, path: &str) -> Option<Entry> {
+        let on_disk = self.top.join(path);
+        let found = fs::symlink_metadata(&on_disk).ok()?;
+        if self.is_left_out(path, found.is_dir()) {
+            None
+        } else if found.is_symlink() {
+            let target = fs::read_link(on_disk).ok()?;
+            Some(Entry::Link(shown(target.as_os_str().as_bytes())))
+        } else if found.is_dir() {
+            (!on_disk.join(".git").exists()).then_some(Entry::Directory)
+        } else {
+            Some(Entry::File)
+        }
+    }
+
+    fn children(&self, directory: &str) -> Result<Vec<(String, bool)>, SourceError> {
+        let on_disk = self.top.join(directory);
+        let mut children = Vec::new();
+        for entry in fs::read_dir(&on_disk).map_err(SourceError::io(&on_disk))? {
+            let entry = entry.map_err(SourceError::io(&on_disk))?;
+            let path = joined(directory, &shown(entry.file_name().as_bytes()));
+            let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            if entry.file_name() != ".git" && !self.is_left_out(&path, is_directory) {
+                children.push((path, is_directory && !entry.path().join(".git").exists()));
+            }
+        }
+        Ok(children)
+    }
+}
+
 impl ManifestSource for WorkTree {
     fn revision(&self) -> Option<Revision> {
         None
@@ -230,6 +263,14 @@ impl ManifestSource for WorkTree {
         let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
         contents.extend(more);
         Ok(listing)
+    }
+
+    fn paths_below(
+        &self,
+        folder: &str,
+        mut limit: usize,
+    ) -> Result<Option<Vec<String>>, SourceError> {
+        paths_below(self, &normalised(folder)?, &mut limit)
     }
 
     fn read(&self, file: &TreeFile) -> Result<Bytes, SourceError> {
@@ -362,7 +403,7 @@ impl Walk<'_> {
         let skipped = if kind.is_dir() {
             is_skipped_folder(name.as_bytes())
         } else {
-            !is_looked_at(folder, name.as_bytes(), kind.is_symlink())
+            !is_looked_at(name.as_bytes(), kind.is_symlink())
         };
         if skipped {
             return;
@@ -378,7 +419,9 @@ impl Walk<'_> {
             return;
         }
         if kind.is_symlink() {
-            self.fault(&path, FaultCause::Symlink);
+            if let Some(cause) = link_fault(&path, stack) {
+                self.fault(&path, cause);
+            }
         } else if kind.is_file() {
             self.file(&path);
         } else if !kind.is_dir() {

@@ -166,6 +166,10 @@ impl ManifestSource for Counted<WorkTree> {
         self.of.files_in(folder)
     }
 
+    fn paths_below(&self, folder: &str, limit: usize) -> Result<Option<Vec<String>>, SourceError> {
+        self.of.paths_below(folder, limit)
+    }
+
     fn read(&self, file: &TreeFile) -> Result<bytes::Bytes, SourceError> {
         self.count();
         self.of.read(file)

@@ -71,7 +71,7 @@ fn an_overlay_ends_however_much_it_asks_for() {
 fn bases_that_have_not_changed_count_for_the_limit_too() {
     // Each object takes a four-hundredth of the limit, and a little more.
     let patch = format!(
-        "{{target: {{}}, merge: {{$remove: {}}}}}",
+        "{{target: {{}}, merge: {{? {} : null}}}}",
         "x".repeat(480_000)
     );
     let spec = format!("bases: [base]\npatches: [{patch}]");

@@ -1,9 +1,12 @@
 //! Overlays and policies, from commits of a real repository to what they ask for.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
+mod directories;
 mod foreign;
 mod hostile;
 mod laying;
 mod policies;
 mod selecting;
+mod spellings;
 mod support;
+mod warnings;

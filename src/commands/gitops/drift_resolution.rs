@@ -133,6 +133,10 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
         .overlay()
         .unwrap_or(object.desired.origin.file.as_str());
     let bytes = tree.read_at(file)?.bytes;
+    if bytes.contains(&0) {
+        let message = format!("{file} is UTF-16, which git cannot patch");
+        return Err(refused(message, &wanted).into());
+    }
     let text = String::from_utf8_lossy(&bytes);
     let patch = if object.overlay().is_some() {
         let pointers: Vec<&str> = fields.iter().map(|it| it.path.as_str()).collect();

@@ -440,9 +440,9 @@ mod tests {
                 "known here: env, instances, memory, task",
             ),
             (
-                "spec.memory=1GB",
-                "spec.memory is the text \"1GB\", and must be an amount of bytes with its unit",
-                "write 1Gi (1GiB is the same)",
+                "spec.memory=1g",
+                "spec.memory is the text \"1g\", and must be an amount of bytes with its unit",
+                "write 1Gi (binary) or 1G (decimal); this unit is ambiguous",
             ),
         ] {
             let error = judged(change).unwrap_err();

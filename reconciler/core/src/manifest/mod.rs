@@ -17,7 +17,8 @@ mod schema;
 mod yaml;
 
 pub use builtin::framework::{FRAMEWORK, check_frameworks, framework_schema};
-pub use builtin::git::{Location, Objection, Selector, VersionRange, check_git, is_held_name};
+pub use builtin::git::{Objection, Selector, check_git, is_held_name};
+pub use builtin::git_url::Location;
 pub use builtin::lifecycle::check_release;
 pub use builtin::namespace::check_namespaces;
 pub use builtin::priority::check_priorities;
@@ -26,6 +27,7 @@ pub use builtin::signatures::{PublicKey, SignedCommit, check_verify};
 pub use builtin::source::{
     check_declarations, check_rights, flaws_of_declaration, objection_to_fetching,
 };
+pub use builtin::version_range::VersionRange;
 pub use diagnostics::error::{MAX_FAULTS, tidy};
 pub use diagnostics::fix::{Fixed, fix};
 pub use diagnostics::rejected::rejected;
@@ -34,6 +36,7 @@ pub use diagnostics::warnings::{advice, doubts};
 pub use loading::commit::{
     Checker, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load,
 };
+pub use loading::directories::Directory;
 pub use loading::file::Outcome;
 pub use loading::file_cache::Shelf;
 pub use loading::objects::Objects;
@@ -49,6 +52,8 @@ pub use schema::editor::editor_schema;
 pub use schema::kinds::{Kinds, KindsError, Standing};
 pub use schema::reference::reference;
 pub use schema::validate::{Changed, Unfit};
-pub use yaml::parse::{MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, read_document, read_value};
+pub use yaml::parse::{
+    MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, has_manifest, read_document, read_value,
+};
 pub use yaml::spans::Spans;
 pub use yaml::tree::Position;

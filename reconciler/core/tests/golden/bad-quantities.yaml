@@ -6,6 +6,6 @@ spec:
   resources:
     cpus: 0.0005
     memory: 256
-    disk: 10MB
+    disk: 10m
   stop: {grace: 10}
   update: {minHealthyTime: 5 seconds, progressDeadline: "600"}

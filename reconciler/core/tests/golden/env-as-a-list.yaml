@@ -6,6 +6,8 @@ spec:
     command: web
     env:
       - LOG_LEVEL=info
+      - LOG_LEVEL=debug
+      - INHERITED
 ---
 apiVersion: kelson/v1
 kind: Service
@@ -13,4 +15,4 @@ metadata: {name: api}
 spec:
   run:
     command: web
-    env: [{name: LOG_LEVEL, value: info}]
+    env: [{name: LOG_LEVEL, value: info}, {name: A, valueFrom: {}}, {name: B}, {C: c}]

@@ -5,6 +5,6 @@ spec:
   run:
     command: web
     files:
-      - {path: a, source: site/}
+      - {path: a, source: site/..}
       - {path: b, source: "site\\index.html"}
       - {path: c, source: .git/config}

@@ -1,5 +1,5 @@
 base: &base {command: web}
 spec:
   run:
-    <<: *base
+    <<: [*base, base]
   instances: !!int "3"

@@ -9,6 +9,7 @@ use crate::manifest::loading::file;
 use crate::manifest::schema::envelope::envelope_schema;
 use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::schema::validate::Schema;
+use crate::manifest::yaml::encoding::encode_like;
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse::text_of;
 use crate::manifest::yaml::tree::Position;
@@ -205,8 +206,7 @@ fn is_certain(fault: &Fault) -> bool {
 /// The file with the replacements of these faults; `None` where two of them overlap, or one is
 /// outside of the text.
 fn write(bytes: &[u8], faults: &[&Fault]) -> Option<Vec<u8>> {
-    let text = text_of(bytes).ok()?;
-    let mark = bytes.len() - text.len();
+    let text = &*text_of(bytes).ok()?;
     let lines = Lines::new(text);
     let mut parts = Vec::new();
     for replacement in faults.iter().filter_map(|fault| fault.replacement.as_ref()) {
@@ -216,15 +216,15 @@ fn write(bytes: &[u8], faults: &[&Fault]) -> Option<Vec<u8>> {
     parts.sort_unstable();
     parts.dedup();
     let ends = line_end(text);
-    let mut written = bytes.get(..mark)?.to_vec();
+    let mut written = String::new();
     let mut at = 0;
     for (start, end, new) in parts {
-        written.extend_from_slice(text.get(at..start)?.as_bytes());
-        written.extend_from_slice(new.replace('\n', ends).as_bytes());
+        written.push_str(text.get(at..start)?);
+        written.push_str(&new.replace('\n', ends));
         at = end;
     }
-    written.extend_from_slice(text.get(at..)?.as_bytes());
-    (!faults.is_empty()).then_some(written)
+    written.push_str(text.get(at..)?);
+    (!faults.is_empty()).then(|| encode_like(bytes, &written))
 }
 
 fn range(lines: &Lines<'_>, replacement: &Replacement) -> Option<(usize, usize)> {

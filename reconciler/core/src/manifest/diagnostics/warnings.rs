@@ -7,7 +7,9 @@ use kelson_model::source::Fault;
 use serde_json::Value;
 
 use super::command_lines;
+use super::references::misspelt_references;
 use super::suggestions::nearest;
+use super::unexpanded::unexpanded;
 use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
 use crate::manifest::pointer;
 use crate::manifest::policy::slips;
@@ -52,14 +54,20 @@ pub fn advice(object: &LoadedObject) -> Vec<Fault> {
     advice.take(MAX_ADVICE).collect()
 }
 
-/// What to look at in the Policies and Environments of a commit. Nothing of it is a fault: another
-/// source may have what they name.
+/// The warnings about a commit that need its kinds, overlays or other objects.
 pub fn doubts(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
     let of_kind = |kind: &'static str| {
         let objects = loaded.objects.iter();
         objects.filter(move |it| it.desired.key.kind == kind)
     };
     let mut found: Vec<Fault> = of_kind(POLICY).flat_map(|it| slips(it, kinds)).collect();
+    found.extend(loaded.warnings.iter().cloned());
+    found.extend(misspelt_references(loaded, kinds));
+    for object in loaded.objects.iter() {
+        if let Some(kind) = kinds.get(&object.desired.key.kind) {
+            found.extend(unexpanded(object, &kind.templates));
+        }
+    }
     for environment in of_kind(ENVIRONMENT) {
         let own = &environment.desired.key;
         let after = environment.desired.spec.pointer("/after");

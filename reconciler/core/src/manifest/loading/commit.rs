@@ -8,6 +8,7 @@ use kelson_model::object::{DesiredObject, ObjectKey, Origin};
 use kelson_model::source::{Fault, Related};
 
 use super::file::{self, Outcome};
+use super::invalid_hooks::before_hook;
 use super::objects::Objects;
 use super::pending_kinds::{Unjudged, Waiting};
 use super::referenced_files::Named;
@@ -107,6 +108,8 @@ pub struct Loaded {
     pub held: BTreeMap<String, String>,
     /// What is known to be in `bad_files`: keys, each with its file.
     pub in_bad_files: BTreeMap<ObjectKey, String>,
+    /// The `before` hooks in `bad_files`, each with its wave.
+    pub(crate) invalid_hooks: BTreeMap<ObjectKey, i32>,
     /// Everything that is wrong, ordered by file and place; at most
     /// [`crate::manifest::MAX_FAULTS`].
     pub faults: Vec<Fault>,
@@ -118,6 +121,8 @@ pub struct Loaded {
     pub frameworks: Vec<Arc<LoadedObject>>,
     /// The names of the commit's overlays.
     pub overlays: BTreeSet<String>,
+    /// Warnings about the selected overlay; [`crate::manifest::doubts`] reports them.
+    pub(crate) warnings: Vec<Fault>,
     /// The plain policies of the commit, where the objects are those of an overlay.
     pub(crate) policies: Vec<Arc<LoadedObject>>,
     /// What one of them may take, before it is known which of them are still to be heard.
@@ -163,6 +168,12 @@ impl Loaded {
         let leaving = objects.chain(waiting.filter(|(_, file)| bad_files.contains(*file)));
         self.in_bad_files
             .extend(leaving.map(|(key, file)| (key.clone(), file.to_owned())));
+        let rejected = self
+            .objects
+            .iter()
+            .filter(|it| it.file_among(bad_files).is_some());
+        let hooks = rejected.filter_map(|it| before_hook(&it.desired.key, &it.desired.lifecycle));
+        self.invalid_hooks.extend(hooks);
         self.objects
             .retain(|object| object.file_among(bad_files).is_none());
         self.waiting
@@ -329,12 +340,14 @@ pub(crate) fn gather<'a>(outcomes: impl Iterator<Item = &'a Outcome> + Clone) ->
     let brought: BTreeSet<String> = brought.map(|it| it.desired.key.name.clone()).collect();
     let mut faults: Vec<Fault> = foreign_files::by_sort(outcomes.clone());
     let mut unjudged: Vec<Arc<Unjudged>> = Vec::new();
+    let mut invalid_hooks = BTreeMap::new();
     for outcome in outcomes.clone().filter(|it| it.foreign.is_none()) {
         faults.extend(outcome.faults.iter().cloned());
         for document in &outcome.unjudged {
             if document.may_wait_for(&brought) {
                 unjudged.push(Arc::clone(document));
             } else {
+                invalid_hooks.extend(document.before_hook());
                 faults.extend(document.faults.iter().cloned());
             }
         }
@@ -357,7 +370,11 @@ pub(crate) fn gather<'a>(outcomes: impl Iterator<Item = &'a Outcome> + Clone) ->
         .filter_map(|object| Some((&object.desired.key, object.file_among(&bad_files)?)))
         .map(|(key, file)| (key.clone(), file.to_owned()))
         .collect();
+    let rejected = objects().filter(|it| it.file_among(&bad_files).is_some());
+    invalid_hooks
+        .extend(rejected.filter_map(|it| before_hook(&it.desired.key, &it.desired.lifecycle)));
     Loaded {
+        invalid_hooks,
         in_bad_files,
         objects: first
             .into_values()

@@ -7,6 +7,7 @@ use kelson_model::code::Code;
 use kelson_model::declared::POLICY;
 use kelson_model::object::{DesiredObject, Origin};
 use kelson_model::source::Fault;
+use kelson_model::template::places;
 
 use super::commit::{Checker, LoadedObject};
 use super::pending_kinds::Unjudged;
@@ -22,6 +23,7 @@ use crate::manifest::policy::wrong_rule;
 use crate::manifest::schema::envelope::{self, Around};
 use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::schema::normalize::Respelt;
+use crate::manifest::schema::shorthands;
 use crate::manifest::schema::validate::{Place, Schema};
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse;
@@ -88,6 +90,7 @@ pub(crate) fn check(path: &str, bytes: &[u8], envelope: &Schema, kinds: &Kinds) 
             };
         }
     };
+    let text = &*text;
     let lines = Lines::new(text);
     if let Some(flaw) = foreign_files::of_text(text) {
         return Outcome {
@@ -259,6 +262,17 @@ impl File<'_> {
             spec: None,
         };
         let mut checked = known.schema.check(&spec.value, place);
+        // Only after a failure, so that a value which the schema accepts is never reinterpreted.
+        let mut expanded = None;
+        if !checked.flaws.is_empty() {
+            let templates = places(&known.templates, &checked.value);
+            expanded = shorthands::expand(document, &templates, &mut gathered.flaws);
+        }
+        let document = expanded.as_ref().unwrap_or(document);
+        let spec = document.get("spec").unwrap_or(spec);
+        if expanded.is_some() {
+            checked = known.schema.check(&spec.value, place);
+        }
         misplaced_fields::put_below(
             &mut checked.flaws,
             &spec.value,

@@ -93,7 +93,7 @@ impl Shelf {
         self.desk.extend(come);
     }
 
-    /// Whether shelved files name this path, or one below it.
+    /// Whether shelved files name this path, or one above or below it.
     pub fn needs(&self, place: &str) -> bool {
         self.needing(place).next().is_some()
     }
@@ -103,7 +103,7 @@ impl Shelf {
         self.by_need.len()
     }
 
-    /// Takes down the files that name this path, or one below it.
+    /// Takes down the files that name this path, or one above or below it.
     pub fn take_down_needing(&mut self, place: &str) {
         let files: Vec<Arc<str>> = self.needing(place).flatten().cloned().collect();
         for file in files {
@@ -120,8 +120,13 @@ impl Shelf {
             .by_need
             .range::<str, _>((Included(&*folder), Unbounded));
         let below = below.take_while(move |(path, _)| path.starts_with(&folder));
-        let itself = self.by_need.get(place);
-        itself.into_iter().chain(below.map(|(_, files)| files))
+        let parents = place
+            .match_indices('/')
+            .filter_map(|(at, _)| place.get(..at));
+        let around = parents
+            .chain([place])
+            .filter_map(|path| self.by_need.get(path));
+        around.chain(below.map(|(_, files)| files))
     }
 
     /// Puts all files on the desk. None is parsed again for that.

@@ -1,8 +1,10 @@
 //! Loads all manifests of a commit, incrementally. Read `commit.rs` first.
 
 pub(crate) mod commit;
+pub(crate) mod directories;
 pub(crate) mod file;
 pub(crate) mod file_cache;
+mod invalid_hooks;
 pub(crate) mod objects;
 pub(crate) mod pending_kinds;
 pub(crate) mod referenced_files;

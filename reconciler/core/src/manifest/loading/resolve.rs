@@ -65,6 +65,10 @@ pub(crate) fn needs<'a>(
         let Some(written) = spec.pointer(&source_at).and_then(Value::as_str) else {
             continue;
         };
+        let directory = written
+            .strip_suffix('/')
+            .filter(|it| kind != FRAMEWORK && !it.is_empty());
+        let written = directory.unwrap_or(written);
         let pointer = format!("/spec{source_at}");
         let file = file_of(document.at(&pointer).unwrap_or(document).position.line);
         let folder = file
@@ -150,8 +154,8 @@ fn bad_path(bad: &BadPath, pointer: &str, written: &str, document: &Node) -> Fla
         BadPath::Outside => ("leads out of the repository", FROM),
         BadPath::Absolute => ("begins at the root of the machine", FROM),
         BadPath::Folder => (
-            "names a folder, and must name a file",
-            "name each file of the folder on its own",
+            "does not end with a name",
+            "end it with the name of a file or, in `run.files`, of a directory",
         ),
         BadPath::Backslash => (
             "has a backslash, which no path has here",

@@ -19,6 +19,7 @@ use crate::manifest::yaml::tree::{Node, cut};
 
 /// Most files and folders that the overlays of one commit name.
 const MAX_PATHS: usize = 1024;
+const MAX_WARNINGS: usize = 100;
 
 /// All files of a commit, also those outside the folder of its manifests.
 pub trait Tree {
@@ -72,9 +73,17 @@ pub(super) struct Bases<'a> {
     pub(super) before: Shares,
     pub(super) shares: Shares,
     pub(super) found: BTreeMap<String, Result<Arc<Folder>, Unreadable>>,
+    pub(super) warnings: Vec<Fault>,
 }
 
 impl Bases<'_> {
+    /// Records warnings about an overlay, up to a limit for the whole load.
+    pub(super) fn warn(&mut self, overlay: &Overlay, flaws: impl IntoIterator<Item = Flaw>) {
+        let room = MAX_WARNINGS.saturating_sub(self.warnings.len());
+        let flaws = flaws.into_iter().take(room);
+        self.warnings.extend(flaws.map(|flaw| overlay.tell(flaw)));
+    }
+
     /// Finds what an overlay names in one item of its bases.
     pub(super) fn find(&mut self, overlay: &Overlay, item: &Node) -> Result<Named, Box<Fault>> {
         const FROM: &str =
@@ -151,7 +160,10 @@ impl Bases<'_> {
 
     fn parse(&self, file: &ManifestFile, bytes: &[u8]) -> Base {
         let text = parse::text_of(bytes).ok();
-        if let Some(text) = text.filter(|text| foreign_files::of_text(text).is_none()) {
+        if let Some(text) = text
+            .as_deref()
+            .filter(|text| foreign_files::of_text(text).is_none())
+        {
             let read = parse::read(text);
             if !Overlay::is_meant(text, &read, self.checker.kinds) {
                 if read.flaws.is_empty() {

@@ -149,6 +149,12 @@ impl Laying<'_, '_> {
         let (used, budget) = (&mut self.used, &mut self.budget);
         variables.fill(&mut document, used, budget).map_err(tell)?;
         let mut laid = self.bases_of(overlay, written, &layers, &variables)?;
+        let mut warnings = Vec::new();
+        let patches = items(written.at("/spec/patches")).iter();
+        for merge in patches.filter_map(|it| it.at("/merge")) {
+            patch::implicit_nulls(merge, &mut warnings);
+        }
+        self.bases.warn(overlay, warnings);
         let mut faults = Vec::new();
         for image in items(document.at("/spec/images")) {
             if !self.patch(&mut laid, None, image)? && self.left_out.is_empty() {
@@ -197,6 +203,7 @@ impl Laying<'_, '_> {
         let tell = |flaw: Flaw| vec![overlay.tell(flaw)];
         let mut laid = Vec::new();
         let mut seen = BTreeSet::new();
+        let mut skipped = Vec::new();
         for item in items(document.at("/spec/bases")) {
             let (step, used) = self.next_step();
             self.used.extend(used);
@@ -205,12 +212,17 @@ impl Laying<'_, '_> {
             let count = folder.files.len() + folder.faults.len();
             self.budget.pay(WORK_PER_FILE * count, item).map_err(tell)?;
             self.left_out.extend(folder.faults.iter().cloned());
+            // Overlays that share a directory with their bases do not mean to extend each other.
+            let is_own = folder.files.iter().any(|it| it.path == overlay.path);
             for file in &folder.files {
                 self.bases.share(file).work += WORK_PER_FILE;
                 let base = self.bases.read(file);
                 // An overlay is a base only where it is named itself.
                 let is_overlay = matches!(&base, Base::Overlay(it) if it.document.is_some());
                 let is_passed = is_overlay && named.file.is_none();
+                if is_passed && !is_own {
+                    skipped.push((item, Arc::clone(&file.path)));
+                }
                 if is_passed || !seen.insert(Arc::clone(&file.path)) {
                     continue;
                 }
@@ -243,6 +255,13 @@ impl Laying<'_, '_> {
                 }
             }
         }
+        skipped.retain(|(_, path)| !seen.contains(path));
+        let warnings = skipped.into_iter().map(|(item, path)| {
+            let message = format!("the overlay {path} is skipped, with its bases and patches");
+            let hint = "to extend an overlay, name its file instead of its directory";
+            Flaw::at_value(Code::Unlikely, item, message, hint)
+        });
+        self.bases.warn(overlay, warnings);
         Ok(laid)
     }
 

@@ -1,10 +1,13 @@
 //! Patches: which documents they are for, and what they do to one.
 
+use kelson_model::code::Code;
+
 use super::declaration::items;
 use super::lay::{Budget, wrong};
 use crate::manifest::diagnostics::error::Flaw;
 use crate::manifest::loading::source_digest;
 use crate::manifest::pointer;
+use crate::manifest::schema::shorthands::env_to_mapping;
 use crate::manifest::yaml::parse::MAX_DEPTH;
 use crate::manifest::yaml::tree::{Content, Entry, Meaning, Node, cut};
 
@@ -54,11 +57,21 @@ pub(super) fn merge(node: &mut Node, patch: &Node, budget: &mut Budget) -> Resul
     match (&mut node.content, &patch.content) {
         (Content::Mapping(entries), Content::Mapping(changes)) => {
             budget.pay(entries.len() * changes.len() / 16, patch)?;
-            for change in changes.iter().filter(|it| it.key != REMOVE) {
-                if means(&change.value, Meaning::Null) {
+            for change in changes {
+                if change.key == REMOVE {
+                    let message =
+                        format!("{REMOVE} applies only to a list item with a name or path");
+                    let hint = "set a field to null to remove it; to omit an object, leave its file out of `bases`";
+                    return Err(Flaw::at_key(Code::BadOverlay, patch, change, message, hint));
+                } else if means(&change.value, Meaning::Null) {
                     entries.retain(|entry| entry.key != change.key);
                 } else if let Some(entry) = entries.iter_mut().find(|it| it.key == change.key) {
-                    merge(&mut entry.value, &change.value, budget)?;
+                    let aligned = align_env(entry, &change.value, budget)?;
+                    merge(
+                        &mut entry.value,
+                        aligned.as_ref().unwrap_or(&change.value),
+                        budget,
+                    )?;
                 } else {
                     budget.pay(entries.len() / 16, patch)?;
                     entries.push(Entry {
@@ -82,6 +95,50 @@ pub(super) fn merge(node: &mut Node, patch: &Node, budget: &mut Budget) -> Resul
         }
     }
     Ok(())
+}
+
+/// Turns `run.env` into a mapping on both sides where a list would otherwise replace the variables
+/// of the base. Returns the patch to use instead.
+fn align_env(run: &mut Entry, patch: &Node, budget: &mut Budget) -> Result<Option<Node>, Flaw> {
+    if run.key != "run" {
+        return Ok(None);
+    }
+    let (Some(own), Some(changes)) = (run.value.at_mut("/env"), patch.at("/env")) else {
+        return Ok(None);
+    };
+    let is_needed = match (&own.content, &changes.content) {
+        (Content::Sequence(own), Content::Sequence(new)) => {
+            !new.is_empty() && key_of(own, new).is_none()
+        }
+        (Content::Mapping(_), Content::Sequence(new)) => !new.is_empty(),
+        (Content::Sequence(_), Content::Mapping(_)) => true,
+        (Content::Scalar(_), _) | (_, Content::Scalar(_) | Content::Mapping(_)) => false,
+    };
+    if !is_needed {
+        return Ok(None);
+    }
+    budget.pay_for(own, patch)?;
+    let (mut patch, mut flaws) = (patch.clone(), env_to_mapping(own));
+    flaws.extend(patch.at_mut("/env").into_iter().flat_map(env_to_mapping));
+    flaws.into_iter().next().map_or(Ok(Some(patch)), Err)
+}
+
+/// Warns of keys without a value. They are null, and usually left over from commenting lines out.
+pub(super) fn implicit_nulls(patch: &Node, warnings: &mut Vec<Flaw>) {
+    for item in items(Some(patch)) {
+        implicit_nulls(item, warnings);
+    }
+    for entry in patch.as_mapping().unwrap_or_default() {
+        let value = &entry.value;
+        let is_empty = matches!(&value.content, Content::Scalar(it) if it.text.is_empty());
+        if is_empty && means(value, Meaning::Null) {
+            let key = cut(&entry.key);
+            let message = format!("`{key}` has no value, which removes it from the base");
+            let hint = format!("delete the key to keep the base's value, or write `{key}: null`");
+            warnings.push(Flaw::at_key(Code::Unlikely, patch, entry, message, hint));
+        }
+        implicit_nulls(value, warnings);
+    }
 }
 
 /// What a patch comes to where there was nothing.

@@ -118,6 +118,7 @@ impl Overlays {
             before,
             shares: BTreeMap::new(),
             found: BTreeMap::new(),
+            warnings: Vec::new(),
         };
         // First, so that other overlays cannot use up what it may read.
         let selected = self.selected.as_deref();
@@ -158,6 +159,7 @@ impl Overlays {
             .take(MAX_OVERLAYS)
             .filter_map(|it| it.name());
         loaded.overlays = names.map(str::to_owned).collect();
+        loaded.warnings = bases.warnings;
         shelf.shares = bases.shares;
         loaded
     }

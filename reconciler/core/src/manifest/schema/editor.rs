@@ -15,6 +15,7 @@ pub fn editor_schema(kinds: &Kinds) -> Value {
     for (name, kind) in kinds.all() {
         let mut schema = kind.schema.json.clone();
         rebase(&mut schema, &pointer::join("#/$defs", name));
+        allow_shorthands(&mut schema);
         if let Value::Object(map) = &mut schema {
             map.remove("$schema");
             map.remove("$id");
@@ -32,6 +33,7 @@ pub fn editor_schema(kinds: &Kinds) -> Value {
             json!("https://json-schema.org/draft/2020-12/schema"),
         );
         map.insert("title".to_owned(), json!("Kelson manifest"));
+        map.insert("patternProperties".to_owned(), json!({"^x-": true}));
         map.insert("$defs".to_owned(), Value::Object(definitions));
         map.insert("allOf".to_owned(), Value::Array(branches));
         if let Some(Value::Object(kind)) = map
@@ -42,6 +44,28 @@ pub fn editor_schema(kinds: &Kinds) -> Value {
         }
     }
     root
+}
+
+/// Widens each command's schema by the forms that [`super::shorthands`] rewrites.
+fn allow_shorthands(schema: &mut Value) {
+    if schema.pointer("/properties/command").is_some() {
+        for place in [
+            "/properties/args/items",
+            "/properties/env/additionalProperties",
+        ] {
+            if let Some(string) = schema.pointer_mut(place) {
+                *string = json!({"anyOf": [string, {"type": ["integer", "boolean"]}]});
+            }
+        }
+        if let Some(types) = schema.pointer_mut("/properties/env/type") {
+            *types = json!(["object", "array"]);
+        }
+    }
+    match schema {
+        Value::Object(map) => map.values_mut().for_each(allow_shorthands),
+        Value::Array(values) => values.iter_mut().for_each(allow_shorthands),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
 }
 
 /// Lets the references of a schema begin where the schema now stands.

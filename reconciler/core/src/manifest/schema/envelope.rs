@@ -157,6 +157,12 @@ pub(crate) fn open(schema: &Schema, document: &Node, around: Around<'_>) -> Open
             ..Opened::default()
         };
     }
+    if let Some(flaw) = not_a_manifest(document) {
+        return Opened {
+            flaws: vec![flaw],
+            ..Opened::default()
+        };
+    }
     let place = Place {
         base: "",
         quiet: around.quiet,
@@ -205,6 +211,16 @@ pub(crate) fn open(schema: &Schema, document: &Node, around: Around<'_>) -> Open
         flaws: checked.flaws,
         respelt: checked.respelt,
     }
+}
+
+/// One error for a mapping without any field of a manifest, such as a program's configuration.
+fn not_a_manifest(document: &Node) -> Option<Flaw> {
+    let fields = ["apiVersion", "kind", "metadata", "spec"];
+    let is_field = |entry: &Entry| fields.iter().any(|it| it.eq_ignore_ascii_case(&entry.key));
+    let message = "this is not a manifest: it has no apiVersion, kind, metadata or spec";
+    let hint = "list the file in .kelsonignore; `run.files` can still use it";
+    let is_other = !document.as_mapping()?.iter().any(is_field);
+    is_other.then(|| Flaw::new(Code::MissingField, document.position, message, hint))
 }
 
 fn not_a_mapping(document: &Node) -> Flaw {

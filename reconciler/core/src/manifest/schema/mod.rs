@@ -6,5 +6,7 @@ pub(crate) mod kind_constraints;
 pub(crate) mod kinds;
 pub(crate) mod normalize;
 pub(crate) mod reference;
+pub(crate) mod shorthands;
 pub(crate) mod template;
+pub(crate) mod units;
 pub(crate) mod validate;

@@ -12,7 +12,7 @@ use kelson_model::secret::SECRET_REF;
 use kelson_model::spec::plain_numbers;
 use serde_json::{Map, Value};
 
-use super::kind_constraints;
+use super::{kind_constraints, units};
 use crate::manifest::builtin::resource::is_resource;
 use crate::manifest::diagnostics::error::{Flaw, Rewrite};
 use crate::manifest::diagnostics::schema_descriptions;
@@ -60,6 +60,29 @@ impl Quantity {
             Self::Amount => "an amount",
             Self::Devices => "a number of whole ones, or a share of one",
         }
+    }
+
+    /// The canonical form of any accepted spelling. `None`: the field also takes other values than
+    /// quantities, and the schema decides about this one.
+    fn read(
+        self,
+        text: &str,
+        is_other: impl FnOnce() -> bool,
+    ) -> Result<Option<String>, ParseQuantityError> {
+        let error = match self.canonical(text) {
+            Ok(canonical) => return Ok(Some(canonical)),
+            Err(_) if is_other() => return Ok(None),
+            Err(error) => error,
+        };
+        let converted = match self {
+            Self::Cpus => units::cpus(text).ok_or(error),
+            Self::Bytes => {
+                units::bytes(text).ok_or_else(|| units::ambiguous_bytes(text).unwrap_or(error))
+            }
+            Self::Duration => units::duration(text).ok_or(error),
+            Self::Amount | Self::Devices => Err(error),
+        };
+        self.canonical(&converted?).map(Some)
     }
 
     /// The canonical form of a spelling; the error says what to write.
@@ -257,11 +280,9 @@ impl<'a> Walk<'a> {
                 let (Some(quantity), true) = (quantity, is_amount) else {
                     return scalar.to_json();
                 };
-                match quantity.canonical(&scalar.text) {
-                    Ok(text) => Value::String(text),
-                    // A field that takes a quantity or something else: the schema will say whether
-                    // the something else is right.
-                    Err(_) if takes_otherwise(&all, &scalar.to_json()) => scalar.to_json(),
+                match quantity.read(&scalar.text, || takes_otherwise(&all, &scalar.to_json())) {
+                    Ok(Some(text)) => Value::String(text),
+                    Ok(None) => scalar.to_json(),
                     Err(error) => {
                         let name = pointer::dotted(&format!("{}{path}", self.base));
                         let found = node.describe();
@@ -443,9 +464,9 @@ impl<'a> Filler<'a> {
                 let text = value
                     .as_str()
                     .map_or_else(|| value.to_string(), str::to_owned);
-                match quantity.canonical(&text) {
-                    Ok(canonical) => *value = Value::String(canonical),
-                    Err(_) if takes_otherwise(&all, value) => {}
+                match quantity.read(&text, || takes_otherwise(&all, value)) {
+                    Ok(Some(canonical)) => *value = Value::String(canonical),
+                    Ok(None) => {}
                     Err(error) => {
                         let name = pointer::dotted(path);
                         let wanted = error.wanted;

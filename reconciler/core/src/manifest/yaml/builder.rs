@@ -396,14 +396,7 @@ impl<'a> Builder<'a> {
                             "a key is a word; did you mean \"${NAME}\" in quotes, where { stands?",
                         ));
                     };
-                    if scalar.is_plain && scalar.text == "<<" {
-                        told = Some(Flaw::over(
-                            Code::Unsupported,
-                            range,
-                            "merge keys (<<) are not used in manifests",
-                            "write the fields out",
-                        ));
-                    } else if let Some(first) = seen.get(&scalar.text) {
+                    if let Some(first) = seen.get(&scalar.text) {
                         told = Some(
                             Flaw::over(
                                 Code::DuplicateKey,

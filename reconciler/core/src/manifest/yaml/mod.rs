@@ -2,8 +2,10 @@
 
 pub(crate) mod ambiguous_scalars;
 pub(crate) mod builder;
+pub(crate) mod encoding;
 pub(crate) mod indent;
 pub(crate) mod lines;
+mod merge_keys;
 pub(crate) mod parse;
 pub(crate) mod parser_messages;
 pub(crate) mod spans;

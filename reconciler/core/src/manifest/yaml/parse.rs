@@ -1,18 +1,23 @@
 //! Reads YAML: with `builder.rs` the only place that knows a YAML library.
 //!
-//! *Flow*: the bytes are checked (size, UTF-8), read once by saphyr-parser for positions, spelling
+//! *Flow*: the bytes are checked and decoded, read once by saphyr-parser for positions, spelling
 //! and budgets, and once by serde_yaml for values; the two are then laid over each other. After a
 //! document that cannot be read, both go on at the next `---`. *Guarantees*: work and memory are
 //! bounded by the budgets below whatever the input; a document that the two readers see differently
 //! is refused. *Caveats*: of a document that cannot be read, the first reason is told.
 
+use std::borrow::Cow;
+
 use kelson_model::code::Code;
+use kelson_model::report::API_VERSION;
 use serde::Deserialize;
 use serde_yaml::Value as Yaml;
 
 use super::ambiguous_scalars;
 use super::builder::{Builder, Document};
+use super::encoding::Utf16;
 use super::lines::Lines;
+use super::merge_keys;
 use super::spans::Spans;
 use super::syntax_errors;
 use super::tree::{Content, Meaning, Node, Position, cut};
@@ -38,7 +43,7 @@ pub(crate) struct Read {
 }
 
 /// The text of a file without its byte order mark.
-pub(crate) fn text_of(bytes: &[u8]) -> Result<&str, Flaw> {
+pub(crate) fn text_of(bytes: &[u8]) -> Result<Cow<'_, str>, Flaw> {
     let start = Position { line: 1, column: 1 };
     if bytes.len() > MAX_FILE_BYTES {
         return Err(Flaw::new(
@@ -51,22 +56,29 @@ pub(crate) fn text_of(bytes: &[u8]) -> Result<&str, Flaw> {
             "split it, or give large content as a file of the commit with `source:`",
         ));
     }
+    let invalid = |good: &str, encoding: &str| {
+        let message = format!("the file is not {encoding} from here on");
+        Flaw::new(Code::NotUtf8, end_of(good, 0), message, "save it as UTF-8")
+    };
+    if let Some(utf16) = Utf16::detect(bytes) {
+        let text = utf16.decode(bytes).map(Cow::Owned);
+        return text.map_err(|good| invalid(&good, "UTF-16"));
+    }
     let text = std::str::from_utf8(bytes).map_err(|error| {
         let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        let good = String::from_utf8_lossy(good);
-        let wide = bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]);
-        Flaw::new(
-            Code::NotUtf8,
-            end_of(&good, 0),
-            if wide {
-                "the file is UTF-16, not UTF-8"
-            } else {
-                "the file is not UTF-8 from here on"
-            },
-            "save it as UTF-8",
-        )
+        invalid(&String::from_utf8_lossy(good), "UTF-8")
     })?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+    Ok(text.strip_prefix('\u{feff}').unwrap_or(text).into())
+}
+
+/// Whether a file has a document that is recognizably a manifest, valid or not.
+pub fn has_manifest(bytes: &[u8]) -> bool {
+    let is_manifest = |document: &Node| {
+        let version = document.at("/apiVersion").and_then(Node::as_text);
+        version == Some(API_VERSION) && document.get("spec").is_some()
+    };
+    let text = text_of(bytes).unwrap_or_default();
+    text.contains(API_VERSION) && read(&text).documents.iter().any(is_manifest)
 }
 
 /// Where a text ends before which `skipped` lines stand.
@@ -121,8 +133,9 @@ pub(crate) fn read(text: &str) -> Read {
     }
     read.documents.retain(|document| !is_empty(document));
     let mut walk = Vec::new();
-    for document in &read.documents {
+    for document in &mut read.documents {
         surprises(document, &mut walk);
+        merge_keys::resolve(document, &mut walk);
     }
     read.flaws.append(&mut walk);
     read.flaws.truncate(MAX_FLAWS);
@@ -159,7 +172,7 @@ pub fn read_document(text: &str) -> Result<(serde_json::Value, Spans), (Position
         "" => (flaw.position, flaw.message),
         hint => (flaw.position, format!("{}; {hint}", flaw.message)),
     };
-    let read = read(text_of(text.as_bytes()).map_err(told)?);
+    let read = read(&text_of(text.as_bytes()).map_err(told)?);
     if let Some(flaw) = read
         .flaws
         .into_iter()

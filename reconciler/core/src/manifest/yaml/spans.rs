@@ -12,6 +12,8 @@ pub struct Spans {
     names: Box<str>,
     /// The values that come through an alias, in order; few do.
     aliases: Box<[(usize, Range)]>,
+    /// Generated list items: the list, their indexes, and the value that they were generated from.
+    generated: Vec<(usize, std::ops::Range<usize>, usize)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -72,7 +74,20 @@ impl Spans {
             values: all.values.as_slice().into(),
             names: all.names.as_str().into(),
             aliases: all.aliases.into(),
+            generated: Vec::new(),
         }
+    }
+
+    /// Gives items that were appended to a list the positions of the written `item`.
+    pub(crate) fn generate(&mut self, list: &str, indexes: std::ops::Range<usize>, item: &str) {
+        let (list, item) = (self.find(list).0, self.find(item).0);
+        self.generated.push((list, indexes, item));
+    }
+
+    fn generator(&self, list: usize, index: usize) -> Option<usize> {
+        let mut all = self.generated.iter();
+        let found = all.find(|(of, indexes, _)| *of == list && indexes.contains(&index));
+        found.map(|(_, _, item)| *item)
     }
 
     /// Where the document begins.
@@ -127,7 +142,10 @@ impl Spans {
             let held = std::iter::successors(Some(at + 1), |at| Some(behind(*at)));
             let mut held = held.take_while(|at| *at < end);
             let next = match self.span(at).is_list {
-                true => part.parse().ok().and_then(|index| held.nth(index)),
+                true => part
+                    .parse()
+                    .ok()
+                    .and_then(|index| held.nth(index).or_else(|| self.generator(at, index))),
                 false => held.find(|at| self.name(*at) == Some(&part)),
             };
             match next {

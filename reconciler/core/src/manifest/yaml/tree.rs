@@ -223,6 +223,15 @@ impl Node {
         }
         Some(node)
     }
+
+    /// The mutable node at a JSON pointer.
+    pub(crate) fn at_mut(&mut self, path: &str) -> Option<&mut Node> {
+        pointer::parts(path).try_fold(self, |node, part| match &mut node.content {
+            Content::Mapping(all) => Some(&mut all.iter_mut().find(|it| it.key == part)?.value),
+            Content::Sequence(items) => items.get_mut(part.parse::<usize>().ok()?),
+            Content::Scalar(_) => None,
+        })
+    }
 }
 
 impl Scalar {

@@ -1,0 +1,127 @@
+//! Rewrites the shorthands of a task template to the form that its schema describes: `env` as a
+//! list, and unquoted integers and booleans in `env` and `args`.
+
+use std::collections::BTreeMap;
+
+use kelson_model::code::Code;
+use kelson_model::secret::SECRET_REF;
+
+use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::yaml::ambiguous_scalars;
+use crate::manifest::yaml::tree::{Content, Entry, Meaning, Node, Scalar, cut};
+
+/// The collections of strings in a template.
+const STRINGS: [&str; 4] = [
+    "/run/env",
+    "/run/args",
+    "/health/command/args",
+    "/readiness/command/args",
+];
+
+/// The document with the templates at these places of its `spec` rewritten, if that changes it.
+pub(crate) fn expand(document: &Node, templates: &[String], flaws: &mut Vec<Flaw>) -> Option<Node> {
+    let mut expanded = document.clone();
+    for template in templates {
+        let Some(template) = expanded.at_mut(&format!("/spec{template}")) else {
+            continue;
+        };
+        if let Some(env) = template.at_mut("/run/env") {
+            flaws.extend(env_to_mapping(env));
+        }
+        for place in STRINGS {
+            match template.at_mut(place).map(|node| &mut node.content) {
+                Some(Content::Sequence(items)) => items.iter_mut().for_each(quote),
+                Some(Content::Mapping(all)) => all.iter_mut().for_each(|it| quote(&mut it.value)),
+                Some(Content::Scalar(_)) | None => {}
+            }
+        }
+    }
+    (expanded != *document).then_some(expanded)
+}
+
+/// Decimals are left to be rejected: a YAML formatter may turn `1.10` into `1.1`.
+fn quote(node: &mut Node) {
+    if let Content::Scalar(scalar) = &mut node.content
+        && matches!(scalar.meaning, Meaning::Bool(_) | Meaning::Number)
+        && !scalar.text.contains('.')
+        && ambiguous_scalars::of_plain(&scalar.text).is_none()
+    {
+        (scalar.meaning, scalar.is_plain) = (Meaning::Text, false);
+    }
+}
+
+/// Turns a list of variables into a mapping, and returns an error for each item that is left out.
+pub(crate) fn env_to_mapping(env: &mut Node) -> Vec<Flaw> {
+    let Content::Sequence(items) = &env.content else {
+        return Vec::new();
+    };
+    let (mut entries, mut flaws, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for item in items {
+        match variable(item) {
+            Err(flaw) => flaws.push(flaw),
+            Ok(entry) => match seen.insert(entry.key.clone(), item.position) {
+                None => entries.push(entry),
+                Some(earlier) => {
+                    let message = format!("the variable {} is set twice", cut(&entry.key));
+                    let flaw = Flaw::at_value(Code::DuplicateKey, item, message, "keep one");
+                    flaws.push(flaw.with_related(earlier, "it is also set here"));
+                }
+            },
+        }
+    }
+    env.content = Content::Mapping(entries);
+    flaws
+}
+
+fn variable(item: &Node) -> Result<Entry, Flaw> {
+    let invalid = |message: &str| {
+        let hint =
+            "write NAME=value, {name: NAME, value: value} or {name: NAME, secretRef: secret}";
+        Flaw::at_value(Code::WrongType, item, message, hint)
+    };
+    // Marked like an alias, so that no automatic edit replaces the whole item with a value.
+    let part = |content| Node {
+        content,
+        through: item.through.or(Some(item.range())),
+        ..*item
+    };
+    if let Some(text) = item.as_text() {
+        let unset = || invalid("this variable has no value, and tasks inherit none");
+        let (name, value) = text.split_once('=').ok_or_else(unset)?;
+        return Ok(Entry {
+            key: name.to_owned(),
+            key_range: item.range(),
+            value: part(Content::Scalar(Scalar {
+                text: value.to_owned(),
+                is_plain: false,
+                meaning: Meaning::Text,
+            })),
+        });
+    }
+    let name = item
+        .at("/name")
+        .and_then(|it| Some((it.as_text()?, it.range())));
+    let (name, key_range) = name.ok_or_else(|| invalid("this item of `env` has no `name`"))?;
+    let fields = item.as_mapping().unwrap_or_default();
+    let others: Vec<&Entry> = fields.iter().filter(|it| it.key != "name").collect();
+    let value = match *others.as_slice() {
+        [only] if only.key == "value" => only.value.clone(),
+        [only] if only.key == SECRET_REF => part(Content::Mapping(vec![only.clone()])),
+        [only] => {
+            return Err(invalid(&format!(
+                "`{}` is not supported in `env`",
+                cut(&only.key)
+            )));
+        }
+        _ => {
+            return Err(invalid(
+                "a variable needs exactly one of `value` and `secretRef`",
+            ));
+        }
+    };
+    Ok(Entry {
+        key: name.to_owned(),
+        key_range,
+        value,
+    })
+}

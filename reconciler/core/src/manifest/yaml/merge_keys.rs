@@ -1,0 +1,58 @@
+//! Resolves merge keys (`<<`), and drops the top-level `x-` fields that hold their anchors.
+//!
+//! Aliases are already expanded and counted, so this never makes a document larger.
+
+use std::collections::BTreeSet;
+
+use kelson_model::code::Code;
+use kelson_model::report::API_VERSION;
+
+use super::tree::{Content, Entry, Node};
+use crate::manifest::diagnostics::error::Flaw;
+
+/// Rewrites a document in place.
+pub(super) fn resolve(document: &mut Node, flaws: &mut Vec<Flaw>) {
+    merge(document, flaws);
+    if document.at("/apiVersion").and_then(Node::as_text) == Some(API_VERSION)
+        && let Content::Mapping(entries) = &mut document.content
+    {
+        entries.retain(|entry| !entry.key.starts_with("x-"));
+    }
+}
+
+/// A quoted `"<<"` is an ordinary key.
+fn is_merge_key(entry: &Entry) -> bool {
+    entry.key == "<<" && entry.key_range.start.column + 2 == entry.key_range.end.column
+}
+
+/// Explicit keys take precedence over merged ones, and earlier mappings over later ones.
+fn merge(node: &mut Node, flaws: &mut Vec<Flaw>) {
+    let entries = match &mut node.content {
+        Content::Scalar(_) => return,
+        Content::Sequence(items) => return items.iter_mut().for_each(|it| merge(it, flaws)),
+        Content::Mapping(entries) => entries,
+    };
+    for entry in entries.iter_mut() {
+        merge(&mut entry.value, flaws);
+    }
+    let Some(at) = entries.iter().position(is_merge_key) else {
+        return;
+    };
+    let value = entries.remove(at).value;
+    // The builder reports a second one as a duplicate key.
+    entries.retain(|entry| !is_merge_key(entry));
+    let sources = match value.content {
+        Content::Sequence(items) => items,
+        Content::Scalar(_) | Content::Mapping(_) => vec![value],
+    };
+    let mut keys: BTreeSet<String> = entries.iter().map(|it| it.key.clone()).collect();
+    for source in sources {
+        if let Content::Mapping(merged) = source.content {
+            entries.extend(merged.into_iter().filter(|it| keys.insert(it.key.clone())));
+        } else {
+            let message = format!("<< merges mappings, and this is {}", source.describe());
+            let hint = "write `<<: *name` or `<<: [*first, *second]`";
+            flaws.push(Flaw::at_value(Code::WrongType, &source, message, hint));
+        }
+    }
+}
