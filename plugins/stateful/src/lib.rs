@@ -8,6 +8,7 @@
 //! which all the rest happens.
 
 mod answers;
+mod capacity;
 mod change;
 mod homes;
 mod keeping;
@@ -24,6 +25,7 @@ mod rows;
 mod spec;
 mod status;
 mod steps;
+mod tombstone;
 mod validate;
 mod verbs;
 

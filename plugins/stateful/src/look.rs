@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_sdk::Work;
+use kelson_sdk::{Successors, Work};
 
 use crate::change;
 use crate::ledger::{LEDGER, Ledger};
@@ -41,6 +41,10 @@ pub(crate) struct Look<'l, 'a, 'b> {
     pub(crate) barred: BTreeSet<u32>,
     /// The members for which `update` waits, and which only their own step of it can mend.
     pub(crate) urgent: BTreeSet<u32>,
+    /// Capacity estimates, by the templates that they cover.
+    pub(crate) successors: BTreeMap<Vec<u32>, Successors>,
+    /// The members that keep a task because its successor cannot be placed.
+    pub(crate) unplaceable: BTreeSet<u32>,
 }
 
 pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), String> {
@@ -71,6 +75,8 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
         heirless: BTreeSet::new(),
         barred: BTreeSet::new(),
         urgent: BTreeSet::new(),
+        successors: BTreeMap::new(),
+        unplaceable: BTreeSet::new(),
     };
     let is_new = is_changed && refusal.is_none();
     if is_new {
@@ -83,6 +89,7 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
             look.carry_once_over(before);
         }
     }
+    look.restore_primaries();
     look.tend_members();
     look.tend_primaries();
     look.tend_plans();
