@@ -39,8 +39,10 @@ mod simulation;
 #[cfg(test)]
 #[path = "../tests/support/mod.rs"]
 mod support;
+mod tenant_limit;
 mod trust;
 mod version;
+mod volume_owner;
 
 pub use attendance::run_attendance;
 pub use authorities::run_authorities;

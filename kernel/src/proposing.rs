@@ -236,6 +236,9 @@ impl Kernel {
                 self.note_refused(who, entry.command.name(), &refusal);
                 return Ok(Reply::Refused(refusal));
             }
+            if let Some(refusal) = crate::volume_owner::refusal(&state, &entry.command) {
+                return Ok(Reply::Refused(refusal));
+            }
             let asked = Asked {
                 rules: state.rules,
                 from: who.from(),

@@ -65,6 +65,11 @@ fn what_a_task_has_written_is_there_after_its_end_an_update_a_restart_and_a_remo
     let dev = &cluster.dev;
     dev.wait_for("the volume is an orphan", DEADLINE, is_orphan)
         .unwrap();
+    // A restored workload owns its volumes before any task mounts them.
+    dev.settle(&cluster.commit("db", &db("db 3").instances(0)))
+        .unwrap();
+    let refused = dev.run(&["volumes", "delete", "vol_1"]).unwrap();
+    assert_eq!(refused.code, Some(1), "{refused}");
     let commit = cluster.commit("db", &db("db 3"));
     dev.settle(&commit).unwrap();
     cluster.wait_starts(5);

@@ -202,7 +202,7 @@ pub(crate) fn volume_views(state: &State, namespace: Option<&Namespace>) -> Vec<
         size: volume.size,
         state: volume.state,
         made_at: volume.made.to_string(),
-        orphaned_at: volume.orphaned.map(|at| at.to_string()),
+        orphaned_at: crate::volume_owner::orphaned_at(state, volume).map(|at| at.to_string()),
         task: state
             .users_of(volume)
             .next()
