@@ -30,6 +30,7 @@ mod observed;
 mod planning;
 /// Repositories elsewhere: fetching them, their signatures, their webhooks.
 pub mod remote;
+mod reservations;
 mod revision;
 /// Where manifests come from: git branches and folders, and when to look again.
 pub mod source;
@@ -57,4 +58,4 @@ pub use observed::rows::RowError;
 pub use planning::{Circumstances, Lineage, plan_revision};
 pub use sync::event_loop::run_reconciler;
 pub use sync::fetcher::FetchEnd;
-pub use sync::supervisor::{Declaration, Declarations, Means, run_sources};
+pub use sync::supervisor::{Declaration, Declarations, Means, report_blocked, run_sources};

@@ -9,7 +9,9 @@ use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Comparison, Context, Plan, Terms, consent, plan, release};
+use kelson_reconciler_core::plan::{
+    Comparison, Context, Plan, Reservation, Terms, consent, plan, release,
+};
 use kelson_reconciler_core::window::closed;
 
 use crate::load::desired::Desired;
@@ -38,6 +40,8 @@ pub struct Circumstances<'a> {
     pub lineage: Lineage,
     /// The other sources whose newest revision comes before it.
     pub earlier: &'a [String],
+    /// The objects that are kept for other sources.
+    pub reservations: &'a [Reservation],
     /// Over which time the prune guard counts.
     pub prune_window: Millis,
     /// For that window, those of the source, and overrides.
@@ -88,7 +92,7 @@ pub fn plan_revision(
             overrides: &overrides,
             others: &others,
             earlier: circumstances.earlier,
-            overlays: &desired.overlays,
+            reservations: circumstances.reservations,
             is_atomic: spec.apply == Applying::Atomic,
             is_gated: spec.approve == Approving::Manual || !spec.windows.is_empty(),
             consent: record.consent.as_ref(),

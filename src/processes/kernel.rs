@@ -29,7 +29,9 @@ use kelson_node::files;
 use kelson_node::upgrade::{Cue, Replacing, Running};
 use kelson_plugin_host::{HostConfig, WasmHost, kernel_cache_dir};
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
-use kelson_reconciler::{Config, Hooks, Problem, Unusable, Validator, before, run_reconciler};
+use kelson_reconciler::{
+    Config, Hooks, Problem, Unusable, Validator, before, report_blocked, run_reconciler,
+};
 use kelson_scheduler_api::SchedulerHost;
 use kelson_state::LEASE;
 use kelson_trust::Dialer;
@@ -463,12 +465,13 @@ async fn follow(member: Member, config: Config, own: Dialer) -> DutyEnd {
     // Before, nobody knows what a Service is, and every manifest would be wrong.
     built_in_loaded(&member).await;
     loop {
-        let (port, hooks) = (Arc::clone(&port), hooks.clone());
-        let ended = run_reconciler(config.clone(), port, hooks, std::future::pending()).await;
+        let (shared, hooks) = (Arc::clone(&port), hooks.clone());
+        let ended = run_reconciler(config.clone(), shared, hooks, std::future::pending()).await;
         let Err(error) = ended else {
             return Err("it has ended by itself".to_owned());
         };
         fault.send_replace(Some(error.to_string()));
+        report_blocked(&*port, &config.source, error.to_string()).await;
         tokio::time::sleep(OPEN_AGAIN).await;
     }
 }

@@ -17,7 +17,9 @@ use kelson_model::time::WallTime;
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::notify::{Notifier, Pace, Telling};
 use kelson_reconciler::remote::{Home, Hooked, Opener, serve_webhooks};
-use kelson_reconciler::{Config, Declaration, Declarations, FetchEnd, Hooks, Means, run_sources};
+use kelson_reconciler::{
+    Config, Declaration, Declarations, FetchEnd, Hooks, Means, report_blocked, run_sources,
+};
 use kelson_state::State;
 use kelson_state::command::{Command, RecordTold};
 use kelson_trust::{Dialer, Plaintext};
@@ -75,6 +77,11 @@ pub(super) async fn follow(
     let mut told = done_with(&member.state(), member.wall());
     let (under_way, tellings) = mpsc::unbounded_channel();
     built_in_loaded(&member).await;
+    if local.is_none() && has_local_objects(&member.state()) {
+        let port = GrpcKernel::new(own.clone(), Principal::reconciler());
+        let message = "the leader was started without --repo; pass it to every member";
+        report_blocked(&port, LOCAL, message.to_owned()).await;
+    }
     let notifier = Notifier::new(home.credentials.clone());
     let (sender, receiver) = watch::channel(declarations(&member.state()));
     let measured = member.clone();
@@ -125,6 +132,16 @@ pub(super) async fn follow(
         () = record_told(&tenure, tellings) => {}
     }
     Ok(())
+}
+
+/// Whether a `--repo` repository has synced and still owns objects.
+fn has_local_objects(state: &State) -> bool {
+    let mut objects = state.objects.values();
+    state
+        .sources
+        .get(LOCAL)
+        .is_some_and(|it| it.observed.is_some())
+        && objects.any(|it| it.source.as_deref() == Some(LOCAL))
 }
 
 /// The row behind which a new leader goes on: what comes before it was told, or is too old.

@@ -315,7 +315,9 @@ fn a_leader_whose_repository_is_missing_says_so_and_follows_it_once_it_is_there(
         .unwrap();
     };
     until("it is said", &|status| {
-        status["late"][0]["name"] == "reconciler" && status["late"][0]["state"] == "blocked"
+        status["late"][0]["name"] == "reconciler"
+            && status["late"][0]["state"] == "blocked"
+            && status["source"]["held"]["reason"] == "RepositoryMissing"
     });
     let repo = TestRepo::init_at(path).unwrap();
     let head = repo.commit_file("README", "nothing yet", "first").unwrap();

@@ -30,6 +30,7 @@ mod pipelines;
 mod placement;
 mod priorities;
 mod releases;
+mod reorganizations;
 mod renewal;
 mod restarts;
 mod scraper;

@@ -73,11 +73,7 @@ pub(crate) async fn upload(
         let files = git.at(revision.clone());
         let artifact = match blocking(move || files.read_at(&path)).await? {
             Ok(artifact) => artifact,
-            Err(error) => {
-                // It was there a moment ago; the next look says what is wrong.
-                tracing::info!(%error, "a file of the revision cannot be read any more");
-                return Err(Trouble::Preempted);
-            }
+            Err(error) => return Err(Trouble::Unreadable(Box::new(error))),
         };
         let stored = submitter.port().put_blob(artifact.bytes).await?;
         tracing::info!(%digest, is_same = stored == digest, "a file of the revision is stored");

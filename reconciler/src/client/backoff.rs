@@ -11,16 +11,20 @@ const LONGEST: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Backoff {
     next: Duration,
+    failures: u32,
 }
 
 impl Backoff {
     pub(super) fn new() -> Self {
-        Self { next: FIRST }
+        Self {
+            next: FIRST,
+            failures: 0,
+        }
     }
 
     /// It works again.
     pub(super) fn reset(&mut self) {
-        self.next = FIRST;
+        *self = Self::new();
     }
 
     /// Returns the wait before the next attempt.
@@ -31,7 +35,16 @@ impl Backoff {
         half + half.mul_f64(chance())
     }
 
-    pub(super) async fn wait(&mut self) {
+    /// Waits after a failure. A failure that persists is logged as a warning, about once a minute.
+    pub(super) async fn wait(&mut self, error: &str) {
+        self.failures = self.failures.wrapping_add(1);
+        if self.failures % 40 == 8 {
+            tracing::warn!(
+                error,
+                attempts = self.failures,
+                "cannot reach the kernel; retrying"
+            );
+        }
         tokio::time::sleep(self.next_wait()).await;
     }
 }

@@ -103,7 +103,7 @@ impl GrpcKernel {
         loop {
             match ask(self.client.clone()).await {
                 Ok(answer) => return Ok(answer),
-                Err(status) if may_pass(&status) => backoff.wait().await,
+                Err(status) if may_pass(&status) => backoff.wait(status.message()).await,
                 Err(status) => {
                     return Err(PortError::Protocol {
                         address: self.address.clone(),

@@ -97,7 +97,7 @@ impl Way {
                         sent.insert((text.map_err(|error| error.to_string())?, 0))
                     }
                     Err(status) if may_pass(&status) => {
-                        backoff.wait().await;
+                        backoff.wait(status.message()).await;
                         continue;
                     }
                     Err(status) => return Err(status.message().to_owned()),
@@ -123,7 +123,7 @@ impl Way {
                 Err(status) if may_pass(&status) => {
                     self.open = None;
                     tracing::debug!(code = ?status.code(), "a request goes out again");
-                    backoff.wait().await;
+                    backoff.wait(status.message()).await;
                 }
                 Err(status) => {
                     self.open = None;

@@ -57,7 +57,7 @@ impl Watching {
                         self.has_told = true;
                         tracing::info!(%reason, "the watch on the kernel broke; it is taken up again");
                     }
-                    self.backoff.wait().await;
+                    self.backoff.wait(&reason).await;
                 }
             }
         }

@@ -6,7 +6,7 @@ use kelson_model::report::{API_VERSION, Validation};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{Kinds, advice, tidy};
-use kelson_reconciler_core::plan::{Comparison, Plan};
+use kelson_reconciler_core::plan::{Comparison, Plan, Reservation};
 
 use crate::load::desired::Desired;
 use crate::observed::mirror::Mirror;
@@ -46,11 +46,25 @@ pub fn plan_source(
     lineage: Lineage,
     now: WallTime,
 ) -> Plan {
+    plan_reserving(desired, mirror, record, kinds, lineage, now, &[])
+}
+
+/// Like [`plan_source`], but keeps the reserved objects.
+pub(super) fn plan_reserving(
+    desired: &Desired,
+    mirror: &Mirror,
+    record: &SourceRecord,
+    kinds: Option<&Kinds>,
+    lineage: Lineage,
+    now: WallTime,
+    reservations: &[Reservation],
+) -> Plan {
     let circumstances = Circumstances {
         record,
         kinds,
         lineage,
         earlier: &[],
+        reservations,
         prune_window: record.prune_window.unwrap_or(guard::WINDOW),
         now,
         is_unread: false,

@@ -10,18 +10,19 @@ use kelson_model::preview::PlanRequest;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{FRAMEWORK, Kinds};
-use kelson_reconciler_core::plan::{Plan, StepKind};
+use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause, StepKind};
 
 use super::checker::ManifestChecker;
 use super::declarations::Declared;
 use super::error::PlanError;
 use super::namespace_scope::NamespaceScope;
 use super::source_name::{SourceNameError, resolve_source};
-use crate::dry_run::offline::plan_source;
+use crate::dry_run::offline::{plan_reserving, plan_source};
 use crate::dry_run::prediction::Foretold;
-use crate::load::desired::Desired;
+use crate::load::desired::{Desired, Reading};
 use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;
+use crate::reservations::{Deletions, Inventory, Selection};
 use crate::source::{
     Artifact, GitSource, ManifestLocation, ManifestSource, SourceError, Tip, open_repository,
 };
@@ -131,7 +132,13 @@ impl Planner<'_> {
         } else {
             let plan = plan_by(&mirror);
             let rows = with_claims(&plan, &record, &mirror, &place, self);
-            rows.map_or(plan, |rows| plan_by(&rows))
+            let reserved = reservations(&plan, &record, &desired, &mirror, &place, self);
+            if rows.is_none() && reserved.is_empty() {
+                plan
+            } else {
+                let (rows, kinds) = (rows.as_ref().unwrap_or(&mirror), Some(&kinds));
+                plan_reserving(&desired, rows, &record, kinds, lineage, self.now, &reserved)
+            }
         };
         Ok(Draft {
             record,
@@ -256,6 +263,40 @@ fn with_claims(
         }
     }
     rows
+}
+
+/// The deleted objects that another source declares in these files. An object that is only kept
+/// until more is known stays a deletion in the plan.
+fn reservations(
+    plan: &Plan,
+    record: &SourceRecord,
+    desired: &Desired,
+    mirror: &Mirror,
+    place: &ManifestLocation,
+    planner: &Planner<'_>,
+) -> Vec<Reservation> {
+    let Some(deletions) = Deletions::of(plan, &record.name, desired, mirror) else {
+        return Vec::new();
+    };
+    let git = open_repository(&place.repo, None).ok();
+    let mut reserved = deletions.reserve(git.as_ref(), &mut |selection: &Selection, limits| {
+        let mut theirs = place.clone();
+        if selection.folder != mirror.folder(&record.name) {
+            theirs.path.clone_from(&selection.folder);
+        }
+        let reading = Reading {
+            overlay: selection.overlay.clone(),
+            ..Reading::default()
+        };
+        let files = theirs.open_with(limits).ok();
+        let read = files.and_then(|it| planner.checker.check(it.as_ref(), mirror, reading).ok());
+        Arc::new(
+            read.map(|it| Inventory::of(&it.desired))
+                .unwrap_or_default(),
+        )
+    });
+    reserved.retain(|it| it.cause == ReservationCause::Declared);
+    reserved.into_iter().collect()
 }
 
 /// Whether what is planned is of the branch that is followed, and does not go on from what is

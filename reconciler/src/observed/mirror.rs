@@ -1,5 +1,6 @@
 //! A mirror of the kernel's rows, as much of them as plan and drift look at.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet};
@@ -367,11 +368,16 @@ impl Mirror {
     }
 
     /// The object of a source that does worst, where one does not do well.
-    pub(crate) fn worst(&self, source: &str) -> Option<&ObservedObject> {
+    pub(crate) fn worst(
+        &self,
+        source: &str,
+        except: &BTreeSet<ObjectKey>,
+    ) -> Option<&ObservedObject> {
         // What names no source may be this one's.
         let owners = [Some(source.to_owned()), None];
         let worst = owners.iter().filter_map(|owner| {
-            let (_, key) = self.unwell.get(owner)?.get_max()?;
+            let mut unwell = self.unwell.get(owner)?.iter().rev();
+            let (_, key) = unwell.find(|(_, key)| !except.contains(key))?;
             self.objects.get(key).filter(|it| is_ours(it, source))
         });
         worst.max_by_key(|it| it.health.badness())

@@ -72,7 +72,10 @@ async fn run_watch(
         tokio::select! {
             batch = rows.next() => match batch {
                 Some(batch) => drop(mirror.take_in(batch, now())),
-                None => rows = port.watch(&MIRRORED),
+                None => {
+                    tracing::warn!("the watch on the kernel ended; restarting it");
+                    rows = port.watch(&MIRRORED);
+                }
             },
             is_read = asked.changed() => {
                 if is_read.is_err() {

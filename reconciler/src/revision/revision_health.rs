@@ -1,13 +1,15 @@
 //! The fate of the applied revision: how its objects do, told when that changes.
 
+use std::collections::BTreeSet;
+
 use kelson_model::declared::{self, ENVIRONMENT, MAX_SOURCES};
 use kelson_model::id::Revision;
-use kelson_model::object::Health;
+use kelson_model::object::{Health, ObjectKey};
 use kelson_model::overrides::Order;
 use kelson_model::request::{RecordFate, Request};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::plan::is_ours;
+use kelson_reconciler_core::plan::{Plan, Why, is_ours};
 
 use super::store::Revisions;
 use super::tip::Look;
@@ -43,10 +45,24 @@ pub(crate) struct Branch<'a> {
 pub(crate) struct Fates {
     /// What its last plan said; a newer revision that is held does not change that.
     pub(crate) progress: Option<(Revision, Progress)>,
+    /// The objects that are only kept for another source. Their health must not block the
+    /// promotion that they wait for.
+    transferring: BTreeSet<ObjectKey>,
     not_before: WallTime,
 }
 
 impl Fates {
+    /// Notes which objects the plan of the applied revision keeps for other sources.
+    pub(crate) fn note_transfers(&mut self, plan: &Plan) {
+        let lines = plan.report.iter().filter(|it| it.why == Why::Transferring);
+        self.transferring = lines.map(|it| it.object.clone()).collect();
+    }
+
+    /// The health of the revision's least healthy object; `None` if all are healthy.
+    pub(crate) fn health(&self, source: &str, mirror: &Mirror) -> Option<Health> {
+        mirror.worst(source, &self.transferring).map(|it| it.health)
+    }
+
     /// Tells the kernel how the applied revision does, unless it knows.
     pub(crate) async fn record(
         &mut self,
@@ -71,7 +87,7 @@ impl Fates {
             self.progress = Some((applied.clone(), Progress::Released));
         }
         let progress = self.progress.as_ref().map(|(_, progress)| *progress);
-        let (health, message) = match (progress, mirror.worst(source)) {
+        let (health, message) = match (progress, mirror.worst(source, &self.transferring)) {
             (_, Some(worst)) if worst.health == Health::Degraded => {
                 (Health::Degraded, format!("{} is Degraded", worst.key))
             }

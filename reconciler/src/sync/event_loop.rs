@@ -162,6 +162,13 @@ pub(crate) async fn run_loop(
             not_before = trouble.wait().map(|wait| Instant::now() + wait);
             match trouble {
                 Trouble::Preempted => tracing::debug!("a newer revision has come"),
+                Trouble::Unreadable(error) => {
+                    tracing::warn!(%error, "cannot upload a file; retrying")
+                }
+                // A few conflicts in a row are ordinary races.
+                Trouble::Moved(refusal, times) if times >= 5 => {
+                    tracing::warn!(%refusal, times, "the kernel keeps rejecting the plan; retrying");
+                }
                 Trouble::Moved(refusal, times) => {
                     tracing::debug!(%refusal, times, "the kernel has moved on");
                 }

@@ -7,6 +7,7 @@ pub(crate) mod fetcher;
 pub(crate) mod pass;
 pub(crate) mod retry;
 pub(crate) mod revert_backoff;
+mod sibling_manifests;
 pub(crate) mod sibling_sources;
 pub(crate) mod supervisor;
 pub(crate) mod uncommitted;

@@ -15,6 +15,7 @@ use kelson_reconciler_core::window::closed;
 
 use super::drift::Drifting;
 use super::retry::Trouble;
+use super::sibling_manifests::SiblingManifests;
 use super::sibling_sources::Others;
 use crate::apply::execute;
 use crate::apply::renames::refused_renames;
@@ -49,6 +50,7 @@ pub(crate) struct Reconciler {
     /// Whether it has a hook for failures.
     stands_by: bool,
     others: Others,
+    siblings: SiblingManifests,
     revisions: Revisions,
     mirror: Mirror,
     /// The first watch whose rows count.
@@ -82,7 +84,9 @@ impl Reconciler {
         hooks: &Hooks,
         beats: Beats,
     ) -> Self {
+        let reads_tip = !upstream.as_ref().is_some_and(Upstream::is_signed);
         Self {
+            siblings: SiblingManifests::new(Arc::clone(&git), reads_tip),
             lookout: Lookout::new(Arc::clone(&git), beats),
             overlay: config.overlay.clone(),
             aiming: Aiming::new(Arc::clone(&git), upstream),
@@ -120,7 +124,7 @@ impl Reconciler {
         let changes = self.mirror.changes_since(&before);
         let stirs = !changes.is_none() || changes.health && (self.awaits_health || self.stands_by);
         self.is_stirred |= stirs;
-        let worst = |mirror: &Mirror| mirror.worst(&self.voice.source).map(|it| it.health);
+        let worst = |mirror: &Mirror| self.fates.health(&self.voice.source, mirror);
         stirs || worst(&before) != worst(&self.mirror) || !was_ready && self.is_ready()
     }
 
@@ -400,6 +404,7 @@ impl Reconciler {
             kinds: Some(mirror.kinds()),
             lineage,
             earlier: &[],
+            reservations: &[],
             prune_window: self.voice.prune_window,
             now,
             is_unread: true,
@@ -408,9 +413,6 @@ impl Reconciler {
         let plan = self.drifting.without_paused(plan);
         let earlier = others.earlier((revision, &plan), record, mirror, &self.git);
         let earlier = &earlier.await?;
-        if earlier.is_empty() {
-            return Ok((plan, false));
-        }
         let asking = others.ask(
             (revision, earlier),
             record,
@@ -422,8 +424,15 @@ impl Reconciler {
             self.aiming.wake_at(until);
             return Ok((plan, true));
         }
+        let siblings = &mut self.siblings;
+        let reservations = siblings.reservations(&plan, &record.name, desired, mirror);
+        let reservations = &reservations.await?;
+        if earlier.is_empty() && reservations.is_empty() {
+            return Ok((plan, false));
+        }
         let circumstances = Circumstances {
             earlier,
+            reservations,
             ..circumstances
         };
         let plan = plan_revision(desired, mirror, &mut self.compared, circumstances);
@@ -510,6 +519,7 @@ impl Reconciler {
             self.aiming.note_release();
         }
         (self.is_releasing, self.stands_by) = (Some(plan.waits_for_others()), plan.stands_by);
+        self.fates.note_transfers(plan);
         self.fates.progress = Some((applied.clone(), progress));
     }
 

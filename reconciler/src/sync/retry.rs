@@ -5,6 +5,7 @@ use std::time::Duration;
 use kelson_model::request::Refusal;
 
 use crate::client::PortError;
+use crate::source::SourceError;
 
 /// Why a pass did not end.
 #[derive(Debug)]
@@ -15,6 +16,8 @@ pub(crate) enum Trouble {
     Moved(Refusal, u32),
     /// The kernel cannot be asked.
     Port(PortError),
+    /// A file that was loaded cannot be read for its upload.
+    Unreadable(Box<SourceError>),
     /// The runtime is going down.
     Stopped,
 }
@@ -25,7 +28,7 @@ impl Trouble {
         match self {
             Self::Preempted | Self::Stopped => None,
             Self::Moved(_, times) => Some(Duration::from_millis(25 << (*times).min(8))),
-            Self::Port(_) => Some(Duration::from_secs(1)),
+            Self::Port(_) | Self::Unreadable(_) => Some(Duration::from_secs(1)),
         }
     }
 }
@@ -40,7 +43,10 @@ impl From<PortError> for Trouble {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Trouble> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|_| Trouble::Stopped)
+    tokio::task::spawn_blocking(work).await.map_err(|error| {
+        if error.is_panic() {
+            tracing::error!(%error, "the sync loop stops");
+        }
+        Trouble::Stopped
+    })
 }

@@ -10,7 +10,7 @@ use kelson_model::declared::{self, ENVIRONMENT, Git, SourceSpec, Tenancy, Verify
 use kelson_model::id::Index;
 use kelson_model::object::{self, Health, ObjectKey};
 use kelson_model::reason::HoldReason;
-use kelson_model::request::{RecordFate, Request, SourceReport};
+use kelson_model::request::{Answer, RecordFate, Request, SourceReport};
 use kelson_model::source::{Held, SourceRecord};
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::objection_to_fetching;
@@ -104,7 +104,7 @@ struct Follower {
 /// why, and is tried again; none promotes what has soaked before this began. All loops share one
 /// copy of the kernel's rows, and of its kinds.
 pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declarations>) {
-    end_soaks((means.port)()).await;
+    end_soaks(&*(means.port)(), &(means.hooks)("startup")).await;
     let mut fetchers: BTreeMap<String, Fetcher> = BTreeMap::new();
     let mut followers: BTreeMap<String, Follower> = BTreeMap::new();
     let mut swept = None;
@@ -114,6 +114,11 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
         rows.take_if(|rows| all.is_empty() || rows.has_ended());
         let git_of = |name: &str| all.get(name)?.spec.git.as_ref();
         let reaches = reaches(&all);
+        let fetching = fetchers.iter().map(|(name, it)| (name, "fetch", &it.task));
+        let syncing = followers.iter().map(|(name, it)| (name, "sync", &it.task));
+        for (source, kind, _) in fetching.chain(syncing).filter(|it| it.2.0.is_finished()) {
+            tracing::error!(source, "the {kind} loop stopped; restarting it");
+        }
         fetchers.retain(|name, it| {
             git_of(name) == Some(&it.git)
                 && reaches.get(name) == Some(&it.reach)
@@ -134,7 +139,9 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
         let kept: Vec<(String, Git)> = kept.collect();
         if swept.as_ref() != Some(&kept) {
             let (home, keep) = (means.home.clone(), kept.clone());
-            let _ = tokio::task::spawn_blocking(move || sweep(&home, &keep)).await;
+            if let Err(error) = tokio::task::spawn_blocking(move || sweep(&home, &keep)).await {
+                tracing::warn!(%error, "cannot remove unused mirrors");
+            }
             swept = Some(kept.clone());
         }
         for (name, git) in kept {
@@ -183,27 +190,73 @@ pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declara
 
 /// Ends the soak of every environment; its loop begins the next. Nobody knows for how long nobody
 /// has looked, and agents have yet to tell what has died meanwhile.
-async fn end_soaks(port: Arc<dyn KernelPort>) {
+pub(crate) async fn end_soaks(port: &dyn KernelPort, hooks: &Hooks) {
+    // A single beat: if this takes longer, the watchdog reports it in the cluster's status.
+    (hooks.on_beat)(
+        "resets soak timers, and no declared source syncs until then",
+        AGAIN * 6,
+    );
+    let mirror = source_rows(port).await;
+    let mut ends: Vec<RecordFate> = mirror.sources().filter_map(end_of_soak).collect();
+    ends.retain(|it| declared::key_of(&it.source).is_some_and(|key| key.kind == ENVIRONMENT));
+    for fate in ends {
+        let request = Request::RecordFate(fate.clone());
+        while !submit(port, &fate.source, "reset the soak timer", request.clone()).await {
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+}
+
+/// Reads the status of every source.
+async fn source_rows(port: &dyn KernelPort) -> Mirror {
     let mut mirror = Mirror::default();
     let mut rows = port.watch(&[RowKind::Source]);
     while !mirror.is_current() {
         if let Some(batch) = rows.next().await {
             mirror.take_in(batch, now());
         } else {
+            tracing::warn!("the watch on sources ended; retrying");
             tokio::time::sleep(AGAIN).await;
             rows = port.watch(&[RowKind::Source]);
         }
     }
-    let mut ends: Vec<RecordFate> = mirror.sources().filter_map(end_of_soak).collect();
-    ends.retain(|it| declared::key_of(&it.source).is_some_and(|key| key.kind == ENVIRONMENT));
-    for fate in ends {
-        while port
-            .submit(Request::RecordFate(fate.clone()))
-            .await
-            .is_err()
-        {
-            tokio::time::sleep(AGAIN).await;
-        }
+    mirror
+}
+
+/// Submits a request and logs a failure. Returns whether the kernel answered.
+async fn submit(port: &dyn KernelPort, source: &str, action: &str, request: Request) -> bool {
+    let answer = port.submit(request).await;
+    match &answer {
+        Ok(Answer::Done { .. }) => {}
+        Ok(Answer::Refused(refusal)) => tracing::warn!(source, %refusal, "cannot {action}"),
+        Err(error) => tracing::warn!(source, %error, "cannot {action}; retrying"),
+    }
+    answer.is_ok()
+}
+
+/// Records that a source cannot open its repository, unless its status shows that already. Call it
+/// after each failed attempt.
+pub async fn report_blocked(port: &dyn KernelPort, source: &str, message: String) {
+    let record = source_rows(port).await.source(source).cloned();
+    let held = held(HoldReason::RepositoryMissing, message);
+    report_hold(port, source, record.unwrap_or_default(), held).await;
+}
+
+async fn report_hold(port: &dyn KernelPort, source: &str, record: SourceRecord, held: Held) {
+    // Without a loop nobody sees how its objects do, so that nothing may soak.
+    if let Some(fate) = end_of_soak(&record) {
+        submit(
+            port,
+            source,
+            "reset the soak timer",
+            Request::RecordFate(fate),
+        )
+        .await;
+    }
+    if record.sync != object::Sync::Unknown || record.held.as_ref() != Some(&held) {
+        tracing::warn!(source, reason = held.message, "the source is blocked");
+        let report = Request::ReportSource(failure(source, record, held));
+        submit(port, source, "report that the source is blocked", report).await;
     }
 }
 
@@ -299,7 +352,6 @@ async fn follow(
 ) {
     let (port, hooks) = ((means.port)(), (means.hooks)(&source));
     let missing = |message: String| held(HoldReason::RepositoryMissing, message);
-    let mut told = None;
     loop {
         (hooks.on_beat)("waits for its repository", AGAIN * 60);
         let held = match open(&means, &repository, news.clone()).await {
@@ -324,15 +376,7 @@ async fn follow(
         };
         let record = mirror.source(&source).cloned().unwrap_or_default();
         drop(mirror);
-        // Without a loop nobody sees how its objects do, so that nothing may soak.
-        if let Some(fate) = end_of_soak(&record) {
-            // What does not arrive is said again the next time.
-            let _ = port.submit(Request::RecordFate(fate)).await;
-        }
-        let report = Request::ReportSource(failure(&source, record, held.clone()));
-        if told.as_ref() != Some(&held) && port.submit(report).await.is_ok() {
-            told = Some(held);
-        }
+        report_hold(&*port, &source, record, held).await;
         tokio::time::sleep(AGAIN).await;
     }
 }

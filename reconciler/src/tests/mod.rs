@@ -7,6 +7,7 @@
 )]
 
 mod bad_commits;
+mod blocked;
 mod branches;
 mod clocked;
 mod connection;
@@ -17,12 +18,14 @@ mod foretold;
 mod frameworks;
 mod guarding;
 mod incremental;
+mod invalid_hooks;
 mod kernel;
 mod lagging;
 mod loops;
 mod others;
 mod promotions;
 mod releases;
+mod reservations;
 mod reverts;
 mod stand;
 mod wire;

@@ -179,6 +179,7 @@ impl Follower {
             kinds: Some(kinds),
             lineage: Lineage::GoesOn,
             earlier: &[],
+            reservations: &[],
             prune_window: Millis(0),
             now: WallTime(1),
             is_unread: false,

@@ -27,4 +27,5 @@ pub use limits::lowered_limits;
 pub use make::plan;
 pub use release::{Stamps, release};
 pub use shape::{Context, FieldChange, Plan, ReportLine, Step, StepKind, Terms, Why, is_ours};
+pub use transfer::{Reservation, ReservationCause, branch};
 pub use volumes::left_volumes;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kelson_model::declared;
 use kelson_model::id::{Digest, Revision};
-use kelson_model::object::{DesiredObject, Namespace, ObjectKey, Origin, Sync};
+use kelson_model::object::{DesiredObject, ObjectKey, Origin, Sync};
 use kelson_model::overrides::Override;
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::source::{Held, Kept, Release, SourceRecord};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::release::Stamps;
+use super::transfer::Reservation;
 use crate::manifest::{Kinds, Loaded};
 use crate::observed::ObservedObject;
 
@@ -50,8 +51,8 @@ pub struct Terms<'a> {
     pub others: &'a [&'a SourceRecord],
     /// The names of those of them whose newest revision comes before this one.
     pub earlier: &'a [String],
-    /// The overlays of this revision whose objects are all of one namespace, each with that.
-    pub overlays: &'a [(String, Namespace)],
+    /// The objects that must not be deleted, because other sources declare them or might.
+    pub reservations: &'a [Reservation],
     /// Whether a fault keeps the whole revision back.
     pub is_atomic: bool,
     /// Whether it has approval or windows, which hold what it has no consent for.

@@ -1,12 +1,13 @@
 //! Transfers: what one source wants no more and another one does changes hands, and runs on.
 //!
-//! Nothing is removed that another source wants, or may want, at the tip of its branch; and nothing
-//! goes over to one whose applied revision would remove it.
+//! An object is transferred only to a source whose applied revision claims it, and is not deleted
+//! while it has a [`Reservation`]. The caller finds reservations in the manifests of the sources on
+//! the same branch. A source with another URL is judged here, by its status.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::declared::{self, Git, MAX_SOURCES, SourceSpec, Tenancy, declares};
-use kelson_model::object::{Namespace, ObjectKey, Sync};
+use kelson_model::declared::{self, Git, SourceSpec, Tenancy, declares};
+use kelson_model::object::{ObjectKey, Sync};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, SourceRecord};
@@ -23,14 +24,44 @@ const CUT_OFF: [HoldReason; 4] = [
     HoldReason::BranchMissing,
 ];
 
+/// Keeps an object from deletion because another source declares it, or might.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reservation {
+    /// The object that is kept.
+    pub object: ObjectKey,
+    /// Why it is kept.
+    pub cause: ReservationCause,
+    /// The source that it is kept for, which need not exist yet.
+    pub source: String,
+}
+
+/// What is known about the source of a [`Reservation`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReservationCause {
+    /// Its manifests declare the object.
+    Declared,
+    /// Some of its manifests are invalid or unreadable.
+    Unreadable,
+    /// It has not finished its first fetch.
+    Starting,
+}
+
+impl ReservationCause {
+    fn until(self) -> &'static str {
+        match self {
+            Self::Declared => "has applied a revision that wants it",
+            Self::Unreadable => "has no errors: an invalid file may declare it",
+            Self::Starting => "has read its repository, which may declare it",
+        }
+    }
+}
+
 /// Another source, with its rights now and once the plan is carried out.
 struct Other<'a> {
     record: &'a SourceRecord,
     rights: [Tenancy; 2],
     /// What declares it.
     spec: Option<SourceSpec>,
-    /// The one namespace of all that it asks for at this revision, where that is known.
-    namespace: Option<Namespace>,
 }
 
 impl<'a> Other<'a> {
@@ -56,26 +87,7 @@ impl<'a> Other<'a> {
             record,
             rights,
             spec: declaration(&record.name, observed),
-            namespace: namespace_of(&record.name, loaded, observed, context),
         })
-    }
-
-    /// Whether this revision may give it an object, by what its overlay says.
-    fn may_make(&self, key: &ObjectKey) -> bool {
-        self.namespace
-            .as_ref()
-            .is_none_or(|it| *it == key.namespace)
-    }
-
-    /// What else ends a wait for it, as the end of a sentence.
-    fn ways_out(&self) -> &'static str {
-        match &self.spec {
-            Some(spec) if spec.overlay.is_some() && self.namespace.is_none() => {
-                "; or until its `may` leaves this object out, or its overlay names another `namespace`"
-            }
-            Some(_) => "; or until its `may` leaves this object out",
-            None => "",
-        }
     }
 
     fn may_have(&self, key: &ObjectKey) -> bool {
@@ -105,34 +117,19 @@ impl<'a> Other<'a> {
     /// What has to happen before it is known what it wants, where that is not known.
     fn awaited(&self, observed: &Observed, context: Context<'_>) -> Option<&'static str> {
         let record = self.record;
+        if branch(&record.name, observed) == branch(context.source, observed) {
+            return None;
+        }
         let is_first = self.spec.as_ref().is_none_or(|it| it.after.is_none());
         let mut orders = record.overrides.iter().map(|it| &it.order);
         let follows = is_first && !orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_)));
         let is_here = record.observed.is_some() && record.observed.as_ref() == context.revision;
-        let is_earlier = context.terms.earlier.contains(&record.name);
-        let is_beside = branch(&record.name, observed) == branch(context.source, observed);
-        // A rollback waits only for who is on the way to its revision.
-        let is_on_the_way = is_here || follows && is_earlier;
-        if is_pinned(context.terms.overrides) && !is_on_the_way {
-            return None;
-        }
-        if !follows && !is_here {
-            return if !is_beside || comes_after(&record.name, context.source, observed) {
-                None
-            } else if is_pinned(&record.overrides) {
-                Some("is unpinned: a commit may give it to that one")
-            } else {
-                // Before its first promotion has arrived, it is at no revision.
-                let is_behind = is_earlier || record.observed.is_none();
-                is_behind.then_some("is promoted to this revision, which may give it to that one")
-            };
-        }
+        let is_coming = follows && context.terms.earlier.contains(&record.name);
         let is_held = |reason| record.holds.iter().any(|it| it.reason == reason);
-        // One repository may have two addresses: who cannot look may be on the same branch.
-        if (is_here || is_beside || is_earlier) && CUT_OFF.into_iter().any(is_held) {
-            return Some("can read its repository: a commit may give it to that one");
-        }
-        if !is_here && !is_beside {
+        // One repository may have two URLs, so a source that cannot fetch may be on this branch.
+        if (is_here || is_coming) && CUT_OFF.into_iter().any(is_held) {
+            Some("can read its repository: a commit may give it to that one")
+        } else if !is_here {
             None
         } else if record.errors.iter().any(Fault::keeps_back) {
             Some("has no errors: a file that it cannot read may ask for it")
@@ -143,52 +140,14 @@ impl<'a> Other<'a> {
         } else if record.sync == Sync::Unknown && record.holds.is_empty() {
             Some("has told its errors: a file that it cannot read may ask for it")
         } else {
-            is_earlier.then_some("has read this revision, which may give it to that one")
+            None
         }
     }
-}
-
-fn is_pinned(overrides: &[Override]) -> bool {
-    overrides.iter().any(|it| matches!(it.order, Order::Pin(_)))
 }
 
 fn declaration(source: &str, observed: &Observed) -> Option<SourceSpec> {
     let live = observed.get(&declared::key_of(source)?)?;
     SourceSpec::from_spec(&live.spec).ok()
-}
-
-/// The namespace that the overlay of another source names, where that one reads these manifests,
-/// and is not about to read others.
-fn namespace_of(
-    other: &str,
-    loaded: &Loaded,
-    observed: &Observed,
-    context: Context<'_>,
-) -> Option<Namespace> {
-    let spec = declaration(other, observed)?;
-    let overlay = spec.overlay.as_ref()?;
-    let mut overlays = context.terms.overlays.iter();
-    let (_, namespace) = overlays.find(|(name, _)| name == overlay)?;
-    let next = loaded.object(&declared::key_of(other)?);
-    let next = next.and_then(|it| SourceSpec::from_spec(&it.desired.spec).ok());
-    let is_kept = next.is_none_or(|it| {
-        it.overlay == spec.overlay && it.source == spec.source && it.git == spec.git
-    });
-    let is_same = repository(other, observed).0 == repository(context.source, observed).0;
-    (is_kept && is_same).then(|| namespace.clone())
-}
-
-/// Whether revisions are promoted to one source from another, in however many steps.
-fn comes_after(later: &str, source: &str, observed: &Observed) -> bool {
-    let mut at = later.to_owned();
-    for _ in 0..MAX_SOURCES {
-        match declaration(&at, observed).and_then(|spec| spec.before(&at)) {
-            Some(before) if before == source => return true,
-            Some(before) => at = before,
-            None => break,
-        }
-    }
-    false
 }
 
 /// The source whose repository and folder one reads, with what declares it.
@@ -202,8 +161,8 @@ fn repository(source: &str, observed: &Observed) -> (String, Option<SourceSpec>)
     })
 }
 
-/// What tells the branch that a source reads from others.
-fn branch(source: &str, observed: &Observed) -> [Option<String>; 5] {
+/// Identifies the repository and the branch, tag or commit that a source tracks.
+pub fn branch(source: &str, observed: &Observed) -> [Option<String>; 5] {
     let (at, spec) = repository(source, observed);
     let git = spec.and_then(|spec| spec.git).unwrap_or(Git {
         url: at,
@@ -229,20 +188,25 @@ pub(super) fn hand_over(
         .filter(|it| it.has_applied_its_claims())
         .flat_map(|it| it.record.claims().filter(|key| it.may_have(key)));
     let claimed: BTreeSet<&ObjectKey> = claimed.collect();
-    let mut wanted: BTreeMap<&ObjectKey, &str> = BTreeMap::new();
+    let mut reserved = BTreeMap::new();
     for other in &others {
         let wishes = other.record.kept.iter();
         let wishes = wishes.filter(|it| it.reason.wants() && other.may_have(&it.object));
-        wanted.extend(wishes.map(|it| (&it.object, other.record.name.as_str())));
+        let wait = (&other.record.name, ReservationCause::Declared.until());
+        reserved.extend(wishes.map(|it| (&it.object, wait)));
+    }
+    for it in context.terms.reservations {
+        reserved
+            .entry(&it.object)
+            .or_insert((&it.source, it.cause.until()));
     }
     let going: BTreeSet<&ObjectKey> = unwanted.iter().map(|live| &live.key).collect();
-    // Each with whether its overlay counts: what it wants already may be of another revision.
-    let mut undecided: Vec<(&Other<'_>, &str, bool)> = Vec::new();
+    let mut undecided: Vec<(&Other<'_>, &str)> = Vec::new();
     for other in &others {
         if other.wants_more(&going, observed) {
-            undecided.push((other, "has taken all that it wants", false));
+            undecided.push((other, "has taken all that it wants"));
         } else if let Some(until) = other.awaited(observed, context) {
-            undecided.push((other, until, true));
+            undecided.push((other, until));
         }
     }
     unwanted.retain(|live| {
@@ -259,19 +223,14 @@ pub(super) fn hand_over(
             });
             return false;
         }
-        if let Some(other) = wanted.get(key) {
-            let message = format!("it stays until {other} has applied a revision that wants it");
-            plan.report.push(line(key, Why::Transferring, message));
-            return false;
-        }
         // One that may have everything must not keep a broken source from being taken away.
-        let waits = undecided
+        let possible = undecided
             .iter()
-            .filter(|(it, _, by_overlay)| !*by_overlay || it.may_make(key))
-            .find(|(it, ..)| it.may_have(key) && !declares(&key.kind));
-        if let Some((other, until, by_overlay)) = waits {
-            let ways_out = if *by_overlay { other.ways_out() } else { "" };
-            let message = format!("it stays until {} {until}{ways_out}", other.record.name);
+            .find(|(it, _)| it.may_have(key) && !declares(&key.kind))
+            .map(|(it, until)| (&it.record.name, *until));
+        let waits = reserved.get(key).copied().or(possible);
+        if let Some((other, until)) = waits {
+            let message = format!("it stays until {other} {until}");
             plan.report.push(line(key, Why::Transferring, message));
         }
         waits.is_none()

@@ -8,7 +8,9 @@ use kelson_model::principal::Principal;
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::source::{Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::plan::{Comparison, Context, Plan, StepKind, Terms, Why, consent};
+use kelson_reconciler_core::plan::{
+    Comparison, Context, Plan, Reservation, ReservationCause, StepKind, Terms, Why, consent,
+};
 use serde_json::json;
 
 use crate::support::plans::{change_all, deletions, plan, revision, services};
@@ -70,14 +72,14 @@ fn nothing_goes_while_a_source_of_the_same_repository_cannot_fetch() {
         HoldReason::RepositoryMissing,
     ] {
         let stays = |reads, seen| stays(reads, seen, Sync::Unknown, Some(reason.clone()));
-        assert!(stays(Reads::TheSameBranch, 'a') && stays(Reads::AnotherAddress, 'a'));
+        assert!(stays(Reads::AnotherAddress, 'a'));
         assert!(!stays(Reads::AnotherAddress, 'f'), "it is another one");
     }
 }
 
 #[test]
-fn nothing_goes_before_a_source_of_the_same_branch_has_read_the_revision() {
-    assert!(stays(Reads::TheSameBranch, 'a', Sync::Synced, None));
+fn only_a_source_with_another_url_is_judged_by_its_status() {
+    assert!(!stays(Reads::TheSameBranch, 'a', Sync::Synced, None));
     assert!(!stays(Reads::TheSameBranch, 'b', Sync::Synced, None));
     let on_another_branch = stays(Reads::AnotherAddress, 'a', Sync::Synced, None);
     assert!(!on_another_branch, "it may never come there");
@@ -227,10 +229,6 @@ fn plan_under(source: &str, terms: Terms<'_>) -> Plan {
             json!({"after": "staging", "overlay": "prod"}),
         ),
         ("Source/far", json!({"git": {"url": "file:///far"}})),
-        (
-            "Source/twin",
-            json!({"git": {"url": "dev"}, "overlay": "prod"}),
-        ),
     ] {
         declaring.key = key_of(name).unwrap();
         declaring.spec = spec.into();
@@ -249,87 +247,22 @@ fn plan_under(source: &str, terms: Terms<'_>) -> Plan {
 }
 
 #[test]
-fn nothing_goes_while_a_source_of_the_same_branch_is_kept_from_the_revision() {
+fn a_pinned_source_of_the_same_branch_keeps_only_what_is_reserved() {
     for order in [Order::Pin(revision('a')), Order::Promote(revision('a'))] {
-        let prod = at_a("Environment/prod", Some(order.clone()));
-        assert_eq!(step_beside("dev", &prod), None);
-        let goes = Some(StepKind::Delete);
-        assert_eq!(step_beside("Environment/staging", &prod), goes);
-        assert_eq!(step_beside("dev", &at_a("Source/far", Some(order))), goes);
-    }
-}
-
-/// Why an object of `shop` stays for another source, where the overlay `prod` names this namespace.
-fn why_it_stays(other: &SourceRecord, namespace: Option<&str>) -> Option<String> {
-    let named = namespace.map(|it| ("prod".to_owned(), it.parse::<Namespace>().unwrap()));
-    let overlays: Vec<(String, Namespace)> = named.into_iter().collect();
-    let earlier = Vec::from_iter(other.observed.is_some().then(|| other.name.clone()));
-    let terms = Terms {
-        others: &[other],
-        earlier: &earlier,
-        overlays: &overlays,
-        ..Terms::default()
-    };
-    let plan = plan_under("dev", terms);
-    let line = plan.report.iter().find(|it| it.why == Why::Transferring);
-    line.map(|it| it.message.clone())
-}
-
-#[test]
-fn nothing_waits_for_an_environment_whose_overlay_is_for_another_namespace() {
-    let prod = |order: Order| at_a("Environment/prod", Some(order));
-    let suspended = SourceRecord {
-        observed: Some(revision('b')),
-        holds: vec![Held {
-            reason: HoldReason::Suspended,
-            ..Held::default()
-        }],
-        ..prod(Order::Suspend(None))
-    };
-    let pinned = prod(Order::Pin(revision('a')));
-    for other in [pinned, prod(Order::Promote(revision('a'))), suspended] {
-        assert_eq!(why_it_stays(&other, Some("prod")), None);
-        let why = why_it_stays(&other, Some("shop")).unwrap();
-        assert!(why.contains("`may`") && !why.contains("overlay"), "{why}");
-        let why = why_it_stays(&other, None).unwrap();
-        assert!(why.contains("`may`") && why.contains("overlay"), "{why}");
-    }
-    let twin = at_a("Source/twin", Some(Order::Pin(revision('a'))));
-    let why = why_it_stays(&twin, Some("prod"));
-    assert!(why.is_some(), "its folder may have another overlay");
-}
-
-#[test]
-fn nothing_goes_that_an_environment_may_want_before_its_first_promotion_has_arrived() {
-    for order in [None, Some(Order::Promote(revision('b')))] {
-        let prod = SourceRecord {
-            observed: None,
-            applied: None,
-            ..at_a("Environment/prod", order)
-        };
-        let why = why_it_stays(&prod, Some("shop")).unwrap();
-        assert!(why.contains("is promoted"), "{why}");
-        assert_eq!(why_it_stays(&prod, Some("prod")), None);
-        let step = step_beside("Environment/staging", &prod);
-        assert_eq!(step, Some(StepKind::Delete));
-    }
-}
-
-#[test]
-fn a_rollback_does_not_wait_for_a_source_that_is_further_and_says_nothing() {
-    let staging = SourceRecord {
-        sync: Sync::Unknown,
-        observed: Some(revision('c')),
-        ..at_a("Environment/staging", None)
-    };
-    let pin = [said(Order::Pin(revision('b')))];
-    for (overrides, step) in [(&pin[..0], None), (&pin[..], Some(StepKind::Delete))] {
-        let terms = Terms {
-            others: &[&staging],
-            overrides,
-            ..Terms::default()
-        };
-        assert_eq!(step_under("Environment/prod", terms), step);
+        let prod = at_a("Environment/prod", Some(order));
+        for (name, step) in [("moved", None), ("other", Some(StepKind::Delete))] {
+            let terms = Terms {
+                others: &[&prod],
+                reservations: &[Reservation {
+                    object: key(name),
+                    cause: ReservationCause::Declared,
+                    source: prod.name.clone(),
+                }],
+                ..Terms::default()
+            };
+            assert_eq!(step_under("dev", terms), step);
+            assert_eq!(step_under("Environment/staging", terms), step);
+        }
     }
 }
 

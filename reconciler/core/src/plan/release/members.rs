@@ -125,6 +125,15 @@ impl<'a> Members<'a> {
     ) -> Self {
         let mut members = Self::default();
         members.add_wanted(loaded, compared);
+        for (key, wave) in &loaded.invalid_hooks {
+            let rank = Some(Rank::Wave(*wave, Part::Hooks));
+            members.add(
+                Cow::Borrowed(key),
+                State::BadFile,
+                rank,
+                compared.observed.get(key),
+            );
+        }
         let is_own = |live: &&ObservedObject| is_ours(live, context.source);
         for live in compared.open_ours() {
             let key = Cow::Borrowed(&live.key);

@@ -25,6 +25,7 @@ pub fn release(
     confirmation::go_on(&mut plan, context);
     let mut leaving = context.leaving.iter();
     if compared.ordered.is_empty()
+        && loaded.invalid_hooks.is_empty()
         && context.terms.closed.is_none()
         && !leaving.any(|live| is_ordered(&live.lifecycle) && is_ours(live, context.source))
     {

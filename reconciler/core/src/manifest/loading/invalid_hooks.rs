@@ -1,0 +1,52 @@
+//! Finds `before` hooks in invalid files. A release waits for them as it does for a failed hook.
+
+use kelson_model::lifecycle::{Hook, Lifecycle};
+use kelson_model::object::{Namespace, ObjectKey};
+
+use super::commit::Loaded;
+use super::pending_kinds::Unjudged;
+
+/// The key and wave of an object that is a `before` hook.
+pub(super) fn before_hook(key: &ObjectKey, lifecycle: &Lifecycle) -> Option<(ObjectKey, i32)> {
+    (lifecycle.hook == Some(Hook::Before)).then(|| (key.clone(), lifecycle.wave))
+}
+
+impl Unjudged {
+    pub(super) fn before_hook(&self) -> Option<(ObjectKey, i32)> {
+        let (envelope, _) = self.object.as_ref()?;
+        before_hook(&envelope.key, &envelope.lifecycle)
+    }
+}
+
+impl Loaded {
+    /// Searches the text of an invalid file for hooks whose YAML or metadata could not be parsed.
+    /// A misspelled phase counts as `before`.
+    pub fn find_invalid_hooks(&mut self, text: &str) {
+        for document in text.split("\n---").filter(|it| it.contains("kelson/")) {
+            if scalar(document, "hook").is_none_or(|it| ["after", "onFailure"].contains(&it))
+                || scalar(document, "kind").is_some_and(|it| !it.eq_ignore_ascii_case("Job"))
+            {
+                continue;
+            }
+            let name = scalar(document, "name").unwrap_or("unnamed");
+            if self.invalid_hooks.keys().any(|it| it.name == name) {
+                continue;
+            }
+            let namespace = scalar(document, "namespace").and_then(|it| it.parse().ok());
+            let namespace = namespace.unwrap_or_else(Namespace::default_namespace);
+            let wave = scalar(document, "wave").and_then(|it| it.parse().ok());
+            self.invalid_hooks
+                .insert(ObjectKey::new("Job", namespace, name), wave.unwrap_or(0));
+        }
+    }
+}
+
+/// The value of the first `key: value` pair outside a comment, in block or flow style.
+fn scalar<'a>(document: &'a str, key: &str) -> Option<&'a str> {
+    let bare = |it: &'a str| it.trim().trim_matches(['"', '\'']);
+    let lines = document.lines().filter_map(|line| line.split('#').next());
+    lines
+        .flat_map(|line| line.split(['{', '}', ',']))
+        .filter_map(|entry| entry.split_once(':'))
+        .find_map(|(name, value)| (bare(name) == key).then(|| bare(value)))
+}

@@ -1,0 +1,214 @@
+//! Finds the deletions of a plan that are really moves to another source.
+//!
+//! The deleting source reads the other sources' manifests in its own copy of the repository. The
+//! answer therefore does not depend on whether they are pinned, suspended, slow or not yet created.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use kelson_model::declared::{self, MAX_SOURCES, declares};
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::spec::Spec;
+use kelson_reconciler_core::observed::ObservedObject;
+use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause, StepKind, branch};
+
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
+use crate::source::{GitSource, Limits};
+
+/// The part of a commit that a source reads.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Selection {
+    pub(crate) folder: Option<String>,
+    pub(crate) overlay: Option<String>,
+}
+
+impl Selection {
+    fn of(source: &str, rows: &Mirror) -> Self {
+        Self {
+            folder: rows.folder(source),
+            overlay: rows.declaration(source).overlay,
+        }
+    }
+}
+
+/// What a selection declares. The default is that of an unreadable one.
+#[derive(Debug, Default)]
+pub(crate) struct Inventory {
+    keys: BTreeSet<ObjectKey>,
+    /// The Sources and Environments among them.
+    sources: Vec<(ObjectKey, Spec)>,
+    is_complete: bool,
+}
+
+impl Inventory {
+    pub(crate) fn of(desired: &Desired) -> Self {
+        let loaded = &desired.loaded;
+        let keys = loaded.wanted().into_iter();
+        Self {
+            keys: keys.chain(loaded.in_bad_files.keys()).cloned().collect(),
+            sources: sources_in(desired),
+            is_complete: loaded.faults.is_empty(),
+        }
+    }
+}
+
+fn sources_in(desired: &Desired) -> Vec<(ObjectKey, Spec)> {
+    let objects = desired.loaded.objects.iter().map(|it| &it.desired);
+    let sources = objects
+        .filter(|it| declares(&it.key.kind))
+        .take(MAX_SOURCES);
+    sources
+        .map(|it| (it.key.clone(), it.spec.clone()))
+        .collect()
+}
+
+/// Reads a selection of one commit.
+pub(crate) type Reader<'a> = dyn FnMut(&Selection, Limits) -> Arc<Inventory> + 'a;
+
+/// The objects that a plan deletes.
+pub(crate) struct Deletions {
+    keys: Vec<ObjectKey>,
+    source: String,
+    mirror: Mirror,
+    /// The Sources and Environments in the planned manifests.
+    sources: Vec<(ObjectKey, Spec)>,
+    /// The overlays with a literal namespace, which need not be read for any other namespace.
+    overlays: Vec<(String, Namespace)>,
+}
+
+impl Deletions {
+    /// Returns `None` if the plan deletes nothing.
+    pub(crate) fn of(
+        plan: &Plan,
+        source: &str,
+        desired: &Desired,
+        mirror: &Mirror,
+    ) -> Option<Self> {
+        let steps = plan.all_steps().filter(|it| it.kind == StepKind::Delete);
+        let keys: Vec<ObjectKey> = steps.map(|it| it.object.clone()).collect();
+        (!keys.is_empty()).then(|| Self {
+            keys,
+            source: source.to_owned(),
+            mirror: mirror.clone(),
+            sources: sources_in(desired),
+            overlays: desired.overlays.clone(),
+        })
+    }
+
+    /// Checks every source, both as the cluster declares it and as the commit does.
+    ///
+    /// With `git`, a source with another URL is read too if it may be a clone of that repository.
+    pub(crate) fn reserve(
+        &self,
+        git: Option<&GitSource>,
+        read: &mut Reader<'_>,
+    ) -> BTreeSet<Reservation> {
+        let own = Selection::of(&self.source, &self.mirror);
+        let own_branch = branch(&self.source, self.mirror.objects());
+        let mut states = VecDeque::from([self.mirror.clone()]);
+        states.extend(declaring(&self.mirror, &self.source, &self.sources));
+        let (mut seen, mut reserved) = (BTreeSet::new(), BTreeSet::new());
+        // Declarations can nest without end, but a cluster accepts only this many.
+        for _ in 0..=MAX_SOURCES {
+            let Some(rows) = states.pop_front() else {
+                break;
+            };
+            for name in source_names(&rows) {
+                let selection = Selection::of(&name, &rows);
+                let is_sibling = branch(&name, rows.objects()) == own_branch;
+                let overlay = selection.overlay.as_ref();
+                let overlay = overlay.filter(|_| is_sibling && selection.folder == own.folder);
+                let keys = self.candidates(&name, &rows, overlay);
+                let visit = (name.clone(), selection.clone(), is_sibling, keys.clone());
+                if keys.is_empty() || is_sibling && selection == own || !seen.insert(visit) {
+                    continue;
+                }
+                let is_clone =
+                    || selection != own && git.is_some_and(|it| self.may_clone(&name, it));
+                let found = match is_sibling || is_clone() {
+                    true => read(&selection, rows.limits(&name)),
+                    false => Arc::default(),
+                };
+                if is_sibling || rows.source(&name).is_some_and(|it| it.observed.is_some()) {
+                    states.extend(declaring(&rows, &name, &found.sources));
+                }
+                let doubt = if is_sibling {
+                    (!found.is_complete).then_some(ReservationCause::Unreadable)
+                } else {
+                    self.is_starting(&name)
+                        .then_some(ReservationCause::Starting)
+                };
+                for key in keys {
+                    let cause = match found.keys.contains(key) {
+                        true => Some(ReservationCause::Declared),
+                        // A broken source must not block its own removal.
+                        false => doubt.filter(|_| !declares(&key.kind)),
+                    };
+                    reserved.extend(cause.map(|cause| Reservation {
+                        object: key.clone(),
+                        cause,
+                        source: name.clone(),
+                    }));
+                }
+            }
+        }
+        reserved
+    }
+
+    /// The deleted objects that a source is permitted to own and that its overlay can produce.
+    fn candidates(&self, source: &str, rows: &Mirror, overlay: Option<&String>) -> Vec<&ObjectKey> {
+        let Some(rights) = rows.tenancy(source) else {
+            return Vec::new();
+        };
+        let only = self.overlays.iter().find(|(it, _)| Some(it) == overlay);
+        let keys = self.keys.iter();
+        keys.filter(|key| only.is_none_or(|(_, namespace)| key.namespace == *namespace))
+            .filter(|key| rights.objection_to_key(key).is_none())
+            .collect()
+    }
+
+    /// Whether a source has seen no commit yet, or one of this repository on a branch of this name.
+    fn may_clone(&self, source: &str, git: &GitSource) -> bool {
+        let own = self.mirror.source(&self.source).map(|it| &it.branch);
+        self.mirror.source(source).is_none_or(|it| {
+            let seen = it.observed.as_ref();
+            seen.is_none_or(|at| Some(&it.branch) == own && git.commit(at).is_ok())
+        })
+    }
+
+    fn is_starting(&self, source: &str) -> bool {
+        let record = self.mirror.source(source);
+        declared::key_of(source).is_some()
+            && record.is_none_or(|it| {
+                it.observed.is_none() && it.holds.is_empty() && it.errors.is_empty()
+            })
+    }
+}
+
+/// The rows once `owner` has applied these declarations; `None` if that changes nothing.
+fn declaring(rows: &Mirror, owner: &str, sources: &[(ObjectKey, Spec)]) -> Option<Mirror> {
+    let rights = rows.tenancy(owner)?;
+    let changed: Vec<ObservedObject> = sources
+        .iter()
+        .filter(|(key, spec)| rows.objects().get(key).is_none_or(|it| it.spec != *spec))
+        .filter(|(key, spec)| rights.objection(key, spec).is_none())
+        .map(|(key, spec)| ObservedObject::assumed(key.clone(), spec.clone(), owner))
+        .collect();
+    (!changed.is_empty()).then(|| {
+        let mut rows = rows.clone();
+        rows.assume(changed);
+        rows
+    })
+}
+
+/// The sources that have a status or a declaration.
+fn source_names(rows: &Mirror) -> BTreeSet<String> {
+    let mut names: BTreeSet<String> = rows.sources().map(|it| it.name.clone()).collect();
+    for kind in [declared::SOURCE, declared::ENVIRONMENT] {
+        let first = ObjectKey::new(kind, Namespace::first(), "");
+        let keys = rows.objects().range(first..).map(|(key, _)| key);
+        names.extend(keys.take_while(|it| it.kind == kind).map(declared::name_of));
+    }
+    names
+}

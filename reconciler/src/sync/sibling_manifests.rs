@@ -1,0 +1,139 @@
+//! Reads and caches the manifests of other sources while a plan deletes something.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kelson_model::id::Revision;
+use kelson_reconciler_core::manifest::Kinds;
+use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause};
+
+use super::retry::{Trouble, blocking};
+use crate::load::desired::{Desired, Loader};
+use crate::load::validator::SchemaOnly;
+use crate::observed::mirror::Mirror;
+use crate::reservations::{Deletions, Inventory, Selection};
+use crate::source::{GitSource, Limits, SourceError, Tip};
+
+type Cache = BTreeMap<(Revision, Selection), Arc<Inventory>>;
+
+/// Finds the reservations for the plans of one sync loop.
+pub(crate) struct SiblingManifests {
+    git: Arc<GitSource>,
+    /// False if commits must be signed: the tip may not be verified yet.
+    reads_tip: bool,
+    /// What the last plan needed, and the kinds that it was read with.
+    cache: Option<(Arc<Kinds>, Cache)>,
+}
+
+impl SiblingManifests {
+    pub(crate) fn new(git: Arc<GitSource>, reads_tip: bool) -> Self {
+        Self {
+            git,
+            reads_tip,
+            cache: None,
+        }
+    }
+
+    /// Reserves what another source declares in the planned revision or at the tip. Errors reserve
+    /// an object only if both have them, so a broken tip blocks no rollback, and a fix needs no
+    /// promotion.
+    pub(crate) async fn reservations(
+        &mut self,
+        plan: &Plan,
+        source: &str,
+        desired: &Desired,
+        mirror: &Mirror,
+    ) -> Result<Vec<Reservation>, Trouble> {
+        let cache = self.cache.take();
+        let deletions = Deletions::of(plan, source, desired, mirror);
+        let Some((deletions, revision)) = deletions.zip(desired.revision.clone()) else {
+            return Ok(Vec::new());
+        };
+        let cache = cache.filter(|(kinds, _)| Arc::ptr_eq(kinds, mirror.kinds()));
+        let (git, reads_tip) = (Arc::clone(&self.git), self.reads_tip);
+        let mut reader = CachingReader {
+            git: Arc::clone(&git),
+            folder: mirror.folder(source),
+            kinds: Arc::clone(mirror.kinds()),
+            loader: None,
+            previous: cache.map(|(_, cache)| cache).unwrap_or_default(),
+            used: Cache::new(),
+        };
+        let (reserved, cache) = blocking(move || {
+            let mut reserved = deletions.reserve(Some(&git), &mut |it, limits| {
+                reader.read(&revision, it, limits)
+            });
+            if reads_tip
+                && let Ok(Tip::Commit(tip)) = git.tip()
+                && tip != revision
+                && git.is_ancestor(&revision, &tip).unwrap_or(false)
+            {
+                let at_tip =
+                    deletions.reserve(None, &mut |it, limits| reader.read(&tip, it, limits));
+                let is_declared = |it: &Reservation| it.cause == ReservationCause::Declared;
+                reserved.retain(|it| is_declared(it) || at_tip.contains(it));
+                reserved.extend(at_tip.into_iter().filter(is_declared));
+            }
+            (reserved, (reader.kinds, reader.used))
+        })
+        .await?;
+        self.cache = Some(cache);
+        Ok(reserved.into_iter().collect())
+    }
+}
+
+struct CachingReader {
+    git: Arc<GitSource>,
+    /// The folder that `git` reads.
+    folder: Option<String>,
+    kinds: Arc<Kinds>,
+    /// Shared by the overlays of that folder, so that each file is parsed once.
+    loader: Option<Loader>,
+    previous: Cache,
+    used: Cache,
+}
+
+impl CachingReader {
+    fn read(
+        &mut self,
+        revision: &Revision,
+        selection: &Selection,
+        limits: Limits,
+    ) -> Arc<Inventory> {
+        let key = (revision.clone(), selection.clone());
+        let known = self.used.get(&key).or(self.previous.get(&key)).cloned();
+        let (found, is_transient) = match known {
+            Some(known) => (known, false),
+            None => match self.load(revision, selection, limits) {
+                Ok(desired) => (Arc::new(Inventory::of(&desired)), desired.is_unsure),
+                Err(error) => {
+                    tracing::info!(%error, ?selection, "cannot read another source's manifests");
+                    (Arc::default(), error.may_pass())
+                }
+            },
+        };
+        if !is_transient {
+            self.used.insert(key, Arc::clone(&found));
+        }
+        found
+    }
+
+    fn load(
+        &mut self,
+        revision: &Revision,
+        selection: &Selection,
+        limits: Limits,
+    ) -> Result<Desired, SourceError> {
+        let mut separate = None;
+        let (git, loader) = if selection.folder == self.folder {
+            (Arc::clone(&self.git), &mut self.loader)
+        } else {
+            let (branch, folder) = (Some(self.git.branch()), selection.folder.as_deref());
+            let git = GitSource::open_with(self.git.path(), branch, folder, limits)?;
+            (Arc::new(git), &mut separate)
+        };
+        let loader = loader.get_or_insert_with(|| Loader::new(Arc::new(SchemaOnly)));
+        loader.select(selection.overlay.clone());
+        loader.load(&git.at(revision.clone()), &self.kinds)
+    }
+}
