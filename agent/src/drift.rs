@@ -55,14 +55,24 @@ pub(crate) fn compare(watched: &[Watched]) -> Vec<Seen> {
             let of_program = one.started.differences(one.pid).map(|it| (it, false));
             Seen {
                 task: one.task,
-                is_unreaped: one
-                    .pid
-                    .and_then(proc::stat)
-                    .is_some_and(proc::Stat::is_over),
+                is_unreaped: one.pid.is_some_and(is_unreaped),
                 differences: differences.chain(of_program).collect(),
             }
         })
         .collect()
+}
+
+/// Whether a program has exited and its shim is not waiting for the rest of its process group.
+fn is_unreaped(program: u32) -> bool {
+    let Some(ended) = proc::stat(program).filter(|it| it.is_over()) else {
+        return false;
+    };
+    // The shim leads the session.
+    let mut others = proc::children_of(ended.session)
+        .into_iter()
+        .filter_map(proc::stat);
+    proc::name_of(ended.session).is_some_and(proc::is_stopped)
+        || !others.any(|it| it.group == program && !it.is_over())
 }
 
 /// The differences that are open, and the reports that the kernel has not been sent.

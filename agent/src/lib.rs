@@ -60,5 +60,6 @@ pub use ended::KeptOutputs;
 pub use identity::{directory_name, keep_id, take_over};
 pub use left::{kept_volumes, still_running};
 pub use record::LogLimit;
+pub use recovery::address_of_tasks;
 pub use reset::end_everything;
 pub use shim::{keep_descriptors, run_check, run_gate, run_shim};

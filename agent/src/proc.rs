@@ -8,6 +8,7 @@ use crate::record::ProcessName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stat {
     pub(crate) state: char,
+    pub(crate) group: u32,
     pub(crate) session: u32,
     pub(crate) user_ticks: u64,
     pub(crate) system_ticks: u64,
@@ -36,6 +37,7 @@ fn parse_stat(line: &str) -> Option<Stat> {
     };
     Some(Stat {
         state: fields.first()?.chars().next()?,
+        group: u32::try_from(number(5)?).ok()?,
         session: u32::try_from(number(6)?).ok()?,
         user_ticks: number(14)?.saturating_add(number(16)?),
         system_ticks: number(15)?.saturating_add(number(17)?),
@@ -75,8 +77,12 @@ pub(crate) fn pids() -> Vec<u32> {
 
 /// The children of this process, which must have one thread only.
 pub(crate) fn children_of_self() -> Vec<u32> {
-    let own = std::process::id();
-    fs::read_to_string(format!("/proc/{own}/task/{own}/children"))
+    children_of(std::process::id())
+}
+
+/// The children of a process's main thread.
+pub(crate) fn children_of(pid: u32) -> Vec<u32> {
+    fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))
         .unwrap_or_default()
         .split_whitespace()
         .filter_map(|text| text.parse().ok())

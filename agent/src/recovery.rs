@@ -56,6 +56,16 @@ pub(crate) struct Recovered {
     pub(crate) found: Found,
 }
 
+/// Returns the address that the newest task in a data directory was told to bind to.
+pub fn address_of_tasks(data_dir: &std::path::Path) -> Option<String> {
+    let tasks = fs::read_dir(crate::layout::Layout::new(data_dir.to_owned()).tasks()).ok()?;
+    let addresses = tasks.flatten().filter_map(|entry| {
+        let spec = read_record::<SpecRecord>(&entry.path(), SPEC).ok()??;
+        Some((spec.order.task, spec.launch.ports?.address))
+    });
+    addresses.max().map(|(_, address)| address)
+}
+
 /// Looks at every task directory. Blocks.
 pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
     let tasks = launcher.layout.tasks();

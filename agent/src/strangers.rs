@@ -54,6 +54,10 @@ impl Strangers {
         self.tasks.contains(&task)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = TaskId> {
+        self.tasks.iter().copied()
+    }
+
     /// The kernel has listed all tasks that it knows: these are its own.
     pub(crate) fn pass_list(&mut self, listed: &BTreeSet<TaskId>) {
         self.is_news = !self.tasks.is_empty();

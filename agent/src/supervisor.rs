@@ -8,6 +8,7 @@
 //! *Guarantees*: no task directory is deleted before the kernel has recorded the end. All spawned
 //! futures end with the loop; shims do not.
 
+mod duplicates;
 mod effects;
 mod volumes;
 
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kelson_agent_core::{
-    Assignments, Batch, Decision, Effect, Input, LaunchPlan, Task, TaskOrder, TaskSettings,
+    Assignments, Batch, Decision, Effect, Input, LaunchPlan, Moment, Task, TaskOrder, TaskSettings,
     UpdateQueue, Which,
 };
 use kelson_model::id::TaskId;
@@ -104,6 +105,8 @@ pub(crate) struct Supervisor {
     tasks: BTreeMap<TaskId, Held>,
     drift: DriftBook,
     strangers: Strangers,
+    /// Tasks that wait for an unmanaged task in their slot, and when they were assigned.
+    deferred: BTreeMap<TaskId, Moment>,
     volumes: VolumeBook,
     words: Words,
     is_comparing: bool,
@@ -150,6 +153,7 @@ impl Supervisor {
             tasks: BTreeMap::new(),
             drift: DriftBook::default(),
             strangers,
+            deferred: BTreeMap::new(),
             volumes: VolumeBook::default(),
             words,
             is_comparing: false,
@@ -272,6 +276,7 @@ impl Supervisor {
         let mut compare = tokio::time::interval(DRIFT_INTERVAL);
         compare.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
+            self.resume_deferred();
             let is_blocked = self.flush();
             if self.is_through() {
                 break;
@@ -531,11 +536,15 @@ impl Supervisor {
         let Some(entry) = self.tasks.get_mut(&task) else {
             return;
         };
-        if matches!(input, Input::Stop { .. } | Input::AgentEnds | Input::Forget) {
+        let is_stop = matches!(input, Input::Stop { .. } | Input::AgentEnds | Input::Forget);
+        if is_stop {
             entry.halt.notify_one();
         }
         let effects = entry.machine.apply(now, input);
         self.carry_out(task, effects);
+        if is_stop {
+            self.cancel_deferred(task);
+        }
     }
 
     /// What the kernel is told of a task that it does not know.

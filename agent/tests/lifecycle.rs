@@ -246,3 +246,30 @@ async fn an_agent_that_ends_stops_its_tasks_and_tells_the_kernel() {
         (TaskState::Killed, true)
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_behind_a_wrapper_script_has_the_grace_period_and_no_more() {
+    let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
+    let agent = start(directory.path(), &kernel).await;
+    let mut wrapped = script(
+        "sh -c 'trap : TERM; echo $$ > inner; until [ -e go ]; do sleep 0.05; done; touch flushed'; true",
+    );
+    kernel.run(1, &wrapped);
+    let work = directory.path().join("tasks/tsk_1/work");
+    wait_number(&work.join("inner")).await;
+    let wrapper = kernel.wait_state(1, TaskState::Running).await.pid.unwrap();
+    kernel.stop(1);
+    wait_gone(wrapper).await;
+
+    wrapped["stop"]["grace"] = "100ms".into();
+    kernel.run(2, &wrapped);
+    let stubborn = wait_number(&directory.path().join("tasks/tsk_2/work/inner")).await;
+    kernel.stop(2);
+    kernel.wait_over(2).await;
+    assert!(!is_alive(stubborn));
+
+    std::fs::write(work.join("go"), "").unwrap();
+    assert_eq!(kernel.wait_over(1).await.state, TaskState::Killed);
+    assert!(work.join("flushed").exists());
+    agent.stop(ShutdownMode::StopTasks).await;
+}

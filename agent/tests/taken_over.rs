@@ -5,6 +5,7 @@ use crate::support;
 
 use kelson_agent::{ShutdownMode, take_over};
 use kelson_model::task::TaskState;
+use kelson_proto::v1::{TaskSpec, assignment};
 use support::{FakeKernel, is_alive, script, start, wait_gone};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,5 +37,42 @@ async fn what_its_new_cluster_does_not_know_goes_on_until_it_is_stopped_by_name(
     wait_gone(one).await;
     assert_eq!(told(3).await, [0_u64; 0]);
     assert!(is_alive(two));
+    agent.stop(ShutdownMode::StopTasks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_does_not_start_beside_an_unmanaged_task_of_its_slot() {
+    let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
+    let order = assignment::Order::Run(TaskSpec {
+        name: "solo.0".to_owned(),
+        namespace: "default".to_owned(),
+        kind: "Service".to_owned(),
+        workload: "solo".to_owned(),
+        template_json: script("exec sleep 1000").to_string(),
+        ..TaskSpec::default()
+    });
+    let agent = start(directory.path(), &kernel).await;
+    kernel.assign(3, 1, order.clone());
+    let successor = kernel.wait_state(3, TaskState::Running).await.pid.unwrap();
+    agent.stop(ShutdownMode::LeaveTasks).await;
+
+    take_over(directory.path()).unwrap();
+    kernel.become_cluster("restored");
+    kernel.omit(3);
+    kernel.assign(1, 1, order.clone());
+    kernel.assign(2, 1, order);
+    let agent = start(directory.path(), &kernel).await;
+    let deferred = kernel.wait("a deferral", |seen| {
+        seen.last(2)
+            .filter(|it| it.message.contains("kelson stop tsk_3"))
+            .cloned()
+    });
+    assert_eq!(deferred.await.pid, None);
+    kernel.stop(1);
+    assert_eq!(kernel.wait_over(1).await.pid, None);
+    assert!(is_alive(successor));
+    kernel.stop(3);
+    kernel.wait_state(2, TaskState::Running).await;
+    assert!(!is_alive(successor));
     agent.stop(ShutdownMode::StopTasks).await;
 }

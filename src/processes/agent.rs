@@ -1,28 +1,23 @@
 //! `kelson agent`: an agent as a process.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use kelson_agent::{AgentConfig, AgentError, KeptOutputs, ShutdownMode, run_agent};
+use kelson_agent::{AgentConfig, AgentError, ShutdownMode, run_agent};
 use kelson_client::parse_addresses;
-use kelson_model::agent::{PortRange, check_devices};
 use kelson_model::cluster::{PROGRAM, ReplacementOrder};
 use kelson_model::id::Index;
-use kelson_model::quantity::{Bytes, MilliCpus};
-use kelson_model::resources::Amount;
 use kelson_node::renewal::{Certifier, Renewal};
 use kelson_node::upgrade::{Cue, Replacing, Running};
 use kelson_trust::{ClientTls, Dialer, Protocol, TrustFolder};
 use tokio::sync::watch;
 
+use super::agent_settings::Settings;
 use super::ending::{Ending, Endings};
 use super::joining::{Invitation, join_as_agent};
 use super::log;
 use super::loopback::ensure_loopback;
-use super::ranges::{DEFAULT, parse_range};
-use super::supplies::{parse_devices, parse_resource};
 use crate::commands::security::login::parse_token;
 use crate::exit::{Exit, Failure};
 
@@ -70,6 +65,8 @@ struct Join {
 
 /// What may be typed to run an agent.
 #[derive(Debug, Args)]
+// clap leaves the group of a struct with a flattened field empty; `Option<Run>` needs a member.
+#[group(args = ["data_dir"])]
 struct Run {
     /// Directory for persistent state
     #[arg(
@@ -85,39 +82,14 @@ struct Run {
     // and ask for the others where `agent join` follows.
     #[arg(long, value_name = "ADDRESS")]
     kernel: Option<String>,
-    /// Node name [default: the host name]
+    #[command(flatten)]
+    settings: Settings,
+    /// Use defaults for omitted flags, instead of their values from the last start
     #[arg(long)]
-    name: Option<String>,
-    /// Address that tasks bind to and advertise
-    #[arg(long, default_value = "127.0.0.1", value_name = "ADDRESS")]
-    address: String,
-    /// CPUs to offer [default: all]
-    #[arg(long)]
-    cpus: Option<MilliCpus>,
-    /// Memory to offer [default: the cgroup limit, less a 1/16 reserve of at most 1 GiB]
-    #[arg(long)]
-    memory: Option<Bytes>,
-    /// Disk to offer [default: the data file system's size, less a 1/16 reserve of at most 8 GiB]
-    #[arg(long)]
-    disk: Option<Bytes>,
-    /// Custom resources, such as tapes=2; gpus=0 disables GPU detection
-    #[arg(long = "resource", value_parser = parse_resource, value_name = "NAME=AMOUNT")]
-    resources: Vec<(String, Amount)>,
-    /// Device IDs to offer, such as gpus=0,1 [default: detected NVIDIA GPUs]
-    #[arg(long = "device", value_parser = parse_devices, value_name = "NAME=ID,ID")]
-    devices: Vec<(String, Vec<String>)>,
-    /// Port range for tasks
-    #[arg(long, default_value = DEFAULT, value_parser = parse_range, value_name = "FIRST-LAST")]
-    port_range: PortRange,
-    /// Placement attribute: NAME=VALUE
-    #[arg(long = "attribute", value_parser = parse_attribute, value_name = "NAME=VALUE")]
-    attributes: Vec<(String, String)>,
-    /// Number of finished tasks per slot whose logs are retained
-    #[arg(long, default_value_t = KeptOutputs::default().tasks, value_name = "TASKS")]
-    kept_outputs: u32,
-    /// Maximum total size of finished tasks' logs
-    #[arg(long, default_value_t = Bytes(KeptOutputs::default().bytes), value_name = "BYTES")]
-    kept_output_bytes: Bytes,
+    reset_settings: bool,
+    /// Leave tasks running on a shutdown signal (the default)
+    #[arg(long, conflicts_with = "stop_tasks")]
+    keep_tasks: bool,
     /// Stop tasks on a shutdown signal or when the cluster is gone, instead of leaving them for the
     /// next agent to adopt
     #[arg(long)]
@@ -127,10 +99,13 @@ struct Run {
     supervised: bool,
 }
 
-fn parse_attribute(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("write NAME=VALUE".to_owned()),
+impl Run {
+    /// The given flags over the remembered ones. `kelson dev` always passes all of its own.
+    fn settings(&self) -> Result<Settings> {
+        match self.reset_settings || self.supervised {
+            true => Ok(self.settings.clone()),
+            false => self.settings.clone().or_remembered(&self.data_dir),
+        }
     }
 }
 
@@ -188,8 +163,8 @@ async fn join(join: &Join) -> Result<()> {
     let directory = kelson_agent::directory_name(data_dir).map_err(failure)?;
     let name = join
         .run
+        .settings()?
         .name
-        .clone()
         .unwrap_or_else(kelson_agent::host_name);
     let invitation = Invitation {
         addresses: &join.member,
@@ -228,32 +203,16 @@ async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOr
     std::fs::create_dir_all(&arguments.data_dir)
         .with_context(|| format!("cannot make {}", arguments.data_dir.display()))?;
     let replacing = Replacing::new(running, &arguments.data_dir, &kernel)?;
-    let mut config = AgentConfig::new(arguments.data_dir, kernel);
-    if let Some(name) = arguments.name {
-        config.name = name;
-    }
-    config.address = arguments.address;
-    config.cpus = arguments.cpus;
-    config.memory = arguments.memory;
-    config.disk = arguments.disk;
-    config.others = arguments.resources.into_iter().collect();
-    for (name, ids) in arguments.devices {
-        config.devices.entry(name).or_default().extend(ids);
-    }
-    check_devices(&config.devices).map_err(Failure::usage)?;
-    config.ports = arguments.port_range;
-    config.attributes = arguments.attributes.into_iter().collect::<BTreeMap<_, _>>();
+    let settings = arguments.settings()?;
+    let mut config = AgentConfig::new(arguments.data_dir.clone(), kernel);
+    settings.clone().apply(&mut config)?;
     let own = replacing.as_ref().map(|it| it.own.to_string());
     config
         .attributes
         .extend(own.map(|own| (PROGRAM.to_owned(), own)));
-    config.kept_outputs = KeptOutputs {
-        tasks: arguments.kept_outputs,
-        bytes: arguments.kept_output_bytes.0,
-    };
     config.version = kelson_kernel::version().to_owned();
     config.authorities = authorities;
-    let at_signal = if arguments.stop_tasks {
+    let at_signal = if arguments.stop_tasks && !arguments.keep_tasks {
         ShutdownMode::StopTasks
     } else {
         ShutdownMode::LeaveTasks
@@ -262,6 +221,10 @@ async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOr
     let cue = Cue::Agent(config.replace.subscribe());
     let mut next = None;
     let shutdown = async {
+        // First polled once the agent has started, so a refused start changes nothing.
+        if let Err(error) = settings.save(&arguments.data_dir) {
+            tracing::warn!(%error, "cannot save the settings; pass all flags at the next start");
+        }
         tokio::select! {
             ending = endings.next() => match ending {
                 Ending::Signal => at_signal,

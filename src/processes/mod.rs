@@ -3,6 +3,7 @@
 //! `simulate` lets agents pretend.
 
 pub(crate) mod agent;
+mod agent_settings;
 mod built_ins;
 pub(crate) mod compile;
 pub(crate) mod dev;

@@ -82,7 +82,7 @@ pub enum Input {
         /// What came of it.
         result: Result<(), String>,
     },
-    /// Something is to be said of it while it runs, where its checks say nothing.
+    /// Something is to be said of it while it waits or runs, where its checks say nothing.
     Remark(String),
     /// Time has gone by.
     Tick,

@@ -572,6 +572,7 @@ impl Task {
         };
         match &self.phase {
             Phase::Unheld => "ending what is left of it".to_owned(),
+            Phase::Preparing if !self.remark.is_empty() => self.remark.clone(),
             Phase::Preparing => "preparing its directory".to_owned(),
             Phase::Queued => "waiting for its turn to be started".to_owned(),
             Phase::Launching { .. } => "starting".to_owned(),

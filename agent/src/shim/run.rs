@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, ChildStderr, ChildStdout, ExitCode, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FlockOperation, OFlags, fcntl_getfl, fcntl_setfl, flock};
@@ -22,7 +22,7 @@ use super::fence::Fence;
 use super::oom::OomWatch;
 use super::output::{RotatedFile, Stream};
 use super::secrets;
-use super::sweep::{kill_all, reap_strangers, sweep_orphans};
+use super::sweep::{kill_all, reap_strangers, survivor, sweep_orphans};
 use crate::proc;
 use crate::record::{
     EXITED, ExitedRecord, LOCK, LOGS, RECORD_VERSION, RUNNING, RecordError, RunningRecord, SPEC,
@@ -241,7 +241,8 @@ fn stream<R: Read + AsFd>(name: &str, source: Option<R>, spec: &SpecRecord) -> S
     Stream::new(source, RotatedFile::new(path, spec.launch.logs))
 }
 
-/// Carries output and commands until the program has ended, then ends the rest.
+/// Carries output and commands until the program has ended, then ends the rest. After a stop
+/// signal, its whole process group has the grace period: a wrapper script often exits first.
 fn watch(
     child: &mut Child,
     mut control: File,
@@ -251,21 +252,29 @@ fn watch(
     let pid = child.id();
     let program = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let gone = || std::io::Error::other("no such process");
-    let pidfd = program
+    let mut pidfd = program
         .ok_or_else(gone)
         .and_then(|program| pidfd_open(program, PidfdFlags::empty()).map_err(std::io::Error::from))
         .map_err(io("the program's pidfd"))?;
     let mut stdout: Stream<ChildStdout> = stream("stdout", child.stdout.take(), spec);
     let mut stderr: Stream<ChildStderr> = stream("stderr", child.stderr.take(), spec);
     let mut by_agent = false;
+    let (mut signalled_at, mut has_exited) = (None, false);
+    let grace = Duration::from_millis(spec.order.template.stop.grace.0);
     let mut oom = OomWatch::new(&spec.launch.groups);
     loop {
         let timer = fence.as_ref().map(|fence| &fence.timer);
         let has_ended = wait_for_something(&pidfd, &control, timer, &stdout, &stderr)?;
         stdout.carry(PIECES);
         stderr.carry(PIECES);
-        if has_ended {
-            break;
+        has_exited |= has_ended;
+        if has_exited {
+            let is_in_grace = signalled_at.is_some_and(|at: Instant| at.elapsed() < grace);
+            let next = is_in_grace.then(|| survivor(pid)).flatten();
+            match next.and_then(|next| pidfd_open(next, PidfdFlags::empty()).ok()) {
+                Some(next) => pidfd = next,
+                None => break,
+            }
         }
         let mut commands = read_commands(&mut control);
         if let Some(fence) = &mut fence {
@@ -278,11 +287,15 @@ fn watch(
             by_agent = true;
             match (command, program) {
                 (Command::Signal(number), Some(program)) => {
+                    signalled_at.get_or_insert_with(Instant::now);
                     if let Some(signal) = Signal::from_named_raw(number) {
                         let _ = kill_process_group(program, signal);
                     }
                 }
-                (Command::Kill, program) => kill_all(program, &spec.launch.groups),
+                (Command::Kill, program) => {
+                    signalled_at = None;
+                    kill_all(program, &spec.launch.groups);
+                }
                 (Command::Signal(_), None) => {}
             }
         }
@@ -320,7 +333,7 @@ fn watch(
     })
 }
 
-/// Waits; says whether the program has ended.
+/// Waits; says whether the process of `pidfd` has ended.
 fn wait_for_something(
     pidfd: &OwnedFd,
     control: &File,

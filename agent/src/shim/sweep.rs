@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpid};
 
 use crate::isolation::Groups;
-use crate::proc::children_of_self;
+use crate::proc::{children_of_self, stat};
 
 /// How long processes may take to die; one that cannot be killed (it waits for a disk) is left to
 /// the machine then.
@@ -29,6 +29,23 @@ pub(super) fn reap_strangers(program: u32) {
     {
         if let Some(child) = pid(child) {
             let _ = waitpid(Some(child), WaitOptions::NOHANG);
+        }
+    }
+}
+
+/// Finds a live member of the program's process group after the program has exited. Its children
+/// are the shim's by then.
+pub(super) fn survivor(program: u32) -> Option<Pid> {
+    let mut children = children_of_self();
+    loop {
+        let is_member =
+            |child: &u32| stat(*child).is_some_and(|it| it.group == program && !it.is_over());
+        if let Some(child) = children.iter().copied().find(is_member) {
+            return pid(child);
+        }
+        // A child that exited during the scan may have left children of its own.
+        if std::mem::replace(&mut children, children_of_self()) == children {
+            return None;
         }
     }
 }

@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
-use kelson_agent_core::{Effect, Input, Which};
+use kelson_agent_core::{Effect, Input, Moment, Which};
 use kelson_model::id::TaskId;
 use tracing::Instrument;
 
 use super::{Notice, Supervisor};
-use crate::clock;
 use crate::drift::{Seen, Watched, compare};
 use crate::launch::not_laid;
 use crate::record::write_notes;
@@ -18,7 +17,7 @@ impl Supervisor {
     pub(super) fn carry_out(&mut self, task: TaskId, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
-                Effect::Prepare => self.prepare(task),
+                Effect::Prepare => self.admit(task),
                 Effect::StartShim => {
                     let (launcher, events) = (Arc::clone(&self.launcher), self.inputs.clone());
                     self.work
@@ -63,15 +62,13 @@ impl Supervisor {
         }
     }
 
-    fn prepare(&mut self, task: TaskId) {
+    pub(super) fn prepare(&mut self, task: TaskId, ordered_at: Moment) {
         let Some(entry) = self.tasks.get(&task) else {
             return;
         };
         let (Some(order), Some(plan)) = (entry.order.clone(), entry.plan.clone()) else {
             return;
         };
-        // This is the first that an order comes to.
-        let ordered_at = clock::now();
         let has_volumes = !order.volumes.is_empty();
         let halt = Arc::clone(&entry.halt);
         let (launcher, inputs, notices) = (

@@ -1,0 +1,186 @@
+//! The flags that describe a node, which an agent remembers across restarts.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use kelson_agent::AgentConfig;
+use kelson_model::agent::{PortRange, check_devices};
+use kelson_model::quantity::{Bytes, MilliCpus};
+use kelson_model::resources::Amount;
+use serde::{Deserialize, Serialize};
+
+use super::ranges::{DEFAULT, parse_range};
+use super::supplies::{parse_devices, parse_resource};
+use crate::exit::Failure;
+
+const FILE: &str = "settings.json";
+
+/// Only explicit values are stored, so detected capacity follows the hardware. Unknown fields are
+/// ignored, so a rolled-back agent still starts.
+#[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Settings {
+    /// Node name [default: the host name]
+    #[arg(long)]
+    pub(super) name: Option<String>,
+    /// Address that tasks bind to and advertise [default: 127.0.0.1]
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<String>,
+    /// CPUs to offer [default: all]
+    #[arg(long)]
+    cpus: Option<MilliCpus>,
+    /// Memory to offer [default: the cgroup limit, less a 1/16 reserve of at most 1 GiB]
+    #[arg(long)]
+    memory: Option<Bytes>,
+    /// Disk to offer [default: the data file system's size, less a 1/16 reserve of at most 8 GiB]
+    #[arg(long)]
+    disk: Option<Bytes>,
+    /// Custom resources, such as tapes=2; gpus=0 disables GPU detection
+    #[arg(long = "resource", value_parser = parse_resource, value_name = "NAME=AMOUNT")]
+    resources: Vec<(String, Amount)>,
+    /// Device IDs to offer, such as gpus=0,1 [default: detected NVIDIA GPUs]
+    #[arg(long = "device", value_parser = parse_devices, value_name = "NAME=ID,ID")]
+    devices: Vec<(String, Vec<String>)>,
+    /// Port range for tasks [default: 20000-31999]
+    #[arg(long, value_parser = parse_range, value_name = "FIRST-LAST")]
+    port_range: Option<PortRange>,
+    /// Placement attribute: NAME=VALUE
+    #[arg(long = "attribute", value_parser = parse_attribute, value_name = "NAME=VALUE")]
+    attributes: Vec<(String, String)>,
+    /// Number of finished tasks per slot whose logs are retained [default: 3]
+    #[arg(long, value_name = "TASKS")]
+    kept_outputs: Option<u32>,
+    /// Maximum total size of finished tasks' logs [default: 256Mi]
+    #[arg(long, value_name = "BYTES")]
+    kept_output_bytes: Option<Bytes>,
+}
+
+fn parse_attribute(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err("write NAME=VALUE".to_owned()),
+    }
+}
+
+impl Settings {
+    /// Fills in omitted flags from the last start. A repeatable flag replaces its whole list.
+    pub(super) fn or_remembered(self, data_dir: &Path) -> Result<Self> {
+        fn or<T>(given: Vec<T>, saved: Vec<T>) -> Vec<T> {
+            if given.is_empty() { saved } else { given }
+        }
+        let path = data_dir.join(FILE);
+        let unreadable = || {
+            format!(
+                "cannot read {}; pass --reset-settings and all flags",
+                path.display()
+            )
+        };
+        let saved = match std::fs::read(&path) {
+            // The directory may be from a release that stored no settings.
+            Err(error) if error.kind() == ErrorKind::NotFound => Self {
+                address: kelson_agent::address_of_tasks(data_dir),
+                ..Self::default()
+            },
+            read => {
+                serde_json::from_slice(&read.with_context(unreadable)?).with_context(unreadable)?
+            }
+        };
+        Ok(Self {
+            name: self.name.or(saved.name),
+            address: self.address.or(saved.address),
+            cpus: self.cpus.or(saved.cpus),
+            memory: self.memory.or(saved.memory),
+            disk: self.disk.or(saved.disk),
+            resources: or(self.resources, saved.resources),
+            devices: or(self.devices, saved.devices),
+            port_range: self.port_range.or(saved.port_range),
+            attributes: or(self.attributes, saved.attributes),
+            kept_outputs: self.kept_outputs.or(saved.kept_outputs),
+            kept_output_bytes: self.kept_output_bytes.or(saved.kept_output_bytes),
+        })
+    }
+
+    /// Stores the settings. The caller must hold the data directory's lock.
+    pub(super) fn save(&self, data_dir: &Path) -> std::io::Result<()> {
+        let content = serde_json::to_vec_pretty(self)?;
+        kelson_durable::replace(
+            &data_dir.join(FILE),
+            &content,
+            kelson_durable::Mode::Private,
+        )
+    }
+
+    /// Overrides the defaults of a configuration.
+    pub(super) fn apply(self, config: &mut AgentConfig) -> Result<()> {
+        if let Some(name) = self.name {
+            config.name = name;
+        }
+        config.address = self.address.unwrap_or_else(|| "127.0.0.1".to_owned());
+        (config.cpus, config.memory, config.disk) = (self.cpus, self.memory, self.disk);
+        config.others = self.resources.into_iter().collect();
+        for (name, ids) in self.devices {
+            config.devices.entry(name).or_default().extend(ids);
+        }
+        check_devices(&config.devices).map_err(Failure::usage)?;
+        config.ports = self
+            .port_range
+            .map_or_else(|| parse_range(DEFAULT), Ok)
+            .map_err(Failure::usage)?;
+        config.attributes = self.attributes.into_iter().collect();
+        let kept = &mut config.kept_outputs;
+        kept.tasks = self.kept_outputs.unwrap_or(kept.tasks);
+        kept.bytes = self.kept_output_bytes.map_or(kept.bytes, |it| it.0);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    fn parse(flags: &str) -> Settings {
+        let command = Settings::augment_args(clap::Command::new("agent").no_binary_name(true));
+        let matches = command.try_get_matches_from(flags.split_whitespace());
+        Settings::from_arg_matches(&matches.unwrap()).unwrap()
+    }
+
+    #[test]
+    fn omitted_flags_keep_their_values_and_given_ones_replace_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let rest = "--name a --address 127.0.0.2 --memory 1Gi --disk 2Gi --resource tapes=2 \
+            --device gpus=0,1 --port-range 100-200 --kept-outputs 1 --kept-output-bytes 1Mi";
+        let first = parse(&format!(
+            "{rest} --cpus 1.5 --attribute a=1 --attribute b=2"
+        ));
+        first.save(directory.path()).unwrap();
+        let restart = |flags| parse(flags).or_remembered(directory.path()).unwrap();
+        assert_eq!(restart(""), first);
+        let changed = "--cpus 2 --attribute b=3";
+        assert_eq!(restart(changed), parse(&format!("{rest} {changed}")));
+    }
+
+    #[test]
+    fn a_stored_file_is_read_and_a_damaged_one_names_the_remedy() {
+        let directory = tempfile::tempdir().unwrap();
+        let read = |content: &str| {
+            std::fs::write(directory.path().join(FILE), content).unwrap();
+            parse("").or_remembered(directory.path())
+        };
+        let stored = r#"{"address": "127.0.0.2", "attributes": [["a", "1"]], "later": true}"#;
+        assert_eq!(
+            read(stored).unwrap(),
+            parse("--address 127.0.0.2 --attribute a=1")
+        );
+        assert!(
+            read("{")
+                .unwrap_err()
+                .to_string()
+                .contains("--reset-settings")
+        );
+    }
+}
