@@ -435,6 +435,7 @@ pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
             oom: exit.oom,
             reason: said(&exit.reason),
         }),
+        restarts: task.attempts().saturating_sub(1),
         exit_by_agent: task.exit().is_some_and(|exit| exit.by_agent),
         is_ended,
         stop: task.stop().map(|stop| StopRow {

@@ -315,6 +315,9 @@ pub struct TaskRow {
     /// How it ended.
     #[serde(default)]
     pub exit: ExitRow,
+    /// Consecutive failures of its slot before it started.
+    #[serde(default)]
+    pub restarts: u32,
     /// Whether its agent sent the signal that ended it.
     #[serde(default)]
     pub exit_by_agent: bool,

@@ -272,12 +272,60 @@ impl<'c> Reading<'c> {
 
     async fn print(&self, printer: &mut Printer<'_>, tail: Option<u64>) -> Result<()> {
         let (row, stream, follow) = (printer.row, printer.stream.name(), self.arguments.follow);
+        let mut tail = tail;
+        if let Some(limit @ 1..) = tail {
+            let end = match self.end_of(row, stream, limit.saturating_add(1)).await {
+                // Following retries, and reports the error if it persists.
+                Err(_) if follow => Vec::new(),
+                read => read?,
+            };
+            let shown = within_tail(&end, limit);
+            if shown.len() < end.len() {
+                say(&format!(
+                    "{} ({}): {stream} is truncated to its last {limit} bytes; raise --tail to see more",
+                    row.name, row.id
+                ));
+                tail = u64::try_from(shown.len()).ok();
+            }
+            if !follow {
+                shown
+                    .chunks(LINE_BYTES)
+                    .try_for_each(|chunk| printer.take(chunk))?;
+                return printer.finish();
+            }
+        }
         let mut output = TaskOutput::new(self.client, &row.id, stream, tail, follow);
         while let Some(chunk) = output.chunk().await? {
             printer.take(&chunk)?;
         }
         printer.finish()
     }
+
+    /// Reads the last bytes of a stream, without those written during the read.
+    async fn end_of(&self, row: &TaskRow, stream: &str, bytes: u64) -> Result<Vec<u8>> {
+        let mut output = TaskOutput::new(self.client, &row.id, stream, Some(bytes), false);
+        let (mut end, most) = (Vec::new(), usize::try_from(bytes).unwrap_or(usize::MAX));
+        while end.len() < most
+            && let Some(chunk) = output.chunk().await?
+        {
+            end.extend_from_slice(&chunk);
+        }
+        end.truncate(most);
+        Ok(end)
+    }
+}
+
+/// Cuts the last `limit + 1` bytes of a stream to whole lines, unless that leaves nothing. The
+/// extra byte shows whether earlier output exists, and whether the first line is whole.
+fn within_tail(end: &[u8], limit: u64) -> &[u8] {
+    if u64::try_from(end.len()).is_ok_and(|length| length <= limit) {
+        return end;
+    }
+    let lines = end.splitn(2, |byte| *byte == b'\n').nth(1);
+    lines
+        .filter(|it| !it.is_empty())
+        .or(end.get(1..))
+        .unwrap_or_default()
 }
 
 /// Says of a task without output that it never ran, and why; that of any other is gone.
@@ -407,6 +455,14 @@ mod tests {
         let workload = r#"{"kind": "Service", "namespace": "shop", "name": "web"}"#;
         let row = format!(r#"{{"id": "tsk_1", "name": "web.0", "workload": {workload}, {rest}}}"#);
         serde_json::from_str(&row).unwrap()
+    }
+
+    #[test]
+    fn a_truncated_stream_starts_with_a_whole_line() {
+        assert_eq!(within_tail(b"one\ntwo\n", 8), b"one\ntwo\n");
+        assert_eq!(within_tail(b"one\ntwo\n", 7), b"two\n");
+        assert_eq!(within_tail(b"\none\ntwo\n", 8), b"one\ntwo\n");
+        assert_eq!(within_tail(b"long\n", 4), b"ong\n");
     }
 
     #[test]

@@ -80,6 +80,7 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
         "PID",
         "PORTS",
         "AGE",
+        "RESTARTS",
     ];
     if is_wide {
         heads.extend(["GENERATION", "ADDRESS", "RESOURCES", "ISOLATION"]);
@@ -110,6 +111,7 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
             Cell::maybe(task.pid.map(|pid| pid.to_string())),
             ports.join(",").into(),
             Cell::maybe(task.started_at.as_deref().map(|at| age(at, now))),
+            task.restarts.to_string().into(),
         ];
         if is_wide {
             row.push(task.generation.to_string().into());
@@ -198,7 +200,7 @@ mod tests {
         let row = |id: &str, state: &str, exit: serde_json::Value| {
             json!({"id": id, "name": "web.0", "workload": {"kind": "Service", "namespace": "shop", "name": "web"}, "generation": 1,
                 "agent": "agt_1", "state": state, "health": "healthy", "ready": true, "pid": 7, "address": "127.0.0.1", "ports": {"http": 20001},
-                "startedAt": null, "exit": exit, "isolation": null, "message": null})
+                "restarts": 2, "startedAt": null, "exit": exit, "isolation": null, "message": null})
         };
         let list: TaskList = serde_json::from_value(json!({
             "apiVersion": "kelson/v1", "kind": "TaskList", "index": 1, "items": [
@@ -210,9 +212,9 @@ mod tests {
         assert_eq!(
             table(&list, false, Palette::plain()),
             "\
-ID     NAME   NAMESPACE  STATE    HEALTH   AGENT  PID  PORTS       AGE  MESSAGE
-tsk_2  web.0  shop       running  healthy  agt_1  7    http:20001  -    -
-tsk_1  web.0  shop       failed   -        agt_1  7    http:20001  -    exited with status 7
+ID     NAME   NAMESPACE  STATE    HEALTH   AGENT  PID  PORTS       AGE  RESTARTS  MESSAGE
+tsk_2  web.0  shop       running  healthy  agt_1  7    http:20001  -    2         -
+tsk_1  web.0  shop       failed   -        agt_1  7    http:20001  -    2         exited with status 7
 "
         );
     }
