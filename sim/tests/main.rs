@@ -7,6 +7,7 @@ mod boxed;
 mod choosing;
 mod cron_jobs;
 mod daemons;
+mod disruption;
 mod fairness;
 mod hostile;
 mod jobs;

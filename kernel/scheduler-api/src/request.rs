@@ -256,6 +256,11 @@ pub trait SeatView: Send + Sync {
     fn suitable_agents(&self, _asked: Suitable) -> Vec<(AgentId, bool)> {
         Vec::new()
     }
+    /// The capacity bits of `suitable-flags` for the result of [`Self::suitable_agents`],
+    /// in the same order. Empty if none is set.
+    fn capacity_flags(&self, _asked: Suitable, _agents: &[(AgentId, bool)]) -> Vec<u32> {
+        Vec::new()
+    }
     /// What is free of each device that makes up a resource of an agent that may serve the seat or
     /// runs its tasks.
     fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount>;

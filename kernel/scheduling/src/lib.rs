@@ -16,7 +16,7 @@
 //!
 //! | Modules | Contents |
 //! |---|---|
-//! | `per_agent`, [`view`] | the state as one scheduler sees it |
+//! | `per_agent`, `replacement`, [`view`] | the state as one scheduler sees it |
 //! | `fairness`, `allocator` | weighted fair share, offers, gang scheduling |
 //! | [`round`] | which seats get a turn; back-off |
 //! | [`preemption`], [`quota`], [`rebalance`] | proposals to evict or move tasks |
@@ -37,6 +37,7 @@ pub mod preview;
 pub mod probation;
 pub mod quota;
 pub mod rebalance;
+mod replacement;
 pub mod round;
 #[cfg(test)]
 mod test_objects;

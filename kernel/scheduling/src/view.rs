@@ -19,6 +19,7 @@ use kelson_state::record::{Agent, Drain};
 use kelson_state::{Farewell, State, TaskRef};
 
 use crate::per_agent::suitable_agents;
+use crate::replacement::capacity_flags;
 
 /// A state as one seat reads it.
 #[derive(Clone)]
@@ -113,6 +114,13 @@ impl SeatView for StateView {
             Some(agents.take(asked.most).collect())
         });
         known.unwrap_or_default()
+    }
+
+    fn capacity_flags(&self, asked: Suitable, agents: &[(AgentId, bool)]) -> Vec<u32> {
+        let object = self.own(asked.workload).filter(|_| !agents.is_empty());
+        let flags =
+            object.and_then(|it| capacity_flags(&self.state, &self.seat, it, asked, agents));
+        flags.unwrap_or_default()
     }
 
     fn is_said(&self, status: &Op) -> bool {

@@ -47,7 +47,7 @@ impl Spec for Daemon {
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let slots = Slots::per_agent(work).backoff(self.restart.backoff);
-        slots.rolling(self.update).keep(work);
+        slots.rolling(self.update).guarded().keep(work);
         Ok(())
     }
 

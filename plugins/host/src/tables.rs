@@ -373,11 +373,16 @@ impl Host for Sandbox {
         let view = self.tables.view.as_ref();
         let rows = view.map(|view| view.suitable_agents(asked));
         let rows = rows.unwrap_or_default();
+        let mut suitable_flags = column(&rows, |(_, is_open)| self.unknown.flags(&[*is_open]));
+        let capacity = view.map(|view| view.capacity_flags(asked, &rows));
+        for (bits, more) in suitable_flags.iter_mut().zip(capacity.unwrap_or_default()) {
+            *bits |= more;
+        }
         // It may have looked at many more than it tells of.
         self.meter.charge(limits::PAGE_ROWS * 8)?;
         Ok(SuitableColumns {
             agent: agent_column(&rows, |(agent, _)| *agent)?,
-            suitable_flags: column(&rows, |(_, is_open)| self.unknown.flags(&[*is_open])),
+            suitable_flags,
         })
     }
 

@@ -9,17 +9,16 @@
 //! failing holds its place in the surge, so a broken version is tried in as many slots as the surge
 //! allows and in no more. *Assumes*: what was refused of a plan is seen as rows that did not
 //! change, and so planned again.
+//!
+//! A task is stopped ahead of its successor only if the kernel expects that successor to fit.
 
-use kelson_sdk::{BySlot, Check, Clearing, KillReason, Task, TaskState};
+use kelson_sdk::{Backoff, BySlot, Check, Clearing, Fit, KillReason, Successors, Task, TaskState};
 
 use crate::pace::{PATIENCE, Pace};
 use crate::slots::Slot;
 use crate::spec::OnFailure;
-use crate::status::{Said, say_missing_offers, status_of};
+use crate::status::{Said, say_crash_loop, say_missing_offers, say_unplaceable, status_of};
 use crate::view::{Seat, Start, View};
-
-/// When it is looked again whether a task with a volume can be replaced, in ms.
-const LOOK_AGAIN: u64 = 30_000;
 
 /// What is to be done about one Service now.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -30,6 +29,8 @@ pub struct Plan {
     pub forgets: Vec<u64>,
     /// Slots to fill from offers, most urgent first; those without an offer are demand.
     pub starts: Vec<Start>,
+    /// The first slot whose task keeps running because its successor cannot be placed.
+    pub blocked: Option<u32>,
     /// When time alone would change the plan.
     pub wake_at: Option<u64>,
     /// Whether all slots that want the newest version have it, and there are instances.
@@ -226,6 +227,16 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
     // are on their way.
     let mut working_may_go = most.saturating_sub(unserved);
     let mut idle_may_go = most.saturating_sub(away);
+    let vacant = || {
+        seats
+            .iter()
+            .filter(|it| it.fresh.is_none() && it.stale.is_none())
+    };
+    let has_vacancy = away > 0 && vacant().next().is_some();
+    let mut is_stopping = has_vacancy
+        && vacant()
+            .flat_map(|it| it.slot.tasks)
+            .any(|it| !it.state.is_terminal());
     for seat in seats.iter_mut() {
         // A slot whose successor is on its way keeps its old task until that has proved itself.
         let is_untried = seat.fresh.is_none() && seat.slot.last_try.is_none();
@@ -234,20 +245,30 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
             continue;
         };
         if seat.is_stale_working {
-            if working_may_go > 0 && idle_may_go > 0 {
-                working_may_go -= 1;
-                idle_may_go -= 1;
-                end(seat, plan);
+            if working_may_go == 0 || idle_may_go == 0 {
+                continue;
+            }
+            match (view.fit_after)(stale) {
+                Fit::Nowhere => plan.blocked = plan.blocked.or(Some(stale.slot)),
+                Fit::Alone if is_stopping || has_vacancy && (view.has_free_capacity)() => {}
+                Fit::Alone | Fit::Always => {
+                    working_may_go -= 1;
+                    idle_may_go -= 1;
+                    is_stopping = true;
+                    end(seat, plan);
+                }
             }
         } else if idle_may_go > 0 && view.cluster.is_reachable(stale.agent) {
             idle_may_go -= 1;
             end(seat, plan);
         }
     }
+    // A replacement in progress may free the capacity.
+    plan.blocked = plan.blocked.filter(|_| !is_stopping);
     let is_held = |seat: &Seat<'_>| (view.is_homeless)(seat.slot.number) && seat.stale.is_some();
-    if seats.iter().any(is_held) {
+    if plan.blocked.is_some() || seats.iter().any(is_held) {
         // Nobody tells when an agent has more room.
-        plan.wake(view.now.saturating_add(LOOK_AGAIN));
+        plan.wake(view.now.saturating_add(Successors::RETRY));
     }
 }
 
@@ -325,7 +346,29 @@ fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
     {
         plan.wake(deadline);
     }
-    plan.status = Some(status_of(view, pace, seats, &plan.starts, is_done));
+    let mut status = status_of(view, pace, seats, &plan.starts, is_done);
+    for seat in seats.iter().filter(|seat| seat.is_fresh_proved) {
+        let min_healthy = view.spec.update.min_healthy;
+        if let Some(task) = seat.fresh.filter(|task| task.attempts > Backoff::LOOP)
+            && seat
+                .slot
+                .last_try
+                .is_none_or(|it| it.had_proved(min_healthy))
+            && let Some(at) = task.proved_at(Backoff::STEADY).filter(|at| *at > view.now)
+        {
+            say_crash_loop(&mut status, view, task, seat.slot.last_try);
+            plan.wake(at);
+            break;
+        }
+    }
+    // With a surge, the unmet demand already reports it.
+    plan.blocked = plan
+        .blocked
+        .filter(|_| plan.starts.is_empty() && view.leeway().surge == 0);
+    if let Some(slot) = plan.blocked {
+        say_unplaceable(&mut status, view, slot);
+    }
+    plan.status = Some(status);
 }
 
 impl Plan {

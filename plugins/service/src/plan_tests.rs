@@ -124,6 +124,8 @@ fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>
         counted_from: None,
         cluster: &cluster_with(unreachable.map(|id| (id, AgentState::Unreachable))),
         is_homeless: &|_| false,
+        fit_after: &|_| Fit::Always,
+        has_free_capacity: &|| true,
         end_of: &|_| Some("could not be started: another program listens at port 8080".to_owned()),
     };
     plan_workload(&view, &tasks)

@@ -1,12 +1,13 @@
 //! From a look at a Service to its plan and back: how that becomes operations and wake-ups.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{
-    Call, Cluster, Description, Problem, Scheduler, Status, Task, Tending, Turn, Unmet, Work,
-    Workload,
+    Call, Cluster, Description, Problem, Scheduler, Status, Successors, Task, Tending, Turn, Unmet,
+    Work, Workload,
 };
 
 use crate::extras::{EXTRAS, Extras};
@@ -253,6 +254,10 @@ impl Memo {
         if let Some(good) = reach.map(|reach| reach.good_generation) {
             had_offers |= (self.start(work, look.extras, &before, good, &others)?).had_offers;
         }
+        if plan.blocked.is_some() && !spec.template.has_volumes && spec.sidecars.count == 0 {
+            // An offer signals new capacity, and `kelson why` and `kelson plan` explain the demand.
+            work.demand(want.generation, 0, None, 1).spares_others = true;
+        }
         if plan.is_good || want.is_rollback {
             self.drop_waited(work);
         } else if let Some(from) = plan.counted_from
@@ -332,7 +337,25 @@ impl Memo {
             is_old(task) && main == want.template_id ^ spec.sidecars.hash
         };
         let is_crowded = spec.is_apart && !lineups.is_empty() && tasks.iter().any(is_twin);
+        // The kernel's estimate for the last sidecar covers the whole group.
+        let successors = |generation| {
+            let mut templates = vec![0, lineups.of(generation).count];
+            templates.dedup();
+            RefCell::new(Successors::new(generation, templates))
+        };
+        let new = successors(want.generation);
+        let good = reach.map(|reach| (reach, successors(reach.good_generation)));
+        let fit_after = |task: &Task| {
+            let good = good.as_ref().filter(|(reach, _)| !reach.has(task.slot));
+            let mut successors = good.map_or(&new, |(_, it)| it).borrow_mut();
+            match homes.contains_key(&task.slot) {
+                true => successors.in_place(work, task),
+                false => successors.anywhere(work, task),
+            }
+        };
         let view = View {
+            fit_after: &fit_after,
+            has_free_capacity: &|| new.borrow_mut().has_free_capacity(work),
             row,
             want,
             spec: &spec,

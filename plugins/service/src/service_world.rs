@@ -223,6 +223,7 @@ impl World {
         self.turns += 1;
         let offers = self.cut();
         self.stage.offers = offers.clone();
+        self.stage.suitable = (1..=64).map(|agent| (agent, true)).collect();
         self.stage.refusals = std::mem::take(&mut self.refusals);
         let rows = std::mem::take(&mut self.changed_rows);
         self.stage.workloads = rows

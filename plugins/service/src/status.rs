@@ -25,6 +25,8 @@ pub enum Reason {
     ProgressDeadline,
     /// No agent has room for its tasks.
     NoOffers,
+    /// A task keeps running because its successor cannot be placed.
+    Unplaceable,
     /// Its specification cannot be read.
     BadSpecification,
 }
@@ -41,6 +43,7 @@ impl Reason {
             Self::CrashLoop => "CrashLoop",
             Self::ProgressDeadline => "ProgressDeadline",
             Self::NoOffers => "NoOffers",
+            Self::Unplaceable => "Unplaceable",
             Self::BadSpecification => "BadSpecification",
         }
     }
@@ -263,6 +266,17 @@ pub(crate) fn status_of(
                 false => old += 1,
             }
         }
+        // Slots that a canary step leaves on the good version are not new.
+        let is_behind = |seat: &&Seat<'_>| {
+            seat.is_served() && view.template_of(seat.slot.number) != view.want.template_id
+        };
+        let mut proved = proved;
+        if old > 0 && view.reach.is_some() {
+            for seat in seats.iter().filter(is_behind) {
+                proved -= usize::from(seat.is_fresh_proved);
+                old += 1;
+            }
+        }
         let count = match old {
             0 if moving > 0 => format!(
                 "{} of {instances} healthy, {moving} of them to move",
@@ -299,10 +313,12 @@ fn why_given_up(view: &View<'_>, seats: &[Seat<'_>]) -> String {
     }
 }
 
-fn rollout_of(view: &View<'_>, is_paused: bool) -> Rollout {
+fn rollout_of(view: &View<'_>, seats: &[Seat<'_>], is_paused: bool) -> Rollout {
     if view.want.is_rollback {
         Rollout::RolledBack
-    } else if view.row.good_generation == Some(view.row.generation) {
+    } else if view.row.good_generation == Some(view.row.generation)
+        && (seats.is_empty() || seats.iter().any(Seat::is_served))
+    {
         Rollout::Complete
     } else if is_paused {
         Rollout::Paused
@@ -322,7 +338,7 @@ fn on_the_way(
     let mut status = Said {
         generation: view.row.generation,
         health: Health::Progressing,
-        rollout: rollout_of(view, pace.is_paused),
+        rollout: rollout_of(view, seats, pace.is_paused),
         reason: Reason::Waiting,
         message: count.to_owned(),
     };
@@ -408,6 +424,34 @@ fn wait_of(view: &View<'_>, seat: &Seat<'_>, starting: &[u32]) -> Waiting {
         }
         _ => Waiting::ForItsTurn(seat.slot.number),
     }
+}
+
+/// Reports a crash loop whose latest task is healthy for now.
+pub(crate) fn say_crash_loop(status: &mut Said, view: &View<'_>, task: &Task, last: Option<&Task>) {
+    if !matches!(status.reason, Reason::None | Reason::Waiting) {
+        return;
+    }
+    let (name, slot, restarts) = (view.name, task.slot, task.attempts.saturating_sub(1));
+    status.message += &format!("; {name}.{slot} was restarted {restarts} times in a row");
+    if let Some(last) = last {
+        status.message += &format!(", and last {}", how_it_ended(last, view));
+    }
+    (status.health, status.reason) = (Health::Degraded, Reason::CrashLoop);
+}
+
+/// Reports that the successor of a slot's task cannot be placed.
+pub(crate) fn say_unplaceable(status: &mut Said, view: &View<'_>, slot: u32) {
+    if status.reason != Reason::Waiting {
+        return;
+    }
+    let counted = status.message.split(';').next().unwrap_or_default();
+    let (name, shape) = (view.name, &view.spec.template.shape);
+    status.message =
+        format!("{counted}; {name}.{slot} keeps running: no capacity for a successor of {shape}");
+    if view.spec.sidecars.count > 0 {
+        status.message += " and its sidecars";
+    }
+    (status.health, status.reason) = (Health::Degraded, Reason::Unplaceable);
 }
 
 /// Says that no offers come for `unmet` tasks of this shape.

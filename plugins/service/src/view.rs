@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kelson_sdk::{Cluster, Leeway, Task, Workload};
+use kelson_sdk::{Cluster, Fit, Leeway, Task, Workload};
 
 use crate::roster::Roster;
 use crate::slots::Slot;
@@ -74,6 +74,10 @@ pub struct View<'a> {
     pub cluster: &'a Cluster,
     /// Whether no task of this generation could begin now where the volumes of a slot are.
     pub is_homeless: &'a dyn Fn(u32) -> bool,
+    /// Whether the successor of a task could be placed once that task has stopped.
+    pub fit_after: &'a dyn Fn(&Task) -> Fit,
+    /// Whether an empty slot could be filled now.
+    pub has_free_capacity: &'a dyn Fn() -> bool,
     /// How the kernel says that a task ended.
     pub end_of: &'a dyn Fn(u64) -> Option<String>,
 }

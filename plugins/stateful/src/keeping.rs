@@ -54,13 +54,16 @@ impl<'l> Look<'l, '_, '_> {
     /// of its group are up.
     fn move_off(&mut self, group: &Group) {
         let slots = self.spec.slots(&group.name);
-        let members = &mut self.ledger.members;
+        let members = &self.ledger.members;
         if self.spec.volumes(&group.name).is_empty()
             && members.range(slots.clone()).all(|(_, it)| it.is_up())
         {
-            let mut members = members.range_mut(slots).map(|(_, member)| member);
-            let first = members.find(|member| member.launched().any(|it| it.seen.has_to_move));
-            if let Some(member) = first {
+            let mut members = members.range(slots);
+            let first = members.find(|(_, member)| member.launched().any(|it| it.seen.has_to_move));
+            if let Some(slot) = first.map(|(slot, _)| *slot)
+                && self.may_move(group, slot)
+                && let Some(member) = self.ledger.members.get_mut(&slot)
+            {
                 member.end_all(Ending::Replaced);
             }
         }
@@ -71,6 +74,7 @@ impl<'l> Look<'l, '_, '_> {
     fn weed(&mut self, group: &Group, slot: u32, follows: Option<&str>) {
         let (spec, generation) = (self.spec, self.ledger.generation);
         let epoch = self.ledger.epoch(&group.name);
+        let held_back = self.held_back(group, slot);
         let Some(member) = self.ledger.members.get_mut(&slot) else {
             return;
         };
@@ -104,7 +108,7 @@ impl<'l> Look<'l, '_, '_> {
                 if has_no_place && launched.works() {
                     let wait = "its machine to have a place for its next task".to_owned();
                     self.waits.insert(slot, wait);
-                } else {
+                } else if !held_back.contains(name) {
                     launched.end(Ending::Replaced);
                 }
             }

@@ -173,6 +173,8 @@ pub(crate) struct Seen {
     /// Whether it has ended on its machine, though that cannot say so.
     pub(crate) is_fenced_off: bool,
     pub(crate) has_to_move: bool,
+    /// Whether it is too young to show that a crash loop has ended.
+    pub(crate) may_crash_again: bool,
     pub(crate) endpoints: Vec<Endpoint>,
 }
 
@@ -180,6 +182,9 @@ pub(crate) struct Seen {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Failed {
+    /// Whether the last task failed after its minimum healthy time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) late: bool,
     pub(crate) times: u32,
     /// Cluster time of the last, with which content, and how it ended.
     pub(crate) at: u64,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use kelson_sdk::{AgentState, Backoff, Endpoint, KillReason, Span, Task, TaskState, Work};
 
-use crate::ledger::{Ending, Failed, Launched, Record, Seen};
+use crate::ledger::{Ending, FAILING, Failed, Launched, Record, Seen};
 use crate::look::Look;
 use crate::spec::{Goal, TaskType};
 
@@ -55,6 +55,10 @@ impl Look<'_, '_, '_> {
                 let is_kept = task.is_some_and(|task| task.goal == Goal::Running);
                 if !row.state.is_terminal() {
                     see(launched, row, spec.min_healthy_time, work);
+                    let failed = record.failed.as_ref();
+                    launched.seen.may_crash_again = failed
+                        .is_some_and(|it| it.late && it.times >= FAILING)
+                        && !work.has_proved(row, Span(Backoff::STEADY));
                     launched.seen.endpoints = endpoints.remove(&row.id).unwrap_or_default();
                     if let Some(endpoint) = launched.seen.endpoints.first() {
                         member.host.clone_from(&endpoint.address);
@@ -66,7 +70,7 @@ impl Look<'_, '_, '_> {
                     }
                 } else if witness.is_some_and(|it| it.id == row.id) || work.forget(row.id) {
                     member.is_lost |= row.state == TaskState::Lost;
-                    let has_succeeded = count(record, row, is_kept, work);
+                    let has_succeeded = count(record, row, is_kept, spec.min_healthy_time, work);
                     let step = member.step.as_mut();
                     if let Some(step) = step.filter(|it| it.awaited.as_ref() == Some(name)) {
                         step.has_succeeded = has_succeeded;
@@ -113,6 +117,7 @@ fn see(launched: &mut Launched, row: &Task, min_healthy_time: Span, work: &mut W
         is_unreachable: !is_reachable,
         is_fenced_off: has_fence_closed(launched, row, work),
         has_to_move: cluster.has_to_go(row),
+        may_crash_again: false,
         endpoints: Vec::new(),
     };
     if cluster.is_unhealthy(row) {
@@ -131,7 +136,13 @@ pub(crate) fn has_fence_closed(launched: &Launched, row: &Task, work: &mut Work<
 
 /// Counts the end of a task; returns whether that has reached its goal by it. The kernel's count of
 /// attempts will not do: it is of a slot, which has several tasks here.
-fn count(record: &mut Record, row: &Task, is_kept: bool, work: &Work<'_, '_>) -> bool {
+fn count(
+    record: &mut Record,
+    row: &Task,
+    is_kept: bool,
+    min_healthy: Span,
+    work: &Work<'_, '_>,
+) -> bool {
     let Some(launched) = record.launched.take() else {
         return false;
     };
@@ -151,6 +162,7 @@ fn count(record: &mut Record, row: &Task, is_kept: bool, work: &Work<'_, '_>) ->
         let how = work.turn.read.end_of(row.id).unwrap_or_default();
         record.failed = Some(Failed {
             times: before.map_or(0, |it| it.times).saturating_add(1),
+            late: is_kept && row.had_proved(min_healthy.0),
             at: row.state_since,
             content,
             how: how.chars().take(LONGEST_END).collect(),

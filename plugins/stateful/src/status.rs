@@ -98,6 +98,11 @@ impl Look<'_, '_, '_> {
             let what = format!("waits for the machine that has its data, or until {give_up}");
             return Some((Health::Degraded, "MachineGone", what));
         }
+        // A member with volumes reports what it waits for.
+        if self.unplaceable.contains(&slot) && !self.waits.contains_key(&slot) {
+            let what = "keeps running: no capacity for its successor".to_owned();
+            return Some((Health::Degraded, "Unplaceable", what));
+        }
         let current = (member.step.as_ref()).and_then(|step| step.task(self.spec, self.plans));
         member.tasks.iter().find_map(|(name, record)| {
             let failed = record.failed.as_ref().filter(|it| it.times >= FAILING)?;
@@ -105,7 +110,8 @@ impl Look<'_, '_, '_> {
             let content = record.wanted.map(|it| it.content);
             let content = content.or(awaited.map(|task| task.listed.content))?;
             let launched = record.launched.as_ref();
-            let is_over = record.wanted.is_some() && launched.is_some_and(|it| it.seen.is_proved);
+            let is_over = record.wanted.is_some()
+                && launched.is_some_and(|it| it.seen.is_proved && !it.seen.may_crash_again);
             (failed.content == content && !is_over && member.hold.is_none()).then(|| {
                 let (times, how) = (failed.times, &failed.how);
                 let what = format!("has failed {times} times in a row with {name}: {how}");

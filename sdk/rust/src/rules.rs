@@ -56,6 +56,12 @@ impl Task {
         self.proved_at(min_healthy).is_some_and(|at| at <= now)
     }
 
+    /// Whether an ended task had been healthy for `min_healthy` ms. If it crashed, that age
+    /// does not show that its successor has recovered.
+    pub fn had_proved(&self, min_healthy: u64) -> bool {
+        self.has_proved(min_healthy, self.state_since)
+    }
+
     /// What is done next where nobody wants it.
     #[inline]
     pub fn clearing(&self) -> Clearing {

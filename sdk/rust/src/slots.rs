@@ -15,6 +15,7 @@ use crate::quantity::Span;
 use crate::rows::{Task, TaskState};
 use crate::rules::{BySlot, Leeway};
 use crate::starts::Start;
+use crate::successors::{Fit, Successors};
 use crate::turn::{Health, KillReason, Rollout, Status};
 use crate::work::Work;
 
@@ -53,6 +54,7 @@ pub struct Slots {
     is_per_agent: bool,
     /// Whether they follow from the agents alone.
     is_lasting: bool,
+    is_guarded: bool,
     backoff: Backoff,
     rolling: Rolling,
 }
@@ -88,6 +90,8 @@ struct Tally<'a> {
     failing: Option<&'a Task>,
     /// The first slot that counts as away.
     away: Option<u32>,
+    /// The first slot whose successor cannot be placed.
+    blocked: Option<u32>,
 }
 
 impl Slots {
@@ -146,6 +150,7 @@ impl Slots {
             wanted,
             is_per_agent: false,
             is_lasting: false,
+            is_guarded: false,
             backoff: Backoff::default(),
             rolling: Rolling::default(),
         }
@@ -171,6 +176,16 @@ impl Slots {
         self
     }
 
+    /// Keeps a working task while its successor [cannot be placed](Successors), and reports a crash
+    /// loop even if each task outlives the minimum healthy time.
+    #[must_use]
+    pub fn guarded(self) -> Self {
+        Self {
+            is_guarded: true,
+            ..self
+        }
+    }
+
     /// Does what is to be done now, ends the tasks of all other slots, and says the status. Each
     /// of its operations stands alone: one that is refused holds up no other.
     pub fn keep(&self, work: &mut Work<'_, '_>) {
@@ -191,8 +206,12 @@ impl Slots {
                 .copied()
                 .collect();
         }
-        let (queued, busy) = self.look(&wanted, &tasks, &calm, work);
-        if self.is_lasting {
+        let (queued, busy, is_held) = self.look(&wanted, &tasks, &calm, work);
+        if is_held && wanted.len() < self.wanted.len() {
+            // A slot further down the queue may have capacity.
+            work.wake_at(work.turn.now);
+        }
+        if self.is_lasting && !is_held {
             // A whole set is built faster than it is added to.
             match calm.queued.is_empty() {
                 true => calm.queued = BTreeSet::from_iter(queued),
@@ -227,14 +246,14 @@ impl Slots {
     }
 
     /// Looks after these slots and tasks; all others are calm. Gives the slots among them that are
-    /// queued, and those that are busy.
+    /// queued, those that are busy, and whether a successor cannot be placed.
     fn look(
         &self,
         wanted: &[(Start, bool)],
         tasks: &[&Task],
         calm: &Calm,
         work: &mut Work<'_, '_>,
-    ) -> (Vec<u32>, Vec<u32>) {
+    ) -> (Vec<u32>, Vec<u32>, bool) {
         let (mut queued, mut busy) = (Vec::new(), Vec::new());
         let mut slots = BySlot(tasks);
         let mut open = Vec::with_capacity(wanted.len());
@@ -270,8 +289,9 @@ impl Slots {
             work.clear(others, KillReason::ScaledDown);
         }
         busy.extend(silent.iter().map(|task| task.slot));
-        let starts = self.roll(&open, silent.len(), work);
+        let (starts, blocked) = self.roll(&open, silent.len(), work);
         let mut tally = Tally {
+            blocked,
             open: calm.open,
             proved: calm.open.saturating_sub(open.len() + calm.queued.len()),
             stale: calm.queued.len(),
@@ -285,10 +305,10 @@ impl Slots {
             tally.stale += usize::from(held.stale.is_some());
             let is_looping = |task: &&Task| task.attempts >= Backoff::LOOP && !is_forgiven(task, 0);
             let failed = held.last_try.filter(is_looping);
-            tally.failing = tally.failing.or(failed.filter(|_| !held.is_proved));
+            tally.failing = tally.failing.or(failed);
         }
         work.say(self.status(&tally, work));
-        (queued, busy)
+        (queued, busy, blocked.is_some())
     }
 
     /// Ends what no slot may hold, and forgets what nobody needs to see.
@@ -334,7 +354,12 @@ impl Slots {
         let long = self.rolling.min_healthy_time;
         held.is_proved = held.fresh.is_some_and(|task| work.has_proved(task, long));
         held.is_stale_working = held.stale.is_some_and(|task| cluster.is_working(task));
-        if let Some(task) = ended.take_if(|_| held.is_proved) {
+        let may_crash_again = self.is_guarded
+            && ended.is_some_and(|task| task.had_proved(long.0))
+            && held.fresh.is_some_and(|task| {
+                task.attempts > Backoff::LOOP && !work.has_proved(task, Span(Backoff::STEADY))
+            });
+        if let Some(task) = ended.take_if(|_| held.is_proved && !may_crash_again) {
             work.forget(task.id);
         }
         held.last_try = ended.filter(|task| task.template_id == work.row.template_id);
@@ -350,13 +375,14 @@ impl Slots {
         }
     }
 
-    /// Ends the tasks that may be replaced now; gives the slots that are to start one.
+    /// Ends the tasks that may be replaced now; gives the slots that are to start one, and the
+    /// first whose successor cannot be placed.
     fn roll(
         &self,
         open: &[(Start, Held<'_>)],
         silent: usize,
         work: &mut Work<'_, '_>,
-    ) -> Vec<Start> {
+    ) -> (Vec<Start>, Option<u32>) {
         let Leeway {
             mut away,
             mut surge,
@@ -370,14 +396,36 @@ impl Slots {
             surge = surge.saturating_sub(has_two.into());
         }
         let take = |left: &mut u32| left.checked_sub(1).map(|less| *left = less).is_some();
-        let mut starts = Vec::new();
+        let (mut starts, mut blocked) = (Vec::new(), None);
+        let mut successors = Successors::new(work.row.generation, vec![0]);
+        let mut homes = None;
+        let mut is_pending = open
+            .iter()
+            .any(|(_, it)| it.is_away() && it.fresh.is_none());
+        let mut may_stop = |task: &Task, work: &Work<'_, '_>| {
+            let read = || work.turn.read.volumes(work.row.id, work.row.generation, 0);
+            let fit = match homes.get_or_insert_with(read).get(&task.slot) {
+                Some(None) => Fit::Nowhere,
+                None if !self.is_per_agent => successors.anywhere(work, task),
+                _ => successors.in_place(work, task),
+            };
+            blocked = blocked.or((fit == Fit::Nowhere).then_some(task.slot));
+            let may_stop = fit == Fit::Always || fit == Fit::Alone && !is_pending;
+            is_pending |= may_stop;
+            may_stop
+        };
         for (start, held) in open {
             let is_empty = held.fresh.is_none() && !held.is_ending;
             let is_due = match held.stale {
                 None => is_empty,
                 Some(task) if !work.cluster.is_reachable(task.agent) => false,
                 Some(task)
-                    if held.is_proved || !held.is_stale_working || is_empty && take(&mut away) =>
+                    if held.is_proved
+                        || !held.is_stale_working
+                        || is_empty
+                            && away > 0
+                            && (!self.is_guarded || may_stop(task, work))
+                            && take(&mut away) =>
                 {
                     work.kill(task.id, KillReason::Replaced);
                     false
@@ -390,7 +438,10 @@ impl Slots {
                 starts.push(*start);
             }
         }
-        starts
+        if blocked.is_some() {
+            work.wake_at(work.turn.now.saturating_add(Successors::RETRY));
+        }
+        (starts, blocked)
     }
 
     fn status(&self, tally: &Tally<'_>, work: &Work<'_, '_>) -> Status {
@@ -420,6 +471,11 @@ impl Slots {
             };
             message += &format!("; {name}.{slot} has {what} {tries} times in a row: {end}");
             (Health::Degraded, "CrashLoop")
+        } else if let Some(slot) = tally.blocked {
+            let (name, shape) = (work.name(), &work.template.shape);
+            message +=
+                &format!("; {name}.{slot} keeps running: no capacity for a successor of {shape}");
+            (Health::Degraded, "Unplaceable")
         } else if tally.waiting > 0 {
             (Health::Progressing, "Waiting")
         } else if proved < open || tally.stale > 0 {

@@ -172,6 +172,15 @@ impl SeatView for Noted {
         self.answer(question, |it| it.suitable_agents(asked))
     }
 
+    fn capacity_flags(&self, asked: Suitable, agents: &[(AgentId, bool)]) -> Vec<u32> {
+        let question = format!("the capacity for {asked:?}");
+        // A host without these bits recorded no answer.
+        if self.real.is_none() && !locked(&self.answers).contains_key(&question) {
+            return Vec::new();
+        }
+        self.answer(question, |it| it.capacity_flags(asked, agents))
+    }
+
     fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount> {
         let question = format!("the devices of {agent} that are {resource}");
         self.answer(question, |it| it.devices(agent, resource))

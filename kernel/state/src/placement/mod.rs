@@ -22,5 +22,7 @@ pub use self::matchers::{Matcher, Matchers, attribute};
 pub(crate) use self::quota::Needed;
 pub use self::quota::{Choice, to_be_told};
 pub(crate) use self::victims::MOST_PREEMPTED_AGENTS;
-pub use self::victims::{Budgets, Claimant, Outlook, Spare, Victims, gives_way, stated_part};
+pub use self::victims::{
+    Budgets, Claimant, Outlook, Spare, Victims, gives_way, room_without, stated_part,
+};
 pub use self::volumes::{awaited_for, homes_after, wanted_of};

@@ -360,7 +360,7 @@ impl Claim {
 }
 
 /// What an agent has left once these tasks have ended.
-fn room_without(state: &State, agent: &Agent, leaving: &[TaskId]) -> Room {
+pub fn room_without(state: &State, agent: &Agent, leaving: &[TaskId]) -> Room {
     let mut host = agent.clone();
     let leaving = leaving.iter().filter_map(|task| state.tasks.get(*task));
     let leaving = leaving.filter(|task| !task.state().is_terminal());

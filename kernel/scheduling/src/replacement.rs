@@ -1,0 +1,302 @@
+//! Predicts whether a successor could be placed if a running task were stopped for it.
+//!
+//! An offer cannot tell, because the old task still holds its resources, ports and quota. The
+//! result reaches schedulers as bits of `suitable-flags`.
+//!
+//! *Caveats:* nothing is reserved, so another workload can take the capacity first.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kelson_model::id::{AgentId, TaskId};
+use kelson_model::object::Namespace;
+use kelson_model::resources::Resources;
+use kelson_model::task::StopReason;
+use kelson_model::template::TaskTemplate;
+use kelson_scheduler_api::{Demand, Placement, SeatId, Suitable};
+use kelson_state::object::Object;
+use kelson_state::placement::{
+    Budgets, Claimant, Domains, Matchers, Outlook, Room, demanded_template, is_apart, room_without,
+};
+use kelson_state::record::Agent;
+use kelson_state::{State, TaskRef};
+
+/// The successor of a task on another agent does not fit.
+const NO_FREE: u32 = 2;
+/// The successor of a task on this agent does not fit.
+const NO_IN_PLACE: u32 = 4;
+/// The successors of all tasks on this agent may not fit together.
+const NOT_ALL_IN_PLACE: u32 = 8;
+/// The cluster's free capacity may not hold all successors.
+const NOT_ALL_FREE: u32 = 16;
+/// Maximum number of preemption estimates in one call.
+const PREEMPTION_CHECKS: u32 = 512;
+
+/// Returns the bits for each agent, or nothing if the workload has no task to replace.
+pub(crate) fn capacity_flags(
+    state: &State,
+    seat: &SeatId,
+    object: &Object,
+    asked: Suitable,
+    agents: &[(AgentId, bool)],
+) -> Option<Vec<u32>> {
+    let successor = Successor::of(state, object, asked)?;
+    let old = successor.predecessors();
+    let mut instances = old.values().map(|tasks| successor.next_to_stop(tasks));
+    let sample = instances.find(|tasks| !tasks.is_empty())?;
+    let (template, namespace) = (&successor.template, successor.namespace);
+
+    // Quota does not depend on the agent, so one instance stands for all.
+    let release = |state: State, task: &TaskRef<'_>| state.with_released(*task);
+    let released = sample.iter().fold(state.clone(), release);
+    if released
+        .limit_reached(namespace, &template.resources)
+        .is_some()
+    {
+        return Some(vec![
+            NO_FREE | NO_IN_PLACE | NOT_ALL_IN_PLACE | NOT_ALL_FREE;
+            agents.len()
+        ]);
+    }
+    let total: u32 = old.values().map(|tasks| successor.count(tasks)).sum();
+    let running = old
+        .values()
+        .flatten()
+        .filter(|it| !it.state().is_terminal());
+    let held = running.fold(Resources::default(), |sum, it| sum.plus(it.resources()));
+    let growth = template.resources.times(total.into()).minus(&held);
+    let has_quota_for_all = state.limit_reached(namespace, &growth).is_none();
+
+    let matchers = Matchers::of(state, Some(namespace), &template.placement);
+    let rooms = || {
+        let agents = state.agents.values();
+        let open = agents.filter(|it| it.takes_tasks() && matchers.suits(it));
+        open.map(|agent| Room::of(Arc::clone(agent)))
+    };
+    let [domains, final_domains] = successor.domains(rooms(), &old);
+    let mut left = total;
+    let are_all_free = has_quota_for_all
+        && domains.is_empty()
+        && rooms()
+            .filter(|room| room.agent.claim.is_none())
+            .any(|room| {
+                left = left.saturating_sub(room.count_of(template, left, namespace));
+                left == 0
+            });
+
+    // A successor that leaves its agent may take the capacity that another frees for itself.
+    let is_contended = !are_all_free
+        && !successor.is_pinned
+        && !successor.is_per_agent
+        && !old.iter().all(|(id, tasks)| {
+            let agent = state.agents.get(id);
+            agent.is_some_and(|it| {
+                it.takes_tasks()
+                    && it.claim.is_none()
+                    && matchers.suits(it)
+                    && successor.all_fit(it, tasks)
+            })
+        });
+
+    let claimant = state
+        .has_ranks()
+        .then(|| Claimant::of(&released, seat, &successor.demand));
+    let mut preemption = claimant.flatten().map(|it| (it, Budgets::of(state)));
+    let mut checks = 0..PREEMPTION_CHECKS;
+    let mut fits = |room: &Room| {
+        room.count_of(template, 1, namespace) > 0
+            || preemption.as_mut().is_some_and(|(claimant, budgets)| {
+                let mut outlook = || claimant.look_at(state, &room.agent, (1, 1), budgets);
+                checks.next().is_some() && matches!(outlook(), Outlook::Victims(_))
+            })
+    };
+    let flags = agents.iter().map(|(id, _)| {
+        let agent = state.agents.get(id);
+        let Some(agent) = agent.filter(|it| it.claim.is_none() && matchers.suits(it)) else {
+            return NO_FREE | NO_IN_PLACE | NOT_ALL_IN_PLACE | NOT_ALL_FREE;
+        };
+        let own = old.get(id).map_or(&[][..], Vec::as_slice);
+        let (room, count) = (Room::of(Arc::clone(agent)), successor.count(own));
+        let is_free = domains.allow(agent) && fits(&room);
+        // A task whose sidecars alone change is already counted in its domain.
+        let is_counted = own
+            .iter()
+            .any(|it| it.template_id() == successor.template_id);
+        let is_in_place = is_free
+            || !own.is_empty()
+                && (is_counted || domains.allow(agent))
+                && fits(&successor.room_after(agent, &successor.next_to_stop(own)));
+        let are_all_in_place = is_in_place
+            && has_quota_for_all
+            && !final_domains.are_exceeded_at(agent)
+            && !is_contended
+            && (count <= 1 || successor.all_fit(agent, own));
+        let unless = |holds: bool, bit: u32| if holds { 0 } else { bit };
+        unless(is_free, NO_FREE)
+            | unless(is_in_place, NO_IN_PLACE)
+            | unless(are_all_in_place, NOT_ALL_IN_PLACE)
+            | unless(are_all_free, NOT_ALL_FREE)
+    });
+    Some(flags.collect())
+}
+
+/// Tasks that await a successor, by agent.
+type Predecessors<'a> = BTreeMap<AgentId, Vec<TaskRef<'a>>>;
+
+/// The instance that would be launched.
+struct Successor<'a> {
+    state: &'a State,
+    namespace: &'a Namespace,
+    /// Demand for its main task.
+    demand: Demand,
+    /// The main task's template, with the resources and ports of its sidecars added.
+    template: TaskTemplate,
+    template_id: u64,
+    /// The IDs of all templates of its generation.
+    current: &'a [u64],
+    /// Whether an instance is one task of each template, all replaced together.
+    is_group: bool,
+    /// Whether existing volumes decide its agent.
+    is_pinned: bool,
+    is_per_agent: bool,
+}
+
+impl<'a> Successor<'a> {
+    fn of(state: &'a State, object: &'a Object, asked: Suitable) -> Option<Self> {
+        let key = &object.key;
+        let framework = state.framework_for(&key.kind, &key.namespace)?;
+        let (_, kind) = framework.kind(&key.kind)?;
+        let is_group = kind.counts_first_only();
+        let generation = object.generation_of(asked.generation)?;
+        let main = if is_group { 0 } else { asked.template };
+        let demand = Demand {
+            key: 0,
+            workload: asked.workload,
+            generation: asked.generation,
+            template: main,
+            count: 1,
+            placement: Placement::Spread,
+            priority: 0,
+            agent: None,
+            choices: 0,
+            together: None,
+            // Groups do not preempt.
+            spares_others: main != asked.template,
+        };
+        let (first, last) = (
+            usize::try_from(main).ok()?,
+            usize::try_from(asked.template).ok()?,
+        );
+        let (stated, sidecars) = generation.templates.get(first..=last)?.split_first()?;
+        // `tables.volumes` accounts for the disk of slots that have volumes.
+        let is_pinned = !stated.volumes.is_empty() && state.volumes_of(key).next().is_some();
+        let mut template = match is_pinned {
+            true => TaskTemplate::clone(stated),
+            false => Arc::unwrap_or_clone(demanded_template(state, &demand)?),
+        };
+        for sidecar in sidecars {
+            template.resources = template.resources.plus(&sidecar.resources);
+            template.ports.extend(sidecar.ports.iter().cloned());
+        }
+        Some(Self {
+            state,
+            namespace: &key.namespace,
+            demand,
+            template,
+            template_id: *generation.template_ids.get(first)?,
+            current: &generation.template_ids,
+            is_group,
+            is_pinned,
+            is_per_agent: kind.is_per_agent(),
+        })
+    }
+
+    /// Finds tasks that are outdated or must move, including stopped ones whose slot is empty.
+    fn predecessors(&self) -> Predecessors<'a> {
+        let (state, workload) = (self.state, self.demand.workload);
+        let mut by_agent = Predecessors::new();
+        for task in state.tasks_of(workload) {
+            let awaits_successor = if task.state().is_terminal() {
+                let newest = state.newest_of_slot(workload, task.slot());
+                task.stop()
+                    .is_some_and(|it| it.reason == StopReason::Replaced)
+                    && !task.is_forgotten()
+                    && newest.is_some_and(|it| it.id() == task.id())
+            } else {
+                !self.current.contains(&task.template_id())
+                    || self.is_group && task.generation() != self.demand.generation
+                    || state.leaves_by(task).is_some()
+                    || state
+                        .agents
+                        .get(&task.agent())
+                        .is_some_and(|it| it.drain.is_some())
+            };
+            if awaits_successor {
+                by_agent.entry(task.agent()).or_default().push(task);
+            }
+        }
+        by_agent
+    }
+
+    /// Counts the successors that these tasks need.
+    fn count(&self, tasks: &[TaskRef<'_>]) -> u32 {
+        let mains = tasks
+            .iter()
+            .filter(|it| it.template() == self.demand.template);
+        u32::try_from(mains.count()).unwrap_or(u32::MAX)
+    }
+
+    /// An agent's free capacity once these tasks have stopped.
+    fn room_after(&self, agent: &Agent, tasks: &[TaskRef<'_>]) -> Room {
+        let ids: Vec<TaskId> = tasks.iter().map(|task| task.id()).collect();
+        room_without(self.state, agent, &ids)
+    }
+
+    /// Whether an agent could hold the successors of all these tasks in their place.
+    fn all_fit(&self, agent: &Agent, tasks: &[TaskRef<'_>]) -> bool {
+        let (room, count) = (self.room_after(agent, tasks), self.count(tasks));
+        room.count_of(&self.template, count, self.namespace) >= count
+    }
+
+    /// Selects the tasks of one agent that a single replacement would stop.
+    fn next_to_stop(&self, tasks: &[TaskRef<'a>]) -> Vec<TaskRef<'a>> {
+        let mut next = tasks.to_vec();
+        next.retain(|it| !it.state().is_terminal() && it.stop().is_none());
+        next.sort_by_key(|it| {
+            (
+                it.template(),
+                self.current.contains(&it.template_id()),
+                it.slot(),
+            )
+        });
+        next.dedup_by_key(|it| it.template());
+        // Templates can be reordered, so a static port also identifies the predecessor.
+        if !self.is_group && self.count(&next) > 0 {
+            let is_wanted =
+                |port: &u16| self.template.ports.iter().any(|it| it.port == Some(*port));
+            next.retain(|it| {
+                it.template() == self.demand.template || it.port_numbers().iter().any(is_wanted)
+            });
+        }
+        next
+    }
+
+    /// Counts the spread constraints now, and after replacing every task in place.
+    fn domains(&self, rooms: impl Iterator<Item = Room>, old: &Predecessors<'_>) -> [Domains; 2] {
+        if self.is_pinned || !is_apart(&self.template) {
+            return Default::default();
+        }
+        let rooms: Vec<Room> = rooms.collect();
+        let count = || Domains::of(self.state, &self.demand, &self.template, rooms.iter());
+        let mut after = count();
+        for room in &rooms {
+            for task in old.get(&room.agent.id).into_iter().flatten() {
+                if task.template() == self.demand.template && task.template_id() != self.template_id
+                {
+                    after.note(room);
+                }
+            }
+        }
+        [count().with_any_first(), after]
+    }
+}

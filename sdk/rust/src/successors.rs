@@ -1,0 +1,180 @@
+//! Decides whether a working task may be stopped before its successor has an offer.
+
+use std::collections::BTreeMap;
+
+use crate::columns::SuitableColumns;
+use crate::rows::Task;
+use crate::template::list;
+use crate::work::Work;
+
+/// Bits of `suitable-flags`.
+const OPEN: u32 = 1;
+const NO_FREE: u32 = 2;
+const NO_IN_PLACE: u32 = 4;
+const NOT_ALL_IN_PLACE: u32 = 8;
+const NOT_ALL_FREE: u32 = 16;
+
+/// Whether the successor of a task could be placed once that task has stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fit {
+    /// No agent could take it.
+    Nowhere,
+    /// It fits, provided that no other successor is waiting to be launched.
+    Alone,
+    /// It fits along with all other successors.
+    Always,
+}
+
+/// The kernel's capacity estimate for successors, read on demand. Valid for one turn.
+#[derive(Debug)]
+pub struct Successors {
+    generation: u64,
+    templates: Vec<u32>,
+    /// By template and the agent after which the page starts.
+    pages: BTreeMap<(u32, u32), SuitableColumns>,
+    /// Up to two agents with free capacity, since one may be the task's own.
+    free: Option<Vec<(u32, Fit)>>,
+    avoids_itself: Option<bool>,
+}
+
+impl Successors {
+    /// When to check a blocked replacement again, in ms. Freed capacity triggers no turn.
+    pub const RETRY: u64 = 30_000;
+
+    /// Describes successors whose tasks of these templates share an agent.
+    pub fn new(generation: u64, templates: Vec<u32>) -> Self {
+        Self {
+            generation,
+            templates,
+            pages: BTreeMap::new(),
+            free: None,
+            avoids_itself: None,
+        }
+    }
+
+    /// Checks the task's own agent.
+    pub fn in_place(&mut self, work: &Work<'_, '_>, task: &Task) -> Fit {
+        match self.flags(work, task.agent) {
+            Some(flags) => fit(flags, NO_IN_PLACE, NOT_ALL_IN_PLACE),
+            None if self.avoids_itself(work) => Fit::Alone,
+            None => Fit::Nowhere,
+        }
+    }
+
+    /// Checks all agents, except the task's own if the task must leave it.
+    pub fn anywhere(&mut self, work: &Work<'_, '_>, task: &Task) -> Fit {
+        let here = match work.cluster.has_to_go(task) {
+            true => Fit::Nowhere,
+            false => self.in_place(work, task),
+        };
+        if here == Fit::Always {
+            return here;
+        }
+        let others = self
+            .free(work)
+            .iter()
+            .filter(|(agent, _)| *agent != task.agent);
+        others.map(|(_, fit)| *fit).fold(here, Fit::max)
+    }
+
+    /// Whether some agent could take a successor without stopping a task.
+    pub fn has_free_capacity(&mut self, work: &Work<'_, '_>) -> bool {
+        !self.free(work).is_empty()
+    }
+
+    fn free(&mut self, work: &Work<'_, '_>) -> &[(u32, Fit)] {
+        let free = self.free.take().unwrap_or_else(|| {
+            let first = self.templates.first().copied().unwrap_or(0);
+            let (mut free, mut after) = (Vec::new(), 0);
+            loop {
+                let page = self.page(work, first, after);
+                let Some(last) = page.agent.last().copied().filter(|_| free.len() < 2) else {
+                    return free;
+                };
+                let rows = page.agent.iter().zip(&page.suitable_flags);
+                let rows = rows.filter(|(id, bits)| **id > after && **bits & NO_FREE == 0);
+                let agents: Vec<u32> = rows.map(|(id, _)| *id).collect();
+                let fits = agents.into_iter().filter_map(|agent| {
+                    let fit = fit(self.flags(work, agent)?, NO_FREE, NOT_ALL_FREE);
+                    (fit != Fit::Nowhere).then_some((agent, fit))
+                });
+                free.extend(fits.take(2));
+                after = last;
+            }
+        });
+        self.free.insert(free)
+    }
+
+    /// Combines an agent's bits for all templates; nothing if it does not match one of them.
+    fn flags(&mut self, work: &Work<'_, '_>, agent: u32) -> Option<u32> {
+        let mut flags = 0;
+        for index in 0..self.templates.len() {
+            let template = *self.templates.get(index)?;
+            let page = self.page(work, template, agent.saturating_sub(1));
+            flags |= page
+                .suitable_flags
+                .get(page.agent.binary_search(&agent).ok()?)?;
+        }
+        Some(flags)
+    }
+
+    /// Returns the page with the first matching agent after `agent`, or an empty one.
+    fn page(&mut self, work: &Work<'_, '_>, template: u32, agent: u32) -> &SuitableColumns {
+        let read = |after| {
+            let api = work.turn.read.treaty;
+            api.suitable_agents(work.row.id, self.generation, template, after)
+        };
+        // The first read starts at the agent, which serves a single replacement with one call.
+        // Later ones continue a known page or start at 0, which bounds the number of calls.
+        let mut known = self.pages.range((template, 0)..=(template, agent));
+        let start = if self.pages.is_empty() { agent } else { 0 };
+        let mut after = known.next_back().map_or(start, |((_, after), _)| *after);
+        loop {
+            let page = self
+                .pages
+                .entry((template, after))
+                .or_insert_with(|| read(after));
+            match page.agent.last() {
+                Some(last) if *last <= agent => after = *last,
+                _ => break,
+            }
+        }
+        self.pages
+            .entry((template, after))
+            .or_insert_with(|| read(after))
+    }
+
+    /// Whether a `without` constraint names the workload itself. The kernel then lists none of its
+    /// agents, although each matches again once its task has stopped.
+    fn avoids_itself(&mut self, work: &Work<'_, '_>) -> bool {
+        *self.avoids_itself.get_or_insert_with(|| {
+            let spec = work
+                .turn
+                .read
+                .spec(work.row.id, self.generation)
+                .unwrap_or_default();
+            let items = spec
+                .as_object()
+                .into_iter()
+                .flatten()
+                .flat_map(|(_, it)| list(it));
+            let rules = items
+                .chain([&spec])
+                .filter_map(|it| it.pointer("/placement/constraints"));
+            rules
+                .flat_map(list)
+                .filter_map(|it| it.get("without")?.as_str()?.split_once('/'))
+                .any(|(_, name)| name == work.name())
+        })
+    }
+}
+
+fn fit(flags: u32, none: u32, not_all: u32) -> Fit {
+    if flags & OPEN == 0 || flags & none != 0 {
+        Fit::Nowhere
+    } else if flags & not_all != 0 {
+        Fit::Alone
+    } else {
+        Fit::Always
+    }
+}
