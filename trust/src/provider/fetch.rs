@@ -1,10 +1,11 @@
 //! Asking those outside the cluster: an identity provider for what it publishes, and whoever is
 //! told of something.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderValue, Request, StatusCode, Uri, header};
+use http::{Request, StatusCode, Uri, header};
 use hyper::body::Bytes;
 use kelson_http::HttpClient;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -15,6 +16,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::keys::ProviderKeys;
+use super::proxy::{Proxy, Stream, tunnel};
+use super::retry_after::retry_after;
 use crate::error::TrustError;
 use crate::tls;
 
@@ -53,7 +56,7 @@ pub struct Call<'a> {
 pub struct Answer {
     /// `200`.
     pub status: u16,
-    /// When to ask again, where that is said in seconds.
+    /// The delay that `Retry-After` or an exhausted rate limit asks for.
     pub retry_after: Option<Duration>,
     /// At most [`Call::most`] bytes.
     pub body: Vec<u8>,
@@ -74,10 +77,11 @@ pub enum CallError {
 #[derive(Debug, Clone)]
 pub struct Fetcher {
     tls: Arc<ClientConfig>,
+    proxy: Arc<Proxy>,
 }
 
 impl Fetcher {
-    /// Believes the CAs that this machine believes (`SSL_CERT_FILE` names others). Reads files.
+    /// Uses the host's CAs (or `SSL_CERT_FILE`) and proxy variables. Reads files.
     ///
     /// # Errors
     /// TLS cannot be spoken, which never happens.
@@ -86,7 +90,7 @@ impl Fetcher {
         for error in &known.errors {
             tracing::warn!(%error, "a CA of this machine cannot be read");
         }
-        Self::believing(known.certs)
+        Ok(Self::believing(known.certs)?.with_proxy_variables(|name| std::env::var(name).ok()))
     }
 
     /// Believes these CAs.
@@ -104,7 +108,16 @@ impl Fetcher {
             .with_root_certificates(roots)
             .with_no_client_auth();
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Self { tls: Arc::new(tls) })
+        Ok(Self {
+            tls: Arc::new(tls),
+            proxy: Arc::new(Proxy::from_variables(|_| None)),
+        })
+    }
+
+    /// Selects a proxy by `https_proxy`, `all_proxy` and `no_proxy`, which `variable` looks up.
+    pub fn with_proxy_variables(self, variable: impl Fn(&str) -> Option<String>) -> Self {
+        let proxy = Arc::new(Proxy::from_variables(variable));
+        Self { proxy, ..self }
     }
 
     /// Reads the keys at an address, or where the issuer says that they are.
@@ -168,25 +181,46 @@ impl Fetcher {
     async fn connect(&self, call: Call<'_>) -> Result<Answer, CallError> {
         let uri = call.url.parse::<Uri>();
         let uri = uri.map_err(|_| CallError::Unfit("this is no address"))?;
-        let host = uri.host().ok_or(CallError::Unfit("it names no host"))?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let is_secure = match uri.scheme_str() {
-            Some("https") => true,
-            Some("http") if is_loopback(host) => false,
+        uri.host().ok_or(CallError::Unfit("it names no host"))?;
+        match uri.scheme_str() {
+            Some("https") => {}
+            Some("http") if is_loopback(host_of(&uri)) => {}
             _ => return Err(CallError::Unfit(HTTPS_ONLY)),
-        };
+        }
         let most = call.most;
         let request = request(call, &uri)?;
-        let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let tcp = TcpStream::connect((host, port)).await.map_err(failed)?;
-        if !is_secure {
-            return ask(HttpClient::over(tcp), request, most).await;
-        }
-        let name = ServerName::try_from(host.to_owned()).map_err(failed)?;
-        let connector = TlsConnector::from(Arc::clone(&self.tls));
-        let secure = connector.connect(name, tcp).await.map_err(failed)?;
-        ask(HttpClient::over(secure), request, most).await
+        let stream = match self.proxy.select(&uri)? {
+            None => self.dial(&uri).await,
+            Some(proxy) => {
+                // The proxy's URI has no credentials in it.
+                let at_proxy = |error: io::Error| failed(format!("proxy {}: {error}", proxy.uri()));
+                let stream = self.dial(proxy.uri()).await.map_err(at_proxy)?;
+                let stream = tunnel(stream, &proxy, &uri).await.map_err(at_proxy)?;
+                self.handshake(stream, &uri).await
+            }
+        };
+        ask(HttpClient::over(stream.map_err(failed)?), request, most).await
     }
+
+    async fn dial(&self, uri: &Uri) -> io::Result<Stream> {
+        let is_secure = uri.scheme_str() == Some("https");
+        let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+        let tcp: Stream = Box::new(TcpStream::connect((host_of(uri), port)).await?);
+        match is_secure {
+            true => self.handshake(tcp, uri).await,
+            false => Ok(tcp),
+        }
+    }
+
+    async fn handshake(&self, stream: Stream, uri: &Uri) -> io::Result<Stream> {
+        let name = ServerName::try_from(host_of(uri).to_owned()).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(Arc::clone(&self.tls));
+        Ok(Box::new(connector.connect(name, stream).await?))
+    }
+}
+
+fn host_of(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
 fn failed(error: impl ToString) -> CallError {
@@ -226,11 +260,9 @@ async fn ask(
 ) -> Result<Answer, CallError> {
     let answer = client.fetch(request, most).await.map_err(failed)?;
     let (head, body) = answer.into_parts();
-    let seconds = |value: &HeaderValue| value.to_str().ok()?.parse().ok();
-    let retry_after = head.headers.get(header::RETRY_AFTER).and_then(seconds);
     Ok(Answer {
         status: head.status.as_u16(),
-        retry_after: retry_after.map(Duration::from_secs),
+        retry_after: retry_after(&head),
         body: body.into(),
     })
 }

@@ -5,6 +5,8 @@
 
 mod fetch;
 mod keys;
+mod proxy;
+mod retry_after;
 mod signatures;
 mod token;
 

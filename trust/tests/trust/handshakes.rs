@@ -325,3 +325,27 @@ async fn members_that_come_for_the_log_are_told_apart_from_everybody_else_and_le
     assert!(members.try_recv().is_err());
     work.abort();
 }
+
+#[tokio::test]
+async fn a_member_refuses_tls_1_2() {
+    let authority = authority();
+    let own = issue(&authority, Role::Member, "mbr_1");
+    let tls = ServerTls::new(&own, &authority.bundle().unwrap()).unwrap();
+    let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stream = TcpStream::connect(tcp.local_addr().unwrap()).await.unwrap();
+    let mut listener = Listener::secure(tcp, tls, Limits::default());
+    tokio::spawn(async move { listener.accept().await });
+    let provider = rustls::crypto::ring::default_provider();
+    let config = rustls::ClientConfig::builder_with_provider(provider.into())
+        .with_protocol_versions(&[&rustls::version::TLS12])
+        .unwrap()
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
+    let handshake = connector.connect("localhost".try_into().unwrap(), stream);
+    let error = tokio::time::timeout(DEADLINE, handshake)
+        .await
+        .unwrap()
+        .unwrap_err();
+    assert!(error.to_string().contains("ProtocolVersion"), "{error}");
+}

@@ -6,9 +6,10 @@ use kelson_trust::{BadToken, Expected, Fetcher, Provided, ProviderKeys};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use rustls::pki_types::PrivateKeyDer;
+use rustls::version::{TLS12, TLS13};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 /// An identity provider with one key.
@@ -133,6 +134,26 @@ fn what_a_token_is_refused_for_is_said_by_name() {
 }
 
 #[test]
+fn claims_are_read_in_each_encoding_that_providers_use() {
+    let issuer = Issuer::new("a");
+    for (claim, value, is_valid) in [
+        ("email_verified", json!("true"), true),
+        ("email_verified", json!("false"), false),
+        ("email_verified", json!("False"), false),
+        ("email_verified", json!(0), false),
+        ("email_verified", Value::Null, false),
+        ("exp", json!(now() as f64 + 600.5), true),
+        ("exp", json!(now() as f64 - 600.5), false),
+        ("nbf", json!(now() as f64 - 0.5), true),
+    ] {
+        let mut claims = claims();
+        claims[claim] = value;
+        let checked = check(&issuer.token(&claims), &issuer.keys());
+        assert_eq!(checked.is_ok(), is_valid, "{claims}");
+    }
+}
+
+#[test]
 fn a_published_secret_is_no_key() {
     let secret = json!({"keys": [{"kty": "oct", "kid": "a", "k": "c2VjcmV0"}]}).to_string();
     ProviderKeys::from_json(&secret).unwrap_err();
@@ -141,6 +162,7 @@ fn a_published_secret_is_no_key() {
 /// Answers each question over TLS with the text for its path, as `localhost`; gives its port and
 /// the certificate that vouches for it.
 async fn serve(
+    version: &'static rustls::SupportedProtocolVersion,
     answers: Vec<(String, String)>,
 ) -> (u16, rustls::pki_types::CertificateDer<'static>) {
     let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -148,7 +170,7 @@ async fn serve(
     let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
     let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(&[version])
         .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![own.clone()], key)
@@ -185,11 +207,11 @@ async fn serve(
 async fn keys_are_fetched_from_where_the_issuer_says_and_from_nobody_else() {
     let issuer = Issuer::new("a");
     // Where the keys are is known only once somebody listens, and the path says it all.
-    let (port, own) = serve(vec![("/keys".to_owned(), issuer.published())]).await;
+    let (port, own) = serve(&TLS13, vec![("/keys".to_owned(), issuer.published())]).await;
     let keys = format!("https://localhost:{port}/keys");
     let about = json!({"issuer": "x", "jwks_uri": keys}).to_string();
     let path = "/realm/.well-known/openid-configuration".to_owned();
-    let (second, other) = serve(vec![(path, about)]).await;
+    let (second, other) = serve(&TLS12, vec![(path, about)]).await;
     let fetcher = Fetcher::believing([own, other]).unwrap();
     let realm = format!("https://localhost:{second}/realm/");
     let found = fetcher.keys(&realm, None).await.unwrap();
@@ -201,5 +223,52 @@ async fn keys_are_fetched_from_where_the_issuer_says_and_from_nobody_else() {
         (&Fetcher::believing([]).unwrap(), keys.as_str()),
     ] {
         fetcher.keys("x", Some(url)).await.unwrap_err();
+    }
+}
+
+#[tokio::test]
+async fn https_goes_through_the_proxy_unless_the_host_is_exempt() {
+    let (port, own) = serve(&TLS13, vec![("/".to_owned(), Issuer::new("a").published())]).await;
+    let fetch = async |variables: &[(&str, &str)]| {
+        let variable = |name: &str| Some(variables.iter().find(|it| it.0 == name)?.1.to_owned());
+        let fetcher = Fetcher::believing([own.clone()]).unwrap();
+        let url = format!("https://localhost:{port}/");
+        fetcher
+            .with_proxy_variables(variable)
+            .keys("x", Some(&url))
+            .await
+    };
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = proxy.local_addr().unwrap();
+    tokio::spawn(async move {
+        loop {
+            let (mut client, _) = proxy.accept().await.unwrap();
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(client.read_u8().await.unwrap().into());
+            }
+            assert!(head.starts_with(&format!("CONNECT localhost:{port} ")));
+            if !head.contains(&format!("Basic {}", base64(b"ada:right"))) {
+                client.write_all(b"HTTP/1.1 407 No\r\n\r\n").await.unwrap();
+                continue;
+            }
+            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+        }
+    });
+    let right = format!("http://ada:right@{address}");
+    fetch(&[("https_proxy", &right)]).await.unwrap();
+    for (name, scheme, cause) in [
+        ("HTTPS_PROXY", "http", "authorization required"),
+        ("all_proxy", "socks5", "not an http://"),
+        ("https_proxy", "ht tp", "not an http://"),
+    ] {
+        let url = format!("{scheme}://ada:SECRET@{address}");
+        let why = fetch(&[(name, &url)]).await.unwrap_err().why;
+        assert!(why.contains(cause) && !why.contains("SECRET"), "{why}");
+        for exempt in ["*", "other, localhost"] {
+            fetch(&[(name, &url), ("NO_PROXY", exempt)]).await.unwrap();
+        }
     }
 }
