@@ -78,7 +78,7 @@ impl Stage {
     }
 
     /// Sends a request as it stands; gives the number of the answer, and its body.
-    async fn send(&self, own: Option<(Role, &str)>, request: String) -> (u16, Value) {
+    pub(crate) async fn send(&self, own: Option<(Role, &str)>, request: String) -> (u16, Value) {
         let dialer = self.dialer(own, Protocol::Http1);
         let (mut stream, _) = dialer.connect().await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();

@@ -260,10 +260,17 @@ async fn who(
     }
 }
 
+/// The token in an `Authorization` header. The scheme is case-insensitive, and one or more spaces
+/// follow it.
+fn bearer_token(header: &str) -> Option<&str> {
+    let (scheme, token) = header.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
 /// Who shows a token, of this cluster or of its identity provider.
 async fn shown(kernel: &Kernel, from: IpAddr, header: &HeaderValue) -> Result<Who, Refusal> {
     let header = header.to_str().ok();
-    let Some(line) = header.and_then(|header| header.strip_prefix("Bearer ")) else {
+    let Some(line) = header.and_then(bearer_token) else {
         return Ok(Who::Stranger(Some(from)));
     };
     let known = |state: &State| {
@@ -393,12 +400,11 @@ fn refused(refusal: Refusal, is_grpc: bool) -> Response {
     if is_grpc {
         return lasting::status(&refusal).into_http();
     }
-    let status = if refusal.code == Code::NotKnown {
-        StatusCode::UNAUTHORIZED
-    } else {
-        StatusCode::FORBIDDEN
-    };
-    Failure::of(status, refusal).into_response()
+    if refusal.code != Code::NotKnown {
+        return Failure::of(StatusCode::FORBIDDEN, refusal).into_response();
+    }
+    let challenge = [(header::WWW_AUTHENTICATE, "Bearer realm=\"kelson\"")];
+    (challenge, Failure::of(StatusCode::UNAUTHORIZED, refusal)).into_response()
 }
 
 #[cfg(test)]

@@ -135,15 +135,15 @@ pub(super) async fn change(
     reply(AccessAnswer { revision })
 }
 
-/// Refuses whoever would lock themselves out. Their groups and their whole name stand in what they
-/// show, and never in the state or an entry.
+/// Refuses whoever would lock themselves out. Their groups are known only from their token.
 fn ensure_other(who: &Who, locked: &Subject) -> Result<(), Failure> {
+    let is_group = locked.as_str().starts_with(Subject::GROUP);
     let (message, hint) = match who {
-        Who::Known(known) if known.name == locked.as_str() => (
+        Who::Known(known) if !is_group && known.matches_lock(locked) => (
             format!("{locked} is who asks, and might leave nobody who can unlock anybody"),
             "let another administrator do it; `kelson token create --role admin` makes one",
         ),
-        Who::Known(known) if known.groups().contains(locked) => (
+        Who::Known(known) if known.matches_lock(locked) => (
             format!("who asks is in {locked}, and might leave nobody who can unlock it"),
             "let an administrator do it who is not",
         ),

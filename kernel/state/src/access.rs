@@ -114,6 +114,22 @@ impl Known {
         }
     }
 
+    /// Whether a lock on `subject` applies to this identity or one of its groups. Names from an
+    /// identity provider match in any letter case, which users can often choose at login.
+    pub fn matches_lock(&self, subject: &Subject) -> bool {
+        fn folded(name: &str) -> impl Iterator<Item = char> {
+            name.chars().flat_map(char::to_lowercase)
+        }
+        let Proof::Provided { groups, .. } = &self.proof else {
+            return self.name == subject.as_str();
+        };
+        let matches = |name: &str| folded(name).eq(folded(subject.as_str()));
+        match subject.as_str().starts_with(Subject::GROUP) {
+            true => groups.iter().map(Subject::as_str).any(matches),
+            false => matches(&self.name),
+        }
+    }
+
     /// The role of the machine that it is; `None`: it is a person.
     pub fn machine(&self) -> Option<Role> {
         match self.proof {
@@ -330,8 +346,15 @@ impl Rules<'_> {
             let lockout = self.state.lockouts.get(*name);
             lockout.is_some_and(|lockout| !lockout.is_past(self.wall))
         };
-        let groups = known.groups().iter().map(Subject::as_str);
-        let Some(name) = groups.chain([known.name.as_str()]).find(is_out) else {
+        let locked = match known.proof {
+            Proof::Provided { .. } => {
+                let locks = self.state.lockouts.keys();
+                let locks = locks.filter(|subject| known.matches_lock(subject));
+                locks.map(Subject::as_str).find(is_out)
+            }
+            Proof::Certificate { .. } | Proof::Token(_) => Some(known.name.as_str()).filter(is_out),
+        };
+        let Some(name) = locked else {
             return Ok(());
         };
         let message = format!("{name} is locked out");

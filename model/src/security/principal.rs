@@ -18,12 +18,13 @@ impl Principal {
     /// Longest name of an actor or a way, in bytes.
     pub const MAX_NAME: usize = 128;
 
-    /// Makes a principal; names are cut at [`Principal::MAX_NAME`].
+    /// Makes a principal. The actor is cut at [`Principal::MAX_NAME`] bytes, which fits every
+    /// authenticated name, and `via` at 32 characters.
     pub fn new(actor: &str, via: &str) -> Self {
-        let cut = |name: &str| name.chars().take(Self::MAX_NAME / 4).collect();
+        let (actor, _) = actor.split_at(actor.floor_char_boundary(Self::MAX_NAME));
         Self {
-            actor: cut(actor),
-            via: cut(via),
+            actor: actor.to_owned(),
+            via: via.chars().take(Self::MAX_NAME / 4).collect(),
         }
     }
 

@@ -101,13 +101,17 @@ impl Provided {
         let claims = decoded.map_err(|error| bad(error.kind()))?.claims;
         let missing = |claim: &str| BadToken::Claim(claim.to_owned());
         // An address that nobody has confirmed may be anybody's.
-        let is_doubtful = claims.get("email_verified") == Some(&Value::Bool(false));
+        let is_doubtful = claims.get("email_verified").is_some_and(|it| !is_true(it));
         if expected.name_claim == "email" && is_doubtful {
             return Err(missing("email that was verified"));
         }
         let name = claims.get(&expected.name_claim).and_then(Value::as_str);
         let name = name.filter(|name| !name.is_empty());
-        let until = claims.get("exp").and_then(Value::as_u64);
+        // A NumericDate may have a fraction. The cast saturates.
+        let until = claims
+            .get("exp")
+            .and_then(Value::as_f64)
+            .map(|it| it as u64);
         let until = until.ok_or_else(|| missing("exp"))?.saturating_add(LEEWAY);
         Ok(Self {
             name: name
@@ -117,6 +121,14 @@ impl Provided {
             until: WallTime(until.saturating_mul(1000)),
         })
     }
+}
+
+/// Some providers encode booleans as strings.
+fn is_true(claim: &Value) -> bool {
+    *claim == true
+        || claim
+            .as_str()
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"))
 }
 
 /// Groups are a list of names; a single one may stand alone.
