@@ -45,6 +45,10 @@ fn rules_mean_what_they_mean_in_cel() {
         "quantity(object.spec.resources.memory) * 8 == quantity('1Gi')",
         "quantity(object.spec.resources.cpus) < 0.25 && int('12') == int(12.9)",
         "duration(object.spec.stop.grace) * 6 == duration('1m')",
+        "quantity('7') / 8 == 0.875 && quantity(7) / 8 == 0.875 && int(quantity('7')) / 8 == 0",
+        "quantity('1536Mi') / quantity('1Gi') == 1.5 && duration('90s') / duration('1m') == 1.5",
+        "quantity('500m') == 0.5 && quantity('7') % 4 == 3 && [1, 2][quantity('1')] == 2",
+        "quantity('1.5Gi') == quantity('1536Mi') && duration('1d') == duration('24h')",
         "object.spec.ports.map(p, p.name + '!') == ['a!'] + ['b!']",
         "object.spec.ports.exists_one(p, has(p.port)) && object.spec.run.env.all(k, k == 'KEY')",
         "size(object.spec.ports.filter(p, p.name != 'a')) == 1 ? 'é'.size() == 1 : false",
@@ -84,6 +88,9 @@ fn a_bad_rule_is_a_fault_at_its_character() {
         ("1 = 1", 2),
         ("object.sise()", 7),
         ("1 < 1Gi", 4),
+        ("true || quantity('lots') > 1", 17),
+        ("true || duration('soon') > 1", 17),
+        ("true || int('1.5') > 1", 12),
     ] {
         repo.write("p.yaml", &policy("p", rule, ""));
         let desired = repo.load(None);

@@ -5,14 +5,14 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use kelson_model::quantity::{Bytes, Millis};
-
 use super::rule::{Each, Form, Function, Rule, Search};
 use super::value::{ONE, Value};
 use crate::manifest::yaml::tree::cut;
 
 /// How many bytes of a text are read or copied in one step.
 const BYTES_PER_STEP: usize = 32;
+
+const CONSTANT_STEPS: usize = 1_000;
 
 type Outcome<T> = Result<T, String>;
 
@@ -27,6 +27,15 @@ pub(super) fn holds(rule: &Rule, object: &Value, steps: usize) -> Outcome<bool> 
         Some(_) => outcome,
         None => Err(format!("it takes more than {steps} steps")),
     }
+}
+
+/// The error of an expression without variables, if it fails within a few steps.
+pub(super) fn constant_error(rule: &Rule) -> Option<String> {
+    let mut run = Run {
+        variables: Vec::new(),
+        left: Some(CONSTANT_STEPS),
+    };
+    run.value(rule).err().filter(|_| run.left.is_some())
 }
 
 struct Run {
@@ -175,7 +184,7 @@ impl Run {
     }
 
     fn index(&mut self, of: &Rule, index: &Rule) -> Outcome<Value> {
-        match (self.value(of)?, self.value(index)?) {
+        match (self.value(of)?, self.value(index)?.narrowed()) {
             (Value::Map(fields), Value::Text(name)) => {
                 self.pay(name.len() / BYTES_PER_STEP)?;
                 let missing = || "a mapping lacks a key; ask with `in` first".to_owned();
@@ -196,22 +205,18 @@ impl Run {
             self.pay(text.len() / BYTES_PER_STEP)?;
         }
         let count = |count: usize| i64::try_from(count).ok().map(Value::Int);
-        let whole = |amount: u64| i64::try_from(amount).ok().map(Value::Int);
         let made = match (function, &of) {
             (Function::Size, Value::Text(text)) => count(text.chars().count()),
             (Function::Size, Value::List(items)) => count(items.len()),
             (Function::Size, Value::Map(fields)) => count(fields.len()),
             (Function::Int, Value::Text(text)) => text.parse().ok().map(Value::Int),
             (Function::Int, Value::Decimal(it)) => i64::try_from(it / ONE).ok().map(Value::Int),
-            (Function::Quantity, Value::Text(text)) => {
-                Value::number(text).or_else(|| whole(text.parse::<Bytes>().ok()?.0))
+            (Function::Int, Value::Int(_)) => Some(of.clone()),
+            (Function::Quantity, Value::Text(text)) => Value::quantity(text),
+            (Function::Quantity, Value::Int(_) | Value::Decimal(_)) => {
+                of.millionths().map(Value::Decimal)
             }
-            (Function::Int | Function::Quantity, Value::Int(_) | Value::Decimal(_)) => {
-                Some(of.clone())
-            }
-            (Function::Duration, Value::Text(text)) => {
-                text.parse::<Millis>().ok().and_then(|it| whole(it.0))
-            }
+            (Function::Duration, Value::Text(text)) => Value::duration(text),
             (Function::Size | Function::Int | Function::Quantity | Function::Duration, _) => None,
         };
         made.ok_or_else(|| {

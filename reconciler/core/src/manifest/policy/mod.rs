@@ -3,10 +3,10 @@
 //! `schema` (what a Policy says) → `tokens` and `rule` (its expression, read) → `value` and
 //! `evaluate` (what that comes to for one object) → `judge` (all objects of a commit).
 //!
-//! Rules are written in a part of CEL. The crate `cel` is not used: it counts no steps, so that a
-//! rule cannot be stopped, and it has floats and unordered maps. Here the length, the depth and the
-//! cost of a rule are bounded.
+//! Rules are written in a subset of CEL, with bounded length, depth and cost. The `cel` crate is
+//! not used: it does not bound the size of values, and it has floats and unordered maps.
 
+mod constants;
 mod evaluate;
 mod judge;
 mod rule;

@@ -54,6 +54,25 @@ pub(super) enum Form {
     Each(Each, Rule, Rule),
 }
 
+impl Form {
+    pub(super) fn operands(&self) -> Vec<&Rule> {
+        match self {
+            Self::Literal(_) | Self::Variable(_) => Vec::new(),
+            Self::List(items) => items.iter().collect(),
+            Self::Field(a, _)
+            | Self::Has(a, _)
+            | Self::Not(a)
+            | Self::Call(_, a)
+            | Self::Matches(a, _) => vec![a],
+            Self::Index(a, b)
+            | Self::Binary(_, a, b)
+            | Self::Search(_, a, b)
+            | Self::Each(_, a, b) => vec![a, b],
+            Self::Choice(a, b, c) => vec![a, b, c],
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Function {
     Size,
@@ -146,20 +165,7 @@ impl Reader {
     }
 
     fn make(&mut self, form: Form) -> Result<Rule, Wrong> {
-        let below = match &form {
-            Form::Literal(_) | Form::Variable(_) => 0,
-            Form::List(items) => items.iter().map(|it| it.depth).max().unwrap_or(0),
-            Form::Field(a, _)
-            | Form::Has(a, _)
-            | Form::Not(a)
-            | Form::Call(_, a)
-            | Form::Matches(a, _) => a.depth,
-            Form::Index(a, b)
-            | Form::Binary(_, a, b)
-            | Form::Search(_, a, b)
-            | Form::Each(_, a, b) => a.depth.max(b.depth),
-            Form::Choice(a, b, c) => a.depth.max(b.depth).max(c.depth),
-        };
+        let below = form.operands().iter().map(|it| it.depth).max().unwrap_or(0);
         if below >= MAX_DEPTH {
             return Err(self.too_deep());
         }

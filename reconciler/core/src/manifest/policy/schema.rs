@@ -7,6 +7,7 @@ use kelson_model::object::Namespace;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::constants::invalid_literal;
 use super::rule::{self, MAX_LENGTH};
 use crate::manifest::diagnostics::error::Flaw;
 use crate::manifest::yaml::tree::{Content, Node};
@@ -91,7 +92,7 @@ pub(super) enum Action {
 pub(crate) fn wrong_rule(document: &Node) -> Option<Flaw> {
     let node = document.at("/spec/rule")?;
     let text = node.as_text()?;
-    let wrong = rule::read(text).err()?;
+    let wrong = rule::read(text).err().or_else(|| invalid_literal(text))?;
     let message = format!("spec.rule, character {}: {}", wrong.at + 1, wrong.message);
     let hint = "docs/gitops/policies.md says what a rule may have";
     let mut flaw = Flaw::at_value(Code::BadValue, node, message, hint);

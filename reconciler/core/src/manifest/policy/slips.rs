@@ -1,9 +1,10 @@
 //! What a Policy may say, and hardly means.
 
 use kelson_model::code::Code;
-use kelson_model::quantity::{Bytes, Millis};
 use kelson_model::source::Fault;
 
+use super::constants::certain_error;
+use super::rule;
 use super::schema::PolicySpec;
 use super::tokens::{Token, tokens};
 use super::value::Value;
@@ -23,6 +24,17 @@ pub(crate) fn slips(policy: &LoadedObject, kinds: &Kinds) -> Vec<Fault> {
             found.push(fault_at(policy, &at, Code::Unlikely, message, hint));
         }
     }
+    if let Some(why) = rule::read(&spec.rule).ok().as_ref().and_then(certain_error) {
+        let message = format!("part of this rule always fails: {why}");
+        let hint = "correct it, or objects that reach it trigger the policy's action".to_owned();
+        found.push(fault_at(
+            policy,
+            "/spec/rule",
+            Code::Unlikely,
+            message,
+            hint,
+        ));
+    }
     let words = tokens(&spec.rule).unwrap_or_default();
     if let Some((text, function)) = words.windows(2).find_map(ordered_amount) {
         let message = format!("'{text}' is a text, and is compared letter by letter");
@@ -41,10 +53,10 @@ fn ordered_amount(pair: &[(usize, Token)]) -> Option<(String, &'static str)> {
         [(_, sign), (_, Token::Literal(Value::Text(text)))] if is_order(sign) => text,
         _ => return None,
     };
-    let function = if Value::number(text).is_some() || text.parse::<Bytes>().is_ok() {
-        "quantity"
-    } else {
-        text.parse::<Millis>().ok().map(|_| "duration")?
+    // `10m` is both; minutes are the more likely.
+    let function = match (Value::number(text), Value::duration(text)) {
+        (None, Some(_)) => "duration",
+        _ => Value::quantity(text).map(|_| "quantity")?,
     };
     Some((cut(text), function))
 }

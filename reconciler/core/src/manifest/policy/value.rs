@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kelson_model::quantity::{Bytes, Millis};
 use serde_json::Value as Json;
+
+use crate::manifest::schema::units;
 
 /// How many decimals a number has.
 const DECIMALS: usize = 6;
@@ -37,6 +40,31 @@ impl Value {
         }
         let millionths = format!("{whole}{decimals:0<DECIMALS$}");
         millionths.parse().ok().map(Self::Decimal)
+    }
+
+    /// Parses a quantity. It is a decimal even when whole, so that division never depends on that.
+    pub(super) fn quantity(text: &str) -> Option<Self> {
+        let parse = |text: &str| match Self::number(text) {
+            Some(number) => number.millionths(),
+            None => Some(i128::from(text.parse::<Bytes>().ok()?.0) * ONE),
+        };
+        let converted = || parse(&units::cpus(text).or_else(|| units::bytes(text))?);
+        parse(text).or_else(converted).map(Self::Decimal)
+    }
+
+    /// Parses a duration to milliseconds, as a decimal.
+    pub(super) fn duration(text: &str) -> Option<Self> {
+        let converted = || units::duration(text)?.parse().ok();
+        let Millis(millis) = text.parse().ok().or_else(converted)?;
+        Some(Self::Decimal(i128::from(millis) * ONE))
+    }
+
+    /// A whole decimal as an integer; any other value unchanged.
+    pub(super) fn narrowed(self) -> Self {
+        let whole = self.millionths().filter(|it| it % ONE == 0);
+        whole
+            .and_then(|it| i64::try_from(it / ONE).ok())
+            .map_or(self, Self::Int)
     }
 
     /// A number that cannot be held exactly becomes a text, which is compared with no number.

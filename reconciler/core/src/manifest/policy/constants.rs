@@ -1,0 +1,48 @@
+//! Errors in the constant parts of a rule, which would otherwise surface only when an object first
+//! reaches them. They are checked in manifests, never in a policy that is already in force.
+
+use super::evaluate::constant_error;
+use super::rule::{Form, Rule};
+use super::tokens::{Token, Wrong, tokens};
+use super::value::Value;
+use crate::manifest::yaml::tree::cut;
+
+/// The first string literal that its conversion function cannot parse.
+pub(super) fn invalid_literal(rule: &str) -> Option<Wrong> {
+    tokens(rule).ok()?.windows(4).find_map(|call| {
+        let [
+            (_, Token::Name(function)),
+            (_, Token::Sign("(")),
+            (at, Token::Literal(Value::Text(text))),
+            (_, Token::Sign(")")),
+        ] = call
+        else {
+            return None;
+        };
+        let expected = match function.as_str() {
+            "quantity" if Value::quantity(text).is_none() => "a quantity such as '500m' or '4Gi'",
+            "duration" if Value::duration(text).is_none() => "a duration such as '90s' or '2h'",
+            "int" if text.parse::<i64>().is_err() => "an integer",
+            _ => return None,
+        };
+        let message = format!("'{}' is not {expected}", cut(text));
+        Some(Wrong { at: *at, message })
+    })
+}
+
+/// The error of the first subexpression that fails for every object.
+pub(super) fn certain_error(rule: &Rule) -> Option<String> {
+    if is_constant(rule) {
+        return constant_error(rule);
+    }
+    if let Form::Binary("/" | "%", _, divisor) = &*rule.form
+        && matches!(&*divisor.form, Form::Literal(value) if value.millionths() == Some(0))
+    {
+        return Some("it divides by zero".to_owned());
+    }
+    rule.form.operands().into_iter().find_map(certain_error)
+}
+
+fn is_constant(rule: &Rule) -> bool {
+    !matches!(*rule.form, Form::Variable(_)) && rule.form.operands().into_iter().all(is_constant)
+}
