@@ -12,6 +12,8 @@ use super::undelivered::Undelivered::{self, Unfit};
 
 /// How long one request may take.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// The longest rate limit that a pipeline waits for, once.
+const MAX_WAIT: Duration = Duration::from_secs(60);
 /// Comments of one page.
 const PAGE: usize = 100;
 /// Pages that are looked through; behind them a comment is made anew.
@@ -36,6 +38,27 @@ impl Forge {
     /// # Errors
     /// The comment begins with no marker, or the forge does not take it.
     pub async fn comment(
+        &self,
+        fetcher: &Fetcher,
+        request: u64,
+        comment: &str,
+    ) -> Result<Posted, Undelivered> {
+        let posted = self.upsert(fetcher, request, comment).await;
+        match posted.as_ref().err().and_then(Undelivered::rate_limit) {
+            None => posted,
+            Some(wait) if wait > MAX_WAIT => {
+                let why = format!("its rate limit resets in {} s", wait.as_secs());
+                Err(Undelivered::Away(why))
+            }
+            Some(wait) => {
+                tracing::warn!(?wait, "waiting for the forge's rate limit to reset");
+                tokio::time::sleep(wait).await;
+                self.upsert(fetcher, request, comment).await
+            }
+        }
+    }
+
+    async fn upsert(
         &self,
         fetcher: &Fetcher,
         request: u64,
@@ -100,6 +123,7 @@ impl Session<'_> {
         let has_workflows = self.forge.dialect != Dialect::Gitlab;
         match self.ask_at("GET", &url, None).await {
             Ok(user) => id_at(&user, "/id").map(Some),
+            Err(why) if why.rate_limit().is_some() => Err(why),
             Err(why) if has_workflows && matches!(why.status(), Some(401 | 403)) => Ok(None),
             Err(why) => Err(why),
         }

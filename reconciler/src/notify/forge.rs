@@ -176,6 +176,29 @@ impl Session<'_> {
         }
     }
 
+    /// Cancels a superseded commit's status and deployment on GitLab, where a pending status keeps
+    /// its pipeline running.
+    pub(super) async fn cancel_on_gitlab(
+        self,
+        commit: &Revision,
+        cause: &Happening,
+        deployments: Option<&Deployments>,
+    ) -> Result<(), Undelivered> {
+        self.post_status(commit, &cause.source, "canceled", "superseded")
+            .await?;
+        let Some(deployments) = deployments else {
+            return Ok(());
+        };
+        let environment = fill(&deployments.environment, cause, |it| it).map_err(Unfit)?;
+        let newest = self.newest_on_gitlab(&environment).await?;
+        if says(&newest, "/0/sha", commit.as_str()) && says(&newest, "/0/status", "running") {
+            let path = format!("deployments/{}", id_at(&newest, "/0/id")?);
+            self.ask("PUT", &path, Some(json!({"status": "canceled"})))
+                .await?;
+        }
+        Ok(())
+    }
+
     async fn status(
         self,
         commit: &Revision,
@@ -190,13 +213,23 @@ impl Session<'_> {
             State::Failure if is_gitlab => "failed",
             State::Failure => "failure",
         };
+        self.post_status(commit, source, word, text).await
+    }
+
+    async fn post_status(
+        self,
+        commit: &Revision,
+        source: &str,
+        word: &str,
+        text: &str,
+    ) -> Result<(), Undelivered> {
         let name = format!("kelson/{source}");
         let body = json!({"state": word, "context": name, "description": text});
         let path = format!("statuses/{commit}");
         let Err(why) = self.ask("POST", &path, Some(body)).await else {
             return Ok(());
         };
-        if !is_gitlab || why.status() != Some(400) {
+        if self.forge.dialect != Dialect::Gitlab || why.status() != Some(400) {
             return Err(why);
         }
         // GitLab refuses a state that the commit has already.
@@ -236,6 +269,12 @@ impl Session<'_> {
         self.ask("POST", &path, Some(body)).await.map(drop)
     }
 
+    async fn newest_on_gitlab(self, environment: &str) -> Result<Value, Undelivered> {
+        let name = encoded(environment);
+        let path = format!("deployments?per_page=1&order_by=id&sort=desc&environment={name}");
+        self.ask("GET", &path, None).await
+    }
+
     async fn deployed_gitlab(
         self,
         commit: &Revision,
@@ -248,9 +287,7 @@ impl Session<'_> {
             State::Success => "success",
             State::Failure => "failed",
         };
-        let name = encoded(environment);
-        let path = format!("deployments?per_page=1&order_by=id&sort=desc&environment={name}");
-        let newest = self.ask("GET", &path, None).await?;
+        let newest = self.newest_on_gitlab(environment).await?;
         let is =
             |word| says(&newest, "/0/sha", commit.as_str()) && says(&newest, "/0/status", word);
         if is(word) {

@@ -11,6 +11,7 @@ mod command;
 mod comment;
 mod forge;
 mod notifier;
+mod pending;
 mod receiver;
 mod undelivered;
 mod webhook;

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use kelson_model::declared::Recipient;
 use kelson_model::history::Happening;
+use kelson_model::id::Revision;
 use kelson_model::text::cut;
 use kelson_reconciler_core::template::{DEFAULT, fill};
 use kelson_trust::Fetcher;
@@ -22,7 +23,8 @@ use tokio::sync::{OnceCell, mpsc};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use super::forge::Session;
+use super::forge::{Dialect, Session};
+use super::pending::PendingCommits;
 use super::receiver::{Folder, Receiver};
 use super::undelivered::Undelivered::{self, Away, Unfit};
 use super::{command, webhook};
@@ -31,6 +33,8 @@ use super::{command, webhook};
 const INBOX: usize = 4_096;
 /// Recipients of one happening.
 const MAX_RECIPIENTS: usize = 32;
+/// The longest rate limit that is waited for. GitHub's resets hourly.
+const MAX_RATE_LIMIT: Duration = Duration::from_mins(65);
 /// Beside a commit, its source and its id need no saying.
 const OF_A_FORGE: &str = "${outcome}: ${message}";
 
@@ -211,6 +215,7 @@ async fn run_sorting(credentials: PathBuf, pace: Pace, mut inbox: mpsc::Receiver
                     folder,
                     pace,
                     fetcher: Arc::clone(&fetcher),
+                    limited_until: None,
                 };
                 couriers.spawn(courier.run(notices));
                 queue
@@ -233,27 +238,50 @@ struct Courier {
     pace: Pace,
     /// Made when it is first needed: most members never read the CAs of their machine.
     fetcher: Arc<OnceCell<Fetcher>>,
+    /// The end of the last rate limit. The age of older notices counts from there.
+    limited_until: Option<Instant>,
 }
 
 impl Courier {
-    async fn run(self, mut notices: mpsc::Receiver<Notice>) {
+    async fn run(mut self, mut notices: mpsc::Receiver<Notice>) {
+        let mut pending = PendingCommits::default();
         while let Some(mut notice) = notices.recv().await {
-            match self.insist(&notice).await {
+            for commit in pending.record(&notice.happening) {
+                if let Err(why) = self.insist(&notice, Some(&commit)).await {
+                    let receiver = &notice.recipient.to;
+                    tracing::warn!(receiver, %commit, %why, "cannot report a superseded commit");
+                }
+            }
+            match self.insist(&notice, None).await {
                 Ok(()) => notice.is_settled = true,
                 Err(why) => notice.give_up(&why.to_string()),
             }
         }
     }
 
-    async fn insist(&self, notice: &Notice) -> Result<(), Undelivered> {
-        let left = || self.pace.lifetime.saturating_sub(notice.told.elapsed());
-        if left().is_zero() {
+    fn time_left(&self, notice: &Notice) -> Duration {
+        let since = self.limited_until.unwrap_or(notice.told).max(notice.told);
+        let deadline = since + self.pace.lifetime;
+        deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Delivers a notice with retries, or cancels a commit that it supersedes.
+    async fn insist(
+        &mut self,
+        notice: &Notice,
+        superseded: Option<&Revision>,
+    ) -> Result<(), Undelivered> {
+        if self.time_left(notice).is_zero() {
             return Err(Away("it has waited too long behind others".to_owned()));
         }
         let (mut tried, mut pause) = (1, self.pace.pause);
-        while let Err(why) = self.deliver(notice).await {
+        while let Err(why) = self.deliver(notice, superseded).await {
+            if let Some(reset) = why.rate_limit().filter(|reset| *reset <= MAX_RATE_LIMIT) {
+                self.limited_until = Some(Instant::now() + reset);
+            }
+            let left = self.time_left(notice);
             let wait = why.pause().map(|least| least.max(pause));
-            let Some(wait) = wait.filter(|wait| tried < self.pace.tries && *wait < left()) else {
+            let Some(wait) = wait.filter(|wait| tried < self.pace.tries && *wait < left) else {
                 return Err(why);
             };
             let receiver = &notice.recipient.to;
@@ -265,14 +293,24 @@ impl Courier {
     }
 
     /// One try. The folder is read anew, so that a secret is replaced without a restart.
-    async fn deliver(&self, notice: &Notice) -> Result<(), Undelivered> {
+    async fn deliver(
+        &self,
+        notice: &Notice,
+        superseded: Option<&Revision>,
+    ) -> Result<(), Undelivered> {
         let (happening, patience) = (&*notice.happening, self.pace.patience);
         let text = |default, escape: fn(String) -> String| {
             let template = notice.recipient.template.as_deref();
             fill(template.unwrap_or(default), happening, escape).map_err(Unfit)
         };
         let folder = self.folder.clone();
-        match reading(move || folder.receiver()).await? {
+        let receiver = reading(move || folder.receiver()).await?;
+        let can_cancel =
+            matches!(&receiver, Receiver::Forge(it, _) if it.dialect == Dialect::Gitlab);
+        if superseded.is_some() && !can_cancel {
+            return Ok(());
+        }
+        match receiver {
             Receiver::Webhook { url, key } => {
                 let body = webhook::json(&text(DEFAULT, webhook::escaped)?, happening)?;
                 webhook::post(self.fetcher().await?, &url, key.as_ref(), body, patience).await
@@ -287,6 +325,11 @@ impl Courier {
                     fetcher: self.fetcher().await?,
                     patience,
                 };
+                if let Some(commit) = superseded {
+                    return session
+                        .cancel_on_gitlab(commit, happening, deployments.as_ref())
+                        .await;
+                }
                 let text = text(OF_A_FORGE, |value| value)?;
                 session.report(happening, &text, deployments.as_ref()).await
             }

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use kelson_trust::{Answer, CallError};
 
+/// GitHub's minimum wait after a secondary rate limit, which it may report only in the body.
+const SECONDARY_LIMIT: Duration = Duration::from_secs(60);
+
 /// Why something has not arrived. It repeats no address, secret or word of an answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Undelivered {
@@ -28,6 +31,12 @@ impl Undelivered {
     pub(super) fn unless_taken(answer: Answer) -> Result<Vec<u8>, Self> {
         match answer.status {
             200..300 => Ok(answer.body),
+            403 if String::from_utf8_lossy(&answer.body).contains("rate limit") => {
+                Err(Self::Answered {
+                    status: 403,
+                    retry_after: answer.retry_after.or(Some(SECONDARY_LIMIT)),
+                })
+            }
             status => Err(Self::Answered {
                 status,
                 retry_after: answer.retry_after,
@@ -47,6 +56,17 @@ impl Undelivered {
             } => {
                 retry_after.or(matches!(status, 408 | 409 | 429 | 500..).then_some(Duration::ZERO))
             }
+        }
+    }
+
+    /// The time until the receiver's rate limit resets, if that is the cause.
+    pub(super) fn rate_limit(&self) -> Option<Duration> {
+        match self {
+            Self::Answered {
+                status: 403 | 429,
+                retry_after,
+            } => *retry_after,
+            Self::Answered { .. } | Self::Unfit(_) | Self::Away(_) => None,
         }
     }
 

@@ -53,11 +53,16 @@ pub fn prove(
             .ok_or("its time is not this member's");
     }
     if let Some(shown) = OF_FORGES.into_iter().find_map(header) {
-        // That would be a plain request with its time moved into the body, to outlive the window.
-        if let [b'+' | b'0'..=b'9', ..] = body {
-            return Err("no forge sends such a body");
-        }
-        return signed(shown, &[body]);
+        let check = |content: &[u8]| match content {
+            // A generic request with its time moved into the body, to outlive the window.
+            [b'+' | b'0'..=b'9', ..] => Err("no forge sends such a body"),
+            _ => signed(shown, &[content]),
+        };
+        // For a form, GitHub signs the body, and Gitea and Forgejo the decoded `payload` field.
+        return check(body).or_else(|why| match form_urlencoded::parse(body).next() {
+            Some((name, payload)) if name == "payload" => check(payload.as_bytes()),
+            _ => Err(why),
+        });
     }
     let shown = header("x-gitlab-token").ok_or("it has no signature")?;
     secret

@@ -2,7 +2,7 @@
 //!
 //! *Flow.* `POST /hooks/<source>` is read, held against the source's secret, and rings.
 //!
-//! *Guarantees.* The body is never parsed: all that a request can cause is a fetch from the URL
+//! *Guarantees.* The payload is ignored: all that a request can cause is a fetch from the URL
 //! that the Source names. A stranger gets the same answer whether or not a source is there.
 //! Connections are bounded in number, bytes and time.
 //!

@@ -271,3 +271,19 @@ fn no_change_to_a_request_rings_unless_it_leaves_source_signature_and_body() {
         prop_assert!(afterwards.starts_with("HTTP/1.1 20"), "{afterwards}");
     });
 }
+
+#[tokio::test]
+async fn a_form_is_signed_whole_or_by_its_payload() {
+    let hooks = Listening::start().await;
+    let form = "payload=%7B%22a%22%3A+%22%C3%A9%22%7D";
+    for (signed, body, rings) in [
+        (r#"{"a": "é"}"#, form, 1),
+        (form, form, 1),
+        ("{}", form, 0),
+        ("1.expired", "payload=1.expired", 0),
+    ] {
+        let header = format!("X-Gitea-Signature: {}", mac(SECRET, signed));
+        hooks.post(SOURCE, &header, body).await;
+        assert_eq!(hooks.rings().len(), rings, "{signed}");
+    }
+}

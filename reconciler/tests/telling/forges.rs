@@ -114,3 +114,65 @@ async fn gitlab_gets_its_deployment_although_it_refuses_pending_twice() {
         "failed"
     );
 }
+
+#[tokio::test]
+async fn a_rate_limit_is_waited_for_and_another_403_is_final() {
+    let limit = |left: u32| format!("x-ratelimit-remaining: {left}\r\nx-ratelimit-reset: 3600\r\n");
+    let by_date = "retry-after: Thu, 01 Jan 1970 00:02:00 GMT\r\n";
+    for (headers, message, logged) in [
+        (limit(0), "", "wait=3600s"),
+        (limit(9), "a secondary rate limit", "wait=60s"),
+        (by_date.to_owned(), "", "wait=120s"),
+        (limit(9), "no permission", "is dropped"),
+    ] {
+        let (mut member, server) = told("github", &[], &[Healthy]).await;
+        let headers = format!("date: Thu, 01 Jan 1970 00:00:00 GMT\r\n{headers}");
+        server
+            .next()
+            .await
+            .answer(403, &headers, json!({"message": message}))
+            .await;
+        let line = member.logged("it answers 403").await;
+        assert!(line.contains(logged), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn gitlab_cancels_only_the_commits_that_will_get_no_result() {
+    let (member, server) = told("gitlab", &[], &[]).await;
+    for (commit, outcome, statuses) in [
+        ("a", Applied, "a=pending"),
+        ("b", Held, "b=pending"),
+        ("c", Held, "b=canceled c=pending"),
+        ("c", Applied, "a=canceled c=pending"),
+        ("d", Held, "d=pending"),
+        ("c", Healthy, "c=success"),
+        ("e", Refused, "d=canceled e=failed"),
+        ("f", Applied, "f=pending"),
+        ("f", Outcome::Removed, "f=canceled"),
+    ] {
+        let mut event = happening(1, outcome);
+        event.revision = commit.repeat(40).parse().ok();
+        member.tell(&[to("forge")], &event);
+        for (commit, state) in statuses.split(' ').map(|it| it.split_once('=').unwrap()) {
+            let line = format!("POST /projects/acme%2Fshop/statuses/{}", commit.repeat(40));
+            assert_eq!(server.serve(&line, 201, json!({})).await["state"], state);
+        }
+    }
+}
+
+#[tokio::test]
+async fn gitlab_cancels_the_deployment_with_its_commit() {
+    let files = [("environment", "prod")];
+    let (_member, server) = told("gitlab", &files, &[Applied, Outcome::Removed]).await;
+    // Each event posts a status and looks up the newest deployment.
+    for _ in 0..4 {
+        let running = json!([{"id": 7, "sha": COMMIT, "status": "running"}]);
+        server.next().await.answer(200, "", running).await;
+    }
+    let line = "PUT /projects/acme%2Fshop/deployments/7";
+    assert_eq!(
+        server.serve(line, 200, json!({})).await["status"],
+        "canceled"
+    );
+}

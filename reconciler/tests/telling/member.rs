@@ -103,10 +103,14 @@ impl Member {
 
     /// The next line of the log about something that is dropped. None on the way holds a secret.
     pub(crate) async fn dropped(&mut self) -> String {
+        self.logged("a notification is dropped").await
+    }
+
+    pub(crate) async fn logged(&mut self, words: &str) -> String {
         loop {
             let line = timeout(DEADLINE, self.log.recv()).await.unwrap().unwrap();
             assert!(!line.contains("SECRET"), "{line}");
-            if line.contains("a notification is dropped") {
+            if line.contains(words) {
                 return line;
             }
         }
