@@ -6,6 +6,8 @@ use kelson_model::report::Validation;
 use kelson_model::source::{Fault, Related};
 use serde_json::{Value, json};
 
+use super::text::plain_lines;
+
 /// Where the pages of the codes stand.
 const PAGES: &str = "docs/errors";
 const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
@@ -41,10 +43,12 @@ pub(crate) fn sarif(validation: &Validation) -> Value {
 }
 
 fn result(fault: &Fault, level: &str) -> Value {
+    let place = region(fault.line, fault.column, fault.end_line, fault.end_column);
     let mut result = json!({
         "ruleId": fault.code,
         "level": level,
-        "message": {"text": sentence(fault)},
+        "message": message(&sentence(fault)),
+        "locations": locations(&fault.file, place),
     });
     let Value::Object(map) = &mut result else {
         return result;
@@ -55,11 +59,6 @@ fn result(fault: &Fault, level: &str) -> Value {
     if fault.file.is_empty() {
         return result;
     }
-    let location = json!({"physicalLocation": {
-        "artifactLocation": artifact(&fault.file),
-        "region": region(fault.line, fault.column, fault.end_line, fault.end_column),
-    }});
-    map.insert("locations".to_owned(), json!([location]));
     if !fault.related.is_empty() {
         let related: Vec<Value> = fault.related.iter().map(related).collect();
         map.insert("relatedLocations".to_owned(), json!(related));
@@ -97,12 +96,32 @@ fn related(related: &Related) -> Value {
             "artifactLocation": artifact(&related.file),
             "region": region(related.line, related.column, 0, 0),
         },
-        "message": {"text": related.message},
+        "message": message(&related.message),
     })
 }
 
+/// The location of a result, or the repository's root if it has no file: GitHub rejects a whole log
+/// for one result without a location.
+pub(super) fn locations(file: &str, region: Value) -> Value {
+    let file = if file.is_empty() { "." } else { file };
+    json!([{"physicalLocation": {"artifactLocation": artifact(file), "region": region}}])
+}
+
+/// A SARIF message without placeholders (section 3.11.5) or embedded links (3.11.6).
+pub(super) fn message(text: &str) -> Value {
+    let mut text = plain_lines(text).replace('{', "{{").replace('}', "}}");
+    // Some viewers show the backslashes, so `args[0]` alone is not escaped.
+    if text.contains("](") {
+        text = text
+            .replace('\\', r"\\")
+            .replace('[', r"\[")
+            .replace(']', r"\]");
+    }
+    json!({"text": text})
+}
+
 /// A path as a reference of a URI.
-pub(super) fn artifact(file: &str) -> Value {
+fn artifact(file: &str) -> Value {
     let mut uri = String::new();
     for byte in file.bytes() {
         match byte {
@@ -150,7 +169,7 @@ pub(crate) fn github(validation: &Validation) -> String {
             properties.push(format!("file={}", property(&fault.file)));
             if fault.line > 0 {
                 properties.push(format!("line={}", fault.line));
-                properties.push(format!("col={}", fault.column));
+                properties.push(format!("col={}", fault.column.max(1)));
             }
             if fault.end_line > 0 {
                 properties.push(format!("endLine={}", fault.end_line));
@@ -177,9 +196,7 @@ pub(crate) fn github(validation: &Validation) -> String {
 
 /// A message, with what would end it or begin another command written otherwise.
 pub(super) fn data(text: &str) -> String {
-    text.replace('%', "%25")
-        .replace('\r', "%0D")
-        .replace('\n', "%0A")
+    plain_lines(text).replace('%', "%25").replace('\n', "%0A")
 }
 
 /// A value of a property, which ends at a comma or a colon as well.
@@ -254,7 +271,8 @@ mod tests {
         let change = &first["fixes"][0]["artifactChanges"][0]["replacements"][0];
         assert_eq!(change["deletedRegion"], region);
         assert_eq!(change["insertedContent"]["text"], "instances");
-        assert!(run["results"][1].get("locations").is_none());
+        let root = &run["results"][1]["locations"][0]["physicalLocation"];
+        assert_eq!(root["artifactLocation"]["uri"], ".");
     }
 
     #[test]
@@ -267,5 +285,12 @@ mod tests {
              ::error title=K0126%3A Too many errors::7 more\n\
              ::warning file=a.yaml,title=K0129%3A Suspicious value::a line\n"
         );
+    }
+
+    #[test]
+    fn user_text_becomes_no_placeholder_link_or_control_sequence() {
+        assert_eq!(message("args[0] is {0}")["text"], "args[0] is {{0}}");
+        assert_eq!(message(r"\[a](b)")["text"], r"\\\[a\](b)");
+        assert_eq!(data("\u{1b}[2J\r\u{202e}"), r"\u{1b}[2J\u{d}\u{202e}");
     }
 }

@@ -5,9 +5,9 @@ use kelson_reconciler_core::render::summary;
 use kelson_reconciler_core::review::{Remark, Review, markdown, remarks};
 use serde_json::{Value, json};
 
-use super::annotations::{artifact, data, github, property, region, sarif};
+use super::annotations::{data, github, locations, message, property, region, sarif};
 use super::format::Output;
-use super::text::{json_shown, plain_lines};
+use super::text::json_shown;
 
 /// A plan in such a form; `None`: another one is asked for.
 pub(crate) fn reviewed(output: Output, review: Review<'_>) -> Option<String> {
@@ -44,17 +44,13 @@ fn log(review: Review<'_>) -> Value {
 }
 
 fn result(remark: &Remark<'_>) -> Value {
-    let places = remark.origin.iter().map(|origin| {
-        json!({"physicalLocation": {
-            "artifactLocation": artifact(&origin.file),
-            "region": region(origin.line, 0, 0, 0),
-        }})
-    });
+    let origin = remark.origin.or(remark.former_origin);
+    let (file, line) = origin.map_or(("", 0), |it| (it.file.as_str(), it.line));
     json!({
         "ruleId": remark.title,
         "level": if remark.is_warning { "warning" } else { "note" },
-        "message": {"text": remark.message},
-        "locations": places.collect::<Vec<Value>>(),
+        "message": message(&remark.message),
+        "locations": locations(file, region(line, 0, 0, 0)),
     })
 }
 
@@ -71,7 +67,7 @@ fn commands(review: Review<'_>) -> String {
         let place = remark.origin.map_or_else(String::new, |origin| {
             format!("file={},line={},", property(&origin.file), origin.line)
         });
-        let (title, message) = (remark.title, data(&plain_lines(&remark.message)));
+        let (title, message) = (remark.title, data(&remark.message));
         text.push_str(&format!("::{level} {place}title={title}::{message}\n"));
     }
     text
@@ -84,8 +80,8 @@ mod tests {
     use kelson_reconciler_core::plan::Plan;
     use kelson_reconciler_core::render::Texts;
 
-    fn shown(output: Output) -> String {
-        let step = json!({"wave": 0, "kind": "create",
+    fn shown(kind: &str, output: Output) -> String {
+        let step = json!({"wave": 0, "kind": kind,
             "object": {"kind": "Service", "namespace": "shop", "name": "web"},
             "fields": [{"path": "/spec/a", "at": "spec.a", "after": "1%"}],
             "origin": {"file": "a,b.yaml", "line": 3}});
@@ -108,15 +104,22 @@ mod tests {
     #[test]
     fn a_change_stands_at_its_manifest_in_both_forms() {
         assert_eq!(
-            shown(Output::Github),
+            shown("create", Output::Github),
             "::notice title=Would change::1 to create\n\
              ::notice file=a%2Cb.yaml,line=3,title=Created::\
              + Service shop/web  (a,b.yaml:3)%0A+   spec.a 1%25\n"
         );
-        let log: Value = serde_json::from_str(&shown(Output::Sarif)).unwrap();
+        let log: Value = serde_json::from_str(&shown("create", Output::Sarif)).unwrap();
         let result = &log["runs"][0]["results"][0];
         assert_eq!(result["level"], "note");
         let place = &result["locations"][0]["physicalLocation"];
         assert_eq!(place["region"]["startLine"], 3);
+    }
+
+    #[test]
+    fn a_removal_is_located_at_its_former_manifest() {
+        let log: Value = serde_json::from_str(&shown("delete", Output::Sarif)).unwrap();
+        let place = &log["runs"][0]["results"][0]["locations"][0]["physicalLocation"];
+        assert_eq!(place["artifactLocation"]["uri"], "a%2Cb.yaml");
     }
 }

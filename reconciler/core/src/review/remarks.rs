@@ -25,6 +25,8 @@ pub struct Remark<'a> {
     pub is_warning: bool,
     /// The manifest that brings it about, where the revision has one.
     pub origin: Option<&'a Origin>,
+    /// The manifest that declared the object, where the revision removes or transfers it.
+    pub former_origin: Option<&'a Origin>,
     /// One line or several.
     pub message: String,
 }
@@ -40,6 +42,7 @@ pub fn remarks(review: Review<'_>) -> Vec<Remark<'_>> {
         title,
         is_warning: true,
         origin: object.and_then(|object| origins.get(object).copied()),
+        former_origin: None,
         message: cut(&message, MAX_LINE),
     };
     let holds = review.plan.holds.iter();
@@ -63,6 +66,7 @@ pub fn remarks(review: Review<'_>) -> Vec<Remark<'_>> {
             title,
             is_warning: step.kind == StepKind::Delete,
             origin: origins.get(&step.object).copied(),
+            former_origin: step.origin.as_ref().filter(|_| step.kind.lets_go()),
             message: shown.join("\n"),
         })
     });
