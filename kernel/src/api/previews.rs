@@ -16,17 +16,20 @@ use kelson_model::preview::{PlanRequest, Preview};
 use kelson_scheduling::preview::{Candidates, preview};
 use kelson_state::access::{Place, Who};
 use serde::Deserialize as _;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
 use super::http::{Answered, Asked, Failure, reply};
 use super::reads::{self, Freshness};
 use crate::kernel::Kernel;
+use crate::tenant_limit::TenantLimit;
 
 /// New components that one preview tries.
 const MOST_CANDIDATES: usize = 8;
 /// Previews that are under way or wait; each holds its request.
 const MOST_ASKED: usize = 32;
+/// How many of those one tenant may have.
+const MAX_PER_TENANT: usize = 8;
 /// What the thread of a preview adds to its nice value: a tenth of the share of any other.
 const NICENESS: i32 = 10;
 /// How long one turn may last; the command line waits two minutes.
@@ -37,6 +40,8 @@ const LONGEST: Duration = Duration::from_secs(90);
 const OWN_REASONS: [&str; 4] = ["NoAgents", "NoFramework", "NoTemplate", "SchedulerPaused"];
 
 static ASKED: Semaphore = Semaphore::const_new(MOST_ASKED);
+static TENANT_ADMITTED: TenantLimit = TenantLimit::new(MAX_PER_TENANT);
+static TENANT_RUNNING: TenantLimit = TenantLimit::new(1);
 /// Each turn has a fork and its schedulers' instances. Two at least: one may take long.
 static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -50,7 +55,11 @@ pub(super) async fn plan(
     body: Bytes,
 ) -> Answered {
     let namespace = query.namespace()?;
-    let asked = admit()?;
+    let is_tenant = kernel
+        .allow(&who, &[Role::Reader], &Place::Everywhere)
+        .is_err();
+    let tenant = namespace.as_ref().filter(|_| is_tenant);
+    let asked = (tenant.map(admit_tenant).transpose()?, admit()?);
     let request: PlanRequest =
         serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
     drop(body);
@@ -59,7 +68,11 @@ pub(super) async fn plan(
     }
     super::frameworks::wait_for_built_ins(&kernel).await?;
     let (candidates, compiling) = candidates(&kernel, &who, &request).await;
-    let turn = TURNS.acquire().await;
+    let tenant_turn = match tenant {
+        Some(tenant) => TENANT_RUNNING.of(tenant).acquire_owned().await.ok(),
+        None => None,
+    };
+    let turn = (tenant_turn, TURNS.acquire().await);
     reads::state(&kernel, Freshness::Linearizable).await?;
     // A compiler would inherit the priority, and has a limit in time.
     let gives_way = compiling.is_none();
@@ -134,6 +147,17 @@ fn narrow(preview: &mut Preview, namespace: &Namespace) {
             waiting.message = "its tasks wait; a reader everywhere is told more".to_owned();
         }
     }
+}
+
+fn admit_tenant(namespace: &Namespace) -> Result<OwnedSemaphorePermit, Failure> {
+    TENANT_ADMITTED
+        .of(namespace)
+        .try_acquire_owned()
+        .map_err(|_| {
+            let message = format!("this tenant has {MAX_PER_TENANT} previews running or queued");
+            let status = StatusCode::SERVICE_UNAVAILABLE;
+            Failure::new(status, Code::Unavailable, message, "retry in a moment")
+        })
 }
 
 fn admit() -> Result<SemaphorePermit<'static>, Failure> {
@@ -279,5 +303,17 @@ mod tests {
         assert_eq!(aside(true, move |_| own()).await.ok(), Some(lower));
         assert_eq!(aside(false, move |_| own()).await.ok(), Some(before));
         assert_eq!(own(), before);
+    }
+
+    #[test]
+    fn a_tenant_shares_one_limit_with_its_child_namespaces_only() {
+        let admit = |namespace: &str| admit_tenant(&namespace.parse().unwrap()).ok();
+        let mut permits: Vec<_> = (0..MOST_ASKED)
+            .filter_map(|it| admit(&format!("busy/n{it}")))
+            .collect();
+        assert_eq!(permits.len(), MAX_PER_TENANT);
+        assert!(admit("busy").is_none() && admit("quiet").is_some());
+        permits.pop();
+        assert!(admit("busy").is_some());
     }
 }

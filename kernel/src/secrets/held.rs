@@ -20,11 +20,14 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::open::Unopened;
+use crate::tenant_limit::TenantLimit;
 
 /// How long a program may take, and a file that is a pipe or on another machine.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Most values that are read at a time.
 const AT_ONCE: usize = 32;
+/// How many of those one tenant may use.
+const MAX_PER_TENANT: usize = AT_ONCE / 2;
 /// What is read of one: a byte more than it may have.
 const MOST_READ: u64 = MAX_VALUE as u64 + 1;
 /// All of a program's environment, beside the secret's name.
@@ -35,6 +38,7 @@ const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 pub(crate) struct Held {
     folder: PathBuf,
     turns: Semaphore,
+    tenants: TenantLimit,
     /// Of each secret that somebody waits for.
     readings: Mutex<BTreeMap<SecretName, Weak<Reading>>>,
     /// The secrets that have a thread.
@@ -94,6 +98,7 @@ impl Held {
         Self {
             folder: std::path::absolute(&folder).unwrap_or(folder),
             turns: Semaphore::new(AT_ONCE),
+            tenants: TenantLimit::new(MAX_PER_TENANT),
             readings: Mutex::default(),
             begun: Arc::default(),
         }
@@ -127,6 +132,7 @@ impl Held {
 
     async fn read_now(&self, secret: &SecretName) -> Result<Plaintext, Unopened> {
         let reading = async {
+            let _share = self.tenants.of(&secret.namespace).acquire_owned().await;
             let _turn = self.turns.acquire().await;
             match self.begin(secret).await? {
                 Begun::Value(value) => Ok(value),
@@ -266,5 +272,31 @@ mod tests {
             assert!(why.contains(words), "{why}");
         }
         std::fs::write(pipe, "late").unwrap();
+    }
+
+    #[tokio::test]
+    async fn stalled_reads_of_one_tenant_do_not_block_another() {
+        let folder = tempfile::tempdir().unwrap();
+        let (held, at) = (Held::of(folder.path()), folder.path().join(FOLDER));
+        let secret = |namespace: &str| {
+            std::fs::create_dir_all(at.join(namespace)).unwrap();
+            let path = at.join(namespace).join("db.value");
+            let (namespace, name) = (namespace.parse().unwrap(), "db".to_owned());
+            (SecretName { namespace, name }, path)
+        };
+        let stalled: Vec<_> = (0..AT_ONCE)
+            .map(|it| secret(&format!("shop/n{it}")))
+            .collect();
+        let mut reads = Vec::new();
+        for (name, pipe) in &stalled {
+            mknodat(CWD, pipe, FileType::Fifo, Mode::RWXU, 0).unwrap();
+            let writer = File::options().read(true).write(true).open(pipe).unwrap();
+            let mut read = Box::pin(tokio::task::unconstrained(held.read(name)));
+            assert!(futures_util::FutureExt::now_or_never(&mut read).is_none());
+            reads.push((read, writer));
+        }
+        let (other, file) = secret("bank");
+        std::fs::write(file, "value").unwrap();
+        assert_eq!(held.read(&other).await.unwrap().as_text(), Some("value"));
     }
 }
