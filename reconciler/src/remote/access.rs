@@ -83,12 +83,18 @@ impl<'a> Access<'a> {
             let name = auth.secret_ref.clone();
             named.map_err(|problem| RemoteError::Credentials { name, problem })
         });
-        let named = of_secret
+        let mut named = of_secret
             .or(git.credentials.as_ref().map(read))
             .transpose()?;
+        if let Some(named) = named.as_mut().filter(|it| it.user.is_none()) {
+            named.user = Location::user_in(&git.url).map(Secret::new);
+        }
         let ssh = match (location, &named) {
             (Location::File(path), _) => return Self::of_file(home, path, location, mirror),
-            (Location::Https(_) | Location::Http(_) | Location::Ssh, Some(named)) => {
+            (
+                Location::Https(_) | Location::Http(_) | Location::Git | Location::Ssh,
+                Some(named),
+            ) => {
                 let has_own = named.folder.join("ssh_config").exists();
                 let config = if has_own { "ssh_config" } else { "/dev/null" };
                 // Relative to the folder, or plain: no path has to be quoted.
@@ -100,7 +106,7 @@ impl<'a> Access<'a> {
                 Some(format!("ssh -F {config} {SSH_NAMED} {files}"))
             }
             // Also for https, which the member's `insteadOf` may turn into ssh.
-            (Location::Https(_) | Location::Http(_) | Location::Ssh, None) => {
+            (Location::Https(_) | Location::Http(_) | Location::Git | Location::Ssh, None) => {
                 own_ssh(mirror).await?
             }
         };
@@ -149,6 +155,7 @@ impl<'a> Access<'a> {
         let (protocols, origin) = match self.location {
             Location::Http(origin) => ("http:https:ssh:file", Some(origin)),
             Location::Https(origin) => ("https:ssh:file", Some(origin)),
+            Location::Git => ("git:https:ssh:file", None),
             Location::Ssh | Location::File(_) => ("https:ssh:file", None),
         };
         let stays = |name: &str| match self.reach {

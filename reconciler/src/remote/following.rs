@@ -92,6 +92,8 @@ pub struct Remote {
 struct Memory {
     /// The last commit for which the mirror has no room.
     too_large: Option<Revision>,
+    /// The commits of the last tie between tags, and the latest of them.
+    tie: Option<(Vec<Revision>, Revision)>,
     verified: Option<(Question, Verified)>,
 }
 
@@ -171,7 +173,7 @@ impl Remote {
     pub async fn fetch(&self) -> Result<Fetched, RemoteError> {
         let incoming = self.mirror.incoming().await?;
         let access = self.access().await?;
-        let (fetched, wanted) = self.resolve(&access).await?;
+        let (fetched, wanted) = self.resolve(&access, &incoming).await?;
         let revision = &fetched.revision;
         if self.mirror.followed().as_ref() == Some(revision) {
             return Ok(fetched);
@@ -263,6 +265,7 @@ impl Remote {
     async fn resolve(
         &self,
         access: &Access<'_>,
+        incoming: &Incoming,
     ) -> Result<(Fetched, Option<Revision>), RemoteError> {
         let (found, what) = match &self.selector {
             Selector::Commit(revision) => {
@@ -287,8 +290,9 @@ impl Remote {
             Selector::Semver(range) => {
                 let listed = self.list(access, &["--tags"], &[]).await?;
                 let tags = listed.ids.keys().filter_map(|name| name.strip_prefix(TAGS));
-                let tag = range.highest(tags);
-                let found = tag.and_then(|tag| listed.find(&format!("{TAGS}{tag}"), tag));
+                let tied = range.all_highest(tags).into_iter();
+                let tied = tied.filter_map(|tag| listed.find(&format!("{TAGS}{tag}"), tag));
+                let found = self.break_tie(access, incoming, tied.collect()).await?;
                 (found, format!("tag in the range {range}"))
             }
         };
@@ -299,6 +303,43 @@ impl Remote {
             return Err(RemoteError::Unborn);
         }
         Err(RemoteError::NoSuchRef(what))
+    }
+
+    /// Of tags with equal precedence, picks the one with the latest commit.
+    async fn break_tie(
+        &self,
+        access: &Access<'_>,
+        incoming: &Incoming,
+        mut tags: Vec<(Fetched, Revision)>,
+    ) -> Result<Option<(Fetched, Revision)>, RemoteError> {
+        let mut commits: Vec<Revision> = tags.iter().map(|(it, _)| it.revision.clone()).collect();
+        commits.dedup();
+        if commits.len() < 2 {
+            return Ok(tags.pop());
+        }
+        let known = self.memory().tie.clone();
+        let latest = match known {
+            Some((tied, latest)) if tied == commits => latest,
+            Some(_) | None => {
+                let missing = self.mirror.missing(&commits).await?;
+                let wanted: Vec<_> = tags
+                    .iter()
+                    .filter(|(it, _)| missing.contains(&it.revision))
+                    .collect();
+                for batch in wanted.chunks(MAX_TIPS) {
+                    let ids: Vec<Revision> = batch.iter().map(|(_, id)| id.clone()).collect();
+                    if let Some((first, _)) = batch.first()
+                        && !self.bring(access, incoming, &ids, &first.revision).await?
+                    {
+                        return Err(RemoteError::Unusable("a tag does not point to a commit"));
+                    }
+                }
+                self.mirror.latest(&commits).await?
+            }
+        };
+        let found = tags.into_iter().rfind(|(it, _)| it.revision == latest);
+        self.memory().tie = Some((commits, latest));
+        Ok(found)
     }
 
     async fn list(

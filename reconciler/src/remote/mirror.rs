@@ -5,6 +5,7 @@
 //!
 //! *Guarantees.* A commit that is in `git/` has all of its history and files there.
 
+use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use kelson_model::quantity::Millis;
 use super::error::RemoteError;
 use super::home::entries;
 use super::program::Program;
+use crate::source::READABLE_FORMATS;
 
 /// The branch of a mirror that shows the commit which its source means.
 pub const FOLLOWED: &str = "followed";
@@ -108,7 +110,8 @@ impl Mirror {
     async fn write(&self) -> Result<File, RemoteError> {
         let lock = self.lock("writing").await?;
         let parts = ["HEAD", "config", "objects/pack", "refs/heads"];
-        if !parts.iter().all(|part| self.git_dir.join(part).exists()) {
+        let is_complete = parts.iter().all(|part| self.git_dir.join(part).exists());
+        if !is_complete || self.has_unreadable_format() {
             let new = self.folder.join("new");
             for half_made in [&new, &self.git_dir] {
                 let _ = std::fs::remove_dir_all(half_made);
@@ -120,7 +123,11 @@ impl Mirror {
                 "--initial-branch",
                 FOLLOWED,
             ];
-            Self::output_of(self.git().env("GIT_DIR", &new).args(init)).await?;
+            let git = self.git().env("GIT_DIR", &new).args(init);
+            let git = READABLE_FORMATS
+                .iter()
+                .fold(git, |git, (name, value)| git.env(name, value));
+            Self::output_of(git).await?;
             std::fs::rename(&new, &self.git_dir).map_err(RemoteError::at(&new))?;
         }
         let folders = ["", "refs/heads", KEPT, "objects/pack"];
@@ -131,6 +138,12 @@ impl Mirror {
             std::fs::remove_file(&path).map_err(RemoteError::at(&path))?;
         }
         Ok(lock)
+    }
+
+    /// Whether it was created with the defaults of a git that prefers reftable or SHA-256.
+    fn has_unreadable_format(&self) -> bool {
+        let config = std::fs::read_to_string(self.git_dir.join("config")).unwrap_or_default();
+        config.contains("refstorage = reftable") || config.contains("objectformat = sha256")
     }
 
     /// Takes the right to fetch. A slow fetch keeps nobody from reading or from keeping a commit.
@@ -159,6 +172,30 @@ impl Mirror {
     /// Whether it has this commit.
     pub(super) async fn has(&self, revision: &Revision) -> Result<bool, RemoteError> {
         is_commit(self.git(), revision).await
+    }
+
+    /// Those of `commits` that it lacks.
+    pub(super) async fn missing(
+        &self,
+        commits: &[Revision],
+    ) -> Result<BTreeSet<Revision>, RemoteError> {
+        let check = self.git().args(["cat-file", "--batch-check"]);
+        let listed = Self::output_of(check.input(one_per_line(commits))).await?;
+        let listed = String::from_utf8_lossy(&listed);
+        let missing = listed
+            .lines()
+            .filter_map(|it| it.strip_suffix(" missing")?.parse().ok());
+        Ok(missing.collect())
+    }
+
+    /// The latest of `commits` by commit date that is not an ancestor of another.
+    pub(super) async fn latest(&self, commits: &[Revision]) -> Result<Revision, RemoteError> {
+        let list = self
+            .git()
+            .args(["rev-list", "--date-order", "--max-count=1", "--stdin"]);
+        let first = Self::output_of(list.input(one_per_line(commits))).await?;
+        let first = String::from_utf8_lossy(&first).trim().parse();
+        first.map_err(|_| RemoteError::Unusable("its tags do not point to commits"))
     }
 
     /// Makes a commit the newest of those that are kept: `refs/keep/<number>`.
@@ -287,6 +324,14 @@ async fn is_commit(git: Program, revision: &Revision) -> Result<bool, RemoteErro
     let ask = git.args(["cat-file", "--batch-check=%(objecttype)"]);
     let kind = Mirror::output_of(ask.input(format!("{revision}\n"))).await?;
     Ok(kind == b"commit\n")
+}
+
+fn one_per_line(commits: &[Revision]) -> String {
+    commits
+        .iter()
+        .map(Revision::as_str)
+        .flat_map(|id| [id, "\n"])
+        .collect()
 }
 
 fn has_ending(path: &Path, ending: &str) -> bool {

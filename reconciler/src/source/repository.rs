@@ -8,6 +8,13 @@ use git2::{ErrorCode, Repository, RepositoryOpenFlags};
 
 use super::error::SourceError;
 
+/// The environment in which `git init` creates a repository that libgit2 can read. Unlike the
+/// corresponding flags, it is harmless to older versions of git.
+pub const READABLE_FORMATS: [(&str, &str); 2] = [
+    ("GIT_DEFAULT_HASH", "sha1"),
+    ("GIT_DEFAULT_REF_FORMAT", "files"),
+];
+
 /// Tells one folder from another that was made later at the same path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Identity {
@@ -61,6 +68,10 @@ pub(super) fn is_there(git_dir: &Path) -> bool {
 
 fn open_error(path: &Path, cause: &git2::Error) -> SourceError {
     let detail = cause.message();
+    let unsupported = |reason: &str| SourceError::Unsupported {
+        path: path.to_owned(),
+        reason: reason.to_owned(),
+    };
     match cause.code() {
         ErrorCode::NotFound => SourceError::NotFound {
             path: path.to_owned(),
@@ -68,11 +79,16 @@ fn open_error(path: &Path, cause: &git2::Error) -> SourceError {
         ErrorCode::Owner => SourceError::NotOwned {
             path: owned_path(path, detail),
         },
+        _ if detail.contains("extensions.refstorage") => unsupported(
+            "reftable; run `git refs migrate --ref-format=files` in it, or clone it with \
+             `--ref-format=files`",
+        ),
+        _ if detail.contains("object format") => unsupported(
+            "SHA-256; convert it with `git init --object-format=sha1 NEW` and `git fast-export \
+             --all | git -C NEW fast-import`",
+        ),
         _ if detail.contains("unsupported") || detail.contains("repositoryformatversion") => {
-            SourceError::Unsupported {
-                path: path.to_owned(),
-                reason: detail.to_owned(),
-            }
+            unsupported(&format!("{detail}; use a clone without that feature"))
         }
         _ => SourceError::Git {
             doing: "to open the repository",

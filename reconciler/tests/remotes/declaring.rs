@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kelson_model::quantity::Millis;
 use kelson_reconciler::remote::{Remote, RemoteError, check_git, pause};
+use kelson_reconciler_core::manifest::Selector;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -20,6 +21,15 @@ fn the_usual_urls_are_taken() {
         "file:///srv/git/shop.git",
         "http://127.0.0.1:3000/shop",
         "http://[::1]/shop",
+        "http://forge/shop",
+        "git://forge/shop",
+        "https://acme@dev.azure.com/acme/Gr%C3%B6%C3%9Fe%20(EU)/_git/shop",
+        "https://ada%40example.org@forge/größe",
+        "ssh://ada@example.org@forge:2022/shop",
+        "git+ssh://git@forge/shop",
+        "git@[::1]:shop",
+        "file://localhost/srv/shop",
+        "/srv/our shop",
     ] {
         assert_eq!(check_git(&of_url(url)), [], "{url}");
     }
@@ -30,11 +40,12 @@ async fn a_url_can_neither_run_a_program_nor_hold_a_secret() {
     let home = Origin::new().home();
     for url in [
         "",
-        "/srv/shop",
+        "../shop",
+        "/srv/../shop",
         "ext::sh -c canary",
         "ext::canary",
         "fd::7",
-        "git://forge/shop",
+        "ftp://forge/shop",
         "--upload-pack=canary:x",
         "ssh://-oProxyCommand=canary/shop",
         "ssh://-l@forge/shop",
@@ -43,15 +54,19 @@ async fn a_url_can_neither_run_a_program_nor_hold_a_secret() {
         "ada:canary@forge:shop",
         "ssh://ada:canary@forge/shop",
         "https://ada:canary@forge/shop",
-        "https://canary@forge/shop",
+        "https://ghp_canary012345678901234567890123456789@forge/shop",
+        "https://glpat-canary@forge/shop",
+        "https://ada%3Acanary@forge/shop",
+        "https://forge/shop%2F..%2Fbank",
+        "https://forge/shop/%252e%252e/bank",
+        "https://forge/shop%0Ahost=evil",
+        "ssh://forge/shop@%5Bevil%5D/bank",
+        "git@forge:shop@[::1]:bank",
         "https://forge/shop?token=canary",
         "https://forge/shop/../bank",
         "https://forge/shop/%2e%2e/bank",
         "https://forge/shop\nhost=evil",
         "https://forge\\.evil/shop",
-        "http://forge/shop",
-        "http://127.0.0.1.evil/shop",
-        "http://localhost@evil/shop",
         "file://forge/shop",
     ] {
         let error = Remote::open(&home, SOURCE, &of_url(url)).await.unwrap_err();
@@ -77,6 +92,9 @@ fn a_fault_names_its_field() {
         ("commit", &"a".repeat(40), "abc1234"),
         ("semver", ">=1.2, <2", "newest"),
         ("semver", "1.x", "1.2.3"),
+        ("semver", "1.x || 2.x", "1.x ||"),
+        ("semver", "1 - 2", "1 -"),
+        ("semver", ">= 1 < 2", ">=1 2"),
         ("credentials", "forge-1", "../trust"),
         ("webhook", "shop.hook", "/etc/passwd"),
         ("interval", "1s", "1ms"),
@@ -87,6 +105,25 @@ fn a_fault_names_its_field() {
     assert_eq!(fields(json!({"branch": "a", "tag": "b"})), ["tag"]);
     let both = json!({"webhook": "a", "webhookSecret": {"secretRef": "b"}});
     assert_eq!(fields(both), ["webhookSecret"]);
+}
+
+#[test]
+fn ranges_are_read_in_the_syntax_of_cargo_npm_and_flux() {
+    let tags = ["v1.0.0", "v1.4.0", "v1.4.1", "2.0.0", "v3.0.0-rc.1"];
+    for (text, highest) in [
+        (">=1.0.0 <2.0.0", "v1.4.1"),
+        (">= v1.0, < v1.4", "v1.0.0"),
+        ("^1 !=1.4.1", "v1.4.0"),
+        ("1.0 - 1.4", "v1.4.1"),
+        ("1.0.x || v2.x", "2.0.0"),
+        ("*", "2.0.0"),
+        (">=3.0.0-0", "v3.0.0-rc.1"),
+    ] {
+        let git = serde_json::from_value(json!({"url": "", "semver": text})).unwrap();
+        let is_right = matches!(Selector::of(&git), Ok(Selector::Semver(range))
+            if range.highest(tags.into_iter()) == Some(highest));
+        assert!(is_right, "{text}");
+    }
 }
 
 #[test]
@@ -115,7 +152,8 @@ proptest! {
         url in "(https://|ssh://|file://|ext::|)([-a.:@/%2 \\[\\]\n]|::1|\\.\\.){0,12}",
     ) {
         if check_git(&of_url(&url)).is_empty() {
-            prop_assert!(!url.starts_with(['-', 'e']) && !url.contains([' ', '\n']));
+            prop_assert!(!url.starts_with(['-', 'e']) && !url.contains('\n'));
+            prop_assert!(!url.contains(' ') || url.starts_with(['/', 'f']));
             prop_assert!(!url.contains("://-") && !url.contains("@-"));
             prop_assert!(!url.contains("::") || url.contains('['));
         }

@@ -258,3 +258,79 @@ async fn a_source_can_be_followed_in_a_task_of_its_own() {
     });
     assert_eq!(followed.await.unwrap(), Ok(Verified::Off));
 }
+
+#[tokio::test]
+async fn of_tags_that_differ_in_build_metadata_the_latest_commit_is_followed() {
+    let origin = Origin::new();
+    let git = Git {
+        semver: Some("1.x".to_owned()),
+        ..origin.by_file()
+    };
+    let remote = origin.open(&git).await;
+    let tag = |branch: &str, time: u32, build: &str| {
+        let parent = if build == "a" {
+            "from v1.0.0+f^0\n"
+        } else {
+            ""
+        };
+        let commit =
+            format!("commit refs/heads/{branch}\ncommitter A <a@b> {time} +0000\ndata 0\n{parent}");
+        origin.git_with("fast-import", commit.as_bytes());
+        origin.git(&format!("tag -a -m build v1.0.0+{build} {branch}"));
+    };
+    // A descendant wins even with an earlier date; between unrelated commits the date decides.
+    tag("parent", 20, "f");
+    for (branch, time, build, winner) in [
+        ("child", 10, "a", "a"),
+        ("old", 5, "z", "a"),
+        ("new", 30, "b", "b"),
+    ] {
+        tag(branch, time, build);
+        assert_eq!(
+            remote.fetch().await.unwrap().label,
+            format!("v1.0.0+{winner}")
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_format_names_its_remedy_and_such_a_mirror_is_recreated() {
+    let origin = Origin::new();
+    let commit = origin.commit("1");
+    let remote = origin.open(&origin.by_file()).await;
+    for (extension, remedy) in [
+        ("refstorage reftable", "git refs migrate"),
+        ("objectformat sha256", "git fast-export"),
+    ] {
+        in_mirror(&remote, "config core.repositoryformatversion 1");
+        in_mirror(&remote, &format!("config extensions.{extension}"));
+        let error = GitSource::open(remote.path(), None, None).unwrap_err();
+        assert!(error.to_string().contains(remedy), "{error}");
+        remote.fetch().await.unwrap();
+        assert_eq!(tip(&remote), Tip::Commit(commit.clone()));
+    }
+}
+
+#[tokio::test]
+async fn a_local_repository_is_fetched_by_any_spelling_and_a_mirror_by_none() {
+    let origin = Origin::new();
+    let commit = origin.commit("1");
+    let mirror = origin.open(&origin.by_file()).await;
+    std::os::unix::fs::symlink(origin.path("shop"), origin.path("é shop")).unwrap();
+    std::os::unix::fs::symlink(mirror.path(), origin.path("é mirror")).unwrap();
+    for (scheme, name) in [
+        ("", "é "),
+        ("file://", "%C3%A9%20"),
+        ("file://localhost", "é "),
+    ] {
+        let fetch = async |rest: &str| {
+            let git = of_url(format!("{scheme}{}{rest}", origin.path(name).display()));
+            origin.open(&git).await.fetch().await
+        };
+        assert_eq!(fetch("shop").await.unwrap().revision, commit);
+        assert!(matches!(
+            fetch("mirror").await,
+            Err(RemoteError::Declared { .. })
+        ));
+    }
+}

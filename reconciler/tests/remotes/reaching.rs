@@ -85,6 +85,21 @@ async fn a_secret_is_a_token_for_http_and_a_key_for_ssh() {
     assert_eq!(fetched.unwrap().revision, commit);
 }
 
+#[tokio::test]
+async fn the_user_in_a_url_is_sent_with_the_token() {
+    let origin = Origin::new();
+    let commit = origin.commit("1");
+    let forge = Forge::start(&origin, "http").await;
+    for (user, expected) in [
+        ("://ada@", Err(RemoteError::Denied)),
+        ("://git@", Ok(commit)),
+    ] {
+        let url = format!("{}/closed/shop", forge.origin.replace("://", user));
+        let fetched = by_secret(&origin, &url, TOKEN.into(), None).await;
+        assert_eq!(fetched.map(|it| it.revision), expected);
+    }
+}
+
 async fn failure(origin: &Origin, git: &Git) -> String {
     let error = origin.open(git).await.fetch().await.unwrap_err();
     assert!(!format!("{error:?}").contains(TOKEN));

@@ -189,6 +189,7 @@ fn git(folder: &Path, arguments: &[&str]) -> Result<Output> {
         .arg("-C")
         .arg(folder)
         .args(arguments)
+        .envs(kelson_reconciler::source::READABLE_FORMATS)
         .output()
         .map_err(|error| {
             Failure::usage(format!("cannot run git: {error}"))

@@ -58,6 +58,9 @@ fn a_tenant_declares_no_source_that_reads_what_is_the_members_own() {
         "url: 'file:///srv/bank'",
         "url: 'file:///srv/bank', credentials: shop",
         "url: 'http://127.0.0.1:3000/bank'",
+        "url: 'http://forge/bank'",
+        "url: 'git://forge/bank'",
+        "url: /srv/bank",
         "url: 'ssh://localhost/srv/bank'",
     ] {
         assert!(!is_taken(&declaring(git), &may, &may), "{git}");

@@ -7,9 +7,10 @@
 use kelson_model::declared::Git;
 use kelson_model::id::Revision;
 use kelson_model::quantity::Millis;
-use semver::{Version, VersionReq};
 
-const MAX_URL_BYTES: usize = 1024;
+use super::git_url::Location;
+use super::version_range::VersionRange;
+
 const MAX_REF_BYTES: usize = 200;
 const MAX_NAME_BYTES: usize = 63;
 const SHORTEST_INTERVAL: Millis = Millis(100);
@@ -39,6 +40,18 @@ pub fn check_git(git: &Git) -> Vec<Objection> {
             found.push(objection("auth", "ssh needs the keys of the server", hint));
         }
     }
+    for (field, is_set) in [
+        ("auth", git.auth.is_some()),
+        ("credentials", git.credentials.is_some()),
+    ] {
+        if is_set && Location::parse(&git.url) == Ok(Location::Git) {
+            found.push(objection(
+                field,
+                "git:// has no authentication",
+                "use https or ssh",
+            ));
+        }
+    }
     if git.webhook.is_some() && git.webhook_secret.is_some() {
         let message = "`webhookSecret` stands in the place of `webhook`";
         found.push(objection("webhookSecret", message, "keep one of the two"));
@@ -59,109 +72,8 @@ pub fn is_held_name(name: &str) -> bool {
         && name.chars().all(|c| is_plain(c) || "-_.".contains(c))
 }
 
-fn objection(field: &'static str, message: impl Into<String>, hint: &str) -> Objection {
+pub(super) fn objection(field: &'static str, message: impl Into<String>, hint: &str) -> Objection {
     (field, message.into(), hint.to_owned())
-}
-
-/// How a repository is reached.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Location {
-    /// By https, at this origin: `https://host:port`.
-    Https(String),
-    /// By http, at this origin, which is the member itself.
-    Http(String),
-    /// By ssh.
-    Ssh,
-    /// At this path of the member.
-    File(String),
-}
-
-impl Location {
-    /// Reads a URL.
-    ///
-    /// # Errors
-    /// It is none that may be fetched from.
-    pub fn parse(url: &str) -> Result<Self, Objection> {
-        let unknown = || {
-            let hint = "write https://host/path, ssh://user@host/path, user@host:path or \
-                        file:///path";
-            objection("url", "this is no URL of a repository", hint)
-        };
-        if url.len() > MAX_URL_BYTES {
-            return Err(unknown());
-        }
-        let (scheme, authority, path) = match url.split_once("://") {
-            Some((scheme, rest)) => {
-                let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-                (scheme, authority, path)
-            }
-            None => {
-                let (authority, path) = url.split_once(':').ok_or_else(unknown)?;
-                ("ssh", authority, path)
-            }
-        };
-        let (user, address) = match authority.rsplit_once('@') {
-            Some((user, address)) => (Some(user), address),
-            None => (None, authority),
-        };
-        // Forges take a token in the place of the user.
-        if user.is_some_and(|user| scheme != "ssh" || user.contains(':')) {
-            let hint = "take it out, and change it if it was committed; `credentials` names what \
-                        the members hold";
-            return Err(objection("url", "the URL has a user or a password", hint));
-        }
-        if !user.is_none_or(is_word) || !is_path(path) {
-            return Err(unknown());
-        }
-        let origin = format!("{scheme}://{address}");
-        match (scheme, host_of(address)) {
-            ("https", Some(_)) => Ok(Self::Https(origin)),
-            ("http", Some(host)) if is_loopback(host) => Ok(Self::Http(origin)),
-            ("http", Some(_)) => Err(objection(
-                "url",
-                "anybody on the way can change what comes by http",
-                "write https://; http is for 127.0.0.1, [::1] and localhost",
-            )),
-            ("ssh", Some(_)) if !path.is_empty() => Ok(Self::Ssh),
-            ("file", None) if address.is_empty() && !path.is_empty() => {
-                Ok(Self::File(format!("/{}", path.replace("%20", " "))))
-            }
-            _ => Err(unknown()),
-        }
-    }
-}
-
-/// A user or the name of a host: nothing that ssh could take for an option.
-fn is_word(text: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    !text.is_empty() && !text.starts_with('-') && text.chars().all(is_allowed)
-}
-
-/// Nothing in it leads out of the prefix that credentials are bound to, however it is decoded.
-fn is_path(path: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.~/+=,".contains(c);
-    let path = path.replace("%20", "");
-    let goes_up = |part: &str| part.starts_with("..") || part == ".";
-    !path.starts_with('-') && path.chars().all(is_allowed) && !path.split('/').any(goes_up)
-}
-
-/// The host of `host` or `host:port`.
-fn host_of(address: &str) -> Option<&str> {
-    let is_port = |port: &str| !port.starts_with('+') && port.parse::<u16>().is_ok();
-    let host = match address.rsplit_once(':') {
-        Some((host, port)) if is_port(port) => host,
-        _ => address,
-    };
-    let is_numeric = host
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'))
-        .is_some_and(|inner| inner.parse::<core::net::Ipv6Addr>().is_ok());
-    (is_numeric || is_word(host)).then_some(host)
-}
-
-fn is_loopback(host: &str) -> bool {
-    let address = host.trim_matches(['[', ']']).parse::<core::net::IpAddr>();
-    host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }
 
 /// Which commit of a repository is meant.
@@ -225,45 +137,4 @@ fn ref_name(field: &'static str, name: &str) -> Result<String, Objection> {
         return Err((field, message, hint));
     }
     Ok(name.to_owned())
-}
-
-/// A range of versions, as Cargo writes them: `>=1.2, <2`, `^1.2`, `1.x`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VersionRange(VersionReq);
-
-impl VersionRange {
-    fn parse(text: &str) -> Result<Self, Objection> {
-        let hint = "write `>=1.2, <2`, `^1.2`, `~1.2.3`, `1.x` or `=1.2.3`";
-        let range = VersionReq::parse(text).map_err(|error| {
-            objection(
-                "semver",
-                format!("this is no range of versions: {error}"),
-                hint,
-            )
-        })?;
-        // To Cargo a bare `1.2.3` is all below 2, to other tools that one version.
-        let is_bare = |part: &str| {
-            part.trim_start().starts_with(|c: char| c.is_ascii_digit())
-                && !part.trim_end().ends_with(['x', 'X', '*'])
-        };
-        if text.split(',').any(is_bare) {
-            let message = "a version alone does not say which others may follow";
-            return Err(objection("semver", message, hint));
-        }
-        Ok(Self(range))
-    }
-
-    /// The tag with the highest version in it; a tag may begin with `v`.
-    pub fn highest<'a>(&self, tags: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-        let version_of = |tag: &str| Version::parse(tag.strip_prefix('v').unwrap_or(tag)).ok();
-        let versions = tags.filter_map(|tag| Some((version_of(tag)?, tag)));
-        let (_, tag) = versions.filter(|(it, _)| self.0.matches(it)).max()?;
-        Some(tag)
-    }
-}
-
-impl std::fmt::Display for VersionRange {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
-    }
 }

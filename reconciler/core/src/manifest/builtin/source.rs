@@ -326,8 +326,8 @@ pub fn objection_to_fetching(
         ));
     }
     let (what, hint) = match Location::parse(&git.url).ok()? {
-        Location::File(_) | Location::Http(_) => (
-            "is on the members themselves",
+        Location::File(_) | Location::Http(_) | Location::Git => (
+            "is on the members themselves, or reached without encryption",
             "name it by https or ssh, or have an administrator declare it",
         ),
         Location::Ssh if git.auth.is_none() && git.credentials.is_none() => (

@@ -1,0 +1,151 @@
+//! The URL of a repository. It is an argument of `git` on a member, so its syntax is an allowlist.
+//! No message repeats it: it may contain a password.
+
+use super::git::{Objection, objection};
+
+const MAX_URL_BYTES: usize = 1024;
+/// An HTTP user name of this length or more is taken for an access token.
+const MIN_TOKEN_BYTES: usize = 32;
+
+/// How a repository is reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Location {
+    /// By https, at this origin: `https://host:port`.
+    Https(String),
+    /// By http, at this origin.
+    Http(String),
+    /// By git's own unauthenticated protocol.
+    Git,
+    /// By ssh.
+    Ssh,
+    /// At this path of the member.
+    File(String),
+}
+
+impl Location {
+    /// Parses a URL.
+    ///
+    /// # Errors
+    /// It is malformed, names another transport, or contains a secret.
+    pub fn parse(url: &str) -> Result<Self, Objection> {
+        let unknown = || {
+            let hint = "write https://host/path, ssh://user@host/path, user@host:path or an \
+                        absolute path";
+            objection("url", "this is not a repository URL", hint)
+        };
+        let parts = split(url).filter(|_| url.len() <= MAX_URL_BYTES);
+        let (scheme, authority, path) = parts.ok_or_else(unknown)?;
+        let (user, address) = match authority.rsplit_once('@') {
+            Some((user, address)) => (Some(user), address),
+            None => (None, authority),
+        };
+        if user.is_some_and(|user| user.contains(':') || scheme != "ssh" && is_token(user, path)) {
+            let hint = "remove it, and revoke it if it was committed; use `credentials` or `auth`";
+            return Err(objection(
+                "url",
+                "the URL contains a password or token",
+                hint,
+            ));
+        }
+        let decoded = decode_path(path).filter(|_| scheme == "file" || !path.contains(' '));
+        let decoded = decoded.ok_or_else(|| {
+            let hint = "remove any query, `.` or `..`; a path has letters, digits, %20 and \
+                        -_.~/+=,@()&!";
+            objection("url", "the URL's path is not allowed", hint)
+        })?;
+        // A user name may be an email address.
+        let is_user = |user: &str| match scheme {
+            "ssh" => user.split('@').all(is_word),
+            "http" | "https" => user.split("%40").all(is_word),
+            _ => false,
+        };
+        if !user.is_none_or(is_user) {
+            return Err(unknown());
+        }
+        let origin = format!("{scheme}://{address}");
+        match (scheme, host_of(address)) {
+            ("https", Some(_)) => Ok(Self::Https(origin)),
+            ("http", Some(_)) => Ok(Self::Http(origin)),
+            _ if path.is_empty() => Err(unknown()),
+            ("ssh", Some(_)) => Ok(Self::Ssh),
+            ("git", Some(_)) => Ok(Self::Git),
+            // git decodes a URL, but not a plain path.
+            ("file", _) if url.starts_with('/') => Ok(Self::File(url.to_owned())),
+            ("file", _) if matches!(address, "" | "localhost") => {
+                Ok(Self::File(format!("/{decoded}")))
+            }
+            _ => Err(unknown()),
+        }
+    }
+
+    /// The user name in a valid URL.
+    pub fn user_in(url: &str) -> Option<String> {
+        let (_, authority, _) = split(url)?;
+        Some(authority.rsplit_once('@')?.0.replace("%40", "@"))
+    }
+}
+
+/// The scheme, authority and path of a URL, an scp-style address or an absolute path.
+fn split(url: &str) -> Option<(&str, &str, &str)> {
+    if let Some(path) = url.strip_prefix('/') {
+        return Some(("file", "", path));
+    }
+    let Some((scheme, rest)) = url.split_once("://") else {
+        let colon = url.find("]:").map(|at| at + 1).or_else(|| url.find(':'))?;
+        return Some(("ssh", url.get(..colon)?, url.get(colon + 1..)?));
+    };
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    match scheme {
+        "git+ssh" | "ssh+git" => Some(("ssh", authority, path)),
+        _ => Some((scheme, authority, path)),
+    }
+}
+
+/// Forges accept a token as the user name. Azure DevOps puts the organization there, which also
+/// starts the path.
+fn is_token(user: &str, path: &str) -> bool {
+    let is_name = user.contains("%40") || path.split('/').next() == Some(user);
+    !is_name && (user.len() >= MIN_TOKEN_BYTES || user.starts_with("glpat-"))
+}
+
+/// A user or the name of a host: nothing that ssh could take for an option.
+fn is_word(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    !text.is_empty() && !text.starts_with('-') && text.chars().all(is_allowed)
+}
+
+/// Percent-decodes a path, unless it could lead out of a prefix in `may.urls` or in credentials.
+fn decode_path(path: &str) -> Option<String> {
+    let mut pieces = path.split('%');
+    let mut bytes = pieces.next()?.as_bytes().to_vec();
+    for piece in pieces {
+        let (digits, rest) = piece.split_at_checked(2)?;
+        bytes.push(
+            u8::from_str_radix(digits, 16)
+                .ok()
+                .filter(|it| *it != b'/')?,
+        );
+        bytes.extend(rest.bytes());
+    }
+    let decoded = String::from_utf8(bytes).ok()?;
+    // Some servers trim spaces from a segment.
+    let bare = decoded.replace(' ', "");
+    let is_allowed = |c: char| c.is_alphanumeric() || "-_.~/+=,@()&!".contains(c);
+    let goes_up = |part: &str| part.starts_with("..") || part == ".";
+    let is_option = bare.split('@').any(|part| part.starts_with('-'));
+    (!is_option && bare.chars().all(is_allowed) && !bare.split('/').any(goes_up)).then_some(decoded)
+}
+
+/// The host of `host` or `host:port`.
+fn host_of(address: &str) -> Option<&str> {
+    let is_port = |port: &str| !port.starts_with('+') && port.parse::<u16>().is_ok();
+    let host = match address.rsplit_once(':') {
+        Some((host, port)) if is_port(port) => host,
+        _ => address,
+    };
+    let is_numeric = host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+        .is_some_and(|inner| inner.parse::<core::net::Ipv6Addr>().is_ok());
+    (is_numeric || is_word(host)).then_some(host)
+}
