@@ -124,9 +124,10 @@ impl Deletions {
                 if keys.is_empty() || is_sibling && selection == own || !seen.insert(visit) {
                     continue;
                 }
-                let is_clone =
-                    || selection != own && git.is_some_and(|it| self.may_clone(&name, it));
-                let found = match is_sibling || is_clone() {
+                let is_readable = is_sibling
+                    || selection != own
+                        && git.is_some_and(|it| self.is_clone(&name, &rows, it, read));
+                let found = match is_readable {
                     true => read(&selection, rows.limits(&name)),
                     false => Arc::default(),
                 };
@@ -168,13 +169,29 @@ impl Deletions {
             .collect()
     }
 
-    /// Whether a source has seen no commit yet, or one of this repository on a branch of this name.
-    fn may_clone(&self, source: &str, git: &GitSource) -> bool {
-        let own = self.mirror.source(&self.source).map(|it| &it.branch);
-        self.mirror.source(source).is_none_or(|it| {
-            let seen = it.observed.as_ref();
-            seen.is_none_or(|at| Some(&it.branch) == own && git.commit(at).is_ok())
-        })
+    /// Whether a source with another URL appears to track this repository and branch.
+    fn is_clone(
+        &self,
+        source: &str,
+        rows: &Mirror,
+        git: &GitSource,
+        read: &mut Reader<'_>,
+    ) -> bool {
+        let record = rows.source(source);
+        let Some((record, seen)) = record.and_then(|it| Some((it, it.observed.as_ref()?))) else {
+            return true;
+        };
+        let own = rows.source(&self.source);
+        if own.is_none_or(|it| it.branch != record.branch) {
+            return false;
+        }
+        // A clone that is ahead has a commit that this one lacks, but its objects are found here.
+        let mut is_found = |name: &str| {
+            let found = read(&Selection::of(name, rows), rows.limits(name));
+            let mut live = found.keys.iter().filter_map(|key| rows.objects().get(key));
+            live.any(|it| it.source.as_deref() == Some(name))
+        };
+        git.commit(seen).is_ok() || is_found(source) || is_found(&rows.repository(source))
     }
 
     fn is_starting(&self, source: &str) -> bool {
