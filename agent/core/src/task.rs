@@ -665,7 +665,8 @@ impl Task {
                 && told.health == report.status.health
                 && told.ready == report.status.ready
                 && told.pid == report.status.pid
-                && (told.message == report.status.message || self.phase != Phase::Running);
+                && (told.message == report.status.message
+                    || !matches!(self.phase, Phase::Preparing | Phase::Running));
             !same
         });
         if is_news {
