@@ -261,16 +261,6 @@ impl Loader {
         if let Some(error) = errors.into_iter().find(is_gone) {
             return Err(error);
         }
-        let as_read = of_own_kinds(&loaded, kinds);
-        let pinned = self.pin(source, &mut loaded)?;
-        let loaded = resolve(loaded, &mut self.shelf.cache, |it| pinned.get(it).cloned());
-        let own = [as_read, of_own_kinds(&loaded, kinds)];
-        let loaded = check_namespaces(check_frameworks(loaded, kinds));
-        let loaded = check_declarations(check_priorities(loaded, kinds));
-        let mut loaded = check_release(loaded);
-        check_rights(&mut loaded, &self.tenancy);
-        self.judging.judge(&mut loaded, kinds);
-        let warnings = self.policies.judge(&mut loaded);
         for path in loaded.bad_files.clone() {
             // A file that cannot be read has been reported already.
             let text = match listing.file(&path) {
@@ -284,6 +274,16 @@ impl Loader {
             };
             loaded.find_invalid_hooks(&text.unwrap_or_default());
         }
+        let as_read = of_own_kinds(&loaded, kinds);
+        let pinned = self.pin(source, &mut loaded)?;
+        let loaded = resolve(loaded, &mut self.shelf.cache, |it| pinned.get(it).cloned());
+        let own = [as_read, of_own_kinds(&loaded, kinds)];
+        let loaded = check_namespaces(check_frameworks(loaded, kinds));
+        let loaded = check_declarations(check_priorities(loaded, kinds));
+        let mut loaded = check_release(loaded);
+        check_rights(&mut loaded, &self.tenancy);
+        self.judging.judge(&mut loaded, kinds);
+        let warnings = self.policies.judge(&mut loaded);
         let terms = Terms {
             tenancy: self.tenancy.clone(),
             own,

@@ -107,7 +107,7 @@ async fn a_deletion_waits_for_the_first_fetch_of_a_new_source() {
 async fn a_failed_object_that_awaits_a_promotion_does_not_block_it() {
     let mut it = Clocked::new().await;
     it.stand.kernel.put_environment("staging");
-    let staging = object("Environment", "").replace("prod", "staging");
+    let staging = object("Environment", "overlay: prod").replacen("prod", "staging", 1);
     it.stand.repository.write("staging.yaml", staging);
     it.stand.kernel.set_health("web", Health::Degraded);
     reorganize(&it, &service("web", 1), "", "after: staging");
