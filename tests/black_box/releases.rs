@@ -101,10 +101,13 @@ fn a_version_that_never_gets_healthy_is_rolled_back_and_quarantined_until_git_ch
 
 #[test]
 fn a_task_that_exits_by_itself_is_replaced_with_back_off_and_is_no_drift() {
-    let (cluster, _) = Cluster::with(&[(
-        "web",
-        service("web").args(["--crash-after", "500ms", "--exit", "7"]),
-    )]);
+    // A crash loop is Degraded, so this cannot wait for the Service to be healthy.
+    let cluster = Cluster::empty();
+    let web = service("web").args(["--crash-after", "500ms", "--exit", "7"]);
+    cluster
+        .repo
+        .commit_file("kelson/web.yaml", web.yaml(), "web")
+        .unwrap();
     let exited = cluster
         .dev
         .wait_for(

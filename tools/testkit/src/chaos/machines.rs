@@ -190,6 +190,8 @@ impl Machines {
             Sort::Member => {
                 command.args(["--listen", &self.wires.address(machine)]);
                 command.arg("--repo").arg(&self.repo);
+                // The faults are too short to cause elections with the default timers.
+                command.args(["--heartbeat-interval=50ms", "--election-timeout=400ms"]);
                 compiled::share(&unit.data())?;
             }
             Sort::Agent => {
