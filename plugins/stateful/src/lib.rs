@@ -25,7 +25,6 @@ mod rows;
 mod spec;
 mod status;
 mod steps;
-mod tombstone;
 mod validate;
 mod verbs;
 

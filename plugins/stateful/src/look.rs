@@ -89,7 +89,6 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
             look.carry_once_over(before);
         }
     }
-    look.restore_primaries();
     look.tend_members();
     look.tend_primaries();
     look.tend_plans();

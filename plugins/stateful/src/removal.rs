@@ -9,7 +9,6 @@ use kelson_sdk::{KillReason, Task, Work};
 
 use crate::ledger::{LEDGER, Ledger, Member};
 use crate::rows::has_fence_closed;
-use crate::tombstone;
 
 pub(crate) fn tend(work: &mut Work<'_, '_>) {
     // One that cannot be read only leaves unknown who the primaries are.
@@ -21,7 +20,6 @@ pub(crate) fn tend(work: &mut Work<'_, '_>) {
         }
         work.keep(LEDGER, &ledger);
     }
-    tombstone::write(work, &ledger);
     let tasks = Rc::clone(&work.tasks);
     let there = tasks.iter().filter(|task| !task.state.is_terminal());
     let (fenced, mut others): (Vec<&Task>, Vec<&Task>) =
