@@ -389,6 +389,8 @@ fn help(args: &[&str]) -> String {
 /// The long flags that a help text defines.
 fn flags(help: &str) -> Vec<&str> {
     help.lines()
+        // A wrapped description is indented further, and may begin with a flag.
+        .filter(|line| !line.starts_with("       "))
         .filter_map(|line| {
             let line = line.trim_start();
             let line = line
