@@ -317,7 +317,7 @@ fn rollout_of(view: &View<'_>, seats: &[Seat<'_>], is_paused: bool) -> Rollout {
     if view.want.is_rollback {
         Rollout::RolledBack
     } else if view.row.good_generation == Some(view.row.generation)
-        && (seats.is_empty() || seats.iter().any(Seat::is_served))
+        && (seats.is_empty() || seats.iter().any(|it| it.is_fresh_working || it.is_served()))
     {
         Rollout::Complete
     } else if is_paused {
