@@ -97,6 +97,12 @@ pub(crate) struct View {
 }
 
 impl SeatView for View {
+    fn suitable_agents(&self, asked: kelson_scheduler_api::Suitable) -> Vec<(AgentId, bool)> {
+        (asked.after.0 + 1..=4)
+            .map(|id| (AgentId(id), true))
+            .collect()
+    }
+
     fn all_rows(&self) -> SeatRows {
         self.rows.clone()
     }
