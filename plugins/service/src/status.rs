@@ -314,10 +314,14 @@ fn why_given_up(view: &View<'_>, seats: &[Seat<'_>]) -> String {
 }
 
 fn rollout_of(view: &View<'_>, seats: &[Seat<'_>], is_paused: bool) -> Rollout {
+    // A task on an unreachable agent counts: it is not known to be down.
+    let is_up = |task: &&Task| {
+        task.state == kelson_sdk::TaskState::Running && task.health == kelson_sdk::Check::Healthy
+    };
     if view.want.is_rollback {
         Rollout::RolledBack
     } else if view.row.good_generation == Some(view.row.generation)
-        && (seats.is_empty() || seats.iter().any(|it| it.is_fresh_working || it.is_served()))
+        && (seats.is_empty() || seats.iter().any(|it| it.slot.tasks.iter().any(is_up)))
     {
         Rollout::Complete
     } else if is_paused {
