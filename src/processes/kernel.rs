@@ -582,6 +582,12 @@ impl Validator for Frameworks {
             else {
                 return Vec::new();
             };
+            // After an upgrade the state briefly names the previous release's built-in component,
+            // which this binary does not have.
+            let mut built_in = self.member.config().built_in.iter();
+            let own = built_in
+                .find(|it| framework.is_some_and(|of| of.is_built_in && of.key.name == it.name));
+            let component = own.map_or(component, |it| &it.digest);
             let known = state.objects.get(key);
             if !self.member.components().contains(component) {
                 if known.is_some_and(|known| known.desired == Some(spec.digest())) {
