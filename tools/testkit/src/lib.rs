@@ -33,6 +33,7 @@ mod secure;
 mod signals;
 pub mod status;
 mod visitor;
+pub mod vm;
 
 pub use cli::{Cli, Outcome};
 pub use deadline::{Look, wait_for};
