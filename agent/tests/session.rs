@@ -377,3 +377,38 @@ async fn no_more_of_an_output_is_sent_than_the_client_takes() {
     kernel.wait("the rest", at_least(size)).await;
     agent.stop(ShutdownMode::StopTasks).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_rotation_overtakes_sees_the_gap() {
+    let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
+    let mut config = config(directory.path(), &kernel);
+    config.logs.bytes = 4;
+    let agent = Agent::start(config).await.unwrap();
+    kernel.wait_attached(1).await;
+    let text = "printf aaaabbbbc; until [ -e go ]; do sleep 0.05; done; printf cccddddeeeeffffg";
+    kernel.run(1, &script(text));
+    let task = directory.path().join("tasks/tsk_1");
+    let is_full = || {
+        ["logs/stdout.log.2", "logs/stdout.log.1", "logs/stdout.log"]
+            .iter()
+            .all(|it| task.join(it).exists())
+    };
+    wait_for("three files", || is_full().then_some(())).await;
+    assert!(!task.join("logs/stdout.lost").exists());
+    kernel.send(read_all(1, 1, 1));
+    let has_data = |seen: &Seen| seen.logs.get(&1)?.0.first().copied();
+    kernel.wait("the first chunk", has_data).await;
+    std::fs::write(task.join("work/go"), "").unwrap();
+    kernel.wait_over(1).await;
+    kernel.send(kernel_message::Message::Window(LogWindow {
+        request: 1,
+        chunks: 100,
+    }));
+    let whole = |seen: &Seen| seen.logs.get(&1).filter(|log| log.1).cloned();
+    let read = String::from_utf8(kernel.wait("the rest", whole).await.0).unwrap();
+    assert!(
+        read.ends_with("rotated during the read]\neeeeffffg"),
+        "{read}"
+    );
+    agent.stop(ShutdownMode::StopTasks).await;
+}

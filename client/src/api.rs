@@ -264,7 +264,7 @@ impl Client {
         let target = target(path, query);
         let response = transport::send(&self.address, Method::GET, &target, None, ANSWER).await?;
         if response.status().is_success() {
-            return Ok(ByteStream::new(self.address.clone(), response.into_body()));
+            return Ok(ByteStream::new(self.address.clone(), response));
         }
         let arrived = transport::read(&self.address, response).await?;
         Err(transport::refusal(&self.address, &arrived))

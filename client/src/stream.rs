@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use hyper::{HeaderMap, Response};
 use kelson_trust::HttpError;
 use serde::de::DeserializeOwned;
 
@@ -25,16 +26,19 @@ pub struct ByteStream {
     address: Address,
     /// The member that answers.
     member: String,
+    pub(crate) headers: HeaderMap,
     body: Incoming,
     rest: Vec<u8>,
     scanned: usize,
 }
 
 impl ByteStream {
-    pub(crate) fn new(address: Address, body: Incoming) -> Self {
+    pub(crate) fn new(address: Address, response: Response<Incoming>) -> Self {
+        let (head, body) = response.into_parts();
         Self {
             member: address.authority(),
             address,
+            headers: head.headers,
             body,
             rest: Vec::new(),
             scanned: 0,

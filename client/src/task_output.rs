@@ -58,6 +58,13 @@ impl<'a> TaskOutput<'a> {
         }
     }
 
+    /// Whether log rotation has deleted the start of the requested output; known after the first
+    /// call of [`Self::chunk`].
+    pub fn is_truncated(&self) -> bool {
+        let reading = self.reading.as_ref();
+        reading.is_some_and(|it| it.headers.contains_key("kelson-truncated"))
+    }
+
     /// The next bytes, or none of them yet; `None` at the end.
     ///
     /// # Errors

@@ -187,3 +187,32 @@ fn a_full_disk_stops_nothing_that_runs_and_is_got_over() {
     cluster.dev.settle(&second).unwrap();
     assert_eq!(cluster.answers("Service/web"), ["web 2"]);
 }
+
+#[test]
+fn logs_report_output_that_was_lost_to_rotation() {
+    let cluster = Cluster::empty();
+    // 31 MiB, of which rotation keeps 21.
+    let manifest = "apiVersion: kelson/v1\nkind: Job\nmetadata: {name: loud, namespace: shop}\nspec:\n  run: {command: sh, args: [-c, 'echo short >&2; seq -f %01023g 31744']}\n  resources: {cpus: 0.1, memory: 32Mi}\n";
+    cluster
+        .repo
+        .commit_file("kelson/loud.yaml", manifest, "loud")
+        .unwrap();
+    let logs = cluster.dev.wait_for("the last line", DEADLINE, |cli| {
+        let end = cli.run(&["logs", "loud.0", "-n", "shop"])?;
+        if !end.stdout.contains("31744\n") {
+            return Ok(Look::NotYet(end.stderr));
+        }
+        let all = cli.run(&["logs", "loud.0", "-n", "shop", "--tail", "99000000"])?;
+        Ok(Look::Found((end.stderr, all)))
+    });
+    let (end, all) = logs.unwrap();
+    assert!(
+        end.contains("raise --tail") && !end.contains("rotation"),
+        "{end}"
+    );
+    assert_eq!(all.stdout.len(), (21 << 20) + "short\n".len());
+    assert_eq!(
+        all.stderr,
+        "loud.0 (tsk_1): earlier stdout was lost to log rotation\n"
+    );
+}

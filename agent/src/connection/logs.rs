@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::layout::Layout;
 use crate::record::EXITED;
+use crate::shim::loss_marker;
 
 /// Bytes in one message.
 const PIECE: usize = 64 << 10;
@@ -20,6 +21,8 @@ const PIECE: usize = 64 << 10;
 const MAX_FILES: u32 = 32;
 /// Between two looks at a file that is followed.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(150);
+/// Inserted where rotation has overtaken a reader; the stream has no other channel by then.
+const GAP: &str = "\n[kelson: output may be missing here: the log was rotated during the read]\n";
 
 fn rotated(path: &Path, age: u32) -> PathBuf {
     crate::shim::rotated(path, age)
@@ -30,12 +33,18 @@ fn rotated(path: &Path, age: u32) -> PathBuf {
 struct LogReader {
     path: PathBuf,
     file: Option<File>,
+    /// Whether rotation has deleted the start of the requested output.
+    is_truncated: bool,
 }
 
 impl LogReader {
     /// Begins at most this many bytes before the end; `None`: at the oldest that is kept.
     fn open(path: PathBuf, tail: Option<u64>) -> Self {
-        let mut reader = Self { path, file: None };
+        let mut reader = Self {
+            path,
+            file: None,
+            is_truncated: false,
+        };
         let sizes: Vec<(u32, u64)> = (0..MAX_FILES)
             .map_while(|age| {
                 fs::metadata(rotated(&reader.path, age))
@@ -58,6 +67,7 @@ impl LogReader {
         {
             reader.file = Some(file);
         }
+        reader.is_truncated = left > 0 && loss_marker(&reader.path).exists();
         reader
     }
 
@@ -82,10 +92,13 @@ impl LogReader {
                 piece.truncate(count);
                 return Ok(piece);
             }
-            let inode = file.metadata()?.ino();
-            match self.newer_than(inode) {
+            let finished = file.metadata()?;
+            match self.newer_than(finished.ino()) {
                 Some(newer) => self.file = Some(newer),
                 None => return Ok(Vec::new()),
+            }
+            if finished.nlink() == 0 {
+                return Ok(GAP.into());
             }
         }
     }
@@ -190,16 +203,20 @@ async fn read(layout: &Layout, request: LogRequest, chunks: &Chunks) -> Result<(
         return Err((LogFault::NotKept, message));
     };
     let directory = layout.task(task);
-    // Found: whoever asks knows, also while there is nothing to read yet.
-    if !chunks.send(LogChunk::default()).await {
-        return Ok(());
-    }
     let tail = match (request.from_end, request.tail_bytes) {
         (true, _) => Some(0),
         (false, 0) => None,
         (false, bytes) => Some(bytes),
     };
     let mut reader = LogReader::open(path, tail);
+    // Found: whoever asks knows, also while there is nothing to read yet.
+    let first = LogChunk {
+        truncated: reader.is_truncated,
+        ..LogChunk::default()
+    };
+    if !chunks.send(first).await {
+        return Ok(());
+    }
     loop {
         // Before the reading: what was written before the end is read after it.
         let is_over = directory.join(EXITED).exists() || !directory.exists();

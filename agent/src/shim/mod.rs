@@ -22,9 +22,9 @@
 //! commands come through the pipe and never as signals, which also work for an agent that took
 //! over.
 //!
-//! *Caveats*: the shim stays in the agent's cgroup, outside the task's, or it would be killed for
-//! the task's memory. A service manager that starts the agent must not kill the whole group when it
-//! stops the agent (systemd: `KillMode=process`).
+//! *Caveats*: the shim stays outside the task's cgroup, or it would be killed for the task's
+//! memory. Without a systemd task unit it shares the agent's cgroup, which a service manager must
+//! then not kill when it stops the agent (`KillMode=process`).
 
 mod check;
 mod clean;
@@ -42,6 +42,6 @@ pub(crate) use check::{CheckOrder, CheckVerdict};
 pub use clean::keep_descriptors;
 pub(crate) use control::{Command, send_command};
 pub use gate::run_gate;
-pub(crate) use output::rotated;
+pub(crate) use output::{loss_marker, rotated};
 pub use run::run_shim;
 pub(crate) use secrets::Bundle;

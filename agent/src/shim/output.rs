@@ -17,6 +17,11 @@ pub(crate) fn rotated(path: &Path, age: u32) -> PathBuf {
     PathBuf::from(name)
 }
 
+/// The empty file whose presence means that rotation has deleted output of this log.
+pub(crate) fn loss_marker(path: &Path) -> PathBuf {
+    path.with_extension("lost")
+}
+
 /// A file that is renamed and begun anew when it is full.
 #[derive(Debug)]
 pub(super) struct RotatedFile {
@@ -67,6 +72,9 @@ impl RotatedFile {
         self.file = None;
         self.size = 0;
         let kept = self.limit.files.max(1);
+        if rotated(&self.path, kept - 1).exists() {
+            let _ = File::create(loss_marker(&self.path));
+        }
         if kept == 1 {
             let _ = fs::remove_file(&self.path);
         }

@@ -605,7 +605,7 @@ async fn logs(Shared(kernel): Shared<Kernel>, asked: Asked, request: Request) ->
         })?;
     let content = (header::CONTENT_TYPE, "application/octet-stream");
     let trailer = (header::TRAILER, TRAILER);
-    Ok(([content, trailer], Body::new(body)).into_response())
+    Ok(([content, trailer], body.truncation(), Body::new(body)).into_response())
 }
 
 /// The member that an agent is attached to, or the one that may know, where that is not this one.

@@ -169,7 +169,7 @@ pub(crate) async fn open_log(
         LogError::not_now(format!("{agent} did not answer within {seconds} s"))
     })?;
     match first {
-        Some(first @ (Piece::Begun | Piece::Data(_) | Piece::End)) => Ok(LogBody {
+        Some(first @ (Piece::Begun { .. } | Piece::Data(_) | Piece::End)) => Ok(LogBody {
             reading,
             pieces,
             first: Some(first),
@@ -186,6 +186,12 @@ pub(crate) async fn open_log(
 }
 
 impl LogBody {
+    /// The response header that reports output lost to log rotation, if any was.
+    pub(crate) fn truncation(&self) -> Option<[(&'static str, &'static str); 1]> {
+        let is_truncated = self.first == Some(Piece::Begun { is_truncated: true });
+        is_truncated.then_some([("kelson-truncated", "true")])
+    }
+
     /// Counts what was taken; the agent may send as much again.
     fn take(&mut self) {
         self.taken += 1;
@@ -237,7 +243,7 @@ impl Body for LogBody {
             };
             return match next {
                 Poll::Pending => Poll::Pending,
-                Poll::Ready(Some(Piece::Begun)) => continue,
+                Poll::Ready(Some(Piece::Begun { .. })) => continue,
                 Poll::Ready(Some(Piece::Data(data))) => {
                     self.take();
                     Poll::Ready(Some(Ok(Frame::data(data))))

@@ -30,7 +30,10 @@ pub(crate) enum Fault {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Piece {
     /// It was found.
-    Begun,
+    Begun {
+        /// Whether log rotation has deleted the start of the requested output.
+        is_truncated: bool,
+    },
     /// The next bytes.
     Data(Bytes),
     /// That was all.
@@ -43,7 +46,11 @@ impl From<v1::LogChunk> for Piece {
     fn from(chunk: v1::LogChunk) -> Self {
         let fault = match chunk.fault() {
             v1::LogFault::None if chunk.end && chunk.data.is_empty() => return Self::End,
-            v1::LogFault::None if chunk.data.is_empty() => return Self::Begun,
+            v1::LogFault::None if chunk.data.is_empty() => {
+                return Self::Begun {
+                    is_truncated: chunk.truncated,
+                };
+            }
             v1::LogFault::None => return Self::Data(chunk.data),
             v1::LogFault::NotKept => Fault::NotKept,
             v1::LogFault::Unreadable => Fault::NotNow,
@@ -142,7 +149,12 @@ mod tests {
         outputs.take(AgentId(1), chunk(other, ""));
         outputs.take(AgentId(1), chunk(other, "y"));
         outputs.lose(AgentId(1));
-        assert_eq!(read.recv().await, Some(Piece::Begun));
+        assert_eq!(
+            read.recv().await,
+            Some(Piece::Begun {
+                is_truncated: false
+            })
+        );
         assert_eq!(read.recv().await, Some(Piece::Data("y".into())));
         let last = read.recv().await.unwrap();
         assert!(matches!(last, Piece::Failed(Fault::NotNow, _)), "{last:?}");

@@ -295,7 +295,12 @@ impl<'c> Reading<'c> {
             }
         }
         let mut output = TaskOutput::new(self.client, &row.id, stream, tail, follow);
+        // With a tail, `end_of` has reported it.
+        let mut is_reported = tail.is_some();
         while let Some(chunk) = output.chunk().await? {
+            if !std::mem::replace(&mut is_reported, true) {
+                report_rotation(&output, row, stream);
+            }
             printer.take(&chunk)?;
         }
         printer.finish()
@@ -311,7 +316,17 @@ impl<'c> Reading<'c> {
             end.extend_from_slice(&chunk);
         }
         end.truncate(most);
+        report_rotation(&output, row, stream);
         Ok(end)
+    }
+}
+
+fn report_rotation(output: &TaskOutput<'_>, row: &TaskRow, stream: &str) {
+    if output.is_truncated() {
+        let (name, id) = (&row.name, &row.id);
+        say(&format!(
+            "{name} ({id}): earlier {stream} was lost to log rotation"
+        ));
     }
 }
 
