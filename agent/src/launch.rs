@@ -25,6 +25,7 @@ use crate::identity::DirectoryLock;
 use crate::isolation::{Binding, Groups, Isolation};
 use crate::kill::Carriers;
 use crate::layout::Layout;
+use crate::migration::has_unseen_oom_kill;
 use crate::ports::PortGuard;
 use crate::proc;
 use crate::record::{
@@ -289,6 +290,13 @@ impl Launcher {
             }
         };
         let _ = events.send((task, Input::ShimSpawned)).await;
+        if let Some(pid) = child.id() {
+            let launcher = Arc::clone(self);
+            let placed = tokio::task::spawn_blocking(move || launcher.isolation.place_shim(pid));
+            if let Ok(Err(error)) = placed.await {
+                tracing::warn!(%task, %error, "cannot move the shim into the task unit");
+            }
+        }
         if let Some(stdout) = child.stdout.take() {
             let mut line = String::new();
             // One short line, or the end of the pipe.
@@ -400,7 +408,7 @@ pub(crate) fn ending(directory: &Path) -> Input {
         Ok(Some(record)) => Input::Ended(Ending {
             code: record.code,
             signal: record.signal,
-            oom: record.oom,
+            oom: record.oom || (record.code != Some(0) && has_unseen_oom_kill(directory)),
             by_agent: record.by_agent,
             is_fenced: record.is_fenced,
             not_started: record.not_started,

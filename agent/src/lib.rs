@@ -39,6 +39,7 @@ mod layout;
 mod lease;
 mod left;
 mod machine;
+mod migration;
 mod ports;
 mod proc;
 mod record;

@@ -24,6 +24,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::isolation::Groups;
 use crate::launch::{AdoptedShim, Launcher, ending};
+use crate::migration::migrate;
 use crate::proc;
 use crate::record::{
     EXITED, LOCK, RUNNING, RecordError, RunningRecord, SPEC, ShimLaunch, SpecRecord, read_notes,
@@ -83,14 +84,21 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
         };
         let directory = entry.path();
         match read_record::<SpecRecord>(&directory, SPEC) {
-            Ok(Some(spec)) if spec.order.task == task => match find(&directory, &boot_id) {
-                Some(found) => out.push(Recovered {
-                    task,
-                    found,
-                    order: Some(spec.order),
-                    groups: spec.launch.groups.clone(),
-                    launch: Some(spec.launch),
-                }),
+            Ok(Some(mut spec)) if spec.order.task == task => match find(&directory, &boot_id) {
+                Some(found) => {
+                    if matches!(found, Found::Running { .. })
+                        && let Err(error) = migrate(&launcher.isolation, &directory, &mut spec)
+                    {
+                        tracing::warn!(%task, %error, "cannot move the task into the task unit; restart the task");
+                    }
+                    out.push(Recovered {
+                        task,
+                        found,
+                        order: Some(spec.order),
+                        groups: spec.launch.groups.clone(),
+                        launch: Some(spec.launch),
+                    });
+                }
                 None => {
                     tracing::info!(%task, "deleting a task that was never started");
                     launcher.remove(task);
@@ -118,6 +126,7 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
     if swept > 0 {
         tracing::info!(swept, "killed cgroups that belong to no task");
     }
+    launcher.isolation.vacate_service();
     Ok(out)
 }
 

@@ -241,18 +241,24 @@ async fn a_program_that_was_replaced_and_a_task_that_was_started_otherwise_are_r
             .iter()
             .map(|it| format!("{} {}", it.task, it.field));
         let told: std::collections::BTreeSet<String> = told.collect();
-        told.contains("5 run/command").then_some(told)
+        let last = ["5 run/command", "5 run/env/KELSON_HOST_ADDRESS"];
+        last.iter().all(|it| told.contains(*it)).then_some(told)
     });
     let all = [
         "1 run/args",
         "1 run/env/HOST",
+        "1 run/env/KELSON_HOST_ADDRESS",
         "2 run/args",
         "2 run/env/HOST",
+        "2 run/env/KELSON_HOST_ADDRESS",
         "2 run/files/bin/run",
         "3 run/env/A",
         "3 run/env/B",
+        "3 run/env/KELSON_HOST_ADDRESS",
         "4 run/command",
+        "4 run/env/KELSON_HOST_ADDRESS",
         "5 run/command",
+        "5 run/env/KELSON_HOST_ADDRESS",
     ];
     assert_eq!(Vec::from_iter(told.await), all);
     agent.stop(ShutdownMode::StopTasks).await;

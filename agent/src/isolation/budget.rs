@@ -5,8 +5,9 @@ use std::path::Path;
 
 use super::group::Version;
 use super::hierarchy::{Hierarchy, parse_hierarchies};
+use super::systemd::Service;
 
-/// The memory limits of the agent's own group and of all groups above it that can be seen, in
+/// The memory limits of the agent's own group, its task unit and all visible groups above them, in
 /// bytes; none where none is set.
 pub(crate) fn memory_limits() -> Vec<u64> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
@@ -22,7 +23,11 @@ fn limits_in(hierarchy: &Hierarchy) -> Vec<u64> {
         Version::V1 => return Vec::new(),
         Version::V2 => "memory.max",
     };
-    limits_above(&hierarchy.own, file)
+    let mut limits = limits_above(&hierarchy.own, file);
+    if let Some(service) = Service::around(&hierarchy.own) {
+        limits.extend(limits_above(&service.task_cgroup(), file));
+    }
+    limits
 }
 
 /// Reads this file in a directory and in all above it; `max` is no limit.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use kelson_model::id::TaskId;
 use kelson_model::quantity::{Bytes, MilliCpus};
@@ -14,6 +15,7 @@ use super::group::{Group, Groups, Version};
 use super::hierarchy::{Hierarchy, parse_hierarchies};
 use super::known::{keep_known, read_known};
 use super::limits::{Limit, plan_limits};
+use super::systemd::Service;
 
 /// What we limit, in the order in which it is told.
 const CONTROLLERS: [&str; 3] = ["memory", "cpu", "pids"];
@@ -25,6 +27,10 @@ pub(crate) struct Isolation {
     parents: Vec<Group>,
     /// Parents that an earlier agent on the same data has used, in other places.
     earlier: Vec<Group>,
+    /// The agent's systemd service, if the v2 parent is in its task unit.
+    service: Option<Service>,
+    /// Held while the task unit is checked and restored.
+    restoring: Arc<Mutex<()>>,
     /// Whether volumes can be bound into the directory of a task.
     pub(crate) binds: bool,
 }
@@ -45,6 +51,7 @@ impl Isolation {
         let hierarchies =
             parse_hierarchies(&read("/proc/self/mountinfo"), &read("/proc/self/cgroup"));
         let mut parents: Vec<Group> = Vec::new();
+        let mut service = None;
         let v1 = hierarchies.iter().filter(|one| one.version == Version::V1);
         let v2 = hierarchies.iter().filter(|one| one.version == Version::V2);
         for hierarchy in v1.chain(v2) {
@@ -63,6 +70,23 @@ impl Isolation {
             if !is_wanted {
                 continue;
             }
+            if hierarchy.offers(&CONTROLLERS)
+                && let Some(own) = Service::around(&hierarchy.own)
+            {
+                match try_task_unit(&own, token, shim) {
+                    Ok(parent) => {
+                        parents.push(parent);
+                        service = Some(own);
+                        continue;
+                    }
+                    Err(error) => tracing::warn!(
+                        unit = own.task_unit(),
+                        %error,
+                        "cannot use the task unit, which resource limits need; \
+                         see docs/operate/install.md"
+                    ),
+                }
+            }
             match try_hierarchy(hierarchy, token, shim) {
                 Ok(parent) => parents.push(parent),
                 Err(error) => {
@@ -73,6 +97,8 @@ impl Isolation {
         Self {
             parents,
             earlier: Vec::new(),
+            service,
+            restoring: Arc::default(),
             binds: can_bind(shim.parent().unwrap_or(shim)),
         }
     }
@@ -129,6 +155,7 @@ impl Isolation {
         memory: Bytes,
     ) -> std::io::Result<()> {
         for parent in &self.parents {
+            self.restore_task_unit(parent)?;
             let path = parent.path.join(task.to_string());
             match fs::create_dir(&path) {
                 Ok(()) => {}
@@ -146,6 +173,54 @@ impl Isolation {
             limit.set()?;
         }
         Ok(())
+    }
+
+    /// Recreates a parent that systemd has deleted because all processes of the task unit died.
+    fn restore_task_unit(&self, parent: &Group) -> std::io::Result<()> {
+        let Some(service) = &self.service else {
+            return Ok(());
+        };
+        let _restoring = self
+            .restoring
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if parent.version == Version::V2 && !parent.path.is_dir() {
+            enable(&service.prepare_task_unit()?)?;
+            create_parent(parent)?;
+        }
+        Ok(())
+    }
+
+    /// Moves a shim into the task unit, if there is one. Blocks.
+    pub(crate) fn place_shim(&self, pid: u32) -> std::io::Result<()> {
+        self.service
+            .as_ref()
+            .map_or(Ok(()), |it| it.place_shim(pid))
+    }
+
+    /// Whether there is a task unit, and a task's only group is a v2 group elsewhere.
+    pub(crate) fn is_outside_task_unit(&self, groups: &Groups) -> bool {
+        let (Some(service), [group]) = (&self.service, groups.groups.as_slice()) else {
+            return false;
+        };
+        group.version == Version::V2 && !group.path.starts_with(service.task_cgroup())
+    }
+
+    /// Disables the controllers that an earlier agent enabled in the agent's own service, which
+    /// would prevent its restart. Its tasks must have been migrated.
+    pub(crate) fn vacate_service(&self) {
+        let Some(service) = &self.service else {
+            return;
+        };
+        for parent in &self.earlier {
+            let upwards = parent.path.ancestors();
+            let disabled = upwards
+                .take_while(|path| path.starts_with(&service.cgroup))
+                .try_for_each(|path| switch_controllers(path, '-', &parent.controllers));
+            if let Err(error) = disabled {
+                tracing::warn!(%error, "cannot disable the service's cgroup controllers; a restart may fail");
+            }
+        }
     }
 
     /// The tasks that have groups.
@@ -246,30 +321,70 @@ impl Isolation {
     }
 }
 
+fn try_task_unit(service: &Service, token: &str, shim: &Path) -> std::io::Result<Group> {
+    let cgroup = service.prepare_task_unit()?;
+    try_below(&cgroup, Version::V2, enable(&cgroup)?, token, shim)
+}
+
 fn try_hierarchy(hierarchy: &Hierarchy, token: &str, shim: &Path) -> std::io::Result<Group> {
-    let ours = hierarchy.own.join("kelson");
-    let path = ours.join(token);
-    let mut controllers = hierarchy.controllers.clone();
-    if hierarchy.version == Version::V2 {
-        fs::create_dir_all(&ours)?;
-        controllers = enable(&hierarchy.own)?;
-    }
-    fs::create_dir_all(&path)?;
-    if hierarchy.version == Version::V2 {
-        for directory in [&ours, &path] {
-            for controller in &controllers {
-                fs::write(
-                    directory.join("cgroup.subtree_control"),
-                    format!("+{controller}"),
-                )?;
-            }
+    let own = &hierarchy.own;
+    let controllers = match hierarchy.version {
+        Version::V1 => hierarchy.controllers.clone(),
+        // Enabling one here would prevent the service's restart.
+        Version::V2 if Service::around(own).is_some() => listed(own, "cgroup.subtree_control")?,
+        Version::V2 => enable(own)?,
+    };
+    try_below(own, hierarchy.version, controllers, token, shim)
+}
+
+/// The controllers that we use, of those in a file of a v2 group.
+fn listed(group: &Path, file: &str) -> std::io::Result<Vec<String>> {
+    let text = fs::read_to_string(group.join(file))?;
+    let is_listed = |controller: &&str| text.split_whitespace().any(|name| name == *controller);
+    Ok(CONTROLLERS
+        .into_iter()
+        .filter(is_listed)
+        .map(str::to_owned)
+        .collect())
+}
+
+/// Enables (`+`) or disables (`-`) controllers for the children of a v2 group.
+fn switch_controllers(group: &Path, sign: char, controllers: &[String]) -> std::io::Result<()> {
+    let file = group.join("cgroup.subtree_control");
+    controllers
+        .iter()
+        .try_for_each(|name| fs::write(&file, format!("{sign}{name}")))
+}
+
+fn create_parent(parent: &Group) -> std::io::Result<()> {
+    fs::create_dir_all(&parent.path)?;
+    if parent.version == Version::V2 {
+        for group in parent
+            .path
+            .parent()
+            .into_iter()
+            .chain([parent.path.as_path()])
+        {
+            switch_controllers(group, '+', &parent.controllers)?;
         }
     }
+    Ok(())
+}
+
+fn try_below(
+    base: &Path,
+    version: Version,
+    controllers: Vec<String>,
+    token: &str,
+    shim: &Path,
+) -> std::io::Result<Group> {
+    let ours = base.join("kelson");
     let parent = Group {
-        version: hierarchy.version,
+        version,
         controllers,
-        path,
+        path: ours.join(token),
     };
+    create_parent(&parent)?;
     let tried = try_out(&parent, shim);
     if tried.is_err() {
         let _ = fs::remove_dir(&parent.path);
@@ -284,22 +399,8 @@ fn try_hierarchy(hierarchy: &Hierarchy, token: &str, shim: &Path) -> std::io::Re
 /// where the agent is alone in its group, it moves into a leaf of its own. Where it is not alone,
 /// nothing is enforced, and that is said.
 fn enable(own: &Path) -> std::io::Result<Vec<String>> {
-    let available = fs::read_to_string(own.join("cgroup.controllers"))?;
-    let wanted: Vec<String> = CONTROLLERS
-        .iter()
-        .filter(|controller| {
-            available
-                .split_whitespace()
-                .any(|name| name == **controller)
-        })
-        .map(|controller| (*controller).to_owned())
-        .collect();
-    let enable_all = || -> std::io::Result<()> {
-        for controller in &wanted {
-            fs::write(own.join("cgroup.subtree_control"), format!("+{controller}"))?;
-        }
-        Ok(())
-    };
+    let wanted = listed(own, "cgroup.controllers")?;
+    let enable_all = || switch_controllers(own, '+', &wanted);
     if enable_all().is_ok() {
         return Ok(wanted);
     }

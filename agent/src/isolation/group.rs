@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,8 @@ use super::limits::Limit;
 
 /// How long a group may take to die; after that it is left, and the caller is told.
 const KILL_DEADLINE: Duration = Duration::from_secs(5);
+/// How long moving the processes of a group may take.
+const MOVE_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Which cgroup interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +90,28 @@ impl Groups {
             fs::write(group.path.join("cgroup.procs"), pid.to_string()).map_err(|error| {
                 std::io::Error::new(error.kind(), format!("{}: {error}", group.path.display()))
             })?;
+        }
+        Ok(())
+    }
+
+    /// Moves every process into other groups, including those that are forked meanwhile.
+    pub(crate) fn move_into(&self, target: &Self) -> std::io::Result<()> {
+        let begin = Instant::now();
+        while !self.is_empty() {
+            if begin.elapsed() > MOVE_DEADLINE {
+                return Err(std::io::Error::other("processes remain in the old cgroup"));
+            }
+            // 0 stands for a process of another PID namespace; writing it would move the writer.
+            for pid in self
+                .groups
+                .iter()
+                .flat_map(Group::pids)
+                .filter(|pid| *pid > 0)
+            {
+                for group in &target.groups {
+                    move_process(pid.unsigned_abs(), &group.path)?;
+                }
+            }
         }
         Ok(())
     }
@@ -173,6 +198,14 @@ impl Groups {
             .trim()
             .parse()
             .ok()
+    }
+}
+
+/// Moves a process into a cgroup, unless it has exited.
+pub(super) fn move_process(pid: u32, cgroup: &Path) -> std::io::Result<()> {
+    match fs::write(cgroup.join("cgroup.procs"), pid.to_string()) {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::SRCH) => Ok(()),
+        moved => moved,
     }
 }
 

@@ -13,6 +13,7 @@ mod group;
 mod hierarchy;
 mod known;
 mod limits;
+mod systemd;
 
 pub(crate) use binding::Binding;
 pub(crate) use budget::memory_limits;

@@ -43,20 +43,21 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "stability",
-        about: "runs Raft for ten minutes on a slow network and on a busy host",
-        tests: &["stability::for_ten_minutes_"],
+        about: "runs Raft on a slow network, on a busy host and through random faults",
+        tests: &["stability::for_"],
         prepare: |_, _| Ok(()),
     },
     Suite {
         name: "release",
         about: "upgrades three members from a build of the latest release",
         tests: &["slow_upgrade_from_release"],
-        prepare: |root, runner| {
-            if std::env::var_os(RELEASED_BINARY).is_none() {
-                runner.env(RELEASED_BINARY, build_release(root)?);
-            }
-            Ok(())
-        },
+        prepare: provide_release,
+    },
+    Suite {
+        name: "vm",
+        about: "runs agents under systemd with cgroup v2, in an emulated machine",
+        tests: &["::in_a_vm_"],
+        prepare: provide_release,
     },
 ];
 
@@ -69,6 +70,13 @@ pub(crate) fn named(name: &str) -> Result<&'static Suite> {
             names.join(", ")
         )
     })
+}
+
+fn provide_release(root: &Path, runner: &mut Command) -> Result<()> {
+    if std::env::var_os(RELEASED_BINARY).is_none() {
+        runner.env(RELEASED_BINARY, build_release(root)?);
+    }
+    Ok(())
 }
 
 /// Builds the latest release from the git history, once.
