@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use kelson_testkit::chaos::{Plan, rage};
 use kelson_testkit::{Look, Members, latency, wait_for};
 
 use crate::cluster::DEADLINE;
@@ -78,4 +79,22 @@ fn for_ten_minutes_two_busy_loops_per_core_cause_no_election() {
         });
     }
     assert_no_election(&members, TEN_MINUTES);
+}
+
+#[test]
+#[ignore = "slow suite: stability"]
+fn for_twenty_minutes_chaos_with_latency_loses_and_duplicates_nothing() {
+    let folder = tempfile::tempdir().unwrap().keep();
+    eprintln!("a failure leaves the logs in {}", folder.display());
+    let plan = Plan {
+        seed: 1,
+        length: 2 * TEN_MINUTES,
+        members: 3,
+        agents: 3,
+        is_wan: true,
+    };
+    let report = rage(plan, &folder, |line| eprintln!("{line}")).unwrap();
+    eprintln!("{report:?}");
+    assert!(report.calls.judged.answered > 500 && report.starts > 20);
+    std::fs::remove_dir_all(folder).unwrap();
 }

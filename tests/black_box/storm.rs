@@ -12,6 +12,7 @@ fn whatever_goes_wrong_nothing_answered_is_lost_and_all_becomes_as_git_says() {
         length: Duration::from_secs(15),
         members: 3,
         agents: 2,
+        is_wan: false,
     };
     let report = rage(plan, folder.path(), |line| eprintln!("{line}")).unwrap();
     assert!(report.calls.judged.answered > 100, "{report:?}");

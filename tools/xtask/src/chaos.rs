@@ -12,17 +12,18 @@ use crate::setup;
 const STATED: u64 = 300;
 
 /// Builds what is needed and lets a storm loose: `--seed N`, `--seconds S`, `--members M`,
-/// `--agents A`.
+/// `--agents A`, `--wan`.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     let [mut seed, mut seconds, mut members, mut agents] = [1, STATED, 3, 3];
-    let mut rest = args.iter();
+    let is_wan = args.contains(&"--wan");
+    let mut rest = args.iter().filter(|arg| **arg != "--wan");
     while let Some(arg) = rest.next() {
         let value = match *arg {
             "--seed" => &mut seed,
             "--seconds" => &mut seconds,
             "--members" => &mut members,
             "--agents" => &mut agents,
-            _ => bail!("chaos takes --seed, --seconds, --members and --agents, not {arg}"),
+            _ => bail!("chaos takes --seed, --seconds, --members, --agents and --wan, not {arg}"),
         };
         *value = rest
             .next()
@@ -43,7 +44,8 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     ];
     crate::shell::run(root, crate::shell::cargo().args(build))?;
     let again = format!(
-        "cargo xtask chaos --seed {seed} --seconds {seconds} --members {members} --agents {agents}"
+        "cargo xtask chaos --seed {seed} --seconds {seconds} --members {members} --agents {agents}{}",
+        if is_wan { " --wan" } else { "" }
     );
     println!("{again}");
     let plan = Plan {
@@ -51,6 +53,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         length: Duration::from_secs(seconds),
         members: u8::try_from(members)?,
         agents: u8::try_from(agents)?,
+        is_wan,
     };
     let folder = std::env::temp_dir().join(format!("kelson-chaos-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
@@ -64,7 +67,8 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
     std::fs::remove_dir_all(&folder)?;
     print_report(&report);
     let missing = report.missing();
-    if seconds >= STATED && !missing.is_empty() {
+    let long_enough = if is_wan { 4 * STATED } else { STATED };
+    if seconds >= long_enough && !missing.is_empty() {
         bail!("these never happened, so nothing is known of them: {missing:?}\nagain: {again}");
     }
     Ok(())

@@ -31,7 +31,7 @@ Usage: cargo xtask TASK
   demo [--check]        play the acts on a cluster of its own; then stay up, or with --check end
        [--act NAME]…    play the first act and these only
        [--built]        with the programs as they were built last, by the tests for example
-  chaos [--seed N] [--seconds S] [--members M] [--agents A]
+  chaos [--seed N] [--seconds S] [--members M] [--agents A] [--wan]
                         let everything go wrong at random, among commits and clients; then all must be
                         as git says, and nothing lost or done twice
   packages              fetch the unmodified servers that some tests start (test does this too)

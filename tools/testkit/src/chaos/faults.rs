@@ -252,8 +252,9 @@ pub(super) fn strike(
             let Some(victim) = dice.one_of(&members) else {
                 return Ok(None);
             };
+            let excused = machines.scaled(FULL);
             let unit = machines.unit(victim)?;
-            unit.excuse(FULL);
+            unit.excuse(excused);
             fill(&unit.ballast())?;
             let cure = lasting(dice, 500, 4_000, Cure::Room(victim));
             (format!("fill the disk of {}", machines.name(victim)), cure)

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
+use super::storm::Plan;
 use super::system;
 use super::wires::{Wire, Wires};
 use crate::guardian::Guardian;
@@ -89,9 +90,15 @@ pub(super) struct Machines {
 
 impl Machines {
     /// Makes the machines in a folder; nothing runs yet.
-    pub(super) fn build(folder: &Path, repo: &Path, members: u8, agents: u8) -> Result<Self> {
+    pub(super) fn build(folder: &Path, repo: &Path, plan: Plan) -> Result<Self> {
+        let Plan {
+            members,
+            agents,
+            is_wan,
+            ..
+        } = plan;
         sweep();
-        let wires = Arc::new(Wires::lay(members + agents, super::PORT)?);
+        let wires = Arc::new(Wires::lay(members + agents, super::PORT, is_wan)?);
         let mut units = BTreeMap::new();
         for machine in 1..=members + agents {
             let (sort, name) = match machine.checked_sub(members) {
@@ -127,6 +134,11 @@ impl Machines {
             folder: folder.to_owned(),
             _guardian: Guardian::watch(folder, folder)?,
         })
+    }
+
+    /// Scales a duration chosen for the short Raft timers to the timers in use.
+    pub(super) fn scaled(&self, duration: Duration) -> Duration {
+        duration * if self.wires.is_wan() { 3 } else { 1 }
     }
 
     /// The machines of a sort.
@@ -190,8 +202,10 @@ impl Machines {
             Sort::Member => {
                 command.args(["--listen", &self.wires.address(machine)]);
                 command.arg("--repo").arg(&self.repo);
-                // The faults are too short to cause elections with the default timers.
-                command.args(["--heartbeat-interval=50ms", "--election-timeout=400ms"]);
+                if !self.wires.is_wan() {
+                    // The faults are too short to cause elections with the default timers.
+                    command.args(["--heartbeat-interval=50ms", "--election-timeout=400ms"]);
+                }
                 compiled::share(&unit.data())?;
             }
             Sort::Agent => {

@@ -44,6 +44,8 @@ pub struct Plan {
     pub members: u8,
     /// How many agents.
     pub agents: u8,
+    /// Adds a round trip of 200 ± 50 ms, with the default Raft timers and longer faults.
+    pub is_wan: bool,
 }
 
 /// What a run came to.
@@ -118,7 +120,7 @@ impl Storm {
             write(&repo, &starts, name, *instances, *version)?;
         }
         repo.commit("the first services")?;
-        let machines = Machines::build(folder, repo.path(), plan.members, plan.agents)?;
+        let machines = Machines::build(folder, repo.path(), plan)?;
         Ok(Self {
             plan,
             dice: Dice::new(plan.seed),
@@ -149,7 +151,7 @@ impl Storm {
         let load = Load::start(&self.machines, seed, CLIENTS)?;
         let storm = Instant::now();
         while storm.elapsed() < length || self.lacking().is_some() {
-            if storm.elapsed() > length + MORE {
+            if storm.elapsed() > length + self.machines.scaled(MORE) {
                 let lacking = self.lacking();
                 bail!("{lacking:?} does not bring about what each run has to see");
             }
@@ -160,7 +162,7 @@ impl Storm {
             }
             verdict::check_use(&self.machines)?;
             let pause = Duration::from_millis(self.dice.below(PAUSE));
-            std::thread::sleep(pause);
+            std::thread::sleep(self.machines.scaled(pause));
         }
         self.cure(true)?;
         self.report.live_after = verdict::revive(&mut self.machines)?;
@@ -286,7 +288,11 @@ impl Storm {
         if fault == Fault::LeaderStruck {
             self.points.rotate_right(1);
         }
-        self.ongoing.extend(cure);
+        let now = Instant::now();
+        self.ongoing.extend(cure.map(|fault| Ongoing {
+            until: now + self.machines.scaled(fault.until - now),
+            ..fault
+        }));
         self.count(&format!("{fault:?}"));
         Ok(Some(what))
     }

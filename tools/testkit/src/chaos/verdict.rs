@@ -59,7 +59,7 @@ pub(super) fn settle(machines: &mut Machines, wanted: &Wanted, head: &str) -> Re
 pub(super) fn revive(machines: &mut Machines) -> Result<Duration> {
     let cured = Instant::now();
     machines.wake_all();
-    wait_for("everybody answers again", LIVE, || {
+    wait_for("everybody answers again", machines.scaled(LIVE), || {
         machines.tend()?;
         for member in machines.of(Sort::Member) {
             let agents = match machines.ask(member, "/v1/agents") {

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -37,6 +38,9 @@ pub(super) enum Wire {
 /// How long TCP takes to send again what was lost, at first.
 const AGAIN: Duration = Duration::from_millis(200);
 
+/// The round trip of a wide-area network.
+const WAN_ROUND_TRIP_MS: Range<u64> = 150..251;
+
 /// The machines and their wires.
 #[derive(Debug)]
 pub(super) struct Wires {
@@ -51,6 +55,8 @@ struct Shared {
     /// By who sends and who is meant; the others are good.
     spoiled: Mutex<BTreeMap<(u8, u8), Wire>>,
     changed: Condvar,
+    /// Whether every connection also has the latency of [`WAN_ROUND_TRIP_MS`].
+    is_wan: bool,
 }
 
 impl Shared {
@@ -94,12 +100,15 @@ impl Wires {
     ///
     /// # Errors
     /// When a namespace cannot be made although others can.
-    pub(super) fn lay(machines: u8, port: u16) -> Result<Self> {
+    pub(super) fn lay(machines: u8, port: u16, is_wan: bool) -> Result<Self> {
         sweep();
         let wires = Self {
             prefix: prefix(),
             port,
-            shared: Arc::default(),
+            shared: Arc::new(Shared {
+                is_wan,
+                ..Shared::default()
+            }),
         };
         for machine in 1..=machines {
             if let Some(namespace) = wires.namespace(machine) {
@@ -113,6 +122,11 @@ impl Wires {
     /// Whether all machines share one network.
     pub(super) fn is_shared(&self) -> bool {
         self.prefix.is_err()
+    }
+
+    /// Whether the network has wide-area latency.
+    pub(super) fn is_wan(&self) -> bool {
+        self.shared.is_wan
     }
 
     /// Says what machines are.
@@ -165,6 +179,13 @@ impl Wires {
     /// When the address is taken on that machine.
     pub(super) fn join(&self, from: u8, to: u8) -> Result<()> {
         let (begin, address) = (self.begin(from, to), self.address(to));
+        let address = match self.is_wan() {
+            // The relay's threads inherit the target's namespace.
+            true => self.on(to, || {
+                Ok(crate::latency::relay(address, WAN_ROUND_TRIP_MS)?)
+            })?,
+            false => address,
+        };
         let listener = self.on(from, || Ok(TcpListener::bind(&begin)?))?;
         let (shared, target) = (Arc::clone(&self.shared), self.namespace(to));
         let accept = move || {
@@ -295,7 +316,7 @@ mod tests {
 
     #[test]
     fn bytes_wait_for_a_wire_that_is_held_one_way_only() {
-        hold_one_way(&Wires::lay(2, 7461).unwrap());
+        hold_one_way(&Wires::lay(2, 7461, false).unwrap());
         hold_one_way(&Wires {
             prefix: Err("a test".to_owned()),
             port: 7462,
