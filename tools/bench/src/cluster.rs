@@ -76,6 +76,19 @@ impl Cluster {
         self.members.pid(0).context("the member does not run")
     }
 
+    /// How many elections the members have won since they started.
+    #[must_use]
+    pub fn elections(&self) -> usize {
+        let running = (0..).take_while(|member| self.members.pid(*member).is_some());
+        let won = |member| {
+            self.members
+                .said(member)
+                .matches("this member leads")
+                .count()
+        };
+        running.map(won).sum()
+    }
+
     /// For how long the member has planned rounds, in ms, and how many, as it measures that itself.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::request::{Request, SetField};
 use kelson_testkit::http;
@@ -17,6 +17,8 @@ use crate::watch::Watch;
 const ELSEWHERE: &str = "elsewhere";
 /// How long one may take until it runs.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// A sample that takes longer is logged.
+const SLOW: Duration = Duration::from_secs(1);
 /// Between two of them.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -58,7 +60,8 @@ impl Newcomer {
     /// # Errors
     /// One does not come to run, or there is no Service left.
     pub fn take(&mut self, samples: usize) -> Result<Series> {
-        Series::take(samples, |_| {
+        let elections = self.cluster.elections();
+        Series::take(samples, |sample| {
             std::thread::sleep(PAUSE);
             let name = name(self.asked);
             self.asked += 1;
@@ -77,9 +80,16 @@ impl Newcomer {
             };
             loop {
                 let batch = self.watch.next(PATIENCE)?;
+                let took = batch.at.saturating_duration_since(begun);
                 if batch.rows_of("task").any(runs) {
-                    return anyhow::Ok(batch.at.saturating_duration_since(begun));
+                    if took > SLOW || sample + 1 == samples {
+                        let elections = self.cluster.elections() - elections;
+                        eprintln!("sample {sample} took {took:?}; {elections} elections so far");
+                    }
+                    return anyhow::Ok(took);
                 }
+                // Earlier samples keep restarting, so the watch itself never times out.
+                ensure!(took < PATIENCE, "{name} is not running after {took:?}");
             }
         })
     }

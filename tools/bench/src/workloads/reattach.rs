@@ -36,10 +36,13 @@ struct Found {
 }
 
 pub(super) fn main() -> Result<()> {
-    let options = Options::from_arguments()?;
-    let rounds = options.pick(5, 2);
-    let shared = Plan::new(options.pick(40_000, 1_000), 20);
-    let alone = Plan::new(options.pick(5_000, 200), 1);
+    let sizes = [
+        ("shared", 40_000, 1_000),
+        ("separate", 5_000, 200),
+        ("kills", 5, 2),
+    ];
+    let (options, [shared, separate, rounds]) = Options::with_sizes(sizes)?;
+    let (shared, alone) = (Plan::new(shared, 20), Plan::new(separate, 1));
     let found = [run(options, shared, rounds)?, run(options, alone, rounds)?];
 
     let what = format!(
@@ -93,6 +96,9 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
     fleet.rest(&members)?;
     eprintln!("{all_agents} agents joined in {joined:?}, attached in {attached:?}");
     let full = held(&members);
+    let lapsed = || fleet.board().tally(begun).lapsed;
+    let lapsed_while_joining = lapsed();
+    eprintln!("{lapsed_while_joining} leases expired while they joined");
 
     // What it costs while nothing happens.
     let leader = members.settle()?;
@@ -124,9 +130,10 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
         kills.push(killed.elapsed());
         let back = fleet.board().attaches(killed);
         eprintln!(
-            "{:?} after a kill, {} attached again",
+            "{:?} after a kill, {} attached again; {} leases have expired",
             killed.elapsed(),
-            back.len()
+            back.len(),
+            lapsed()
         );
         moved.push(back.len());
         back.into_iter().for_each(|after| agents.push(after));
@@ -150,6 +157,7 @@ fn run(options: Options, plan: Plan, rounds: usize) -> Result<Found> {
             "entriesForEachKill": entries,
             "attachesAfterEachKill": moved,
             "leasesThatLapsed": tally.lapsed,
+            "leasesThatLapsedWhileJoining": lapsed_while_joining,
             "attachesThatWereRefused": tally.refused,
         }),
         name,
