@@ -1,6 +1,7 @@
 //! Overlays and policies, from commits of a real repository to what they ask for.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
+mod cel;
 mod directories;
 mod foreign;
 mod hostile;

@@ -88,9 +88,6 @@ fn a_bad_rule_is_a_fault_at_its_character() {
         ("1 = 1", 2),
         ("object.sise()", 7),
         ("1 < 1Gi", 4),
-        ("true || quantity('lots') > 1", 17),
-        ("true || duration('soon') > 1", 17),
-        ("true || int('1.5') > 1", 12),
     ] {
         repo.write("p.yaml", &policy("p", rule, ""));
         let desired = repo.load(None);

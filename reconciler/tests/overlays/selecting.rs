@@ -184,7 +184,7 @@ fn the_example_is_valid_in_each_environment_until_it_breaks_its_policy() {
     let at = [
         "kelson/base/web.yaml:4",
         "kelson/prod/overlay.yaml:3",
-        "kelson/policy.yaml:6",
+        "kelson/policy.yaml:7",
     ];
     assert_eq!(places(&errors[0]), at);
 }
@@ -227,6 +227,9 @@ fn slips_in_environments_and_policies_are_warned_of() {
         (rule("object.a == '64Mi' && object.b < 'm'"), ""),
         (rule("object.a <= '64Mi'"), "quantity('64Mi')"),
         (rule("object.a || duration(10) > 1"), "policy's action"),
+        (rule("true || quantity('lots') > 1"), "policy's action"),
+        (rule("true || duration('soon') > 1"), "policy's action"),
+        (rule("true || int('1.5') > 1"), "policy's action"),
         (rule("object.a / 0 > 1"), "policy's action"),
         (rule("'10s' > object.a"), "duration('10s')"),
     ] {

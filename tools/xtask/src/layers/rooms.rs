@@ -190,6 +190,7 @@ pub(crate) const TEST_SUPPORT: &str = "kelson-testkit";
 
 /// All that a core may depend on from outside: pure functions and data structures.
 pub(crate) const PURE: &[&str] = &[
+    "cel",
     "croner",
     "hex",
     "imbl",
@@ -204,6 +205,7 @@ pub(crate) const PURE: &[&str] = &[
     "sha2",
     "similar",
     "siphasher",
+    "stacker",
     "thiserror",
     "yaml_serde",
 ];

@@ -3,17 +3,17 @@
 
 use super::evaluate::constant_error;
 use super::rule::{Form, Rule};
-use super::tokens::{Token, Wrong, tokens};
+use super::tokens::{Token, tokens};
 use super::value::Value;
 use crate::manifest::yaml::tree::cut;
 
 /// The first string literal that its conversion function cannot parse.
-pub(super) fn invalid_literal(rule: &str) -> Option<Wrong> {
+pub(super) fn invalid_literal(rule: &str) -> Option<String> {
     tokens(rule).ok()?.windows(4).find_map(|call| {
         let [
             (_, Token::Name(function)),
             (_, Token::Sign("(")),
-            (at, Token::Literal(Value::Text(text))),
+            (_, Token::Literal(Value::Text(text))),
             (_, Token::Sign(")")),
         ] = call
         else {
@@ -25,8 +25,7 @@ pub(super) fn invalid_literal(rule: &str) -> Option<Wrong> {
             "int" if text.parse::<i64>().is_err() => "an integer",
             _ => return None,
         };
-        let message = format!("'{}' is not {expected}", cut(text));
-        Some(Wrong { at: *at, message })
+        Some(format!("'{}' is not {expected}", cut(text)))
     })
 }
 

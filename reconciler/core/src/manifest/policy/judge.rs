@@ -9,10 +9,8 @@ use kelson_model::object::{DesiredObject, Namespace, ObjectKey, Origin};
 use kelson_model::source::{Fault, Related};
 use kelson_model::spec::Spec;
 
-use super::evaluate::holds;
-use super::rule::{self, Rule};
+use super::language::{Compiled, Subject};
 use super::schema::{Action, PolicySpec};
-use super::value::Value;
 use crate::manifest::diagnostics::error::tidy;
 use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
 
@@ -47,7 +45,7 @@ struct Policy {
     key: ObjectKey,
     spec: PolicySpec,
     /// One in force may have been written for another version of Kelson.
-    rule: Result<Rule, String>,
+    rule: Result<Compiled, String>,
     place: Option<Origin>,
     is_everywhere: bool,
 }
@@ -137,8 +135,8 @@ impl Policies {
             return Vec::new();
         };
         self.evaluated += 1;
-        let value = Value::of(&object.document());
-        let later = object.without_ignored().map(|it| Value::of(&it));
+        let value = Subject::new(object.document());
+        let later = object.without_ignored().map(Subject::new);
         let mut found = Vec::new();
         for action in [Action::Deny, Action::Warn] {
             let asked = about.iter().filter(|it| it.spec.action == action);
@@ -164,7 +162,10 @@ impl Policy {
         let spec: PolicySpec = serde_json::from_str(spec.text()).unwrap_or_default();
         Self {
             key: key.clone(),
-            rule: rule::read(&spec.rule).map_err(|wrong| wrong.message),
+            rule: spec
+                .language
+                .compile(&spec.rule)
+                .map_err(|wrong| wrong.message),
             spec,
             place: place.clone(),
             is_everywhere: key.namespace == Namespace::default_namespace(),
@@ -184,9 +185,9 @@ impl Policy {
             && labels.all(|(name, value)| object.labels.get(name) == Some(value))
     }
 
-    fn objection(&self, object: &LoadedObject, value: &Value, steps: usize) -> Option<Fault> {
+    fn objection(&self, object: &LoadedObject, value: &Subject, steps: usize) -> Option<Fault> {
         let rule = self.rule.as_ref().map_err(String::clone);
-        let (why, hint) = match rule.and_then(|rule| holds(rule, value, steps)) {
+        let (why, hint) = match rule.and_then(|rule| rule.holds(value, steps)) {
             Ok(true) => return None,
             Ok(false) => (
                 self.spec.message.clone(),

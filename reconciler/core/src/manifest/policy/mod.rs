@@ -1,17 +1,19 @@
 //! Policies: rules that other objects are held to.
 //!
-//! `schema` (what a Policy says) → `tokens` and `rule` (its expression, read) → `value` and
-//! `evaluate` (what that comes to for one object) → `judge` (all objects of a commit).
+//! `schema` (what a Policy says) → `language` (its compiled rule) → `judge` (all objects of a
+//! commit).
 //!
-//! Rules are written in a subset of CEL, with bounded length, depth and cost. The `cel` crate is
-//! not used: it does not bound the size of values, and it has floats and unordered maps.
+//! `standard` evaluates CEL. `tokens`, `rule`, `value` and `evaluate` implement the legacy dialect
+//! of policies without `language`. It is frozen: it gains no syntax, and its results do not change.
 
 mod constants;
 mod evaluate;
 mod judge;
+mod language;
 mod rule;
 mod schema;
 mod slips;
+mod standard;
 mod tokens;
 mod value;
 

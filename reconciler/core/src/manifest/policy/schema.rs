@@ -7,8 +7,8 @@ use kelson_model::object::Namespace;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::constants::invalid_literal;
-use super::rule::{self, MAX_LENGTH};
+use super::language::Language;
+use super::rule::MAX_LENGTH;
 use crate::manifest::diagnostics::error::Flaw;
 use crate::manifest::yaml::tree::{Content, Node};
 
@@ -44,6 +44,11 @@ pub(crate) fn policy_schema() -> Value {
                     },
                 },
             },
+            // A default would change the stored specification of existing policies.
+            "language": {
+                "description": "The language of the rule. Default: legacy, a frozen dialect of CEL.",
+                "type": "string", "enum": ["cel", "legacy"],
+            },
             "rule": {
                 "description": "A CEL expression over `object` that must be true.",
                 "type": "string", "minLength": 1, "maxLength": MAX_LENGTH,
@@ -66,6 +71,7 @@ pub(crate) fn policy_schema() -> Value {
 pub(super) struct PolicySpec {
     #[serde(rename = "match")]
     pub(super) about: Match,
+    pub(super) language: Language,
     pub(super) rule: String,
     pub(super) action: Action,
     pub(super) message: String,
@@ -92,9 +98,16 @@ pub(super) enum Action {
 pub(crate) fn wrong_rule(document: &Node) -> Option<Flaw> {
     let node = document.at("/spec/rule")?;
     let text = node.as_text()?;
-    let wrong = rule::read(text).err().or_else(|| invalid_literal(text))?;
+    let language = match document.at("/spec/language").and_then(Node::as_text) {
+        None | Some("legacy") => Language::Legacy,
+        Some(_) => Language::Cel,
+    };
+    let wrong = language.compile(text).err()?;
     let message = format!("spec.rule, character {}: {}", wrong.at + 1, wrong.message);
-    let hint = "docs/gitops/policies.md says what a rule may have";
+    let hint = match language == Language::Legacy && Language::Cel.compile(text).is_ok() {
+        true => "this is valid CEL: add `language: cel`",
+        false => "docs/gitops/policies.md says what a rule may have",
+    };
     let mut flaw = Flaw::at_value(Code::BadValue, node, message, hint);
     let is_plain = matches!(&node.content, Content::Scalar(scalar) if scalar.is_plain);
     let quote = u32::from(!is_plain);

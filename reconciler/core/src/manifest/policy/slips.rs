@@ -3,7 +3,8 @@
 use kelson_model::code::Code;
 use kelson_model::source::Fault;
 
-use super::constants::certain_error;
+use super::constants::{certain_error, invalid_literal};
+use super::language::Language;
 use super::rule;
 use super::schema::PolicySpec;
 use super::tokens::{Token, tokens};
@@ -24,7 +25,10 @@ pub(crate) fn slips(policy: &LoadedObject, kinds: &Kinds) -> Vec<Fault> {
             found.push(fault_at(policy, &at, Code::Unlikely, message, hint));
         }
     }
-    if let Some(why) = rule::read(&spec.rule).ok().as_ref().and_then(certain_error) {
+    if spec.language == Language::Legacy
+        && let Ok(rule) = rule::read(&spec.rule)
+        && let Some(why) = invalid_literal(&spec.rule).or_else(|| certain_error(&rule))
+    {
         let message = format!("part of this rule always fails: {why}");
         let hint = "correct it, or objects that reach it trigger the policy's action".to_owned();
         found.push(fault_at(
