@@ -83,6 +83,7 @@ pub(super) async fn follow(
         report_blocked(&port, LOCAL, message.to_owned()).await;
     }
     let notifier = Notifier::new(home.credentials.clone());
+    replay_history(&notifier, &member.state()).await;
     let (sender, receiver) = watch::channel(declarations(&member.state()));
     let measured = member.clone();
     let means = Means {
@@ -132,6 +133,18 @@ pub(super) async fn follow(
         () = record_told(&tenure, tellings) => {}
     }
     Ok(())
+}
+
+/// Shows the notifier what earlier leaders have delivered.
+async fn replay_history(notifier: &Notifier, state: &State) {
+    let (all, of_local) = (declarations(state), notifier.recipients_of(LOCAL).await);
+    for row in state.history.iter().filter(|row| row.number <= state.told) {
+        if let Some(declaration) = all.get(&row.source) {
+            notifier.replay(&declaration.spec.notify, row);
+        } else if row.source == LOCAL {
+            notifier.replay(&of_local, row);
+        }
+    }
 }
 
 /// Whether a `--repo` repository has synced and still owns objects.

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kelson_model::declared::Recipient;
@@ -24,7 +24,7 @@ use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
 use super::forge::{Dialect, Session};
-use super::pending::PendingCommits;
+use super::pending::Pending;
 use super::receiver::{Folder, Receiver};
 use super::undelivered::Undelivered::{self, Away, Unfit};
 use super::{command, webhook};
@@ -71,6 +71,7 @@ pub struct Notifier {
     credentials: PathBuf,
     inbox: mpsc::Sender<Notice>,
     sorting: AbortHandle,
+    pending: Mutex<Pending>,
 }
 
 impl Notifier {
@@ -87,6 +88,7 @@ impl Notifier {
             credentials,
             inbox,
             sorting,
+            pending: Mutex::default(),
         }
     }
 
@@ -103,16 +105,31 @@ impl Notifier {
         names.into_iter().map(recipient).collect()
     }
 
+    /// Replays an event that an earlier leader has delivered, to learn which commits are pending.
+    pub fn replay(&self, recipients: &[Recipient], happening: &Happening) {
+        self.record(recipients, happening);
+    }
+
+    fn record<'a>(
+        &self,
+        recipients: &'a [Recipient],
+        happening: &Happening,
+    ) -> Vec<(&'a Recipient, Vec<Revision>)> {
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.record(recipients, happening)
+    }
+
     /// Tells those of the recipients who want to hear of this outcome. It never waits or fails.
     /// `None`: nobody wants to.
     pub fn tell(&self, recipients: &[Recipient], happening: &Happening) -> Option<Telling> {
-        let wants = |it: &&Recipient| it.on.is_empty() || it.on.contains(&happening.outcome);
+        let interested = self.record(recipients, happening);
         let mut shared = None;
         let (under_way, telling) = mpsc::unbounded_channel();
-        for (at, recipient) in recipients.iter().filter(wants).enumerate() {
+        for (at, (recipient, superseded)) in interested.into_iter().enumerate() {
             let notice = Notice {
                 recipient: recipient.clone(),
                 happening: Arc::clone(shared.get_or_insert_with(|| Arc::new(happening.clone()))),
+                superseded,
                 told: Instant::now(),
                 is_settled: false,
                 under_way: under_way.clone(),
@@ -152,6 +169,8 @@ impl Drop for Notifier {
 struct Notice {
     recipient: Recipient,
     happening: Arc<Happening>,
+    /// The pending commits that will get no result because of it.
+    superseded: Vec<Revision>,
     told: Instant,
     /// Whether it has arrived, or it was said why not.
     is_settled: bool,
@@ -244,9 +263,8 @@ struct Courier {
 
 impl Courier {
     async fn run(mut self, mut notices: mpsc::Receiver<Notice>) {
-        let mut pending = PendingCommits::default();
         while let Some(mut notice) = notices.recv().await {
-            for commit in pending.record(&notice.happening) {
+            for commit in std::mem::take(&mut notice.superseded) {
                 if let Err(why) = self.insist(&notice, Some(&commit)).await {
                     let receiver = &notice.recipient.to;
                     tracing::warn!(receiver, %commit, %why, "cannot report a superseded commit");

@@ -1,46 +1,70 @@
-//! The commits that one receiver last saw as pending, and when they are superseded.
+//! The commits that receivers last saw as pending, and when they are superseded.
 
 use std::collections::BTreeMap;
 
+use kelson_model::declared::Recipient;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
 
-/// By source. Each has at most two: one that is rolling out, and one that is held.
-#[derive(Default)]
-pub(super) struct PendingCommits {
-    applied: BTreeMap<String, Revision>,
-    held: BTreeMap<String, Revision>,
+/// By source, then by receiver.
+#[derive(Debug, Default)]
+pub(super) struct Pending(BTreeMap<String, BTreeMap<String, Commits>>);
+
+/// At most two: one that is rolling out, and one that is held.
+#[derive(Debug, Default)]
+struct Commits {
+    applied: Option<Revision>,
+    held: Option<Revision>,
 }
 
-impl PendingCommits {
-    /// Records an event, and returns the commits that will get no result because of it.
-    pub(super) fn record(&mut self, event: &Happening) -> Vec<Revision> {
-        let (source, Self { applied, held }) = (&event.source, self);
+impl Pending {
+    /// Records an event. Returns the recipients that subscribe to it, each with the commits that
+    /// will get no result because of it.
+    pub(super) fn record<'a>(
+        &mut self,
+        recipients: &'a [Recipient],
+        event: &Happening,
+    ) -> Vec<(&'a Recipient, Vec<Revision>)> {
+        let receivers = self.0.entry(event.source.clone()).or_default();
+        receivers.retain(|name, _| recipients.iter().any(|it| it.to == *name));
+        let subscribed = recipients
+            .iter()
+            .filter(|it| it.on.is_empty() || it.on.contains(&event.outcome));
+        let all = subscribed
+            .map(|it| {
+                (
+                    it,
+                    receivers.entry(it.to.clone()).or_default().record(event),
+                )
+            })
+            .collect();
         if event.outcome == Outcome::Removed {
-            return applied
-                .remove(source)
-                .into_iter()
-                .chain(held.remove(source))
-                .collect();
+            self.0.remove(&event.source);
+        }
+        all
+    }
+}
+
+impl Commits {
+    fn record(&mut self, event: &Happening) -> Vec<Revision> {
+        let Self { applied, held } = self;
+        if event.outcome == Outcome::Removed {
+            return applied.take().into_iter().chain(held.take()).collect();
         }
         let Some(commit) = &event.revision else {
             return Vec::new();
         };
-        let settle = |commits: &mut BTreeMap<String, Revision>| {
-            if commits.get(source) == Some(commit) {
-                commits.remove(source);
-            }
-        };
+        let settle = |pending: &mut Option<Revision>| pending.take_if(|it| it == commit);
         let mut superseded = Vec::new();
         match event.outcome {
             Outcome::Applied => {
-                superseded.extend(applied.insert(source.clone(), commit.clone()));
-                superseded.extend(held.remove(source));
+                superseded.extend(applied.replace(commit.clone()));
+                superseded.extend(held.take());
             }
-            Outcome::Held => superseded.extend(held.insert(source.clone(), commit.clone())),
+            Outcome::Held => superseded.extend(held.replace(commit.clone())),
             Outcome::Refused => {
                 settle(applied);
-                superseded.extend(held.remove(source));
+                superseded.extend(held.take());
             }
             Outcome::Healthy | Outcome::Degraded => {
                 settle(applied);
@@ -53,7 +77,7 @@ impl PendingCommits {
             | Outcome::Lifted
             | Outcome::Removed => {}
         }
-        superseded.retain(|it| it != commit && Some(it) != applied.get(source));
+        superseded.retain(|it| it != commit && Some(it) != applied.as_ref());
         superseded.dedup();
         superseded
     }

@@ -176,3 +176,25 @@ async fn gitlab_cancels_the_deployment_with_its_commit() {
         "canceled"
     );
 }
+
+#[tokio::test]
+async fn gitlab_cancels_a_commit_that_an_earlier_leader_left_pending() {
+    for (history, is_pending) in [(&[Applied][..], true), (&[Applied, Healthy], false)] {
+        let (member, server) = told("gitlab", &[], &[]).await;
+        for outcome in history {
+            member
+                .notifier
+                .as_ref()
+                .unwrap()
+                .replay(&[to("forge")], &happening(1, *outcome));
+        }
+        let (mut event, next) = (happening(3, Applied), "b".repeat(40));
+        event.revision = next.parse().ok();
+        member.tell(&[to("forge")], &event);
+        let canceled = is_pending.then_some((COMMIT, "canceled"));
+        for (commit, state) in canceled.into_iter().chain([(next.as_str(), "pending")]) {
+            let line = format!("POST /projects/acme%2Fshop/statuses/{commit}");
+            assert_eq!(server.serve(&line, 201, json!({})).await["state"], state);
+        }
+    }
+}
