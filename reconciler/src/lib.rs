@@ -44,7 +44,7 @@ pub use dry_run::checker::ManifestChecker;
 pub use dry_run::error::PlanError;
 pub use dry_run::namespace_scope::NamespaceScope;
 pub use dry_run::offline::{plan_source, validation};
-pub use dry_run::overlays::{NoOverlay, check_tree, overlay_of};
+pub use dry_run::overlays::{NoOverlay, check_tree, extension_warnings, overlay_of};
 pub use dry_run::planner::{Draft, PlanOptions, Planner};
 pub use dry_run::prediction::{Components, Foretold, check_source};
 pub use dry_run::report::PlanReport;

@@ -87,6 +87,17 @@ pub fn check_tree(
     Ok((all, plain.kinds))
 }
 
+/// The warnings of [`check_tree`] about manifests that are skipped because of their extension.
+///
+/// # Errors
+/// When the source as a whole cannot be read.
+pub fn extension_warnings(source: &dyn ManifestSource) -> Result<Vec<Fault>, SourceError> {
+    Ok(crate::source::skipped_manifests(
+        source,
+        &source.files()?.folder,
+    ))
+}
+
 /// Adds the faults of one more overlay. One that is told already, as that of a base is, only gets
 /// the further places.
 fn joined(mut told: Vec<Fault>, more: Vec<Fault>) -> Vec<Fault> {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_reconciler::{Components, check_tree};
+use kelson_model::view::FrameworkRow;
+use kelson_reconciler::{Components, check_tree, extension_warnings};
+use serde_json::json;
 
 use crate::support::*;
 
@@ -14,7 +16,15 @@ fn assert_warns(files: &[(&str, &str)], fragments: &[&str]) {
         Repo::with(files),
         Arc::new(NoComponents) as Arc<dyn Components>,
     );
-    let (found, _) = check_tree(&repo.tree(), frameworks(), &components).unwrap();
+    let mut rows = frameworks();
+    let description = json!({"name": "batch", "version": "1", "kinds": [{"kind": "Job",
+        "schema": {"type": "object", "properties": {"after": {"type": "array"}}}, "templates": []}]});
+    rows.push(FrameworkRow {
+        built_in: true,
+        description: Some(serde_json::from_value(description).unwrap()),
+        ..FrameworkRow::new(&key("Framework", "default", "batch"))
+    });
+    let (found, _) = check_tree(&repo.tree(), rows, &components).unwrap();
     assert_eq!(found.errors, []);
     assert_eq!(found.warnings.len(), fragments.len(), "{found:#?}");
     for (it, fragment) in found.warnings.iter().zip(fragments) {
@@ -32,7 +42,7 @@ fn patching(merge: &str) -> String {
 
 #[test]
 fn remove_outside_a_list_is_rejected() {
-    for merge in ["$remove: true", "spec: {run: {env: {$remove: true}}}"] {
+    for merge in ["$remove: true", "spec: {run: {$remove: true}}"] {
         let mut repo = Repo::with(&[("web.yaml", &service("web")), ("o.yaml", &patching(merge))]);
         assert!(
             only_fault(&repo.load(Some("o")), Code::BadOverlay)
@@ -46,10 +56,8 @@ fn remove_outside_a_list_is_rejected() {
 fn a_patch_key_without_a_value_is_reported_and_an_explicit_null_is_not() {
     for (value, warnings) in [("", &["`instances` has no value"][..]), ("null", &[])] {
         let overlay = patching(&format!("spec:\n      instances: {value}"));
-        assert_warns(
-            &[("web.yaml", &service("web")), ("o.yaml", &overlay)],
-            warnings,
-        );
+        let web = document("Service", "web", "instances: 2\nrun: {command: web}");
+        assert_warns(&[("web.yaml", &web), ("o.yaml", &overlay)], warnings);
     }
 }
 
@@ -130,6 +138,12 @@ fn manifests_with_other_extensions_are_reported_unless_ignored() {
         ("package.json", "{}"),
     ];
     assert_warns(&files, &["A.YAML", "b.json", "c.yaml.txt"]);
+    assert_eq!(
+        extension_warnings(&Repo::with(&files).tree())
+            .unwrap()
+            .len(),
+        3
+    );
 }
 
 #[test]
@@ -147,4 +161,41 @@ fn a_configuration_file_gets_one_error_whose_hint_works() {
     );
     repo.write(".kelsonignore", "a.yaml\n");
     assert_eq!(good(&repo.load(None)), ["default/web"]);
+}
+
+#[test]
+fn a_removal_is_reported_only_if_it_affects_no_target() {
+    let debug = document("Service", "debug", "run: {command: a, env: {DEBUG: x}}");
+    let both = format!("{}\n---\n{debug}", service("web"));
+    for (merge, warnings) in [
+        ("spec: {run: {env: {DEBUG: null}}}", &[][..]),
+        (
+            "spec: {run: {env: {DEBGU: null}}}",
+            &["no target has `DEBGU`"],
+        ),
+        (
+            "spec: {ports: [{name: a, prot: null}]}",
+            &["no target has `prot`"],
+        ),
+        ("$remove: false", &["no effect"]),
+        ("metadata: {labels: {$remove: true}}", &["no effect"]),
+    ] {
+        assert_warns(
+            &[("web.yaml", &both), ("o.yaml", &patching(merge))],
+            warnings,
+        );
+    }
+}
+
+#[test]
+fn a_typo_in_the_dependencies_of_a_job_is_reported() {
+    let extract = document("Job", "extract", "after: []");
+    for (parent, warnings) in [
+        ("Job/extarct", &["extract?"][..]),
+        ("CronJob/extract", &["extract?"]),
+        ("Job/extract", &[]),
+    ] {
+        let load = document("Job", "load", &format!("after: [{{workload: {parent}}}]"));
+        assert_warns(&[("a.yaml", &extract), ("b.yaml", &load)], warnings);
+    }
 }

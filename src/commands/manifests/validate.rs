@@ -42,7 +42,11 @@ pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
             &Default::default(),
             of_overlay(Some(overlay)),
         )?;
-        Ok((validation(&checked.desired), checked.kinds))
+        let mut found = validation(&checked.desired);
+        found
+            .warnings
+            .extend(kelson_reconciler::extension_warnings(source.as_ref())?);
+        Ok((found, checked.kinds))
     };
     let (mut validation, kinds) = check()?;
     if arguments.fix && !validation.valid {

@@ -15,7 +15,7 @@ use crate::manifest::schema::kinds::Kinds;
 /// Most unresolved references that are compared with all objects.
 const MAX_COMPARED: usize = 100;
 
-/// The warnings about `dependsOn`, and about `with` and `without` in placement rules.
+/// The warnings about `dependsOn`, a Job's `after`, and `with` and `without` in placement rules.
 pub(super) fn misspelt_references(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
     let all = loaded.objects.iter().flat_map(|object| {
         let own = references(object, kinds).into_iter();
@@ -64,6 +64,15 @@ fn references(object: &LoadedObject, kinds: &Kinds) -> Vec<(String, ObjectKey)> 
             format!("/metadata/lifecycle/dependsOn/{index}"),
             dependency.key(own),
         ));
+    }
+    if kinds.framework_of(&own.kind) == Some("batch")
+        && let Some(Value::Array(after)) = object.desired.spec.pointer("/after")
+    {
+        found.extend(after.iter().enumerate().filter_map(|(index, parent)| {
+            let (kind, name) = parent.get("workload")?.as_str()?.split_once('/')?;
+            let key = ObjectKey::new(kind, own.namespace.clone(), name);
+            Some((format!("/spec/after/{index}/workload"), key))
+        }));
     }
     let has_affinity = object.desired.spec.text().contains("\"with");
     let Some(kind) = kinds.get(&own.kind).filter(|_| has_affinity) else {

@@ -157,17 +157,25 @@ impl Laying<'_, '_> {
         self.bases.warn(overlay, warnings);
         let mut faults = Vec::new();
         for image in items(document.at("/spec/images")) {
-            if !self.patch(&mut laid, None, image)? && self.left_out.is_empty() {
+            if self.patch(&mut laid, None, image)?.is_none() && self.left_out.is_empty() {
                 let message = "no object of the bases has this image".to_owned();
                 let hint = "name it without tag and digest, as a field called image has it; \
                             a version that stands elsewhere is a variable";
                 faults.extend(tell(wrong(image, message, hint)));
             }
         }
-        for patch in items(document.at("/spec/patches")) {
+        for (index, patch) in items(document.at("/spec/patches")).iter().enumerate() {
             let target = patch.at("/target").unwrap_or(patch);
-            let is_matched = self.patch(&mut laid, Some(target), patch)?;
-            if !is_matched && self.left_out.is_empty() {
+            let removed = self.patch(&mut laid, Some(target), patch)?;
+            if let Some(removed) = &removed
+                && let Some(merge) = written.at(&format!("/spec/patches/{index}/merge"))
+                && self.left_out.is_empty()
+            {
+                let mut warnings = Vec::new();
+                patch::idle_removals(merge, removed, &mut warnings);
+                self.bases.warn(overlay, warnings);
+            }
+            if removed.is_none() && self.left_out.is_empty() {
                 let message = "this patch matches no object of the bases".to_owned();
                 let hint = "name it as its base does, before the overlay's namespace and labels";
                 faults.extend(tell(wrong(target, message, hint)));
@@ -290,25 +298,27 @@ impl Laying<'_, '_> {
         Ok(None)
     }
 
-    /// Carries out a patch on the documents of its target, or on all, or an item of `images`; says
-    /// whether it has matched any.
+    /// Carries out a patch on the documents of its target, or on all, or an item of `images`.
+    /// Returns the keys that it has removed, or `None` if it has matched no document.
     fn patch(
         &mut self,
         laid: &mut [Laid],
         target: Option<&Node>,
         patch: &Node,
-    ) -> Result<bool, Vec<Fault>> {
+    ) -> Result<Option<BTreeSet<String>>, Vec<Fault>> {
         let (step, marks) = self.next_step();
         let (mut is_any, work) = (!marks.is_empty(), weight(patch));
+        let mut all_removed = BTreeSet::from_iter(marks);
         // Nobody asks whether namespace and labels have matched.
         let is_marked = target.is_some() || patch.get("merge").is_none();
         for base in laid {
             let (before, mut is_matched) = (self.budget.0, false);
+            let mut removed = BTreeSet::new();
             for document in &mut base.documents {
                 let mut done = self.budget.pay(1 + patch::breadth(document) / 16, patch);
                 if done.is_ok() && target.is_none_or(|it| patch::is_target(it, document)) {
                     done = self
-                        .change(document, patch, work)
+                        .change(document, patch, work, &mut removed)
                         .map(|it| is_matched |= it);
                 }
                 if let Err(flaw) = done {
@@ -319,19 +329,28 @@ impl Laying<'_, '_> {
             base.work += self.budget.0 - before;
             if is_matched && is_marked {
                 base.marks.push((step, String::new()));
+                base.marks
+                    .extend(removed.iter().map(|key| (step, key.clone())));
             }
             is_any |= is_matched;
+            all_removed.append(&mut removed);
         }
-        Ok(is_any)
+        Ok(is_any.then_some(all_removed))
     }
 
-    fn change(&mut self, document: &mut Node, patch: &Node, work: usize) -> Result<bool, Flaw> {
+    fn change(
+        &mut self,
+        document: &mut Node,
+        patch: &Node,
+        work: usize,
+        removed: &mut BTreeSet<String>,
+    ) -> Result<bool, Flaw> {
         self.budget.pay(work + weight(document) / 16, patch)?;
         match (patch.at("/merge"), patch.at("/json")) {
             (None, None) => return image::replace(document, patch, &mut self.budget),
             // What is no mapping is told as that, in its own file.
             _ if document.as_mapping().is_none() => {}
-            (Some(part), _) => patch::merge(document, part, &mut self.budget)?,
+            (Some(part), _) => patch::merge(document, part, removed, &mut self.budget)?,
             (None, Some(operations)) => patch::json(document, operations, &mut self.budget)?,
         }
         Ok(true)

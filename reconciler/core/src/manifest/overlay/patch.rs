@@ -1,5 +1,7 @@
 //! Patches: which documents they are for, and what they do to one.
 
+use std::collections::BTreeSet;
+
 use kelson_model::code::Code;
 
 use super::declaration::items;
@@ -52,24 +54,43 @@ pub(super) fn is_target(target: &Node, document: &Node) -> bool {
     fields.into_iter().all(is_so) && labels.unwrap_or_default().iter().all(has)
 }
 
-/// Lays a part of a document over it. What is added stands where the patch does.
-pub(super) fn merge(node: &mut Node, patch: &Node, budget: &mut Budget) -> Result<(), Flaw> {
+/// Lays a part of a document over it. What is added stands where the patch does. `removed`
+/// collects the keys that a `null` has removed.
+pub(super) fn merge(
+    node: &mut Node,
+    patch: &Node,
+    removed: &mut BTreeSet<String>,
+    budget: &mut Budget,
+) -> Result<(), Flaw> {
     match (&mut node.content, &patch.content) {
         (Content::Mapping(entries), Content::Mapping(changes)) => {
             budget.pay(entries.len() * changes.len() / 16, patch)?;
+            let is_empty = entries.is_empty();
             for change in changes {
                 if change.key == REMOVE {
+                    // Ignoring it is wrong only if something would stay that is meant to go.
+                    if is_empty
+                        || means(&change.value, Meaning::Bool(false))
+                        || means(&change.value, Meaning::Null)
+                    {
+                        continue;
+                    }
                     let message =
                         format!("{REMOVE} applies only to a list item with a name or path");
                     let hint = "set a field to null to remove it; to omit an object, leave its file out of `bases`";
                     return Err(Flaw::at_key(Code::BadOverlay, patch, change, message, hint));
                 } else if means(&change.value, Meaning::Null) {
-                    entries.retain(|entry| entry.key != change.key);
+                    removed.extend(
+                        entries
+                            .extract_if(.., |it| it.key == change.key)
+                            .map(|it| it.key),
+                    );
                 } else if let Some(entry) = entries.iter_mut().find(|it| it.key == change.key) {
                     let aligned = align_env(entry, &change.value, budget)?;
                     merge(
                         &mut entry.value,
                         aligned.as_ref().unwrap_or(&change.value),
+                        removed,
                         budget,
                     )?;
                 } else {
@@ -87,7 +108,7 @@ pub(super) fn merge(node: &mut Node, patch: &Node, budget: &mut Budget) -> Resul
         {
             for change in changes {
                 budget.pay(own.len(), change)?;
-                merge_item(own, change, key, budget)?;
+                merge_item(own, change, key, removed, budget)?;
             }
         }
         (_, Content::Scalar(_) | Content::Sequence(_) | Content::Mapping(_)) => {
@@ -141,6 +162,38 @@ pub(super) fn implicit_nulls(patch: &Node, warnings: &mut Vec<Flaw>) {
     }
 }
 
+/// Warns of removals that had no effect on any target, given the keys that were removed.
+pub(super) fn idle_removals(patch: &Node, removed: &BTreeSet<String>, warnings: &mut Vec<Flaw>) {
+    let list = items(Some(patch));
+    if key_of(&[], list).is_some() {
+        for item in list.iter().filter(|it| it.get(REMOVE).is_none()) {
+            idle_removals(item, removed, warnings);
+        }
+    }
+    for entry in patch.as_mapping().unwrap_or_default() {
+        let is_written = matches!(&entry.value.content, Content::Scalar(it) if !it.text.is_empty());
+        if entry.key == REMOVE {
+            let message = format!("{REMOVE} has no effect outside a list item");
+            warnings.push(Flaw::at_key(
+                Code::Unlikely,
+                patch,
+                entry,
+                message,
+                "delete it",
+            ));
+        } else if is_written && means(&entry.value, Meaning::Null) && !removed.contains(&entry.key)
+        {
+            let message = format!(
+                "no target has `{}`, so this null removes nothing",
+                cut(&entry.key)
+            );
+            let hint = "correct the key or delete it; a patch does not see defaults";
+            warnings.push(Flaw::at_key(Code::Unlikely, patch, entry, message, hint));
+        }
+        idle_removals(&entry.value, removed, warnings);
+    }
+}
+
 /// What a patch comes to where there was nothing.
 fn added(patch: &Node, budget: &mut Budget) -> Result<Node, Flaw> {
     let content = match &patch.content {
@@ -151,7 +204,7 @@ fn added(patch: &Node, budget: &mut Budget) -> Result<Node, Flaw> {
         Content::Scalar(_) | Content::Sequence(_) => return Ok(patch.clone()),
     };
     let mut node = Node { content, ..*patch };
-    merge(&mut node, patch, budget)?;
+    merge(&mut node, patch, &mut BTreeSet::new(), budget)?;
     Ok(node)
 }
 
@@ -170,6 +223,7 @@ fn merge_item(
     own: &mut Vec<Node>,
     change: &Node,
     key: &str,
+    removed: &mut BTreeSet<String>,
     budget: &mut Budget,
 ) -> Result<(), Flaw> {
     let is_it = |item: &Node| name(item, key) == name(change, key);
@@ -180,7 +234,7 @@ fn merge_item(
             return Err(wrong(removal, message, "write true, or leave it out"));
         }
         (Some(_), Some(_)) => own.retain(|item| !is_it(item)),
-        (Some(item), None) => merge(item, change, budget)?,
+        (Some(item), None) => merge(item, change, removed, budget)?,
         (None, None) => own.push(added(change, budget)?),
         (None, Some(_)) => {
             let name = cut(name(change, key).unwrap_or_default());

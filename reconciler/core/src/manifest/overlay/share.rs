@@ -8,8 +8,8 @@ use super::layers::Layers;
 use crate::manifest::loading::commit::{LoadedObject, ManifestFile};
 use crate::manifest::loading::file::Outcome;
 
-/// What a base was good for at one step of the laying: the variable that it names, or, without a
-/// name, the patch or image that it matches.
+/// What a base was good for at one step of the laying: the variable that it names, the key that
+/// a patch removes from it, or, without a name, the patch or image that it matches.
 pub(crate) type Mark = (usize, String);
 
 /// Those of the files on the desk, and of bases outside the listing.
