@@ -5,6 +5,7 @@ mod fixing;
 mod golden;
 mod history;
 mod imposed;
+mod links;
 mod loading;
 mod namespaces;
 mod planning;

@@ -8,7 +8,7 @@ use kelson_reconciler_core::manifest::{
 };
 
 use super::desired::{manifest, tree_fault};
-use crate::source::{Listing, ManifestSource, SourceError, TreeFile};
+use crate::source::{Listing, ManifestSource, SourceError, TreeFault, TreeFile};
 
 /// Finds and reads bases for one load.
 pub(crate) struct Bases<'a> {
@@ -16,6 +16,8 @@ pub(crate) struct Bases<'a> {
     listing: &'a Listing,
     /// The manifests of folders outside the listing.
     outside: BTreeMap<Arc<str>, TreeFile>,
+    /// The linked directories in the listing and in bases outside it, by path.
+    pub(crate) links: BTreeMap<Arc<str>, TreeFault>,
     /// What the source has refused.
     pub(crate) errors: Vec<SourceError>,
 }
@@ -26,6 +28,7 @@ impl<'a> Bases<'a> {
             source,
             listing,
             outside: BTreeMap::new(),
+            links: links_of(listing).collect(),
             errors: Vec::new(),
         }
     }
@@ -45,9 +48,11 @@ impl<'a> Bases<'a> {
             let files = listing.files.iter().cloned();
             let files = files.map(|file| (Arc::clone(&file.path), file));
             self.outside.extend(files);
+            self.links.extend(links_of(&listing));
+            let errors = listing.faults.iter().filter(|it| !it.is_linked_directory());
             return Ok(Folder {
                 files: listing.files.iter().map(manifest).collect(),
-                faults: listing.faults.iter().map(tree_fault).collect(),
+                faults: errors.map(tree_fault).collect(),
             });
         }
         let blob = match self.source.blob_ids(&[path])?.pop().flatten() {
@@ -62,10 +67,19 @@ impl<'a> Bases<'a> {
     }
 }
 
+fn links_of(listing: &Listing) -> impl Iterator<Item = (Arc<str>, TreeFault)> {
+    let links = listing.faults.iter().filter(|it| it.is_linked_directory());
+    links.map(|it| (Arc::clone(&it.path), it.clone()))
+}
+
 impl Tree for Bases<'_> {
     fn is_listed(&self, path: &str) -> bool {
         // A listing with faults may have been cut short anywhere.
-        let is_whole = self.listing.faults.is_empty();
+        let is_whole = self
+            .listing
+            .faults
+            .iter()
+            .all(TreeFault::is_linked_directory);
         is_whole && is_within(path, &self.listing.folder) && self.listing.has_any_at(path)
     }
 

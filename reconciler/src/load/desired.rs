@@ -18,6 +18,7 @@ use kelson_reconciler_core::manifest::{
 
 use super::bases::Bases;
 use super::framework_validation::Judging;
+use super::links::read_links;
 use super::parallel::side_by_side;
 use super::referenced_files::ReferencedFiles;
 use super::secrets::check_secrets;
@@ -72,6 +73,7 @@ struct Terms {
 struct Checked {
     loaded: Loaded,
     warnings: Vec<Fault>,
+    links: Vec<TreeFault>,
     /// The digests of the files that they name, by path.
     pinned: BTreeMap<String, Digest>,
     terms: Terms,
@@ -200,9 +202,13 @@ impl Loader {
         let may_rest = |key: &ObjectKey| !self.policies.has_objected(key);
         let may_rest = self.terms.layout.is_some().then_some(may_rest);
         let is_there = |path: &str| checked.pinned.contains_key(path);
-        let loaded = self
+        let mut loaded = self
             .shelf
             .complete(checked.loaded, kinds, may_rest, is_there);
+        loaded.links = read_links(source, &checked.links);
+        checked
+            .warnings
+            .extend(checked.links.iter().map(tree_fault));
         self.judging.passed = loaded.objects.clone();
         Ok(Desired {
             revision: source.revision(),
@@ -295,6 +301,7 @@ impl Loader {
         Ok(Checked {
             loaded,
             warnings,
+            links: bases.links.into_values().collect(),
             pinned,
             terms,
         })
@@ -422,7 +429,10 @@ pub(crate) fn tree_fault(fault: &TreeFault) -> Fault {
         line,
         column,
         ..Fault::of_file(
-            Code::UnreadableFile,
+            match fault.is_linked_directory() {
+                true => Code::Unlikely,
+                false => Code::UnreadableFile,
+            },
             &*fault.path,
             fault.cause.to_string(),
             fault.cause.hint(),

@@ -4,6 +4,7 @@ pub(crate) mod bases;
 pub(crate) mod desired;
 pub(crate) mod framework_validation;
 pub(crate) mod kinds;
+mod links;
 pub(crate) mod parallel;
 mod referenced_files;
 pub(crate) mod secrets;

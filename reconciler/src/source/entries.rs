@@ -100,14 +100,17 @@ pub(super) fn drop_harmless_links(
     faults: &mut Vec<TreeFault>,
 ) {
     let mut budget = limits.entries;
-    faults.retain(|fault| {
-        if fault.cause != FaultCause::LinkedDirectory || budget == 0 {
+    faults.retain_mut(|fault| {
+        if !fault.is_linked_directory() || budget == 0 {
             return true;
         }
         match resolve(tree, &fault.path, &mut budget) {
             Some((_, false)) => false,
             Some((target, true)) => {
                 let paths = paths_below(tree, &target, &mut budget).ok().flatten();
+                fault.cause = FaultCause::LinkedDirectory {
+                    target: Some(target),
+                };
                 paths.is_none_or(|all| all.iter().any(|it| is_manifest_name(it.as_bytes())))
             }
             // The target is unknown. In a dedicated manifest directory, go by the link's name.

@@ -43,6 +43,13 @@ pub struct TreeFault {
     pub cause: FaultCause,
 }
 
+impl TreeFault {
+    /// Whether it is a link to a directory, which is a warning and not an error.
+    pub fn is_linked_directory(&self) -> bool {
+        matches!(self.cause, FaultCause::LinkedDirectory { .. })
+    }
+}
+
 /// Says why something in a listing cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FaultCause {
@@ -51,7 +58,10 @@ pub enum FaultCause {
     Symlink,
     /// A symbolic link to a directory that may hold manifests.
     #[error("it is a symbolic link, which is not followed: manifests behind it are not read")]
-    LinkedDirectory,
+    LinkedDirectory {
+        /// From the repository root, if the link resolves within the repository.
+        target: Option<String>,
+    },
     /// Another repository.
     #[error(
         "it is another git repository, of which this one knows a commit at most: its manifests are not in here"
@@ -129,7 +139,7 @@ impl FaultCause {
         match self {
             Self::BadIgnoreFile { line, column, .. } => (*line, *column),
             Self::Symlink
-            | Self::LinkedDirectory
+            | Self::LinkedDirectory { .. }
             | Self::OtherRepository
             | Self::NotAFile
             | Self::NameNotUtf8
@@ -148,7 +158,7 @@ impl FaultCause {
     pub fn hint(&self) -> &'static str {
         match self {
             Self::Symlink => "commit the file itself, or name the link in .kelsonignore",
-            Self::LinkedDirectory => {
+            Self::LinkedDirectory { .. } => {
                 "move the directory here, use it as an overlay's base, or list the link in .kelsonignore"
             }
             Self::OtherRepository => {

@@ -27,7 +27,7 @@ pub(super) fn link_fault(path: &str, stack: &IgnoreStack) -> Option<FaultCause> 
     if is_manifest_name(path.as_bytes()) || path == USUAL_FOLDER {
         return Some(FaultCause::Symlink);
     }
-    (!stack.ignores(path, true)).then_some(FaultCause::LinkedDirectory)
+    (!stack.ignores(path, true)).then_some(FaultCause::LinkedDirectory { target: None })
 }
 
 /// Tells whether a folder is skipped by its name.

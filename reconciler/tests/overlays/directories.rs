@@ -67,7 +67,7 @@ fn a_directory_with_a_link_or_too_many_files_is_rejected() {
 }
 
 #[test]
-fn a_link_is_an_error_once_manifests_are_behind_it() {
+fn a_link_is_a_warning_once_manifests_are_behind_it() {
     let mut repo = Repo::with(&[("kelson/a.yaml", &service("a")), ("shared/README", "")]);
     symlink("shared", repo.path().join("hop")).unwrap();
     symlink("../hop", repo.path().join("kelson/apps")).unwrap();
@@ -79,22 +79,27 @@ fn a_link_is_an_error_once_manifests_are_behind_it() {
     assert_eq!(cached().faults, []);
     repo.write("shared/deep/web.yaml", &service("web"));
     for desired in [repo.load(None), repo.commit(None)] {
-        assert_eq!(
-            only_fault(&desired, Code::UnreadableFile).file,
-            "kelson/apps"
-        );
+        assert_warns_of_link(&desired);
     }
     assert_eq!(cached().faults.len(), 1);
     repo.write("kelson/.kelsonignore", "apps/\n");
-    good(&repo.commit(None));
+    assert_eq!(repo.commit(None).warnings, []);
 }
 
 #[test]
-fn a_link_that_cannot_be_resolved_is_an_error() {
+fn a_link_that_cannot_be_resolved_is_a_warning() {
     for target in ["apps", "missing", "../../outside"] {
         let mut repo = Repo::with(&[("kelson/a.yaml", &service("a"))]);
         symlink(target, repo.path().join("kelson/apps")).unwrap();
-        only_fault(&repo.load(None), Code::UnreadableFile);
-        only_fault(&repo.commit(None), Code::UnreadableFile);
+        assert_warns_of_link(&repo.load(None));
+        assert_warns_of_link(&repo.commit(None));
     }
+}
+
+#[track_caller]
+fn assert_warns_of_link(desired: &kelson_reconciler::Desired) {
+    assert_eq!(good(desired), ["default/a"]);
+    assert_eq!(desired.warnings[0].file, "kelson/apps");
+    assert!(!desired.warnings[0].keeps_back());
+    assert_eq!(desired.loaded.links.len(), 1);
 }

@@ -39,6 +39,7 @@ pub use loading::commit::{
 pub use loading::directories::Directory;
 pub use loading::file::Outcome;
 pub use loading::file_cache::Shelf;
+pub use loading::links::Link;
 pub use loading::objects::Objects;
 pub(crate) use loading::objects::changed_keys;
 pub use loading::pending_kinds::Waiting;

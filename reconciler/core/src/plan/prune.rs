@@ -75,6 +75,13 @@ pub(super) fn prune(
     let staying = lost.into_iter().filter(|it| undecided.contains(&it.key));
     let in_doubt = doubts(staying, loaded, observed, plan);
     put_off(&in_doubt, Why::WaitsForOthers, plan);
+    if let Some(message) = behind_a_link(loaded, &unwanted) {
+        let kept = unwanted
+            .iter()
+            .map(|live| line(&live.key, Why::FaultsElsewhere, message.as_str()));
+        plan.report.extend(kept);
+        return;
+    }
     let mut going: Vec<&ObservedObject> = Vec::new();
     let mut asking: Vec<&ObservedObject> = Vec::new();
     let (rights, mut free) = (rights_of(context.source, observed), compared.free);
@@ -174,6 +181,17 @@ fn is_handled_by(object: &ObjectKey, framework: &ObjectKey, kinds: Option<&Kinds
         (!is_built_in).then_some(name)
     });
     handles == Some(framework.name.as_str())
+}
+
+/// Why nothing is pruned, if a symbolic link hides the manifest of an object.
+fn behind_a_link(loaded: &Loaded, unwanted: &[&ObservedObject]) -> Option<String> {
+    loaded.links.iter().find_map(|link| {
+        let mut prunable = unwanted.iter().filter(|it| it.lifecycle.prune != PrunePolicy::Never);
+        let (key, path) = (&prunable.find(|live| link.hides(live))?.key, &link.path);
+        Some(format!(
+            "nothing is pruned while {key} is behind the symbolic link {path}, which is not followed: replace the link, or list it in .kelsonignore"
+        ))
+    })
 }
 
 /// Nothing goes while any file of the source has a fault.

@@ -115,6 +115,8 @@ pub struct Loaded {
     pub faults: Vec<Fault>,
     /// Files with a fault: none of their objects is in `objects`.
     pub bad_files: BTreeSet<String>,
+    /// The symbolic links to directories that were not followed.
+    pub links: Vec<super::links::Link>,
     /// How many files were looked at.
     pub files: usize,
     /// All frameworks of the commit as they were read, those of bad files among them.

@@ -5,6 +5,7 @@ pub(crate) mod directories;
 pub(crate) mod file;
 pub(crate) mod file_cache;
 mod invalid_hooks;
+pub(crate) mod links;
 pub(crate) mod objects;
 pub(crate) mod pending_kinds;
 pub(crate) mod referenced_files;

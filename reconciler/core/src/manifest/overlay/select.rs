@@ -102,11 +102,12 @@ impl Overlays {
         tree: &mut dyn Tree,
     ) -> Loaded {
         self.layout = None;
+        let errors = Vec::from_iter(unlisted.iter().filter(|it| it.keeps_back()).cloned());
         let before = std::mem::take(&mut shelf.shares);
         let files = shelf.cache.files(kinds);
         let Files { outcomes, checker } = files;
         let Some(checker) = checker else {
-            return refused(unlisted.to_vec());
+            return refused(errors);
         };
         let overlays = outcomes.values().filter_map(|it| it.overlay.as_ref());
         let overlays: Vec<&Arc<Overlay>> = overlays.collect();
@@ -144,12 +145,12 @@ impl Overlays {
                     bases.share(file).outcomes = vec![(Arc::clone(&none), Arc::clone(outcome))];
                 }
                 let mut loaded = gather(plain.map(|(_, outcome)| &**outcome));
-                loaded.refuse(unlisted.to_vec());
+                loaded.refuse(errors);
                 loaded
             }
             None => {
                 let mut loaded = refused(claims.doubts.into_iter().map(holding_all).collect());
-                loaded.refuse(unlisted.to_vec());
+                loaded.refuse(errors);
                 loaded
             }
         };
@@ -180,8 +181,13 @@ impl Overlays {
         for fault in unread.chain(unlisted) {
             let place = fault.file.trim_end_matches(".kelsonignore");
             let below: Vec<_> = missing.iter().filter(|it| it.starts_with(place)).collect();
-            if !below.is_empty() || place.to_lowercase().contains("overlay") {
-                hidden.push(fault.clone());
+            if !below.is_empty() || fault.keeps_back() && place.to_lowercase().contains("overlay") {
+                // A linked directory is only a warning, unless it has replaced a known overlay.
+                let code = Code::UnreadableFile.into();
+                hidden.push(Fault {
+                    code,
+                    ..fault.clone()
+                });
             }
             self.known.extend(below.into_iter().cloned());
         }
