@@ -2,11 +2,8 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use std::collections::BTreeSet;
-
 use kelson_model::id::AgentId;
-use kelson_model::quantity::Millis;
-use kelson_model::request::{DrainAgent, Request, ResumeAgent};
+use kelson_model::request::{DrainAgent, Request};
 use kelson_sim::object;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -17,15 +14,18 @@ const WEB: &str = "Service/web";
 const KINDS: [&str; 3] = [WEB, "Daemon/logs", "Stateful/db"];
 
 /// A task that cannot run beside its predecessor.
-fn task(cpus: u64) -> Value {
+pub(crate) fn task(cpus: u64) -> Value {
     json!({"run": {"command": "serve"}, "resources": {"cpus": cpus},
         "ports": [{"name": "http", "port": 8080}]})
 }
 
-fn manifest(name: &str, count: u64, mut task: Value) -> Value {
+pub(crate) fn manifest(name: &str, count: u64, mut task: Value) -> Value {
     if name == "Stateful/db" {
         (task["name"], task["group"]) = (json!("server"), json!("db"));
         return json!({"groups": [{"name": "db", "count": count}], "tasks": [task]});
+    }
+    if name.starts_with("CronJob/") {
+        (task["schedule"], task["concurrency"]) = (json!("* * * * *"), json!("replace"));
     }
     if name == WEB {
         task["instances"] = count.into();
@@ -34,12 +34,12 @@ fn manifest(name: &str, count: u64, mut task: Value) -> Value {
     task
 }
 
-fn deploy(world: &mut World, name: &str, spec: &Value) {
+pub(crate) fn deploy(world: &mut World, name: &str, spec: &Value) {
     world.commit(&[(name, spec)]);
     (0..6).for_each(|_| world.wait(6));
 }
 
-fn drain(world: &mut World, agent: AgentId) {
+pub(crate) fn drain(world: &mut World, agent: AgentId) {
     let drain = DrainAgent {
         agent,
         reason: String::new(),
@@ -51,8 +51,7 @@ fn drain(world: &mut World, agent: AgentId) {
 #[test]
 fn a_task_keeps_running_until_its_successor_fits() {
     for name in KINDS {
-        // A restore moves the retry timer, so a restore in every round would never come to rest.
-        for way in [Way::Warm, Way::Lost] {
+        for way in [Way::Warm, Way::Restored, Way::Lost] {
             let world = &mut World::new(way, 1);
             world.commit(&[("Job/other", &json!({"resources": {"cpus": 2}}))]);
             deploy(world, name, &manifest(name, 1, task(1)));
@@ -122,93 +121,27 @@ fn a_successor_may_need_preemption_or_avoid_its_own_workload() {
     }
 }
 
-/// Runs 40 s and returns the fewest slots that had a live task.
-fn fewest_up(world: &mut World, name: &str) -> usize {
-    let mut fewest = usize::MAX;
-    for _ in 0..40 {
-        world.turns();
-        world.cluster.tend();
-        let tasks = world
-            .cluster
-            .state
-            .tasks
-            .iter()
-            .filter(|it| *it.object() == key(name));
-        let up = tasks.filter(|it| it.is_ready() && it.stop().is_none());
-        fewest = fewest.min(up.map(|it| it.slot()).collect::<BTreeSet<_>>().len());
-        world.cluster.agents_obey();
-        world.cluster.pass(Millis(1000));
-    }
-    fewest
-}
-
 #[test]
-fn random_updates_and_drains_keep_the_budget_and_leave_no_slot_down() {
-    for seed in 0..90_u64 {
-        let mut state = seed;
-        let mut below = |bound: u64| {
-            state = state
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            (state >> 33) % bound
-        };
-        let name = KINDS[usize::try_from(seed % 3).unwrap()];
-        let (is_daemon, has_port) = (name == "Daemon/logs", below(2) == 0);
-        let budget = if name == "Stateful/db" {
-            1
-        } else {
-            1 + below(2)
-        };
-        let (count, surge) = (1 + below(3), below(2));
-        let version = |cpus| {
-            let mut task = task(cpus);
-            if !has_port {
-                task["ports"] = json!([]);
-            }
-            let mut spec = manifest(name, count, task);
-            if name != "Stateful/db" {
-                spec["update"] = json!({"maxUnavailable": budget, "maxSurge": surge});
-            }
-            spec
-        };
-        let mut world = World::new(Way::Warm, 0);
-        for agent in ["a", "b", "c"] {
-            world.cluster.attach(agent, 1 + below(6)).unwrap();
-        }
-        deploy(&mut world, name, &version(1));
-        world.says(name, "Healthy");
-        let slots = world.slots(name);
-        for step in 0..8 {
-            let drained = (!is_daemon && below(3) == 0).then(|| AgentId(1 + below(3)));
-            if let Some(agent) = drained {
-                drain(&mut world, agent);
-            } else {
-                let key = key(name);
-                let spec = world.judge(&key.kind, &version(1 + below(6))).unwrap();
-                let update = object(&key.kind, "default", &key.name, spec).unwrap();
-                world.cluster.accept(vec![update], Vec::new()).unwrap();
-            }
-            if below(4) == 0 {
-                world.cluster.restart();
-            }
-            let down = slots.len() - fewest_up(&mut world, name);
-            (0..3).for_each(|_| world.wait(6));
-            let context = format!("seed {seed}, step {step}, {name}: {}", world.status(name));
+fn a_run_is_replaced_only_once_its_successor_fits() {
+    for name in ["Job/load", "CronJob/load"] {
+        each_way(1, |world| {
+            world.commit(&[("Job/other", &json!({"resources": {"cpus": 2}}))]);
+            let update = |world: &mut World, cpus| {
+                world.commit(&[(name, &manifest(name, 1, task(cpus)))]);
+                world.wait(60);
+                world.task(name, 0)
+            };
+            assert_eq!(update(world, 1), update(world, 4), "{name}");
             assert!(
-                u64::try_from(down).unwrap() <= budget,
-                "{down} down; {context}"
+                world.status(name).contains("Unplaceable"),
+                "{}",
+                world.status(name)
             );
-            let mut up = world.slots(name);
-            up.dedup();
-            assert_eq!(up, slots, "{context}");
-            if let Some(agent) = drained {
-                world
-                    .cluster
-                    .request(Request::ResumeAgent(ResumeAgent { agent }))
-                    .unwrap();
-            }
-        }
-        world.cluster.check().unwrap();
+            let before = world.task(name, 0);
+            world.exit("Job/other", 0, 0);
+            world.wait(31);
+            assert_ne!(world.task(name, 0), before, "{name}");
+        });
     }
 }
 

@@ -240,7 +240,7 @@ impl CronJob {
 
     /// Decides what becomes of a run that is due, and ends those that it replaces.
     fn make_way(&self, look: &mut Look<'_, '_, '_>) -> Turnout {
-        if self.concurrency == Concurrency::Replace {
+        if self.concurrency == Concurrency::Replace && look.may_replace() {
             for run in &mut look.ledger.runs {
                 run.end(Outcome::Replaced, "the next run was due");
             }

@@ -48,12 +48,13 @@ impl Spec for Job {
         };
         let is_done = done.as_ref() == Some(&version);
         let is_suspended = look.suspended_by().is_some();
+        let is_replaced = !is_done && (is_suspended || look.may_replace());
         for run in &mut look.ledger.runs {
             run.pause(is_suspended, look.work.turn.now);
             if is_done {
                 run.width = self.policy.width();
                 run.is_together = self.policy.together;
-            } else {
+            } else if is_replaced {
                 run.judge(&self.policy, look.work);
                 run.end(Outcome::Replaced, "the Job has changed");
                 // Should git go back to that version, it is still to be done.

@@ -49,6 +49,8 @@ pub(crate) struct Look<'w, 'a, 'b> {
     /// The tasks that are not counted yet, by slot.
     tasks: Vec<&'a Task>,
     history: Option<History>,
+    /// Whether a run is kept because its successor cannot be placed.
+    pub(crate) is_unplaceable: bool,
 }
 
 impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
@@ -115,6 +117,7 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
             ledger,
             tasks,
             history: None,
+            is_unplaceable: false,
         })
     }
 

@@ -10,6 +10,7 @@
 //! (what is kept), `docs/guides/jobs.md`.
 
 mod after;
+mod capacity;
 mod cron_job;
 mod history;
 mod job;

@@ -37,6 +37,9 @@ pub(crate) fn of_job(look: &Look<'_, '_, '_>, hold: Option<Hold>, doing: &[Doing
         (Some((run, _)), ..) if look.suspended_by().is_some() && run.verdict.is_none() => {
             of_hold(&Hold::Suspended, look)
         }
+        (Some(_), ..) if look.is_unplaceable => {
+            (Health::Progressing, "Unplaceable", unplaceable(look))
+        }
         (Some((run, doing)), ..) => of_run(run, *doing, look),
         (None, Some(hold), _) => of_hold(&hold, look),
         (None, None, Some(last)) => of_last(last),
@@ -54,6 +57,7 @@ pub(crate) fn of_job(look: &Look<'_, '_, '_>, hold: Option<Hold>, doing: &[Doing
 /// its version has failed.
 pub(crate) fn of_cron_job(look: &Look<'_, '_, '_>, next: Next, doing: &[Doing]) -> Status {
     let (mut health, mut reason, next) = match next {
+        _ if look.is_unplaceable => (Health::Degraded, "Unplaceable", unplaceable(look)),
         Next::At(at) => (Health::Healthy, "", format!("next run at {at}")),
         Next::Due => (Health::Healthy, "", "the next run is due".to_owned()),
         Next::Never => (
@@ -98,6 +102,11 @@ pub(crate) fn of_cron_job(look: &Look<'_, '_, '_>, next: Next, doing: &[Doing]) 
     parts.extend(askers.map(|by| format!("a run waits that {by} has asked for")));
     parts.push(next);
     status(look, Rollout::Complete, (health, reason, parts.join("; ")))
+}
+
+fn unplaceable(look: &Look<'_, '_, '_>) -> String {
+    let (run, shape) = (look.ledger.begun, &look.work.template.shape);
+    format!("run {run} keeps running: no capacity for a successor of {shape}")
 }
 
 fn of_last(last: &Last) -> Said {

@@ -268,7 +268,7 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
     let is_held = |seat: &Seat<'_>| (view.is_homeless)(seat.slot.number) && seat.stale.is_some();
     if plan.blocked.is_some() || seats.iter().any(is_held) {
         // Nobody tells when an agent has more room.
-        plan.wake(view.now.saturating_add(Successors::RETRY));
+        plan.wake(Successors::retry_at(view.now));
     }
 }
 

@@ -68,8 +68,7 @@ impl Look<'_, '_, '_> {
         };
         if fit == Fit::Nowhere {
             self.unplaceable.insert(slot);
-            self.work
-                .wake_at(self.work.turn.now.saturating_add(Successors::RETRY));
+            self.work.wake_at(Successors::retry_at(self.work.turn.now));
         }
         fit == Fit::Always
             || fit == Fit::Alone && !self.ledger.members.values().any(is_between_tasks)

@@ -439,7 +439,7 @@ impl Slots {
             }
         }
         if blocked.is_some() {
-            work.wake_at(work.turn.now.saturating_add(Successors::RETRY));
+            work.wake_at(Successors::retry_at(work.turn.now));
         }
         (starts, blocked)
     }

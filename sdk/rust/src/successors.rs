@@ -41,6 +41,11 @@ impl Successors {
     /// When to check a blocked replacement again, in ms. Freed capacity triggers no turn.
     pub const RETRY: u64 = 30_000;
 
+    /// The next multiple of [`Self::RETRY`], which a restore or another turn does not postpone.
+    pub fn retry_at(now: u64) -> u64 {
+        (now - now % Self::RETRY).saturating_add(Self::RETRY)
+    }
+
     /// Describes successors whose tasks of these templates share an agent.
     pub fn new(generation: u64, templates: Vec<u32>) -> Self {
         Self {

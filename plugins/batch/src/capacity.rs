@@ -1,0 +1,40 @@
+//! Keeps an active run while no task of the run that would replace it can be placed.
+
+use std::collections::BTreeSet;
+
+use kelson_sdk::{Fit, Successors};
+
+use crate::ledger::Look;
+
+impl Look<'_, '_, '_> {
+    /// Whether the active runs may be stopped for a new one. If not, it asks for another turn.
+    pub(crate) fn may_replace(&mut self) -> bool {
+        self.is_unplaceable = self.lacks_capacity();
+        if self.is_unplaceable {
+            self.work.wake_at(Successors::retry_at(self.work.turn.now));
+        }
+        !self.is_unplaceable
+    }
+
+    fn lacks_capacity(&self) -> bool {
+        let (work, row) = (&*self.work, &self.work.row);
+        let runs = self.ledger.runs.iter().filter(|run| run.verdict.is_none());
+        let tasks = Vec::from_iter(runs.flat_map(|run| self.tasks_of(run)));
+        // The estimate frees one task per agent, which is too little where several would stop.
+        let agents = BTreeSet::from_iter(tasks.iter().map(|task| task.agent));
+        if agents.len() < tasks.len() || !tasks.iter().any(|task| work.cluster.is_working(task)) {
+            return false;
+        }
+        let pinned = work.turn.read.volumes(row.id, row.generation, 0);
+        let mut successors = Successors::new(row.generation, vec![0]);
+        tasks.iter().all(|task| {
+            let is_same = task.template_id == row.template_id && !work.cluster.has_to_go(task);
+            !is_same
+                && Fit::Nowhere
+                    == match pinned.contains_key(&task.slot) {
+                        true => successors.in_place(work, task),
+                        false => successors.anywhere(work, task),
+                    }
+        })
+    }
+}
