@@ -4,14 +4,18 @@
 //! `cargo xtask layers` refuses.
 
 mod boxed;
+mod capabilities;
 mod choosing;
 mod cron_jobs;
 mod daemons;
 mod disruption;
 mod fairness;
 mod hostile;
+mod isolation;
 mod jobs;
+mod legacy;
 mod many;
+mod no_outage;
 mod priorities;
 mod statefuls;
 mod treaty;

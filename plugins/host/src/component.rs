@@ -7,10 +7,11 @@ use kelson_model::framework::{Description, Limits};
 use kelson_scheduler_api::LoadFault;
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
-use wasmtime::component::{Component, HasSelf, Linker};
+use wasmtime::component::{Component, HasSelf, InstancePre, Linker};
 
 use crate::bindings::{Framework, FrameworkPre};
 use crate::instance::Instance;
+use crate::legacy;
 use crate::limits;
 use crate::native::Native;
 use crate::sandbox::Sandbox;
@@ -29,6 +30,7 @@ const GIVEN: [&str; 6] = [
 /// What instances are made of.
 pub(crate) enum Code {
     Component(FrameworkPre<Sandbox>),
+    Legacy(InstancePre<Sandbox>),
     Native(Arc<dyn Native>),
 }
 
@@ -73,16 +75,20 @@ pub(crate) fn check_beginning(content: &[u8]) -> Result<(), LoadFault> {
 }
 
 /// Links a component with what the sandbox gives, and with nothing else.
-pub(crate) fn link(
-    engine: &Engine,
-    component: &Component,
-) -> Result<FrameworkPre<Sandbox>, LoadFault> {
+pub(crate) fn link(engine: &Engine, component: &Component) -> Result<Code, LoadFault> {
     check_imports(engine, component)?;
     let forbidden = |error: wasmtime::Error| LoadFault::ForbiddenImport(explain(&error));
     let mut linker: Linker<Sandbox> = Linker::new(engine);
     Framework::add_to_linker::<_, HasSelf<_>>(&mut linker, |sandbox| sandbox).map_err(forbidden)?;
+    if legacy::is_legacy(component) {
+        return legacy::link(linker, component)
+            .map(Code::Legacy)
+            .map_err(forbidden);
+    }
     let pre = linker.instantiate_pre(component).map_err(forbidden)?;
-    FrameworkPre::new(pre).map_err(|error| LoadFault::MissingExport(explain(&error)))
+    FrameworkPre::new(pre)
+        .map(Code::Component)
+        .map_err(|error| LoadFault::MissingExport(explain(&error)))
 }
 
 fn check_imports(engine: &Engine, component: &Component) -> Result<(), LoadFault> {

@@ -3,6 +3,7 @@
 use kelson_model::quantity::Bytes;
 use kelson_scheduler_api::TurnFault;
 use serde_json::json;
+use wasmtime::component::Instance;
 use wasmtime::{Engine, Store, Trap, UpdateDeadline};
 
 use crate::bindings::Framework;
@@ -10,6 +11,7 @@ use crate::component::Code;
 use crate::cpu_limit::CpuLimit;
 use crate::fault::{self, Ended};
 use crate::instance::Budget;
+use crate::legacy;
 use crate::limits;
 use crate::meter::Meter;
 use crate::native::Outside;
@@ -26,11 +28,12 @@ pub(crate) enum Export<'a> {
 }
 
 /// What an export returns; the text of `restore` and `turn` is empty.
-type Answer = Result<String, String>;
+pub(crate) type Answer = Result<String, String>;
 
 /// What is called.
 pub(crate) enum Guest {
     Component(Store<Sandbox>, Framework),
+    Legacy(Store<Sandbox>, Instance),
     Native(Box<Outside>),
 }
 
@@ -42,10 +45,25 @@ impl Guest {
         sandbox: Sandbox,
         budget: Budget,
     ) -> Result<Self, TurnFault> {
-        let pre = match code {
-            Code::Component(pre) => pre,
-            Code::Native(it) => return Ok(Self::Native(Box::new(Outside::start(it, sandbox)))),
-        };
+        match code {
+            Code::Component(pre) => {
+                Self::instantiate(engine, sandbox, budget, |store| pre.instantiate(store))
+                    .map(|(store, exports)| Self::Component(store, exports))
+            }
+            Code::Legacy(pre) => {
+                Self::instantiate(engine, sandbox, budget, |store| pre.instantiate(store))
+                    .map(|(store, instance)| Self::Legacy(store, instance))
+            }
+            Code::Native(it) => Ok(Self::Native(Box::new(Outside::start(it, sandbox)))),
+        }
+    }
+
+    fn instantiate<E>(
+        engine: &Engine,
+        sandbox: Sandbox,
+        budget: Budget,
+        instantiate: impl FnOnce(&mut Store<Sandbox>) -> wasmtime::Result<E>,
+    ) -> Result<(Store<Sandbox>, E), TurnFault> {
         let mut store = Store::new(engine, sandbox);
         store.limiter(|sandbox| &mut sandbox.memory);
         // Every tick of the guard's clock it is looked what the call has used.
@@ -55,8 +73,8 @@ impl Guest {
         });
         store.set_hostcall_fuel(limits::HANDED_OVER_BYTES);
         begin(store.data_mut(), Call::Start, budget);
-        match fuelled(&mut store, budget, |store| pre.instantiate(store)) {
-            Ok((exports, _)) => Ok(Self::Component(store, exports)),
+        match fuelled(&mut store, budget, instantiate) {
+            Ok((exports, _)) => Ok((store, exports)),
             Err(error) => Err(explain(store.data_mut(), &error)),
         }
     }
@@ -64,7 +82,7 @@ impl Guest {
     /// The host's side of it.
     pub(crate) fn sandbox(&mut self) -> &mut Sandbox {
         match self {
-            Self::Component(store, _) => store.data_mut(),
+            Self::Component(store, _) | Self::Legacy(store, _) => store.data_mut(),
             Self::Native(outside) => &mut outside.sandbox,
         }
     }
@@ -92,6 +110,9 @@ impl Guest {
                         exports.call_turn(store, now, seed, number).map(silent)
                     }
                 }
+            }),
+            Self::Legacy(store, instance) => fuelled(store, budget, |store| {
+                legacy::call(store, *instance, export)
             }),
             Self::Native(outside) => match export {
                 Export::Ask(question, about) => {

@@ -183,10 +183,10 @@ impl WasmHost {
             None => self.compile(digest, content, &terms)?,
         };
         drop(claim);
-        let pre = component::link(&self.engine, &compiled)?;
+        let code = component::link(&self.engine, &compiled)?;
         Ok(Loaded {
             _pin: self.cache.pin(digest),
-            ..self.described(Code::Component(pre), limits)?
+            ..self.described(code, limits)?
         })
     }
 
@@ -439,7 +439,7 @@ impl SchedulerHost for WasmHost {
         }
         problems.extend(own);
         if problems.is_empty() {
-            problems = template::unreadable(&whole, pointers);
+            problems = template::unreadable(&whole, described);
         }
         problems.truncate(limits::PROBLEMS);
         Ok(problems)

@@ -35,6 +35,7 @@ mod functions;
 mod guest;
 mod host;
 mod instance;
+mod legacy;
 mod limits;
 mod lines;
 mod log;
