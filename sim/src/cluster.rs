@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
+use kelson_model::capability::Capability;
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
 use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin};
@@ -20,6 +21,7 @@ use kelson_model::resources::Resources;
 use kelson_model::task::{CheckState, Exit, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
+use kelson_scheduling::isolation::{Retries, Symptom, diagnose, outdated};
 use kelson_scheduling::preemption::Lookout;
 use kelson_scheduling::preview::{Candidates, preview};
 use kelson_scheduling::quota::limits_to_enforce;
@@ -63,6 +65,7 @@ pub struct Cluster {
     blank: fn() -> RoundMemory,
     memory: RoundMemory,
     lookout: Lookout,
+    retries: Retries,
     revision: u64,
     overlooked: BTreeSet<String>,
 }
@@ -124,6 +127,7 @@ impl Cluster {
             blank: RoundMemory::default,
             memory: RoundMemory::default(),
             lookout: Lookout::default(),
+            retries: Retries::default(),
             revision: 0,
             overlooked: BTreeSet::new(),
         };
@@ -237,7 +241,7 @@ impl Cluster {
                 first: 20000,
                 last: 20999,
             },
-            attributes: BTreeMap::new(),
+            attributes: Capability::ALL.iter().map(Capability::advertised).collect(),
             pid: 1,
             version: "0.1.0".to_owned(),
         })
@@ -322,7 +326,15 @@ impl Cluster {
         self.wake_at = round.wake_at;
         let count = round.turns.len();
         for turn in round.turns {
-            match self.host.turn(&turn.request) {
+            let result = self.host.turn(&turn.request);
+            let symptom = Symptom::of(&turn, &result, &self.memory);
+            if let Some(command) = symptom.and_then(|it| diagnose(self.host.as_ref(), &turn, it)) {
+                self.apply(Command::IsolateWorkload(command));
+                self.host.drop_instance(&turn.request.seat);
+                self.memory.turn_was_lost(&turn);
+                continue;
+            }
+            match result {
                 Ok(outcome) => self.settle_turn(turn, outcome, fault),
                 Err(void) => self.void(&turn, &void),
             }
@@ -394,11 +406,19 @@ impl Cluster {
         }
         self.memory = (self.blank)();
         self.lookout = Lookout::default();
+        self.retries = Retries::default();
     }
 
     /// Does what a leader does beside rounds: has agents make room for higher priorities,
-    /// enforces limits, and carries out what time has made due on agents.
+    /// enforces limits, retries isolated workloads, and carries out what is due on agents.
     pub fn tend(&mut self) {
+        let mut commands = outdated(&self.state);
+        for retry in self.retries.take_due(&self.state, self.now) {
+            commands.extend(retry.run(self.host.as_ref()));
+        }
+        for command in commands {
+            self.apply(Command::IsolateWorkload(command));
+        }
         for enforce in limits_to_enforce(&self.state) {
             self.apply(Command::EnforceLimit(enforce));
         }

@@ -131,30 +131,6 @@ fn an_upgrade_is_foretold_held_and_taken_back_and_the_tasks_run_on() {
         .unwrap();
 }
 
-/// While a seat fails in every turn, nothing else has its void turns counted anew.
-fn reset_ends_the_pause(cluster: &Cluster) {
-    let fell = cluster.dev.wait_for("fewer failures", DEADLINE, |cli| {
-        let failures = || {
-            cli.json(&["frameworks"]).map(|all| {
-                let mut items = all["items"].as_array().into_iter().flatten();
-                let own = items.find(|it| it["name"] == "careless").unwrap();
-                own["seats"][0]["failures"].as_u64().unwrap()
-            })
-        };
-        // The turn that follows a reset is void too.
-        let before = failures()?;
-        if before > 1 {
-            let reset = ["frameworks", "reset", "careless"];
-            cluster.dev.ok(&reset).unwrap();
-            if failures()? < before {
-                return Ok(Look::Found(()));
-            }
-        }
-        Ok(Look::NotYet(format!("{before} void turns in a row")))
-    });
-    fell.unwrap();
-}
-
 #[test]
 fn a_trap_is_recorded_and_replayed_and_its_workload_is_skipped() {
     let (cluster, pids) = running("poison");
@@ -186,7 +162,14 @@ fn a_trap_is_recorded_and_replayed_and_its_workload_is_skipped() {
         stepped.to_string().contains("Enter takes the next turn"),
         "{stepped}"
     );
-    reset_ends_the_pause(&cluster);
+    let why = until(&cluster, "Careless/poison", "/health", |it| {
+        it == "Degraded"
+    });
+    assert!(why.contains("trapped"), "{why}");
+    let why = until(&cluster, FRAMEWORK, "/reason", |it| {
+        it == "WorkloadsIsolated"
+    });
+    assert!(why.contains("poison"), "{why}");
     // Another scheduler, and no kernel.
     cluster
         .repo
@@ -220,4 +203,7 @@ fn a_trap_is_recorded_and_replayed_and_its_workload_is_skipped() {
         .ok(&["frameworks", "skip", "poison", "--undo"])
         .unwrap();
     prints(&cluster, &["frameworks"], "trapped");
+    write(&cluster, 1, "nothing", "");
+    cluster.repo.commit("the fix").unwrap();
+    until(&cluster, "Careless/poison", "/health", |it| it == "Healthy");
 }

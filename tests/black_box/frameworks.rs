@@ -150,6 +150,21 @@ fn a_scheduler_that_traps_is_explained_and_leaves_the_others_working() {
         .ok(&["frameworks", "logs", "trap", "-n", "data"])
         .unwrap();
     assert!(lines.contains("the turn is void: trapped"), "{lines}");
+    // It fails whichever workload is hidden, so the Framework is to blame.
+    let is_failing = |cli: &kelson_testkit::Cli| {
+        let status = cli.run(&["status", "-A", "-o", "json"])?.stdout;
+        Ok(
+            match status.contains("the turns of trap@data abort: trapped") {
+                true => Look::Found(()),
+                false => Look::NotYet(status),
+            },
+        )
+    };
+    cluster
+        .dev
+        .wait_for("a failing Framework", DEADLINE, is_failing)
+        .unwrap();
+    reset_ends_the_pause(&cluster);
     cluster.commit("web", &service("web").text("web 2"));
     cluster
         .dev
@@ -366,4 +381,28 @@ fn a_component_is_compiled_within_limits() {
     let good = compile("good", "c", "4294967296");
     assert!(good.status.success(), "{good:?}");
     assert!(folder.path().join("c").exists());
+}
+
+/// While a seat fails in every turn, nothing else has its void turns counted anew.
+fn reset_ends_the_pause(cluster: &Cluster) {
+    let fell = cluster.dev.wait_for("fewer failures", DEADLINE, |cli| {
+        let failures = || {
+            cli.json(&["frameworks"]).map(|all| {
+                let mut items = all["items"].as_array().into_iter().flatten();
+                let own = items.find(|it| it["name"] == "trap").unwrap();
+                own["seats"][0]["failures"].as_u64().unwrap()
+            })
+        };
+        // The turn that follows a reset is void too.
+        let before = failures()?;
+        if before > 1 {
+            let reset = ["frameworks", "reset", "trap", "-n", "data"];
+            cluster.dev.ok(&reset).unwrap();
+            if failures()? < before {
+                return Ok(Look::Found(()));
+            }
+        }
+        Ok(Look::NotYet(format!("{before} void turns in a row")))
+    });
+    fell.unwrap();
 }

@@ -20,7 +20,7 @@
 //! | `fairness`, `allocator` | weighted fair share, offers, gang scheduling |
 //! | [`round`] | which seats get a turn; back-off |
 //! | [`preemption`], [`quota`], [`rebalance`] | proposals to evict or move tasks |
-//! | [`probation`] | failures after a framework upgrade |
+//! | [`isolation`], [`probation`] | failures on one workload, and of a whole scheduler |
 //! | [`explain`] | the answers of `kelson why` |
 //! | [`preview`] | dry runs of plans and framework upgrades |
 //!
@@ -31,6 +31,7 @@ mod allocator;
 mod cost_tests;
 pub mod explain;
 mod fairness;
+pub mod isolation;
 mod per_agent;
 pub mod preemption;
 pub mod preview;

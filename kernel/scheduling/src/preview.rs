@@ -344,6 +344,9 @@ impl Fork {
         statuses: &mut BTreeMap<ObjectKey, StatusOf>,
         last_real: TaskId,
     ) -> bool {
+        for release in crate::isolation::outdated(&self.state) {
+            self.apply(Command::IsolateWorkload(release));
+        }
         for _ in 0..MAX_ROUNDS.min(self.rounds_left) {
             if self.is_given_up.load(Ordering::Relaxed) {
                 break;

@@ -1,15 +1,18 @@
-//! Reports failing turns during the verification period of an upgraded framework.
+//! Reports failing turns in the status of their Framework.
 
 use kelson_model::framework::FaultCause;
 use kelson_scheduler_api::SeatId;
 use kelson_state::State;
-use kelson_state::command::FailFramework;
+use kelson_state::command::{FailFramework, IsolateWorkload};
 use kelson_state::record::Seat;
 
 use crate::round::RoundMemory;
 
+/// Consecutive aborted turns after which a framework that is not on probation is `Failing`.
+const STRIKES: u32 = 3;
+
 /// What is to be said behind a turn of a seat, since only the leader knows of void ones: that
-/// its component on probation has begun to fail, or does so in no seat any more. Before a turn
+/// its component has begun to fail, or does so in no seat any more. On probation, before a turn
 /// has counted there, the state tells enough.
 pub fn news_of_probation(
     state: &State,
@@ -17,9 +20,25 @@ pub fn news_of_probation(
     seat: &SeatId,
 ) -> Option<FailFramework> {
     let key = &seat.framework;
-    let (probation, framework) = (state.probations.get(key)?, state.frameworks.get(key)?);
+    let (probation, framework) = (state.probations.get(key), state.frameworks.get(key)?);
+    let is_reported = state.cluster_version >= IsolateWorkload::SINCE && !framework.is_built_in;
+    if probation.is_none() && !is_reported {
+        return None;
+    }
     let failure = |seat: &Seat| {
         let id = &seat.id;
+        let Some(probation) = probation else {
+            // A call that aborts turns harms only its caller.
+            let is_blocked = memory
+                .pauses()
+                .get(id)
+                .is_some_and(|it| it.strikes >= STRIKES)
+                || memory.fails_on_messages(id);
+            let pause = memory
+                .failing(state, id)
+                .filter(|it| is_blocked && it.strikes >= STRIKES);
+            return pause.map(|it| format!("the turns of {id} abort: {}", it.fault));
+        };
         let counts = probation.counts(&id.namespace) && state.untried(seat).is_none();
         let pause = memory.failing(state, id);
         let fault = &pause.filter(|it| counts && it.strikes > 0)?.fault;

@@ -26,6 +26,7 @@ mod invariant;
 mod memory;
 mod pace;
 mod refused;
+mod stall;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,6 +52,7 @@ use crate::view::{Changes, StateView, rows_of};
 pub use self::eligibility::{Reasons, Standing};
 pub use self::invariant::overlooked_seats;
 pub use self::memory::{Pause, RoundMemory};
+pub(crate) use self::stall::{changes_state, is_stalled};
 
 /// One turn to run.
 #[derive(Clone)]
@@ -70,6 +72,8 @@ pub struct PlannedTurn {
     /// Up to which entry it hears what is said to it; 0: nothing more than the one before.
     heard: Index,
     told: Told,
+    /// The view in `request`.
+    pub(crate) view: Arc<StateView>,
 }
 
 /// One round.
@@ -337,6 +341,9 @@ fn plan_turn(
             false => view.unheard.extend(ended.map(|task| task.id())),
         }
     }
+    let held = record.isolated.values().flat_map(|it| &it.messages);
+    view.unheard.extend(held.map(|(_, message)| message.task));
+    let view = Arc::new(view);
     let offered: Vec<AgentId> = offers.iter().map(|(offer, _)| offer.agent).collect();
     let changed = view.without_unheard_ends(rows_of(state, seat, &changes, &offered));
     let rooms = offered
@@ -365,7 +372,7 @@ fn plan_turn(
         calls: calls.map(call_row).collect(),
         messages: messages.collect(),
         pairs: record.pairs.clone(),
-        view: Arc::new(view),
+        view: view.clone(),
         is_throw_away: false,
     };
     let rest = rest_of(&record.demand, &request.offers);
@@ -382,6 +389,7 @@ fn plan_turn(
         last_task: state.last_task,
         heard,
         told,
+        view,
     })
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
+use kelson_model::capability::Capability;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::placement::MACHINE;
@@ -30,6 +31,8 @@ pub struct StateView {
     pub seat: SeatId,
     /// Tasks that have said something which the seat is not told now.
     pub unheard: BTreeSet<TaskId>,
+    /// Workloads whose specifications are hidden, in addition to the skipped ones.
+    pub hidden: BTreeSet<WorkloadId>,
 }
 
 impl SeatView for StateView {
@@ -47,6 +50,7 @@ impl SeatView for StateView {
 
     fn spec(&self, workload: WorkloadId, generation: u64) -> Option<String> {
         let object = self.own(workload);
+        let object = object.filter(|it| it.is_removed || !self.hidden.contains(&workload));
         let object = object.filter(|object| !self.state.is_skipped(&self.seat, object))?;
         Some(object.generation_of(generation)?.spec.text().to_owned())
     }
@@ -58,6 +62,8 @@ impl SeatView for StateView {
     fn attributes(&self, agent: AgentId) -> Option<Arc<Vec<(String, String)>>> {
         let agent = self.agent(agent)?;
         let mut all: BTreeMap<String, String> = agent.attributes.iter().cloned().collect();
+        // The kernel enforces capabilities; a new one must not change what schedulers read.
+        all.retain(|name, _| Capability::named(name).is_none());
         all.extend(attribute(agent, MACHINE).map(|name| (MACHINE.to_owned(), name.to_owned())));
         Some(Arc::new(all.into_iter().collect()))
     }
@@ -151,12 +157,18 @@ impl SeatView for StateView {
 }
 
 impl StateView {
-    /// What a seat reads to which nothing is kept back.
+    /// What a seat reads when only its isolated workloads are hidden.
     pub fn new(state: &State, seat: &SeatId) -> Self {
+        let isolated = state
+            .seats
+            .get(seat)
+            .into_iter()
+            .flat_map(|it| &it.isolated);
         Self {
             state: state.clone(),
             seat: seat.clone(),
             unheard: BTreeSet::new(),
+            hidden: isolated.map(|(workload, _)| *workload).collect(),
         }
     }
 
@@ -231,7 +243,7 @@ pub(crate) fn all_rows(state: &State, seat: &SeatId) -> SeatRows {
 }
 
 /// The objects that a seat schedules.
-fn objects_of<'a>(
+pub(crate) fn objects_of<'a>(
     state: &'a State,
     seat: &'a SeatId,
 ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<Object>)> {

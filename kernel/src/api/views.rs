@@ -268,7 +268,12 @@ fn seat_view(state: &State, seat: &Seat, memory: &RoundMemory, now: ClusterTime)
             .iter()
             .map(|refusal| refusal.reason.clone())
             .collect(),
-        fault: failing.map(|it| format!("{cause}{}", it.fault)),
+        fault: failing
+            .map(|it| format!("{cause}{}", it.fault))
+            .or_else(|| {
+                let (key, error) = state.isolated_in(seat).next()?;
+                Some(format!("{key} is isolated: {error}"))
+            }),
         failures: failing.map_or(0, |it| it.failures),
         retry_in_ms: failing.map(|it| it.until.since(now).0),
     }

@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::isolation::run_isolation;
 use super::{
     HandOver, Tenure, run_clock, run_fleet, run_frameworks, run_leases, run_rounds, run_upgrade,
 };
@@ -76,6 +77,10 @@ impl Duty {
                     Ok(())
                 })
             },
+            Self::new("isolation", |tenure| async {
+                run_isolation(tenure).await;
+                Ok(())
+            }),
             Self::new("leases", |tenure| async {
                 // The log has stopped, which ends the member.
                 drop(run_leases(tenure).await);

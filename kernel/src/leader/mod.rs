@@ -5,6 +5,7 @@
 mod clock;
 mod fleet;
 mod frameworks;
+mod isolation;
 mod leadership;
 mod leases;
 mod rounds;

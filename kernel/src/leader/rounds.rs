@@ -19,6 +19,7 @@ use kelson_model::framework::LogLevel;
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
+use kelson_scheduling::isolation::{Symptom, diagnose};
 use kelson_scheduling::probation::news_of_probation;
 use kelson_scheduling::round::{Pause, PlannedTurn, RoundMemory, plan_round, says_nothing};
 use kelson_state::command::{Command, EndProbation};
@@ -57,6 +58,8 @@ struct Pool {
     places: Arc<Semaphore>,
     /// See [`PROPOSED`].
     operations: Semaphore,
+    /// One diagnosis runs at a time, outside `places`, so that no other seat's turn waits for it.
+    diagnoses: Semaphore,
 }
 
 impl Pool {
@@ -64,6 +67,7 @@ impl Pool {
         Self {
             places: Arc::new(Semaphore::new(places)),
             operations: Semaphore::new(PROPOSED as usize),
+            diagnoses: Semaphore::new(1),
         }
     }
 
@@ -253,6 +257,12 @@ async fn take<G: Ground>(ground: G, pool: Arc<Pool>, turn: PlannedTurn) -> Resul
             message: format!("the sandbox itself failed: {error}"),
         })
     });
+    let symptom = Symptom::of(&turn, &result, &ground.memory());
+    if let Some(symptom) = symptom
+        && isolate(&ground, &pool, &turn, symptom).await?
+    {
+        return Ok(());
+    }
     let operations = result.as_ref().map_or(0, |it| it.operations.len());
     let _admitted = pool.admit(operations).await;
     settle(&ground, &turn, result).await?;
@@ -262,6 +272,36 @@ async fn take<G: Ground>(ground: G, pool: Arc<Pool>, turn: PlannedTurn) -> Resul
         ground.propose(Command::FailFramework(news)).await?;
     }
     Ok(())
+}
+
+/// Isolates the workload that causes a symptom, if there is one, and has the turn repeated without
+/// it. Returns whether it did.
+async fn isolate(
+    ground: &impl Ground,
+    pool: &Pool,
+    turn: &Arc<PlannedTurn>,
+    symptom: Symptom,
+) -> Result<bool, SubmitError> {
+    let (probed, host) = (Arc::clone(turn), Arc::clone(ground.host()));
+    let found = {
+        let _permit = pool.diagnoses.acquire().await;
+        blocking(move || diagnose(host.as_ref(), &probed, symptom)).await
+    };
+    let found = found.inspect_err(|error| warn!(%error, "cannot diagnose the failed turn"));
+    let Ok(Some(command)) = found else {
+        return Ok(false);
+    };
+    let error = command.failure.as_ref().map(|it| it.error.as_str());
+    warn!(workload = %command.workload, error, "isolating a workload that its scheduler fails on");
+    let reply = ground.propose(Command::IsolateWorkload(command)).await;
+    if matches!(reply, Ok(Reply::Refused(_)) | Err(_)) {
+        warn!(?reply, "the workload was not isolated");
+    }
+    // Even then the turn must not commit: the entry may be applied later and hold its messages.
+    ground.metrics().turn_ended("void");
+    ground.host().drop_instance(&turn.request.seat);
+    ground.memory().turn_was_lost(turn);
+    reply.map(|_| true)
 }
 
 /// Makes one turn true, or sees to it that it has changed nothing.

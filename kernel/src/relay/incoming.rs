@@ -207,6 +207,7 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::FailFramework(_)
         | Command::UpgradeFramework(_)
         | Command::EndProbation(_)
+        | Command::IsolateWorkload(_)
         | Command::AdvanceUpgrade(_)
         | Command::SetClusterVersion(_)
         | Command::SetClock(_)

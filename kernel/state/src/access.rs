@@ -586,6 +586,7 @@ impl Command {
             | Self::InstallFramework(_)
             | Self::UpgradeFramework(_)
             | Self::EndProbation(_)
+            | Self::IsolateWorkload(_)
             | Self::AdvanceUpgrade(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)

@@ -6,12 +6,43 @@
 //! are left out: what somebody sets by hand may be a secret.
 
 use kelson_model::cluster::ClusterChange;
+use kelson_model::declared::key_of;
 use kelson_model::object::Namespace;
 use kelson_model::text;
 
+use crate::access::Place;
 use crate::command::{ChangeUpgrade, Command, RecordDeed, ReplaceAuthority};
+use crate::state::State;
+
+/// The cluster version from which rows have a tenant.
+const TENANTS_SINCE: u32 = 3;
 
 impl Command {
+    /// The top-level namespace that it acts in; empty if it is cluster-wide. A tenant can create
+    /// tokens, commit authors and child namespaces at will, so none of those identifies it.
+    pub(crate) fn tenant(&self, state: &State) -> String {
+        if state.cluster_version < TENANTS_SINCE {
+            return String::new();
+        }
+        let top = |namespace: Option<&Namespace>| {
+            let top = namespace.and_then(|it| it.as_str().split('/').next());
+            top.unwrap_or_default().to_owned()
+        };
+        if let Self::Accept(accept) = self {
+            // Pushing needs no role, so commits have shares of their own.
+            let source = key_of(&accept.source);
+            return format!("git:{}", top(source.as_ref().map(|it| &it.namespace)));
+        }
+        if let Self::UseToken(joining) = self {
+            let token = state.tokens.get(&joining.token);
+            return format!("join:{}", top(token.and_then(|it| it.namespace.as_ref())));
+        }
+        match self.wants(state) {
+            Some((_, Place::In(namespace))) => top(Some(&namespace)),
+            Some((_, Place::Nowhere | Place::Everywhere)) | None => String::new(),
+        }
+    }
+
     /// What it is called in the audit.
     pub(crate) fn deed(&self) -> &'static str {
         if let Self::RecordDeed(deed) = self {
@@ -116,6 +147,7 @@ impl Command {
             | Self::InstallFramework(_)
             | Self::UpgradeFramework(_)
             | Self::EndProbation(_)
+            | Self::IsolateWorkload(_)
             | Self::AdvanceUpgrade(_)
             | Self::FailFramework(_)
             | Self::Stage(_)

@@ -325,6 +325,17 @@ fn framework_health(
                 format!("its component is on probation, and no turn of {seat} has counted yet");
             return (Health::Progressing, None, Some(message), None);
         }
+        let seats = state.seats_of(&object.key);
+        let mut isolated = seats.flat_map(|seat| state.isolated_in(seat));
+        if let Some((first, _)) = isolated.next() {
+            let message = match isolated.count() {
+                0 => format!("it fails on {first}, which is isolated"),
+                more => format!("it fails on {first} and {more} more, which are isolated"),
+            };
+            // It serves its other workloads, so nothing that depends on it is blocked.
+            let reason = "WorkloadsIsolated".to_owned();
+            return (Health::Healthy, Some(reason), Some(message), None);
+        }
         let probation = state.probations.get(&object.key).map(|it| {
             let until = state.wall_at(it.until);
             format!("its component is on probation until {until}")

@@ -12,6 +12,7 @@
 
 mod access_rules;
 mod agent_loss;
+mod audit_log;
 mod authorities;
 mod blob_references;
 mod blobs;
@@ -20,6 +21,7 @@ mod clients;
 mod clock;
 mod directory;
 mod drift;
+mod isolation;
 mod journal;
 mod ledger;
 mod members;
@@ -32,6 +34,7 @@ mod reservations;
 mod restore;
 mod shared;
 mod sources;
+mod start_holds;
 mod task_index;
 mod task_messages;
 mod tokens;
@@ -53,6 +56,7 @@ use kelson_model::id::{AgentId, Digest, Index, MemberId, TaskId, TokenId, Volume
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::resources::Resources;
 use kelson_model::source::SourceRecord;
+use kelson_model::template_reader::TemplateReader;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::SeatId;
 use kelson_scheduler_api::refusal::{Objection, RefusalCode};
@@ -64,6 +68,7 @@ use self::journal::Journal;
 use self::namespaces::Spaces;
 use self::priorities::Ranks;
 use self::shared::Shared;
+pub use self::start_holds::StartHold;
 use self::task_index::TaskIndex;
 use self::volumes::VolumeIndex;
 use crate::object::Object;
@@ -251,7 +256,7 @@ pub struct State {
     /// Derived: whose volumes are, and where.
     volume_index: VolumeIndex,
     /// Derived: what the audit takes.
-    audit_bytes: usize,
+    audit_usage: audit_log::Usage,
     /// Derived: which row changed when.
     journal: Shared<Journal>,
     /// The namespace of whoever this copy is told to; absent in the state itself.
@@ -347,7 +352,7 @@ impl State {
             spaces: Spaces::of(&records),
             ranks: Ranks::of(&records),
             volume_index: VolumeIndex::of(&records),
-            audit_bytes: records.audit.iter().map(|deed| deed.bytes()).sum(),
+            audit_usage: audit_log::Usage::of(&records),
             journal: Shared::new(journal),
             records: Shared::new(records),
             reader: None,
@@ -518,13 +523,14 @@ impl State {
         skipped == Some(&object.generation) && !object.is_removed
     }
 
-    /// The JSON pointers of the templates of an object's kind; none where no framework handles it.
-    pub fn template_pointers(&self, key: &ObjectKey) -> Vec<String> {
+    /// Reads the templates of an object as its kind and the cluster version define them.
+    pub fn template_reader(&self, key: &ObjectKey) -> TemplateReader<'_> {
         let framework = self.framework_for(&key.kind, &key.namespace);
-        framework
-            .and_then(|framework| framework.kind(&key.kind))
-            .map(|(_, kind)| kind.templates.clone())
-            .unwrap_or_default()
+        let kind = framework.and_then(|framework| framework.kind(&key.kind));
+        TemplateReader {
+            version: self.cluster_version,
+            ..TemplateReader::newest(kind.map(|(_, kind)| kind))
+        }
     }
 
     /// What all agents that are ready have, used or not.

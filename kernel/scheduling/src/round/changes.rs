@@ -105,16 +105,20 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
     unsure
 }
 
-/// Whether other workloads of a seat are skipped than before: its instance knows too much, or too
-/// little.
+/// Whether other workloads of a seat are skipped or isolated than before: its instance knows too
+/// much, or too little.
 fn skips_others(state: &State, memory: &mut RoundMemory, seat: &SeatId) -> bool {
-    let Some(skipped) = state.seats.get(seat).map(|it| &it.skipped) else {
+    let Some(record) = state.seats.get(seat) else {
         return false;
     };
+    let (skipped, isolated) = (&record.skipped, &record.isolated);
     let known = memory.seats.get(seat);
-    let is_same = known.map_or(skipped.is_empty(), |it| it.skipped == *skipped);
+    let is_same = known.map_or(skipped.is_empty() && isolated.is_empty(), |it| {
+        it.skipped == *skipped && isolated.keys().eq(&it.isolated)
+    });
     if !is_same {
         memory.seat(seat).skipped = skipped.clone();
+        memory.seat(seat).isolated = isolated.keys().copied().collect();
     }
     !is_same
 }

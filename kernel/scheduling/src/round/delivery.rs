@@ -42,7 +42,7 @@ pub(super) struct Hearing {
     /// After turns that were void over one call.
     over_call: Option<Pause>,
     /// After those that were over messages.
-    over_messages: Option<Pause>,
+    pub(super) over_messages: Option<Pause>,
     /// After those that were over several things, of which none has been found guilty.
     over_several: Option<Pause>,
     /// A call waits that the last turn was not shown.

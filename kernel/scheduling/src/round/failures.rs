@@ -30,6 +30,12 @@ impl RoundMemory {
         own.max_by_key(|it| it.strikes)
     }
 
+    /// Whether the last turn that was given task messages aborted.
+    pub(crate) fn fails_on_messages(&self, seat: &SeatId) -> bool {
+        let known = self.seats.get(seat);
+        known.is_some_and(|it| it.hearing.over_messages.is_some())
+    }
+
     /// A launch of this workload that was refused within the last minute.
     pub(crate) fn refused_launch(
         &self,

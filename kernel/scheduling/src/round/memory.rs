@@ -17,6 +17,7 @@ use super::delivery::Hearing;
 use super::demand_grace::Patience;
 use super::pace::{Full, Pace};
 use super::refused::{LastRefusals, Refused};
+use super::stall::is_stalled;
 use crate::allocator::{Precedence, Progress, Rooms};
 use crate::fairness::Held;
 use crate::view::Changes;
@@ -139,6 +140,10 @@ pub(super) struct SeatMemory {
     pub(super) seen: Index,
     /// What was kept from it as of the last round.
     pub(super) skipped: OrdMap<WorkloadId, u64>,
+    /// Its isolated workloads as of the last round.
+    pub(super) isolated: Vec<WorkloadId>,
+    /// How many consecutive turns have stalled.
+    pub(super) stalled_turns: u32,
     /// Its alarm.
     alarm: Option<ClusterTime>,
 }
@@ -515,6 +520,10 @@ impl RoundMemory {
     pub fn turn_wishes(&mut self, turn: &PlannedTurn, outcome: &TurnOutcome) {
         let known = self.seat(&turn.request.seat);
         known.wish = outcome.wake_at;
+        known.stalled_turns = match is_stalled(&turn.request, outcome) {
+            true => known.stalled_turns.saturating_add(1),
+            false => 0,
+        };
         if let Some(flight) = &mut known.flight {
             let mut operations = outcome.operations.iter();
             flight.takes_less = operations.any(|operation| {

@@ -65,7 +65,7 @@ const SECOND: Since = &[2];
 
 commands! {
     1 FoundCluster "foundCluster" FIRST;
-    2 RegisterAgent "registerAgent" &[0, 2];
+    2 RegisterAgent "registerAgent" &[0, 2, 3];
     3 SetAgentState "setAgentState" FIRST;
     4 RecordStatuses "recordStatuses" FIRST;
     5 RecordAgentDrift "recordAgentDrift" FIRST;
@@ -88,7 +88,7 @@ commands! {
     30 CreateToken "createToken" FIRST;
     31 UseToken "useToken" FIRST;
     32 RevokeToken "revokeToken" FIRST;
-    40 Together "together" &[0, 2];
+    40 Together "together" &[0, 2, 3];
     45 SettleAgents "settleAgents" FIRST;
     46 DrainAgent "drainAgent" FIRST;
     47 ResumeAgent "resumeAgent" FIRST;
@@ -112,6 +112,7 @@ commands! {
     82 UpgradeFramework "upgradeFramework" SECOND;
     83 EndProbation "endProbation" SECOND;
     84 SkipWorkload "skipWorkload" SECOND;
+    85 IsolateWorkload "isolateWorkload" &[3];
     90 Preempt "preempt" SECOND;
     91 MoveTasks "moveTasks" SECOND;
     92 EnforceLimit "enforceLimit" SECOND;
@@ -124,7 +125,7 @@ commands! {
     109 ChangeUpgrade "changeUpgrade" SECOND;
     110 AdvanceUpgrade "advanceUpgrade" SECOND;
     #[cfg(feature = "next")]
-    1000 Note "note" &[3];
+    1000 Note "note" &[4];
 }
 
 impl CommandForm {

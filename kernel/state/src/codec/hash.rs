@@ -302,6 +302,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
             see,
         );
         of_part(Table::Skipped, id, (old, new), |seat| &seat.skipped, see);
+        of_part(Table::Isolated, id, (old, new), |seat| &seat.isolated, see);
     });
     each(&before.staged, staged, &mut |source, old, new| {
         of_staged(source, old.map(AsRef::as_ref), new.map(AsRef::as_ref), see);
@@ -312,24 +313,40 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
     }
     let at = |event: &Event| (event.index.0, event.place);
     of_ring(Table::Events, (&before.events, events), at, see);
-    let at = |deed: &Deed| (deed.index.0, 0);
-    of_ring(Table::Audit, (&before.audit, audit), at, see);
-    if !before.history.ptr_eq(history) {
-        of_history(&before.history, history, see);
-    }
+    of_numbered(
+        Table::Audit,
+        (&before.audit, audit),
+        |row: &Deed| row.index.0,
+        see,
+    );
+    of_numbered(
+        Table::History,
+        (&before.history, history),
+        |row: &Happening| row.number,
+        see,
+    );
 }
 
-/// Tells the rows that one of two histories of the same log has and the other has not: they go
-/// anywhere, and never change.
-fn of_history(before: &Vector<Arc<Happening>>, after: &Vector<Arc<Happening>>, see: &mut See<'_>) {
+/// Reports the rows that only one of two lists has. Rows are sorted by number and never change,
+/// but any of them may be removed.
+fn of_numbered<T: Form>(
+    table: Table,
+    (before, after): (&Vector<Arc<T>>, &Vector<Arc<T>>),
+    number: impl Fn(&T) -> u64,
+    see: &mut See<'_>,
+) {
+    if before.ptr_eq(after) {
+        return;
+    }
     for (these, others, is_new) in [(before, after, false), (after, before, true)] {
-        let mut others = others.iter().map(|row| row.number).peekable();
+        let mut others = others.iter().map(|row| number(row)).peekable();
         for row in these {
-            while others.next_if(|it| *it < row.number).is_some() {}
-            if others.peek() != Some(&row.number) {
+            let own = number(row);
+            while others.next_if(|it| *it < own).is_some() {}
+            if others.peek() != Some(&own) {
                 see(Change {
-                    table: Table::History,
-                    name: &format_args!("{}.0", row.number),
+                    table,
+                    name: &format_args!("{own}.0"),
                     is_new,
                     put: &|to| row.put(to),
                 });

@@ -1,9 +1,9 @@
-//! Upgrades of frameworks, and workloads that are skipped.
+//! Upgrades of frameworks, and workloads that are skipped or isolated.
 
 use kelson_model::request::SkipWorkload;
 
-use crate::command::{EndProbation, UpgradeFramework};
-use crate::record::{DryRun, Foretold, Probation};
+use crate::command::{EndProbation, IsolateWorkload, UpgradeFramework};
+use crate::record::{DryRun, Foretold, Isolation, Probation, WorkloadFailure};
 
 form!(Probation {
     before,
@@ -29,3 +29,19 @@ form!(EndProbation {
     failure
 });
 form!(SkipWorkload { object, skips });
+form!(IsolateWorkload {
+    seat,
+    workload,
+    failure
+});
+form!(WorkloadFailure {
+    generation,
+    component,
+    error,
+    is_retried
+});
+form!(Isolation {
+    failure,
+    status,
+    messages
+});

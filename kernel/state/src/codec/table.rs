@@ -16,7 +16,7 @@ use kelson_scheduler_api::SeatId;
 use super::error::FormError;
 use super::reader::Reader;
 use super::schema::Form;
-use super::version::{GROWN, Since, level_of, newest};
+use super::version::{Since, level_of, newest};
 use super::writer::Writer;
 use crate::object::Object;
 use crate::record::{
@@ -78,7 +78,7 @@ const FIRST: Since = &[0];
 
 tables! {
     /// What there is once: the cluster's name, counters, the floors of the journal.
-    1 Head "the state" &[0, 2];
+    1 Head "the state" &[0, 2, 3];
     /// Objects.
     2 Objects "objects" &[0, 2];
     /// The object of each workload.
@@ -86,7 +86,7 @@ tables! {
     /// Tasks.
     4 Tasks "tasks" &[0, 2];
     /// Agents.
-    5 Agents "agents" &[0, 2];
+    5 Agents "agents" &[0, 2, 3];
     /// Frameworks.
     6 Frameworks "frameworks" FIRST;
     /// Seats, without what has a table of its own.
@@ -126,7 +126,7 @@ tables! {
     /// Who is locked out.
     61 Lockouts "locked out" FIRST;
     /// What somebody has asked for.
-    62 Audit "audit" GROWN;
+    62 Audit "audit" if cfg!(feature = "next") { &[0, 3, 4] } else { &[0, 3] };
     /// The identity provider, where there is one.
     63 Provider "identity provider" FIRST;
     /// The CAs that are believed, once one was replaced.
@@ -134,7 +134,7 @@ tables! {
     /// Which machines have followed them.
     66 Followers "machines that believe the CAs" FIRST;
     /// Disk that outlives tasks.
-    70 Volumes "volumes" &[2];
+    70 Volumes "volumes" &[2, 3];
     /// What was asked of seats.
     80 Calls "calls of seats" &[2];
     /// What tasks have said and nobody has heard.
@@ -147,6 +147,8 @@ tables! {
     84 PairsBefore "pairs set aside" &[2];
     /// Workloads that schedulers are to skip.
     85 Skipped "skipped workloads" &[2];
+    /// Workloads that make their scheduler fail.
+    86 Isolated "isolated workloads" &[3];
     /// What has become of revisions.
     90 History "history" &[2];
     /// The programs of members and agents.
@@ -273,6 +275,7 @@ impl Table {
             }),
             Self::PairsBefore => of_seats(state, |seat| &seat.pairs_before),
             Self::Skipped => of_seats(state, |seat| &seat.skipped),
+            Self::Isolated => of_seats(state, |seat| &seat.isolated),
             Self::Tombstones => each(state, state.tombstones(), |(index, key), to| {
                 index.put(to);
                 key.put(to);
@@ -447,6 +450,7 @@ impl Table {
             Self::Probations => take_into(&mut records.probations, from)?,
             Self::PairsBefore => take_into(&mut seat(state, from)?.pairs_before, from)?,
             Self::Skipped => take_into(&mut seat(state, from)?.skipped, from)?,
+            Self::Isolated => take_into(&mut seat(state, from)?.isolated, from)?,
             Self::Tombstones => {
                 let index = Form::take(from)?;
                 state.put_tombstone(index, Form::take(from)?)

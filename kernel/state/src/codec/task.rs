@@ -27,7 +27,7 @@ form!(Seat {
     id, turn_no, cursor, demand as Columns, demand_version, wake_at, pairs as Nothing, pairs_size, said_at,
     refusals, used, wake_at_wall since 2, calls as Nothing, heard since 2, messages as Nothing,
     talks as Nothing, waiting_size since 2, told as Nothing, pairs_before as Nothing,
-    skipped as Nothing,
+    skipped as Nothing, isolated as Nothing,
 });
 form!(Call { verb as Name, arguments, by, since, answer });
 form!(CallAnswer { is_done, text });

@@ -19,7 +19,8 @@ use crate::command::cluster::{
     set_clock, set_cluster_version,
 };
 use crate::command::frameworks::{
-    call_framework, commit_turn, end_probation, install_framework, skip_workload, upgrade_framework,
+    call_framework, commit_turn, end_probation, install_framework, isolate_workload, skip_workload,
+    upgrade_framework,
 };
 use crate::command::sources::{
     accept, confirm, declare_source, record_drift, record_notified, record_revision_health,
@@ -171,6 +172,9 @@ pub enum Command {
     /// Lets it stay, or brings the one before it back.
     #[serde(skip)]
     EndProbation(EndProbation),
+    /// Isolates a workload that makes its scheduler fail, or releases it.
+    #[serde(skip)]
+    IsolateWorkload(isolate_workload::IsolateWorkload),
     /// Keeps a workload's specification from its scheduler.
     #[serde(skip)]
     SkipWorkload(request::SkipWorkload),
@@ -289,6 +293,7 @@ impl Command {
             Self::EnforceLimit(command) => Ok(enforce_limit::apply(state, context, command)),
             Self::UpgradeFramework(command) => upgrade_framework::apply(state, context, command),
             Self::EndProbation(command) => end_probation::apply(state, context, command),
+            Self::IsolateWorkload(command) => isolate_workload::apply(state, context, command),
             Self::SkipWorkload(command) => skip_workload::apply(state, context, command),
             Self::ChangeUpgrade(command) => change_upgrade::apply(state, context, command),
             Self::AdvanceUpgrade(command) => Ok(advance_upgrade::apply(state, context, command)),

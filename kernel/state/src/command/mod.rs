@@ -44,6 +44,7 @@ pub(crate) use self::frameworks::install_framework::place_objection;
 pub use self::frameworks::install_framework::{
     FailFramework, InstallFramework, framework_objection, has_gone_back,
 };
+pub use self::frameworks::isolate_workload::IsolateWorkload;
 pub use self::frameworks::upgrade_framework::UpgradeFramework;
 pub use self::sources::record_notified::RecordTold;
 pub(crate) use self::sources::set_field::set_at;

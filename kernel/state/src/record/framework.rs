@@ -13,6 +13,8 @@ use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::{CallAnswer, Demand, Message, RefusalRow, SeatId};
 use serde::Deserialize;
 
+use crate::object::Status;
+
 /// How long a call waits for an answer.
 pub const CALL_PATIENCE: Millis = Millis(600_000);
 
@@ -71,6 +73,33 @@ pub struct Seat {
     /// Workloads of which its scheduler is told no specification while they have this generation.
     #[serde(skip)]
     pub skipped: OrdMap<WorkloadId, u64>,
+    /// Workloads that are hidden from its scheduler because they make it fail.
+    #[serde(skip)]
+    pub isolated: OrdMap<WorkloadId, Arc<Isolation>>,
+}
+
+/// How a scheduler fails on one workload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkloadFailure {
+    /// The generation of the workload.
+    pub generation: u64,
+    /// The component that fails.
+    pub component: Digest,
+    /// The error, with its stack frames or the limit that was exceeded.
+    pub error: String,
+    /// Whether the leader retries it with the same component and generation.
+    pub is_retried: bool,
+}
+
+/// An isolated workload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Isolation {
+    /// Why it is isolated.
+    pub failure: WorkloadFailure,
+    /// The last status from its scheduler, restored on release.
+    pub status: Status,
+    /// The undelivered messages of its tasks, in order, with the entries that recorded them.
+    pub messages: Vector<(Index, Message)>,
 }
 
 impl Seat {

@@ -15,7 +15,9 @@ pub use self::access::{
 };
 pub use self::agent::{Agent, Claim, Drain, HeldDevice};
 pub use self::cluster::{Client, MemberRecord, NamespaceRecord, Staged};
-pub use self::framework::{CALL_PATIENCE, Call, Framework, Seat, Talk, TaskWords};
+pub use self::framework::{
+    CALL_PATIENCE, Call, Framework, Isolation, Seat, Talk, TaskWords, WorkloadFailure,
+};
 pub use self::probation::{DryRun, Foretold, MOST_STRIKES, Probation};
 pub use self::storage::{BlobRecord, MOST_BLOBS, Volume};
 pub use self::task::{

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_model::id::{AgentId, Index, TaskId};
+use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_scheduler_api::refusal::{Objection, RefusalCode};
 use kelson_scheduler_api::{MOST_MESSAGES, MOST_WAITING_BYTES, Message, SeatId};
 
@@ -21,6 +21,9 @@ const MESSAGE_BYTES: u64 = 256;
 /// Bytes of messages after which a turn is told no further entry of them: what a scheduler does
 /// about them has to fit into its answer.
 const TOLD_BYTES: u64 = 64 << 10;
+
+/// Bytes of held messages above which the tasks of an isolated workload have to wait.
+const HELD_BYTES: u64 = 256 << 10;
 
 fn size(body: &str) -> u64 {
     u64::try_from(body.len()).map_or(u64::MAX, |length| length.saturating_add(MESSAGE_BYTES))
@@ -73,7 +76,7 @@ impl Seat {
 
     /// Which of these messages of a task count now: those that follow the last one that is
     /// recorded, as far as there is room.
-    fn next_of<'a>(&self, words: &'a TaskWords) -> &'a [String] {
+    fn next_of<'a>(&self, words: &'a TaskWords, workload: WorkloadId) -> &'a [String] {
         let next = self.recorded_of(words).saturating_add(1);
         // One in between has not come.
         let Some(known) = next.checked_sub(words.first) else {
@@ -82,14 +85,19 @@ impl Seat {
         let known = usize::try_from(known).unwrap_or(usize::MAX);
         let new = words.said.get(known..).unwrap_or_default();
         let (mut count, mut bytes) = (0, 0);
-        for message in self.messages.values().flat_map(|said| said.iter()) {
+        let isolation = self.isolated.get(&workload);
+        let most = isolation.map_or(MOST_WAITING_BYTES, |_| HELD_BYTES);
+        let held = isolation.into_iter().flat_map(|it| &it.messages);
+        let queued = self.messages.values().take_while(|_| isolation.is_none());
+        let queued = queued.flat_map(|said| said.iter());
+        for message in queued.chain(held.map(|(_, message)| message)) {
             count += usize::from(message.task == words.task);
             bytes += size(&message.body);
         }
         let has_room = |body: &&String| {
             count += 1;
             bytes += size(body);
-            count <= MOST_MESSAGES && bytes <= MOST_WAITING_BYTES
+            count <= MOST_MESSAGES && bytes <= most
         };
         let counting = new.iter().take_while(has_room).count();
         new.get(..counting).unwrap_or_default()
@@ -129,11 +137,13 @@ impl State {
     pub fn is_news(&self, agent: AgentId, words: &TaskWords) -> bool {
         let task = self.tasks.get(words.task);
         let task = task.filter(|task| task.agent() == agent);
-        let Some(seat) = task.and_then(|task| self.seats.get(task.seat())) else {
+        let seat = task.and_then(|task| self.seats.get(task.seat()));
+        let Some((task, seat)) = task.zip(seat) else {
             return false;
         };
         let waits = |talk: &Arc<Talk>| talk.first_waiting().is_some_and(|it| it <= words.taken);
-        seat.talks.get(&words.task).is_some_and(waits) || !seat.next_of(words).is_empty()
+        seat.talks.get(&words.task).is_some_and(waits)
+            || !seat.next_of(words, task.workload()).is_empty()
     }
 
     /// Records what a task of an agent has said and taken, as far as that counts.
@@ -142,21 +152,25 @@ impl State {
             return;
         }
         let at = self.index;
-        let Some(seat) = self.tasks.get(words.task).map(|task| task.seat().clone()) else {
+        let task = self.tasks.get(words.task);
+        let Some((seat, workload)) = task.map(|it| (it.seat().clone(), it.workload())) else {
             return;
         };
         self.change_talk(&seat, words.task, |seat, talk| {
-            let said = seat.next_of(words);
+            let said = seat.next_of(words, workload);
             if !said.is_empty() {
                 talk.said = seat.recorded_of(words);
-                let messages = Arc::make_mut(seat.messages.entry(at).or_default());
                 for body in said {
                     talk.said = talk.said.saturating_add(1);
-                    messages.push(Message {
+                    let message = Message {
                         task: words.task,
                         number: talk.said,
                         body: body.as_str().into(),
-                    });
+                    };
+                    match seat.isolated.get_mut(&workload) {
+                        Some(it) => Arc::make_mut(it).messages.push_back((at, message)),
+                        None => Arc::make_mut(seat.messages.entry(at).or_default()).push(message),
+                    }
                 }
             }
             while talk.first_waiting().is_some_and(|it| it <= words.taken) {
@@ -224,6 +238,9 @@ impl State {
         let Some(talk) = self.drop_talk(from, task) else {
             return;
         };
+        if let Some(workload) = self.tasks.get(task).map(|it| it.workload()) {
+            self.end_isolation(from, workload);
+        }
         let mut unheard = Vec::new();
         if let Some(seat) = self.seat_mut(from) {
             let messages = std::mem::take(&mut seat.messages);

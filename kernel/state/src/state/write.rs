@@ -255,6 +255,7 @@ impl State {
                 told: OrdSet::new(),
                 pairs_before: OrdMap::new(),
                 skipped: OrdMap::new(),
+                isolated: OrdMap::new(),
             });
         }
     }

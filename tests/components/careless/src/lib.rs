@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{
-    Backoff, Field, Framework, Imports, KillReason, Problem, RefusedWish, Slots, Span, Spec, Task,
-    TaskState, Treaty, Work,
+    Backoff, Field, Framework, Imports, KillReason, Message, Problem, RefusedWish, Slots, Span,
+    Spec, Task, TaskState, Treaty, Turn, Work,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -16,7 +16,16 @@ static HAS_LOOKED: AtomicBool = AtomicBool::new(false);
 static REFUSED: AtomicU32 = AtomicU32::new(0);
 
 #[derive(Deserialize, JsonSchema)]
-struct Careless {}
+struct Careless {
+    #[serde(default = "default_mode")]
+    #[expect(dead_code, reason = "only its default matters")]
+    mode: String,
+}
+
+/// A test replaces this string in the component, to get a version with another default.
+fn default_mode() -> String {
+    std::hint::black_box("default of version 2").to_owned()
+}
 
 #[derive(JsonSchema)]
 struct Config {
@@ -34,6 +43,28 @@ impl Spec for Careless {
         };
         let command = whole.pointer("/run/command");
         Vec::from_iter(command.filter(|it| *it == "deterministic").map(refuse))
+    }
+
+    /// Keeps the numbers of the messages. A body can ask for a failure, until it is `fixed`.
+    fn hear(workload: u64, turn: &mut Turn<'_>, said: &[Message]) {
+        let is_fixed = turn
+            .read
+            .config()
+            .get("fails")
+            .is_some_and(|it| it == "fixed");
+        let heard = turn.read.kept(workload, "heard").ok().flatten();
+        let mut heard: Vec<u64> = heard.unwrap_or_default();
+        for message in said {
+            match message.body.as_str().filter(|_| !is_fixed) {
+                Some("trap") => std::process::abort(),
+                Some("loop") => loop {
+                    std::hint::black_box(());
+                },
+                Some("large") => turn.keep(workload, "large", &"x".repeat(300_000)),
+                _ => heard.push(message.number),
+            }
+        }
+        turn.keep(workload, "heard", &heard);
     }
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
@@ -111,6 +142,30 @@ impl Spec for Careless {
                 }
             }
             "upgrade/state" if is_first && !tasks.is_empty() => return Err("it is strange".into()),
+            "upgrade/default" => {
+                let generation = work.row.generation;
+                if let Some(task) = tasks.iter().find(|it| it.state == TaskState::Finished) {
+                    work.keep("done", &task.generation);
+                    work.forget(task.id);
+                } else if tasks.is_empty() && work.kept("done")? != Some(generation) {
+                    work.start(generation, &[0.into()]);
+                }
+                return Ok(());
+            }
+            "isolation" => {
+                let read = work.turn.read;
+                if cluster
+                    .workloads()
+                    .any(|it| read.spec(it.id, it.generation).is_none())
+                {
+                    return Ok(());
+                }
+            }
+            "stall" if work.name() == "poison" => {
+                work.turn.set_state("backlog", b"the same");
+                work.wake_at(work.turn.now);
+                return Ok(());
+            }
             "cannot-read" => return Err("it is strange".into()),
             "poison" if work.name() == "poison" => std::process::abort(),
             _ => {}

@@ -254,6 +254,8 @@ fn carry_out(
             forget(state, known);
             Ok(())
         }
+        // The scheduler could only report that the specification is missing.
+        Op::SetStatus { workload, .. } if state.is_isolated(seat, *workload) => Ok(()),
         Op::SetStatus {
             workload,
             generation,

@@ -331,13 +331,13 @@ pub(crate) fn apply_fault(
     Ok(context.done(None))
 }
 
-/// Keeps that the component on probation fails, or drops that. It hides no other fault, and comes
-/// too late where the probation has ended.
+/// Records that the active component fails, or clears that. It hides no other fault. Before cluster
+/// version 3 it applies only during a probation.
 fn note_failing(state: &mut State, context: &Context, command: &FailFramework) {
     let Some(known) = state.frameworks.get(&command.key).map(Arc::clone) else {
         return;
     };
-    let is_meant = state.probations.contains_key(&command.key)
+    let is_meant = (state.cluster_version >= 3 || state.probations.contains_key(&command.key))
         && known.component.as_ref() == Some(&command.component)
         && (known.fault.is_none() || known.cause == FaultCause::Failing);
     if is_meant && command.reason.is_empty() {

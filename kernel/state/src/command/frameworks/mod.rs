@@ -4,5 +4,6 @@ pub(super) mod call_framework;
 pub(super) mod commit_turn;
 pub(super) mod end_probation;
 pub(super) mod install_framework;
+pub(super) mod isolate_workload;
 pub(super) mod skip_workload;
 pub(super) mod upgrade_framework;

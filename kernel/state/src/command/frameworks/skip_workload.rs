@@ -6,6 +6,7 @@
 use kelson_model::code::Code;
 use kelson_model::request::{Refusal, SkipWorkload};
 
+use super::isolate_workload;
 use crate::context::Context;
 use crate::record::Seat;
 use crate::reply::{Reply, refusal};
@@ -52,6 +53,10 @@ pub(crate) fn apply(
     };
     state.push_edit(context, key, None, &message);
     state.push_event(context.event(reason, Some(key), message));
+    let id = seat.id.clone();
     state.put_seat(seat);
+    if !command.skips {
+        isolate_workload::release(state, context, &id, workload);
+    }
     Ok(context.done(None))
 }

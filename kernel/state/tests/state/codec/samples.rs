@@ -7,7 +7,7 @@ use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
 use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::enrol::Joining;
 use kelson_model::framework::{Ceiling, Description, FaultCause, KindDescription, Limits};
-use kelson_model::id::{AgentId, Digest, Index, MemberId, TaskId, TokenId, VolumeId};
+use kelson_model::id::{AgentId, Digest, Index, MemberId, TaskId, TokenId, VolumeId, WorkloadId};
 use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{
@@ -472,6 +472,7 @@ pub(crate) fn commands() -> Vec<Command> {
             failure: Some("it traps".to_owned()),
         }),
         skip(),
+        isolate(WorkloadId(1), 2, digest()),
     ]
     .into_iter()
     .chain(super::sources::commands())
@@ -483,6 +484,20 @@ fn skip() -> Command {
     Command::SkipWorkload(SkipWorkload {
         object: service("web"),
         skips: true,
+    })
+}
+
+fn isolate(workload: WorkloadId, generation: u64, component: Digest) -> Command {
+    let failure = kelson_state::record::WorkloadFailure {
+        generation,
+        component,
+        error: "it traps".to_owned(),
+        is_retried: true,
+    };
+    Command::IsolateWorkload(kelson_state::command::IsolateWorkload {
+        seat: seat("default"),
+        workload,
+        failure: Some(failure),
     })
 }
 
@@ -516,7 +531,7 @@ pub(crate) fn state() -> State {
             world.apply(command);
         }
     }
-    world.done(raise(2));
+    world.done(raise(3));
     let plain = machine(4, 1024);
     let agent = world.attach(AgentDescription {
         resources: plain.resources.clone().with_devices(&gpus()),
@@ -663,6 +678,11 @@ pub(crate) fn state() -> State {
     }
     world.done(clock());
     world.done(skip());
+    let failing = world.serve(&service("failing"), spec("a", 1));
+    let active = world.state.frameworks[&seat("default").framework]
+        .component
+        .clone();
+    world.done(isolate(failing, 1, active.unwrap()));
     crate::support::framework_upgrades::begin_probation(&mut world, 0);
     crate::cluster::upgrades::put_row(world).state
 }
