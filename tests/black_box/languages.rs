@@ -466,6 +466,12 @@ fn an_upgrade_migrates_what_is_kept_and_going_back_undoes_that() {
         ));
     };
     release(0);
+    // Only `build` replaces a component.
+    let said = desk.run(
+        "sed -i 's/FORM 0/FORM 1/' scheduler.c && echo 'steps: [agents: {}]' > ../empty.yaml
+         kelson framework test ../empty.yaml && git diff --exit-code frameworks",
+    );
+    assert!(said.contains("built .kelson/build/my-kind.wasm"), "{said}");
     let dev = Dev::builder().repo(&desk.folder).start().unwrap();
     let says = |words: &str| {
         let has = |now: &Value| {

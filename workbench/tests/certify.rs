@@ -20,7 +20,12 @@ fn certified(fails: &str, level: Level, only: Option<&str>) -> Certificate {
     let host = host();
     let component = kelson_sim_components::guest("kelson-test-careless").unwrap();
     // An empty section of its own makes another version of it.
-    let before = [component.as_slice(), &[0, 2, 1, b'x']].concat();
+    let mut before = [component.as_slice(), &[0, 2, 1, b'x']].concat();
+    if fails == "upgrade/default" {
+        let (new, old) = (b"default of version 2", b"default of version 1");
+        let at = before.windows(new.len()).position(|it| it == new).unwrap();
+        before.splice(at..at + new.len(), *old);
+    }
     let file = tempfile::NamedTempFile::new().unwrap();
     let beside = match fails {
         "deterministic" => {
@@ -131,10 +136,12 @@ fn production_is_refused_for_each_of_its_faults() {
         &[
             ("drain", "has 10 of its 20 tasks, and still is Healthy"),
             ("preemption", "has 10 of its 20 tasks"),
+            ("isolation", "ignores a failed task of another workload"),
             ("low-limits", "0 tasks run, not 60"),
             ("many-rows", "a turn is void"),
             ("entry-sizes", "say more than an entry holds"),
             ("upgrade", "it ends 20 tasks"),
+            ("upgrade/default", "starts 1 as it takes over finished work"),
             ("upgrade/state", "as it takes over, a is Degraded"),
         ],
     );

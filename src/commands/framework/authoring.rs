@@ -193,8 +193,19 @@ fn load(host: &Arc<WasmHost>, file: &Path) -> Result<(Subject, Vec<u8>)> {
     Ok((subject, bytes))
 }
 
+/// What a build does with an existing `frameworks/NAME.wasm`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Existing {
+    Replace,
+    Keep,
+}
+
 /// Builds the project in this folder. What a kernel would not load is not kept.
 pub(crate) fn build(host: &Arc<WasmHost>) -> Result<(Subject, Vec<u8>)> {
+    build_with(host, Existing::Replace)
+}
+
+fn build_with(host: &Arc<WasmHost>, existing: Existing) -> Result<(Subject, Vec<u8>)> {
     let project = Project::open(Path::new("."))?;
     let bytes = project.build()?;
     let subject =
@@ -204,13 +215,21 @@ pub(crate) fn build(host: &Arc<WasmHost>) -> Result<(Subject, Vec<u8>)> {
     if let Some(word) = kinds.chain([&described.name]).find(|word| is_taken(word)) {
         return Err(no(format!("Kelson has a {word} of its own; take another name")).into());
     }
-    let file = project.keep(&subject.description().name, &bytes)?;
-    say(&format!("built {file}, {}", size(bytes.len())));
+    let (name, size) = (&described.name, size(bytes.len()));
+    if existing == Existing::Keep
+        && let Some(file) = project.keep_aside(name, &bytes)?
+    {
+        say(&format!(
+            "built {file}, {size}; `kelson framework build` updates frameworks/{name}.wasm"
+        ));
+    } else {
+        say(&format!("built {}, {size}", project.keep(name, &bytes)?));
+    }
     Ok((subject, bytes))
 }
 
 pub(crate) fn meant(host: &Arc<WasmHost>, file: Option<&Path>) -> Result<(Subject, Vec<u8>)> {
-    file.map_or_else(|| build(host), |file| load(host, file))
+    file.map_or_else(|| build_with(host, Existing::Keep), |file| load(host, file))
 }
 
 fn size(bytes: usize) -> String {
@@ -219,7 +238,7 @@ fn size(bytes: usize) -> String {
 
 impl Tried {
     /// Reads the scenarios before anything is built: that may take a minute.
-    fn open(&self, host: &Arc<WasmHost>) -> Result<(Subject, Vec<Scenario>)> {
+    fn open(&self, host: &Arc<WasmHost>, existing: Existing) -> Result<(Subject, Vec<Scenario>)> {
         let mut files = self.scenarios.clone();
         if files.is_empty() {
             let entries = std::fs::read_dir("scenarios").into_iter().flatten();
@@ -238,12 +257,16 @@ impl Tried {
         }
         let scenarios = files.iter().map(|file| Scenario::read(file).map_err(no));
         let scenarios = scenarios.collect::<Result<_, _>>()?;
-        Ok((meant(host, self.component.as_deref())?.0, scenarios))
+        let (subject, _) = match &self.component {
+            Some(file) => load(host, file)?,
+            None => build_with(host, existing)?,
+        };
+        Ok((subject, scenarios))
     }
 }
 
 fn test(arguments: &Test, host: &Arc<WasmHost>, context: &Context) -> Result<Exit> {
-    let (subject, scenarios) = arguments.tried.open(host)?;
+    let (subject, scenarios) = arguments.tried.open(host, Existing::Keep)?;
     let (format, palette) = (context.format(), context.palette());
     let (mut items, mut failed) = (Vec::new(), 0_u64);
     for scenario in &scenarios {
@@ -304,7 +327,11 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
     // First, since the build may write over it.
     let previous = arguments.previous.as_deref();
     let previous = previous.map(|file| load(host, file)).transpose()?;
-    let (subject, scenarios) = arguments.tried.open(host)?;
+    // A certificate is valid only for the exact bytes, and not every build is reproducible.
+    let existing = signer
+        .as_ref()
+        .map_or(Existing::Keep, |_| Existing::Replace);
+    let (subject, scenarios) = arguments.tried.open(host, existing)?;
     let terms = Terms {
         scenarios: &scenarios,
         level: arguments.level.unwrap_or(Level::Production),

@@ -94,7 +94,7 @@ pub struct Certificate {
 /// Says why a check does not hold.
 type Checker = fn(&Trial<'_>) -> Result<(), String>;
 
-const CHECKS: [(Level, &str, Checker); 15] = [
+const CHECKS: [(Level, &str, Checker); 16] = [
     (Level::Alpha, "scenarios", |it| it.scenarios()),
     (Level::Alpha, "deterministic", |it| it.deterministic()),
     (Level::Alpha, "rests", |it| it.rests()),
@@ -108,6 +108,7 @@ const CHECKS: [(Level, &str, Checker); 15] = [
     (Level::Beta, "no-leaks", |it| it.no_leaks()),
     (Level::Production, "drain", |it| it.drain()),
     (Level::Production, "preemption", |it| it.preemption()),
+    (Level::Production, "isolation", |it| it.isolation()),
     (Level::Production, "low-limits", |it| it.low_limits()),
     (Level::Production, "many-rows", |it| it.many_rows()),
     (Level::Production, "entry-sizes", |it| it.entry_sizes()),

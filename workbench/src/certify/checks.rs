@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_model::object::{Health, ObjectKey};
+use kelson_model::object::ObjectKey;
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_plugin_host::TURN_FUEL;
 use kelson_scheduler_api::{Problem, SchedulerHost as _};
@@ -12,10 +12,12 @@ use kelson_scheduling::round::plan_query;
 use kelson_state::TaskRef;
 
 use super::certificate::{Cost, Terms};
+use super::isolation;
 use super::sample::{Sample, follow};
+use super::upgrade::{self, Moment};
 use crate::scenario::{Manifest, Play, Scenario, Step, Subject, Way};
 
-const MINUTE: Millis = Millis(60_000);
+pub(super) const MINUTE: Millis = Millis(60_000);
 /// Turns in an hour in which nothing happens.
 const IDLE_TURNS: u64 = 3600;
 /// Tries in ten minutes, for each task that a workload has at a time.
@@ -30,7 +32,7 @@ const ROWS: usize = 5000;
 /// Classes of memory, in MiB.
 const MEMORY: [u64; 6] = [4, 16, 64, 128, 256, 512];
 
-type Finding = Result<(), String>;
+pub(super) type Finding = Result<(), String>;
 
 /// One component under its checks.
 pub(super) struct Trial<'a> {
@@ -473,51 +475,21 @@ impl<'a> Trial<'a> {
             if !is_known(sample) {
                 return Ok(());
             }
-            let found = Succession::of(sample, previous, self.subject)?;
-            let meant = Succession::of(sample, previous, previous)?;
-            let new = found
-                .degraded
-                .iter()
-                .find(|it| !meant.degraded.contains(it));
-            if let Some(status) = new.filter(|_| found.degraded.len() > meant.degraded.len()) {
-                return Err(format!("as it takes over, {status}"));
+            upgrade::check(sample, previous, self.subject, Moment::AsPlayed)?;
+            upgrade::check(sample, previous, self.subject, Moment::Finished)
+        })?;
+        self.terms.scenarios.iter().try_for_each(|scenario| {
+            let whole = Sample::whole(scenario);
+            if whole.play(previous, |_| ()).is_err() {
+                return Ok(());
             }
-            let ended = found.ended.saturating_sub(meant.ended);
-            let started = found.started.saturating_sub(meant.started);
-            ensure(ended + started == 0, || {
-                format!("it ends {ended} tasks and starts {started} as it takes over")
-            })
+            upgrade::check(&whole, previous, self.subject, Moment::AsPlayed)
+                .map_err(|why| format!("at the end of {}: {why}", scenario.place("")))
         })
     }
-}
 
-/// What has come of a sample, a minute after one scheduler has taken over from another.
-struct Succession {
-    ended: usize,
-    started: usize,
-    /// The statuses of the workloads that are Degraded.
-    degraded: Vec<String>,
-}
-
-impl Succession {
-    fn of(sample: &Sample, previous: &Subject, next: &Subject) -> Result<Self, String> {
-        let mut play = sample.play(previous, |_| ())?;
-        play.install(next);
-        let framework = play.cluster.state.frameworks.get(&play.seat.framework);
-        if let Some((_, why)) = framework.and_then(|it| it.fault.as_ref()) {
-            return Err(format!("it cannot take over: {why}"));
-        }
-        play.pass(MINUTE)?;
-        let said = play.transcript.statuses.iter().filter(|(key, _)| {
-            let object = play.cluster.state.objects.get(*key);
-            object.is_some_and(|it| it.status.health == Health::Degraded)
-        });
-        let degraded = said.map(|(key, said)| format!("{} is {said}", key.name));
-        Ok(Self {
-            ended: play.transcript.stopped,
-            started: play.transcript.started.values().sum(),
-            degraded: degraded.collect(),
-        })
+    pub(super) fn isolation(&self) -> Finding {
+        self.of_each_sample(|sample| isolation::check(sample, self.subject))
     }
 }
 
@@ -548,6 +520,6 @@ fn minutes(count: u64) -> Millis {
     Millis(count * MINUTE.0)
 }
 
-fn ensure(holds: bool, why_not: impl FnOnce() -> String) -> Finding {
+pub(super) fn ensure(holds: bool, why_not: impl FnOnce() -> String) -> Finding {
     holds.then_some(()).ok_or_else(why_not)
 }

@@ -3,7 +3,9 @@
 
 mod certificate;
 mod checks;
+mod isolation;
 mod sample;
+mod upgrade;
 
 pub use certificate::{Certificate, Check, Cost, Terms, certify};
 pub(crate) use checks::least_memory;

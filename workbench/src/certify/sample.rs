@@ -58,6 +58,16 @@ impl Sample {
         samples.into_values().collect()
     }
 
+    /// A scenario with all its steps, whether or not a task runs at the end.
+    pub(super) fn whole(scenario: &Scenario) -> Self {
+        Self {
+            scenario: scenario.clone(),
+            rows: 0,
+            kinds: BTreeSet::new(),
+            span: Millis(0),
+        }
+    }
+
     /// Plays it, after `prepare` has said what is otherwise than its author has thought of.
     ///
     /// # Errors

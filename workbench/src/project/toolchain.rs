@@ -157,6 +157,20 @@ impl Project {
         write(&self.folder.join(&file), component).map(|()| file)
     }
 
+    /// If [`Self::keep`] would replace a different component, writes this one to `.kelson/build/`
+    /// and returns its path.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn keep_aside(&self, name: &str, component: &[u8]) -> Result<Option<String>> {
+        let existing = self.folder.join(format!("frameworks/{name}.wasm"));
+        if !existing.exists() || std::fs::read(existing).is_ok_and(|it| it == component) {
+            return Ok(None);
+        }
+        let file = format!(".kelson/build/{name}.wasm");
+        write(&self.folder.join(&file), component).map(|()| Some(file))
+    }
+
     /// What its component is built from, and when each file was written.
     pub fn sources(&self) -> Vec<(PathBuf, Option<SystemTime>)> {
         let entries = std::fs::read_dir(&self.folder).into_iter().flatten();

@@ -83,6 +83,8 @@ pub(crate) struct Play<'a> {
     pub(crate) is_crashing: bool,
     /// How often each workload is there, and by as much agents are larger.
     pub(crate) copies: u32,
+    /// A workload that a check has isolated. The isolation of any other fails the play.
+    pub(crate) isolated: Option<ObjectKey>,
     way: Way,
     began: ClusterTime,
     rounds: u64,
@@ -116,6 +118,7 @@ impl<'a> Play<'a> {
             slow: Millis(0),
             is_crashing: false,
             copies: 1,
+            isolated: None,
             way,
             rounds: 0,
         };
@@ -226,12 +229,27 @@ impl<'a> Play<'a> {
                     self.last_lines()
                 ));
             }
+            self.check_isolated()?;
             if turns == 0 {
                 return Ok(());
             }
             self.follow();
         }
         Err("the scheduler has more to say in each turn, and time stands still".to_owned())
+    }
+
+    fn check_isolated(&self) -> Result<(), String> {
+        let seat = self.record().into_iter();
+        let mut failed = seat.flat_map(|seat| self.cluster.state.isolated_in(seat));
+        match failed.find(|(key, _)| self.isolated.as_ref() != Some(*key)) {
+            Some((key, error)) => Err(format!(
+                "a turn is void: {error}{}\n  Caused by {}/{}, which a cluster would isolate.",
+                self.last_lines(),
+                key.kind,
+                key.name
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The end of what the scheduler wrote in the turn that was void.

@@ -87,6 +87,9 @@ impl SchedulerHost for Witness {
         if intruder::takes(request) {
             return Ok(intruder::turn(request));
         }
+        if request.is_throw_away {
+            return self.host.turn(request);
+        }
         let (outcome, mut seen) = (self.host.turn(request), self.seen());
         seen.is_out_of_fuel = matches!(outcome, Err(TurnFault::OutOfFuel { .. }));
         let mut outcome = outcome?;
