@@ -159,8 +159,14 @@ func (in *instance) report(err *error) {
 	if len(others) == 0 {
 		others = own
 	}
+	// The author's frames are the outermost, and those of libraries may be many.
+	const inner, outer = 2, 6
+	if omitted := len(others) - inner - outer; omitted > 1 {
+		others[inner] = fmt.Sprintf("%d more frames", omitted)
+		others = append(others[:inner+1], others[inner+omitted:]...)
+	}
 	if len(others) > 0 {
-		text += "; in " + strings.Join(others[:min(len(others), 5)], ", from ")
+		text += "; in " + strings.Join(others, ", from ")
 	}
 	*err = errors.New(text)
 }

@@ -3,6 +3,9 @@ package kelson
 import (
 	"encoding/binary"
 	"encoding/json/jsontext"
+	"maps"
+	"slices"
+	"strconv"
 
 	"github.com/kelson/kelson/sdk/go/internal/generated/state"
 	"github.com/kelson/kelson/sdk/go/internal/generated/tables"
@@ -11,6 +14,9 @@ import (
 // inboxKey is where the seat's state has the messages that a turn had no room for: the kernel shows
 // them only once.
 const inboxKey = "inbox"
+
+// heldPrefix is where those of an isolated workload wait for its release.
+const heldPrefix = "held/"
 
 // Message is something that a task has said over its socket.
 type Message struct {
@@ -57,12 +63,61 @@ func cutMessage(inbox []byte) (WorkloadID, Message, []byte) {
 	return workload, message, inbox[length:]
 }
 
+// isHidden reports whether the kernel withholds the specification of a workload.
+func (t *turn) isHidden(id WorkloadID) bool {
+	r := t.cluster.workloads[id]
+	// Isolation begins with a new instance, which has not read it.
+	if r == nil || r.isGone() || r.spec != nil {
+		return false
+	}
+	_, isShown := tables.WorkloadSpec(uint64(id), t.cluster.versions.Generation[r.row]).Get()
+	return !isShown
+}
+
+// hold sets the messages of isolated workloads aside, and returns the others.
+func (t *turn) hold(inbox []byte) (others []byte) {
+	held := map[WorkloadID][]byte{}
+	for len(inbox) > 0 {
+		id, _, rest := cutMessage(inbox)
+		if message := inbox[:len(inbox)-len(rest)]; held[id] != nil || t.isHidden(id) {
+			held[id] = append(held[id], message...)
+		} else {
+			others = append(others, message...)
+		}
+		inbox = rest
+	}
+	for _, id := range slices.Sorted(maps.Keys(held)) {
+		key := heldPrefix + strconv.FormatUint(uint64(id), 10)
+		// Only a skipped workload gets further messages, and those are not kept.
+		if _, isHeld := state.Get(key).Get(); !isHeld {
+			t.out.countWrite(len(key) + len(held[id]))
+			state.Set(0, key, held[id])
+		}
+	}
+	return others
+}
+
+// release takes the held messages of workloads that are no longer isolated.
+func (t *turn) release() (inbox []byte) {
+	for _, key := range state.List(heldPrefix, "") {
+		id, err := strconv.ParseUint(key[len(heldPrefix):], 10, 64)
+		if err == nil && !t.isHidden(WorkloadID(id)) {
+			held, _ := state.Get(key).Get()
+			inbox = append(inbox, held...)
+			t.out.countWrite(len(key))
+			state.Delete(0, key)
+		}
+	}
+	return inbox
+}
+
 // hear hands messages to their kinds as far as the turn has room, and keeps the rest for the next.
 func (t *turn) hear() {
 	if !t.hears {
 		return
 	}
 	inbox, hasWaited := state.Get(inboxKey).Get()
+	inbox = append(t.release(), t.hold(inbox)...)
 	for page := uint32(0); ; page++ {
 		rows := tables.Messages(page)
 		if len(rows.Task) == 0 {

@@ -2,7 +2,7 @@
 
 use kelson_model::quantity::Bytes;
 use kelson_scheduler_api::TurnFault;
-use wasmtime::Trap;
+use wasmtime::{Trap, WasmBacktrace};
 
 use crate::limits;
 use crate::text;
@@ -67,7 +67,7 @@ pub(crate) fn classify(error: &wasmtime::Error, ended: &Ended<'_>) -> TurnFault 
         _ => {
             let cause = error.root_cause();
             let message = match ended.last_words {
-                Some(words) => format!("{words} ({cause})"),
+                Some(words) => format!("{words} ({cause}){}", own_frames(error)),
                 None => cause.to_string(),
             };
             TurnFault::Trapped {
@@ -75,5 +75,29 @@ pub(crate) fn classify(error: &wasmtime::Error, ended: &Ended<'_>) -> TurnFault 
                 message: text::message(&message, limits::MESSAGE_BYTES),
             }
         }
+    }
+}
+
+/// The Rust functions on the stack, innermost first, without the standard library and the SDK. A
+/// Rust guest cannot walk its own stack, and the position of a panic may be inside a dependency.
+fn own_frames(error: &wasmtime::Error) -> String {
+    const RUNTIME: [&str; 5] = ["core", "std", "alloc", "__rustc", "kelson_sdk"];
+    // Only the text of a backtrace has demangled names, each as `module!crate[hash]::function`.
+    let trace = error.downcast_ref::<WasmBacktrace>();
+    let trace = trace.map(ToString::to_string).unwrap_or_default();
+    let names = trace
+        .lines()
+        .filter_map(|line| Some(line.split_once('!')?.1));
+    let names = names.map(|name| name.split(['[', ']']).step_by(2).collect::<String>());
+    let is_own = |name: &String| {
+        let root = name
+            .split_once("::")
+            .and_then(|it| it.0.rsplit(['<', '&', ' ']).next());
+        root.is_some_and(|it| !RUNTIME.contains(&it))
+    };
+    let own: Vec<String> = names.filter(is_own).collect();
+    match own.is_empty() {
+        true => String::new(),
+        false => format!("; in {}", own.join(", from ")),
     }
 }

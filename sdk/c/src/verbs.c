@@ -6,6 +6,8 @@ enum { CALL_BYTES = 65536 };
 
 // Where the seat's state has the messages that a turn had no room for: `[[task,number,body],…]`.
 #define UNHEARD "unheard"
+// The prefix under which those of an isolated workload wait for its release.
+#define HELD "held/"
 // What one counts there beside its body, at the most; and all of them. That is half of a turn, so
 // that the next one gets on.
 enum { UNHEARD_HEAD = 38, UNHEARD_BYTES = 126 << 10 };
@@ -135,7 +137,7 @@ typedef struct {
 } heard;
 
 // Whether the seat's state may have unheard messages; a new instance does not know.
-static bool may_have_unheard = true;
+static bool may_have_unheard = true, may_have_held = true;
 
 static void add_message(kl_list *all, uint64_t id, uint64_t number, kelson_json body) {
     const kelson_task *task = kl_task_of(id);
@@ -151,15 +153,35 @@ static int by_speaker(const void *one, const void *other) {
     return KL_ORDER(a->task->workload, b->task->workload);
 }
 
-static kl_list read_messages(const char *unheard) {
-    kl_list all = {0};
-    kelson_json kept = kelson_json_of(unheard);
+static void add_stored(kl_list *all, const char *json) {
+    kelson_json kept = kelson_json_of(json);
     for (kelson_item it = {0}; kelson_json_next(kept, &it);) {
         char *at;
         uint64_t task = strtoull(it.value.text + 1, &at, 10), number = strtoull(at + 1, &at, 10);
         size_t size = (size_t)(it.value.text + it.value.size - at) - 2;
-        add_message(&all, task, number, (kelson_json){at + 1, size});
+        add_message(all, task, number, (kelson_json){at + 1, size});
     }
+}
+
+// Takes the held messages of workloads that are no longer isolated.
+static void add_released(kl_list *all) {
+    framework_list_string_t keys;
+    kelson_scheduler_state_list(KL_STRING(HELD), KL_STRING(""), &keys);
+    may_have_held = keys.len > 0;
+    for (size_t place = 0; place < keys.len; place++) {
+        const char *key = KL_TEXT(keys.ptr[place]);
+        uint64_t id = strtoull(key + strlen(HELD), NULL, 10);
+        const kl_workload *workload = kl_get(&kl_workloads, id, 0);
+        if (workload && workload->is_there && !kelson_view(id)) continue;
+        add_stored(all, kl_state(key));
+        kl_write(key, NULL);
+    }
+}
+
+static kl_list read_messages(const char *unheard) {
+    kl_list all = {0};
+    if (may_have_held) add_released(&all);
+    add_stored(&all, unheard);
     for (uint32_t page = 0;; page++) {
         kelson_scheduler_tables_message_columns_t rows;
         kelson_scheduler_tables_messages(page, &rows);
@@ -179,14 +201,26 @@ static kl_list read_messages(const char *unheard) {
     return all;
 }
 
-static void put_off(const heard *it, const heard *end) {
+static void store(const char *key, const heard *it, const heard *end) {
     kelson_text json = {0};
     for (; it < end; it++)
         kelson_append(&json, "%c[%" PRIu64 ",%" PRIu64 ",%.*s]", json.size ? ',' : '[',
                       it->task->id, it->message.number, (int)it->message.body.size,
                       it->message.body.text);
     kelson_append(&json, "]");
-    kl_write(UNHEARD, json.chars);
+    kl_write(key, json.chars);
+}
+
+// Sets aside the messages of an isolated workload.
+static void hold(const heard *first, const heard *end) {
+    kelson_text key = {0};
+    kelson_append(&key, HELD "%" PRIu64, first->task->workload);
+    if (!kl_state(key.chars)) store(key.chars, first, end);
+    may_have_held = true;
+}
+
+static void put_off(const heard *it, const heard *end) {
+    store(UNHEARD, it, end);
     may_have_unheard = true;
     kelson_scheduler_outcome_wake_at(kl_call.now);
 }
@@ -234,9 +268,12 @@ bool kl_hear(void) {
             spent += KL_ROWS_OF_A_WORKLOAD;
         }
         const heard *first = it;
-        for (; it < end && it->task == first->task; it++)
+        for (; it < end && it->task->workload == first->task->workload; it++) {
+            if (work && it->task != first->task) break;
             rest -= UNHEARD_HEAD + it->message.body.size;
+        }
         if (work) spent += hear_task(work, first, (size_t)(it - first));
+        else if (unheard) hold(first, it);
     }
     if (unheard) kl_write(UNHEARD, NULL);
     return true;

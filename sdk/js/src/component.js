@@ -7,14 +7,15 @@ import outcome from "kelson:scheduler/outcome@0.1.1";
 import state from "kelson:scheduler/state@0.1.1";
 import tables from "kelson:scheduler/tables@0.1.1";
 import { takeOver } from "./ambient.js";
+import { shortTrace } from "./errors.js";
 import { locate } from "./origins.js";
 import { schedulerOf } from "./scheduler.js";
 
 /** @import { Origins } from "./origins.js" */
 /** @import { Treaty } from "./treaty.js" */
 
-/** How many places of a stack are told: the kernel keeps 1,000 bytes of an error. */
-const PLACES = 6;
+// The default of ten frames can end inside a library.
+Error.stackTraceLimit = 64;
 
 // componentize-qjs takes a u32 as a signed number, and the numbers of agents may have all 32 bits.
 /** @type {Treaty} */
@@ -53,7 +54,7 @@ export function exportsOf(framework, origins) {
   const scheduler = schedulerOf(framework, treaty, (stack) => {
     const all = locate(stack, origins()).trim().split(/\n\s*/);
     const own = all.filter((place) => !/\.kelson\/|\(native\)/.test(place));
-    return ` ${(own.length > 0 ? own : all).slice(0, PLACES).join(", ")}`;
+    return ` ${shortTrace(own.length > 0 ? own : all)}`;
   });
   return {
     ...scheduler,

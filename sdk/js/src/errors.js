@@ -53,3 +53,15 @@ export function settled(what, result) {
   if (result instanceof Promise) throw new TypeError(`${what} must not be async`);
   return result;
 }
+
+/**
+ * Shortens a stack trace, since the kernel keeps 1,000 bytes of an error. What stays is where it
+ * was thrown and the outermost frames, which are the author's.
+ * @param {string[]} frames The innermost first.
+ */
+export function shortTrace(frames) {
+  const [inner, outer] = [2, 6];
+  const omitted = frames.length - inner - outer;
+  if (omitted <= 1) return frames.join(", ");
+  return [...frames.slice(0, inner), `${omitted} more frames`, ...frames.slice(-outer)].join(", ");
+}

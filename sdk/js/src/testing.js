@@ -6,6 +6,7 @@ import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { MessageChannel, Worker, receiveMessageOnPort } from "node:worker_threads";
 import { takeOver } from "./ambient.js";
+import { shortTrace } from "./errors.js";
 import { declaredOf } from "./framework.js";
 import { schedulerOf } from "./scheduler.js";
 
@@ -82,7 +83,7 @@ function trace(stack) {
   const all = stack.split("\n").flatMap((line) => line.match(/(?<=^\s+)at .*/) ?? []);
   const sdk = new URL(".", import.meta.url).pathname;
   const own = all.filter((place) => !place.includes(sdk) && !/node:|<anonymous>\)/.test(place));
-  return ` ${(own.length > 0 ? own : all).slice(0, 4).join(", ")}`;
+  return ` ${shortTrace(own.length > 0 ? own : all)}`;
 }
 
 /** @returns {Exchange} */

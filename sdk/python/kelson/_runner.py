@@ -20,6 +20,10 @@ from ._work import Change, View
 _FUEL_OF_A_ROW = 10_000
 # Where the seat's state has the messages that a turn had no room to hear.
 _UNHEARD = "unheard"
+# The prefix under which those of an isolated workload wait for its release.
+_HELD = "held/"
+# Frames shown of a long traceback: where it was raised, and the author's, which are the outermost.
+_INNER_FRAMES, _OUTER_FRAMES = 2, 8
 
 # Task, number and body of a message.
 _Said = tuple[int, int, str]
@@ -41,6 +45,7 @@ class Runner:
         self._seat = Seat(host)
         self._tending = Tending(self._seat, framework._kinds)
         self._unheard: list[_Said] = []
+        self._held: list[int] = []
         self._state_writes = 0
 
     def ask(self, question: str, arguments: str) -> str:
@@ -105,6 +110,7 @@ class Runner:
         self._seat._cluster.read(self._host.tables)
         self._tending.restore()
         self._unheard = json.loads(self._host.state.get(_UNHEARD) or b"[]")
+        self._held = [int(key[len(_HELD) :]) for key in self._host.state.list(_HELD, "")]
         self._state_writes = self._seat.limits()["state-writes"]
 
     def _turn(self) -> None:
@@ -125,7 +131,7 @@ class Runner:
     def _hear(self, turn: Turn) -> bool:
         """Hands messages to their workloads, and keeps the rest. Returns whether all are heard."""
         cluster = self._seat._cluster
-        said = self._unheard.copy()
+        said = self._release(turn) + self._unheard
         for _, page in pages(self._host.tables.messages, "task"):
             said += zip(page.task, page.message, page.body)
         by_workload: dict[int, list[_Said]] = {}
@@ -135,7 +141,11 @@ class Runner:
         unheard: list[_Said] = []
         for workload, own in by_workload.items():
             row = cluster.workloads.get(workload)
-            if row and not row.is_gone and self._framework._kinds[row.raw_kind].hears:
+            if self._unheard and workload not in self._held and self._is_hidden(workload):
+                turn.write(f"{_HELD}{workload}", dumps(own).encode())
+                turn.commit()
+                self._held = sorted([*self._held, workload], key=str)
+            elif row and not row.is_gone and self._framework._kinds[row.raw_kind].hears:
                 unheard += own[self._hear_of(row, own, turn) :]
         if unheard or self._unheard:
             turn.write(_UNHEARD, dumps(unheard).encode() if unheard else None)
@@ -146,6 +156,20 @@ class Runner:
         self._unheard = unheard
         return not unheard
 
+    def _is_hidden(self, workload: int) -> bool:
+        row, spec = self._seat._cluster.workloads.get(workload), self._host.tables.workload_spec
+        return row is not None and not row.is_gone and spec(workload, row.generation) is None
+
+    def _release(self, turn: Turn) -> list[_Said]:
+        """Takes the held messages of workloads that are no longer isolated."""
+        said: list[_Said] = []
+        for workload in [it for it in self._held if not self._is_hidden(it)]:
+            self._held.remove(workload)
+            said += json.loads(self._host.state.get(f"{_HELD}{workload}") or b"[]")
+            turn.write(f"{_HELD}{workload}", None)
+            turn.commit()
+        return said
+
     def _hear_of(self, row: Workload, said: list[_Said], turn: Turn) -> int:
         """Hands over as many of the first messages as the turn has room for; returns how many."""
         seat, count = self._seat, len(said)
@@ -155,7 +179,8 @@ class Runner:
             messages = [Message(tasks[task], number, text) for task, number, text in said[:count]]
             known.spec.hear(Change(seat, row, known.template, turn), messages)
 
-        while count and turn.has_room():
+        must_try = False
+        while count and (must_try or turn.has_room()):
             turn.fuel += FUEL_OF_A_LOOK + _FUEL_OF_A_ROW * count
             try:
                 known = self._tending.known(row)
@@ -164,11 +189,16 @@ class Runner:
                 if turn.attempt(partial(hear, known)):
                     self._tending.pending.add(row.id)
                     return count
+            except TooMuch as refused:
+                if count == 1:
+                    # The kernel isolates the workload, so that it does not go on without it.
+                    raise Refused(f"cannot process a task message: {refused}") from None
+                # The next turn would begin with the same attempt, so this one has to get further.
+                must_try = True
             except Refused as refused:
-                if count == 1 or not isinstance(refused, TooMuch):
-                    _ambient.log.warning(f"{seat.name_of(row)} drops {count} messages: {refused}")
-                    return count
-            count //= 2
+                _ambient.log.warning(f"{seat.name_of(row)} drops {count} messages: {refused}")
+                return count
+            count = count // 2 if turn.has_room() else min(count // 2, 1)
         return 0
 
     def _answer_calls(self, turn: Turn) -> bool:
@@ -251,5 +281,8 @@ def _explain(error: BaseException) -> str:
         if module.partition(".")[0] != __package__:
             own.append(place)
         step = step.tb_next
-    places = ", from ".join((own or all_places)[:-6:-1])
-    return f"{type(error).__name__}: {str(error)[:500]} (at {places})"
+    frames = own or all_places
+    if (omitted := len(frames) - _OUTER_FRAMES - _INNER_FRAMES) > 1:
+        frames[_OUTER_FRAMES:-_INNER_FRAMES] = [f"{omitted} more frames"]
+    places = ", from ".join(reversed(frames))
+    return f"{type(error).__name__}: {str(error)[:400]} (at {places})"

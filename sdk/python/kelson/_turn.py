@@ -179,7 +179,11 @@ class Turn:
                 self.writes_left, self.state_bytes_left = left[2:]
             self.group = 0
         if not fits and self.bytes_left == self._all_bytes:
-            raise TooMuch("its scheduler says more at once than a turn of its framework holds")
+            raise TooMuch(
+                "its scheduler says more at once than a turn of its framework holds: "
+                f"{self.bytes_left} bytes, {self.state_bytes_left} bytes of state "
+                f"(limits.stateWrites) and {self.operations_left} operations (limits.operations)"
+            )
         return fits
 
     def flush(self) -> None:

@@ -147,6 +147,18 @@ func TestMessagesThatAreMoreThanATurnMayWriteAreAllHeard(t *testing.T) {
 	`)
 }
 
+func TestTheBacklogOfAnIsolatedWorkloadWaitsForItsRelease(t *testing.T) {
+	pipe(t, `%s | sed -u '/^{"result":".*hidden/c{"result":null}'`)
+	kelsontest.Play(t, only(t, Chatty{}), `
+		steps:
+		  - leave: {key: inbox, bytes: [1, 1, 0, 1, 1, 55]}
+		  - apply: {kind: Chatty, name: a, spec: {run: {command: hidden}}}
+		  - apply: {kind: Chatty, name: b, spec: {}}
+		  - apply: {kind: Chatty, name: a, spec: {}}
+		  - query: {verb: count, arguments: {name: a}, answer: 1}
+	`)
+}
+
 // Signpost says what a verb of the framework has kept.
 type Signpost struct{}
 

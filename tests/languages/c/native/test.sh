@@ -28,3 +28,22 @@ if ! grep -q '"template":\[0]' .kelson/shown || grep -E '"(offer|reason)":\[' .k
     echo "nothing is offered, or more is read than is needed"
     exit 1
 fi
+
+# The backlog of an isolated workload waits for its release. Its bytes are `[[1,1,7]]`.
+cat > .kelson/tap <<'END'
+#!/bin/sh
+kelson "$@" | sed -u '/^{"result":".*hidden/c{"result":null}'
+END
+cat > .kelson/held.yaml <<'END'
+steps:
+  - agents: {cpus: 12}
+  - apply: {kind: Race, name: a, spec: {}}
+  - leave: {key: unheard, bytes: [91, 91, 49, 44, 49, 44, 55, 93, 93]}
+  - apply: {kind: Race, name: a, spec: {run: {command: hidden}}}
+  - failover
+  - apply: {kind: Race, name: a, spec: {run: {command: hidden-too}}}
+  - expect: {workload: a, running: 12}
+  - apply: {kind: Race, name: a, spec: {}}
+  - expect: {workload: a, running: 0}
+END
+KELSON_BIN=.kelson/tap .kelson/native/test .kelson/held.yaml

@@ -84,11 +84,59 @@ def test_messages_that_a_turn_has_no_room_for_are_heard_once_and_in_order(
     assert transcript.count("is told") == 40
 
 
+def test_the_backlog_of_an_isolated_workload_waits_for_its_release(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    exchange = testing._Session._exchange
+
+    def hide(session: testing._Session, line: Json) -> Json:
+        answer = exchange(session, line)
+        is_hidden = line.get("import") == "tables.workload-spec" and line["arguments"][1] in (2, 3)
+        return {"result": None} if is_hidden else answer
+
+    monkeypatch.setattr(testing._Session, "_exchange", hide)
+    play_with_16_operations(
+        apply(gang=1),
+        {"leave": {"key": "unheard", "bytes": list(b'[[1, 7, "null"]]')}},
+        apply(gang=2),
+        "failover",
+        apply(gang=3),
+        apply(gang=1),
+        {"expect": {"workload": "one", "says": "heard [7]"}},
+    )
+
+
 def test_an_exception_is_told_with_its_place() -> None:
     told = r"ZeroDivisionError.*\(at test_turns.py:\d+ in tend\)"
     with pytest.raises(AssertionError, match=told) as failure:
         play_with_16_operations(apply(divisor=0))
     assert isinstance(failure.value.__cause__, ZeroDivisionError)
+
+
+def descend(depth: int) -> int:
+    return descend(depth - 1) if depth else 1 // depth
+
+
+@dataclass(frozen=True)
+class Fragile(Spec):
+    def tend(self, work: Work) -> None:
+        if not work.tasks:
+            work.start([0])
+
+    def hear(self, change: Change, messages: Sequence[Message]) -> None:
+        change.keep("heard", descend(30) if messages[0].body == "deep" else "x" * 300_000)
+
+
+@pytest.mark.parametrize(
+    ("body", "told"),
+    [("deep", r"more frames.*test_turns.py:\d+ in hear"), ("large", "limits.stateWrites")],
+)
+def test_a_message_that_cannot_be_processed_names_the_workload(body: str, told: str) -> None:
+    steps: list[Json] = [{"agents": {}}]
+    steps += [{"apply": {"kind": "Fragile", "name": name, "spec": {}}} for name in "abc"]
+    steps.append({"say": {"task": "b.0", "body": body}})
+    with pytest.raises(AssertionError, match=f"(?s){told}.*Caused by Fragile/b"):
+        testing.play(Framework("fragile", "1", kinds=[Fragile]), {"steps": steps})
 
 
 @dataclass(frozen=True)
