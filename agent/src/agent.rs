@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kelson_model::agent::AgentDescription;
+use kelson_model::capability::Capability;
 use kelson_model::id::AgentId;
 use kelson_model::session::SessionEnd;
 use tokio::sync::{mpsc, watch};
@@ -147,6 +148,7 @@ impl Prepared {
         let isolation = isolation.remember(&config.data_dir);
         let mut attributes = isolation.attributes();
         attributes.extend(config.attributes.clone());
+        attributes.extend([Capability::TEMPLATE_V3.advertised()]);
         let devices = crate::capacity::devices(&config);
         let description = AgentDescription {
             name: config.name.clone(),

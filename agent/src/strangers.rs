@@ -29,6 +29,8 @@ pub(crate) struct Strangers {
     tasks: BTreeSet<TaskId>,
     /// Whether the kernel has to be told of them.
     is_news: bool,
+    /// Whether the kernel has listed its tasks in this session.
+    is_listed: bool,
 }
 
 /// Writes down that these tasks are of the cluster before.
@@ -47,6 +49,7 @@ impl Strangers {
             root: root.to_owned(),
             tasks: written.map(|written| written.tasks).unwrap_or_default(),
             is_news: false,
+            is_listed: false,
         }
     }
 
@@ -58,9 +61,21 @@ impl Strangers {
         self.tasks.iter().copied()
     }
 
+    /// A session begins, and the last report may have been lost.
+    pub(crate) fn await_list(&mut self) {
+        self.is_listed = false;
+    }
+
+    /// Whether this session has nothing left to report.
+    pub(crate) fn are_reported(&self) -> bool {
+        !self.is_news && (self.is_listed || self.tasks.is_empty())
+    }
+
     /// The kernel has listed all tasks that it knows: these are its own.
     pub(crate) fn pass_list(&mut self, listed: &BTreeSet<TaskId>) {
-        self.is_news = !self.tasks.is_empty();
+        self.is_listed = true;
+        // Also when none is left, since the kernel holds tasks until it learns that.
+        self.is_news = !self.tasks.is_empty() || self.root.join(FILE).exists();
         self.keep(|task| !listed.contains(task));
     }
 

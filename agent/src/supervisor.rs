@@ -358,6 +358,7 @@ impl Supervisor {
         match notice {
             Notice::SessionUp(session) => {
                 self.queue.resend_all();
+                self.strangers.await_list();
                 self.drift.repeat_open();
                 self.tell_volumes();
                 self.words.resend();
@@ -591,7 +592,10 @@ impl Supervisor {
     /// One message of what the kernel has not heard.
     fn next_news(&mut self) -> Option<agent_message::Message> {
         // First of all: it says nothing of volumes that are made after it.
-        if let Some(volumes) = self.take_volume_news() {
+        // A restored kernel takes it as the end of the inventory, so unmanaged tasks precede it.
+        if self.strangers.are_reported()
+            && let Some(volumes) = self.take_volume_news()
+        {
             return Some(agent_message::Message::Volumes(volumes));
         }
         if let Some(words) = self.words.take_unsent() {

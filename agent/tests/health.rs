@@ -12,7 +12,7 @@ use support::{FakeKernel, script, start};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// A port at which nobody listens: a task is not started while somebody does.
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().port()
 }

@@ -165,6 +165,8 @@ async fn the_environment_is_the_contracts_and_nothing_is_inherited() {
     let expected = [
         "HOME",
         "HOST",
+        "KELSON_HOST_ADDRESS",
+        "KELSON_HOST_PORT_HTTP",
         "KELSON_NAMESPACE",
         "KELSON_SLOT",
         "KELSON_SOCKET",

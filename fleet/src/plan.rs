@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::str::FromStr;
 
+use kelson_model::capability::Capability;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::GPUS;
 use kelson_model::volume::KEEPS_VOLUMES;
@@ -154,7 +155,12 @@ impl Plan {
             disk_bytes: DISK,
             first_port: PORTS.0,
             last_port: PORTS.1,
-            attributes: named.into_iter().chain(zone).chain(volumes).collect(),
+            attributes: named
+                .into_iter()
+                .chain(zone)
+                .chain(volumes)
+                .chain(Capability::ALL.iter().map(Capability::advertised))
+                .collect(),
             devices: gpus.into_iter().collect(),
             pid: std::process::id(),
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -120,7 +120,7 @@ impl Work {
                 }
                 Some(Order::Stop(_)) => self.stop(one.task),
                 Some(Order::Forget(_)) => self.forget(one.task),
-                Some(Order::Run(_)) | None => {}
+                Some(Order::Run(_) | Order::Keep(_)) | None => {}
             }
         }
     }

@@ -417,7 +417,8 @@ impl Kernel {
 
     /// Notes that somebody was refused something.
     pub(crate) fn note_refused(&self, who: &Who, what: &str, refusal: &Refusal) {
-        self.refusals().note(self.wall(), who, what, refusal);
+        self.refusals()
+            .note(&self.state(), self.wall(), who, what, refusal);
     }
 
     /// What this member has refused.

@@ -2,49 +2,115 @@
 //!
 //! *Flow:* whoever refuses hands over a row and goes on; a task writes them to the disk.
 //! *Guarantees:* there are two files, of a few MiB each, whatever is asked; no secret is in them.
+//! The queue, the files and the listing are shared fairly among tenants.
 //! *Caveats:* where more is refused than can be written, and when the process is killed, the newest
 //! rows are lost: nobody can stop a member by asking for what is refused.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::io::{BufRead, BufReader, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use kelson_model::audit::RefusedRow;
 use kelson_model::request::Refusal;
 use kelson_model::text;
 use kelson_model::time::WallTime;
-use kelson_state::access::Who;
-use tokio::sync::mpsc;
+use kelson_state::State;
+use kelson_state::access::{Rules, Who};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-/// Bytes after which a file is put aside, in place of the one before.
+use crate::tenant_limit::TenantLimit;
+
+/// Bytes after which a file is merged into the older one.
 const FILE_BYTES: u64 = 4 << 20;
 /// Bytes of what was asked for that are kept.
 const WHAT_BYTES: usize = 256;
-/// Rows that may wait for the disk.
+/// Rows of one tenant that may wait for the disk.
 const WAITING: usize = 1024;
 /// How many rows are told, the newest.
-const TOLD: usize = 1000;
+const TOLD: u64 = 1000;
+
+/// A line of a file.
+#[derive(Debug, Serialize, Deserialize)]
+struct Line {
+    #[serde(flatten)]
+    row: RefusedRow,
+    #[serde(default)]
+    tenant: String,
+}
+
+/// The top-level namespaces in which a caller has a role, with `*` for the whole cluster. Callers
+/// without a role share the empty name.
+fn tenant_of(state: &State, wall: WallTime, who: &Who) -> String {
+    let Who::Known(known) = who else {
+        return String::new();
+    };
+    let rules = Rules {
+        state,
+        now: state.time,
+        wall,
+    };
+    let rights = rules.rights(known).unwrap_or_default();
+    let paths = rights
+        .iter()
+        .map(|it| it.namespace.as_ref().map_or("*", |it| it.as_str()));
+    let tops: BTreeSet<&str> = paths.filter_map(|it| it.split('/').next()).collect();
+    Vec::from_iter(tops).join(",")
+}
+
+/// Keeps the newest lines of each tenant within a total cost, with max-min fairness.
+fn fair_share(lines: Vec<Line>, limit: u64, cost: impl Fn(&Line) -> u64) -> Vec<Line> {
+    let (mut used, mut ranked) = (BTreeMap::<String, u64>::new(), Vec::new());
+    for (position, line) in lines.into_iter().enumerate().rev() {
+        let (used, cost) = (used.entry(line.tenant.clone()).or_default(), cost(&line));
+        *used += cost;
+        ranked.push((*used, cost, position, line));
+    }
+    ranked.sort_by_key(|(used, ..)| *used);
+    let mut total = 0;
+    ranked.retain(|(_, cost, ..)| {
+        total += cost;
+        total <= limit
+    });
+    ranked.sort_by_key(|(_, _, position, _)| *position);
+    ranked.into_iter().map(|(.., line)| line).collect()
+}
 
 /// The way to the files; clones are the same.
 #[derive(Debug, Clone)]
 pub(crate) struct Refusals {
     member: String,
     path: PathBuf,
-    rows: mpsc::Sender<RefusedRow>,
+    rows: mpsc::Sender<(Line, OwnedSemaphorePermit)>,
+    waiting: Arc<TenantLimit>,
 }
 
 impl Refusals {
     /// Keeps them in a data directory. The task that writes ends with the last clone.
     pub(crate) fn keep(data_dir: &Path, member: String) -> Self {
         let path = data_dir.join("refused.jsonl");
-        let (rows, waiting) = mpsc::channel(WAITING);
+        let (rows, waiting) = mpsc::channel(8 * WAITING);
         tokio::spawn(run(path.clone(), waiting));
-        Self { member, path, rows }
+        Self {
+            member,
+            path,
+            rows,
+            waiting: Arc::new(TenantLimit::new(WAITING)),
+        }
     }
 
     /// Notes that somebody was refused something.
-    pub(crate) fn note(&self, at: WallTime, who: &Who, what: &str, refusal: &Refusal) {
+    pub(crate) fn note(
+        &self,
+        state: &State,
+        at: WallTime,
+        who: &Who,
+        what: &str,
+        refusal: &Refusal,
+    ) {
         // Whoever asks chooses its length.
         let what = text::cut(what, WHAT_BYTES);
         tracing::info!(?who, what, %refusal, "refused");
@@ -62,22 +128,16 @@ impl Refusals {
             message: text::message(&refusal.message),
         };
         // Where the disk is behind, it stands in the log of the process alone.
-        let _ = self.rows.try_send(row);
+        let tenant = tenant_of(state, at, who);
+        if let Ok(permit) = self.waiting.of_tenant(&tenant).try_acquire_owned() {
+            let _ = self.rows.try_send((Line { row, tenant }, permit));
+        }
     }
 
     /// The newest ones, oldest first.
     pub(crate) async fn newest(&self) -> Vec<RefusedRow> {
         let path = self.path.clone();
-        let read = tokio::task::spawn_blocking(move || {
-            let files = [before(&path), path];
-            let files = files.iter().filter_map(|path| fs::File::open(path).ok());
-            let lines = files.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok));
-            // A line that was cut off by a crash is none.
-            let rows = lines.filter_map(|line| serde_json::from_str(&line).ok());
-            let mut rows: Vec<RefusedRow> = rows.collect();
-            rows.drain(..rows.len().saturating_sub(TOLD));
-            rows
-        });
+        let read = tokio::task::spawn_blocking(move || newest(&path));
         read.await.unwrap_or_default()
     }
 }
@@ -86,10 +146,13 @@ fn before(path: &Path) -> PathBuf {
     path.with_extension("before.jsonl")
 }
 
-async fn run(path: PathBuf, mut waiting: mpsc::Receiver<RefusedRow>) {
+async fn run(path: PathBuf, mut waiting: mpsc::Receiver<(Line, OwnedSemaphorePermit)>) {
     let mut rows = Vec::new();
     while waiting.recv_many(&mut rows, WAITING).await > 0 {
-        let (path, batch) = (path.clone(), std::mem::take(&mut rows));
+        let (path, batch) = (
+            path.clone(),
+            Vec::from_iter(rows.drain(..).map(|(line, _)| line)),
+        );
         let written = tokio::task::spawn_blocking(move || append(&path, &batch)).await;
         if let Ok(Err(error)) = written {
             tracing::warn!(%error, "refusals could not be written");
@@ -97,7 +160,37 @@ async fn run(path: PathBuf, mut waiting: mpsc::Receiver<RefusedRow>) {
     }
 }
 
-fn append(path: &Path, rows: &[RefusedRow]) -> std::io::Result<()> {
+fn read(path: &Path) -> Vec<Line> {
+    let files = [before(path), path.to_owned()];
+    let files = files.iter().filter_map(|path| fs::File::open(path).ok());
+    let lines = files.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok));
+    // A line that was cut off by a crash is none.
+    lines
+        .filter_map(|line| serde_json::from_str(&line).ok())
+        .collect()
+}
+
+fn newest(path: &Path) -> Vec<RefusedRow> {
+    let lines = fair_share(read(path), TOLD, |_| 1);
+    lines.into_iter().map(|line| line.row).collect()
+}
+
+fn append(path: &Path, rows: &[Line]) -> std::io::Result<()> {
+    if write(path, rows)? <= FILE_BYTES {
+        return Ok(());
+    }
+    let bytes = |line: &Line| serde_json::to_vec(line).map_or(0, |it| it.len() as u64 + 1);
+    let merged = path.with_extension("merging");
+    if merged.exists() {
+        fs::remove_file(&merged)?;
+    }
+    write(&merged, &fair_share(read(path), FILE_BYTES, bytes))?;
+    fs::rename(merged, before(path))?;
+    fs::remove_file(path)
+}
+
+/// Appends lines and returns the file's size.
+fn write(path: &Path, rows: &[Line]) -> std::io::Result<u64> {
     let mut file = OpenOptions::new()
         .create(true)
         .append(true)
@@ -109,10 +202,7 @@ fn append(path: &Path, rows: &[RefusedRow]) -> std::io::Result<()> {
         text.push(b'\n');
     }
     file.write_all(&text)?;
-    if file.metadata()?.len() > FILE_BYTES {
-        fs::rename(path, before(path))?;
-    }
-    Ok(())
+    Ok(file.metadata()?.len())
 }
 
 #[cfg(test)]
@@ -121,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_files_are_kept_however_much_is_refused() {
+    fn a_flood_fills_two_files_and_evicts_no_other_tenant() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("refused.jsonl");
         let row = |number: u64| RefusedRow {
@@ -133,10 +223,17 @@ mod tests {
             code: "K".to_owned(),
             message: "x".repeat(1000),
         };
-        let rows: Vec<RefusedRow> = (0..1000).map(row).collect();
+        let line = |tenant: &str, number| Line {
+            row: row(number),
+            tenant: tenant.to_owned(),
+        };
+        append(&path, &[line("quiet", 5000)]).unwrap();
+        let rows: Vec<Line> = (0..1000).map(|number| line("noisy", number)).collect();
         for _ in 0..20 {
             append(&path, &rows).unwrap();
         }
+        let expected: Vec<RefusedRow> = [5000].into_iter().chain(1..1000).map(row).collect();
+        assert!(newest(&path) == expected);
         let files = fs::read_dir(folder.path()).unwrap();
         let sizes = files.map(|file| file.unwrap().metadata().unwrap().len());
         let sizes: Vec<u64> = sizes.collect();

@@ -24,7 +24,11 @@ impl TenantLimit {
 
     /// The semaphore of a namespace's tenant. It lives as long as a permit or a waiter does.
     pub(crate) fn of(&self, namespace: &Namespace) -> Arc<Semaphore> {
-        let tenant = namespace.as_str().split('/').next().unwrap_or_default();
+        self.of_tenant(namespace.as_str().split('/').next().unwrap_or_default())
+    }
+
+    /// The same, by the tenant's name.
+    pub(crate) fn of_tenant(&self, tenant: &str) -> Arc<Semaphore> {
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         in_use.retain(|_, semaphore| semaphore.strong_count() > 0);
         in_use

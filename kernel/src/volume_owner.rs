@@ -1,7 +1,7 @@
 //! Protects the volumes of a workload that was deleted and then restored.
 //!
-//! The replicated state clears a volume's orphan mark only when a task mounts it. The API treats
-//! the volume as owned from the moment that the workload exists again.
+//! The replicated state keeps the orphan mark on a volume that is still in use or that no template
+//! names, and on every unmounted one before cluster version 3. The API treats them all as owned.
 
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;

@@ -23,5 +23,6 @@ pub use scheduling::{moves, namespace, overcommit, placement, priority};
 pub use security::{access, audit, authority, enrol, grant, principal, secret, token};
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
-    certified, framework, interpolation, lifecycle, object, task, template, volume,
+    capability, certified, framework, interpolation, lifecycle, object, task, template,
+    template_fields, template_reader, volume,
 };

@@ -73,7 +73,7 @@ impl World {
     pub(crate) fn new(way: Way, agents: u32) -> Self {
         let components = Components::new().unwrap();
         let mut cluster = Cluster::new(components.host.clone());
-        cluster.apply(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+        cluster.apply(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
         let (mut descriptions, mut digests) = (Vec::new(), BTreeMap::new());
         for bundled in kelson_plugins_bundle::ALL {
             cluster.install(bundled.name, bundled.component).unwrap();

@@ -168,3 +168,62 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
     .unwrap();
     assert!(number(&next) > 1_000_000, "{next}");
 }
+
+#[test]
+fn a_singleton_that_moved_after_the_backup_does_not_run_twice() {
+    let (repo, folder) = (TestRepo::init().unwrap(), tempfile::tempdir().unwrap());
+    let starts = folder.path().join("starts");
+    let script = format!(
+        "sh, args: [-c, 'echo >>{}; exec sleep 1000']",
+        starts.display()
+    );
+    let manifest = crate::upgrade::SLEEPER.replace("sleep, args: [\"100000\"]", &script);
+    repo.commit_file(&file("web"), manifest, "web").unwrap();
+    let mut members = Members::following(repo.path(), 1).unwrap();
+    let first = members.join_agent(&[]).unwrap();
+    let old = members.cli();
+    let original = only(&old, "Service/web");
+    let home = agent(&old, |agent| agent["state"] == "ready");
+    let second = members.join_agent(&[]).unwrap();
+    let until = |cli: &Cli, command: &[&str], is_so: &dyn Fn(&str) -> bool| {
+        wait_for(&command.join(" "), DEADLINE, || {
+            let seen = cli.ok(command)?;
+            Ok(match is_so(&seen) {
+                true => Look::Found(()),
+                false => Look::NotYet(seen),
+            })
+        })
+        .unwrap();
+    };
+    until(&old, &["agents"], &|seen| {
+        seen.matches("ready").count() == 2
+    });
+    let saved = folder.path().join("saved");
+    old.ok(&["snapshot", "save", saved.to_str().unwrap()])
+        .unwrap();
+    old.ok(&["agents", "drain", text(&home, "/id")]).unwrap();
+    // An agent that still has the task's exit status would not start it anyway.
+    let record = members
+        .agent_dir(first)
+        .unwrap()
+        .join("tasks")
+        .join(text(&original, "/id"));
+    until(&old, &["agents"], &|_| !record.exists());
+    let moved = only(&old, "Service/web");
+
+    members.kill(0).unwrap();
+    members.restore(&saved).unwrap();
+    let new = members.cli();
+    let stop = format!("kelson stop {}", text(&moved, "/id"));
+    for (machine, why) in [(first, "may still run it"), (second, &stop)] {
+        members.kill_agent(machine).unwrap();
+        members.take_over(machine).unwrap();
+        until(&new, &["why", "-n", "shop", "Service/web"], &|seen| {
+            seen.contains(why)
+        });
+    }
+    assert!(is_alive(pid(&moved)) && new.running("Service/web").unwrap().is_empty());
+    assert_eq!(fs::read_to_string(&starts).unwrap().lines().count(), 2);
+    new.ok(&["stop", text(&moved, "/id")]).unwrap();
+    assert!(is_alive(pid(&only(&new, "Service/web"))) && !is_alive(pid(&moved)));
+}

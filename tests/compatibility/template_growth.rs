@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use kelson_model::template_fields::FIELDS;
 use kelson_testkit::{Dev, TestRepo};
 use serde_json::{Value, json};
 
@@ -37,7 +38,7 @@ fn a_released_scheduler_sees_canonical_values_and_its_own_fields_win_over_new_te
         let own: Vec<&str> = added.map(String::as_str).chain(["colour"]).collect();
 
         let mut spec = json!({
-            "run": {"command": "sleep", "args": ["600"], "env": {"MODE": "fast"}},
+            "run": {"command": "sleep", "args": ["600"], "env": {"MODE": "fast", "SELF": {"template": "${HOST}"}}},
             "resources": {"cpus": 0.05, "memory": "32768Ki", "disk": "1024Ki"},
             "stop": {"grace": "1m30s"},
         });
@@ -67,5 +68,61 @@ fn a_released_scheduler_sees_canonical_values_and_its_own_fields_win_over_new_te
         let seen = dev.ok(&["frameworks", "call", "witness", "seen"]).unwrap();
         let seen: Value = serde_json::from_str(&seen).unwrap();
         assert_eq!(losses("", &expected, &seen["spec"]), [""; 0]);
+    }
+}
+
+/// Lists the fields below a schema, with `*` for list items and map entries.
+fn fields<'a>(schema: &'a Value, prefix: &str, found: &mut Vec<(String, &'a Value)>) {
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        found.push((format!("{prefix}{name}"), field));
+        fields(field, &format!("{prefix}{name}."), found);
+    }
+    for (keyword, step) in [
+        ("items", "*."),
+        ("additionalProperties", "*."),
+        ("then", ""),
+        ("else", ""),
+    ] {
+        if let Some(inner) = schema.get(keyword) {
+            fields(inner, &format!("{prefix}{step}"), found);
+        }
+    }
+    for keyword in ["allOf", "anyOf", "oneOf"] {
+        for branch in schema[keyword].as_array().into_iter().flatten() {
+            fields(branch, prefix, found);
+        }
+    }
+}
+
+#[test]
+fn every_template_field_after_version_2_is_registered_and_has_no_default() {
+    let template = read_json(&root().join("wit/schemas/template.json"));
+    let released = read_json(&root().join("tests/compatibility/fixtures/24fd0100/wit.json"));
+    let released = released["template.json"].as_object().unwrap().keys();
+    let mut old: Vec<String> = released
+        .map(|it| it.trim_start_matches('.').replace("[]", ".*"))
+        .collect();
+    // The fixture omits conditional schemas.
+    old.extend(["run.env.*.secretRef", "run.env.*.digest"].map(str::to_owned));
+    let mut new = Vec::new();
+    fields(&template, "", &mut new);
+    new.retain(|(path, _)| !old.contains(path));
+    for (path, _) in &new {
+        let is_covered = FIELDS
+            .iter()
+            .any(|it| format!("{path}.").starts_with(&format!("{}.", it.path)));
+        assert!(is_covered, "add {path} to kelson_model::template_fields");
+    }
+    for field in FIELDS {
+        let schema = new.iter().find(|(path, _)| path == field.path);
+        assert!(
+            schema.is_some_and(|(_, it)| it.get("default").is_none()),
+            "{} needs a schema without a default",
+            field.path
+        );
+        assert!(
+            kelson_model::capability::Capability::ALL.contains(&field.needs),
+            "{field:?}"
+        );
     }
 }

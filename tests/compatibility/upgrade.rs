@@ -14,7 +14,8 @@ const WORKLOADS: &str = "tests/compatibility/sample/upgrade.yaml";
 /// Waits until a commit is applied and `count` tasks run; returns their pids by task id.
 fn running(cli: &Cli, commit: &str, count: usize) -> BTreeMap<String, u32> {
     wait_for("the commit is applied and its tasks run", DEADLINE, || {
-        let (now, tasks) = (cli.status()?, cli.tasks()?);
+        let (now, mut tasks) = (cli.status()?, cli.tasks()?);
+        tasks.retain(|it| it["workload"]["name"] != "new" || it["state"] != "finished");
         let is_applied = status::source_is(&now, "applied", commit);
         // Ended tasks are listed too, so a restart cannot satisfy this.
         if !is_applied || tasks.len() != count || tasks.iter().any(|it| it["state"] != "running") {
@@ -77,6 +78,20 @@ fn slow_upgrade_from_release_replaces_three_members_and_two_agents_without_resta
             scale_up();
         }
     }
+    // Released agents get no task with a field of cluster version 3.
+    let job = "apiVersion: kelson/v1\nkind: Job\nmetadata: {name: new}\nspec:\n  \
+               run: {command: printenv, args: [A], env: {A: {template: '${HOST}'}}}\n";
+    repo.commit_file("kelson/new.yaml", job, "a new field")
+        .unwrap();
+    wait_for("`why` asks for newer agents", DEADLINE, || {
+        let why = cli.run(&["why", "Job/new"])?;
+        Ok(match why.stdout.contains("upgrade the agents") {
+            true => Look::Found(()),
+            false => Look::NotYet(why.to_string()),
+        })
+    })
+    .unwrap();
+    scale_up();
     for agent in agents {
         members.kill_agent(agent).unwrap();
         members.run_agent(agent).unwrap();
@@ -92,5 +107,7 @@ fn slow_upgrade_from_release_replaces_three_members_and_two_agents_without_resta
         .unwrap();
         scale_up();
     }
+    cli.ok(&["wait", "Job/new", "--timeout", "60s"]).unwrap();
+    assert_eq!(cli.ok(&["logs", "new.0"]).unwrap().trim(), "127.0.0.1");
     members.settle().unwrap();
 }

@@ -14,6 +14,8 @@ const REMEMBERED: usize = 4096;
 pub enum Order {
     /// It runs.
     Run(Box<TaskOrder>),
+    /// It continues if it is there, and is never started.
+    Keep,
     /// It ends.
     Stop {
         /// Why, one word of the protocol.
@@ -138,12 +140,12 @@ impl Assignments {
                 self.held.insert(task, generation);
                 Some(Decision::Refuse { task, reason })
             }
-            (Order::Invalid { .. }, Some(_)) => None,
+            (Order::Invalid { .. } | Order::Keep, Some(_)) => None,
             (Order::Stop { reason }, Some(_)) => {
                 self.held.insert(task, generation);
                 Some(Decision::Stop { task, reason })
             }
-            (Order::Stop { .. }, None) => Some(Decision::Unknown { task }),
+            (Order::Stop { .. } | Order::Keep, None) => Some(Decision::Unknown { task }),
             (Order::Forget, Some(_)) => {
                 self.forget(task);
                 Some(Decision::Forget { task })

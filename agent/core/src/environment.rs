@@ -8,7 +8,7 @@ use kelson_model::interpolation::{Piece, Stray, pieces};
 use kelson_model::resources::GPUS;
 
 /// Longest text that interpolation makes, in bytes.
-const MAX_INTERPOLATED: usize = 4 << 20;
+pub(crate) const MAX_INTERPOLATED: usize = 4 << 20;
 
 /// The environment of a task: names and values, in order.
 pub type Environment = BTreeMap<String, String>;
@@ -88,6 +88,7 @@ impl Surroundings<'_> {
         base.insert("HOME".to_owned(), self.home.to_owned());
         base.insert("TMPDIR".to_owned(), self.home.to_owned());
         base.insert("HOST".to_owned(), self.host.to_owned());
+        base.insert("KELSON_HOST_ADDRESS".to_owned(), self.host.to_owned());
         base.insert("KELSON_TASK_ID".to_owned(), self.task.to_string());
         base.insert("KELSON_NAMESPACE".to_owned(), self.namespace.to_owned());
         if let Some(slot) = self.slot {
@@ -97,7 +98,9 @@ impl Surroundings<'_> {
             base.insert("KELSON_SOCKET".to_owned(), socket.to_owned());
         }
         for (name, number) in self.ports {
-            base.insert(port_variable(name), number.to_string());
+            let variable = port_variable(name);
+            base.insert(format!("KELSON_HOST_{variable}"), number.to_string());
+            base.insert(variable, number.to_string());
         }
         if let (1, Some(number)) = (self.ports.len(), self.ports.values().next()) {
             base.insert("PORT".to_owned(), number.to_string());
@@ -221,6 +224,8 @@ mod tests {
         let expected: Environment = [
             ("HOME", "/x"),
             ("HOST", "127.0.0.1"),
+            ("KELSON_HOST_ADDRESS", "127.0.0.1"),
+            ("KELSON_HOST_PORT_HTTP_ADMIN", "20000"),
             ("KELSON_NAMESPACE", "shop"),
             ("KELSON_SLOT", "2"),
             ("KELSON_SOCKET", "/d/socket"),

@@ -6,11 +6,13 @@ use kelson_model::agent::Devices;
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::secret::MOST_OF_TASK;
-use kelson_model::template::{Check, CommandCheck, TaskTemplate, Variable};
+use kelson_model::template::{Check, CommandCheck, Scheme, TaskTemplate, Variable};
 use kelson_model::volume::VolumeLabel;
 use serde::{Deserialize, Serialize};
 
-use crate::environment::{Environment, InterpolateError, Surroundings, interpolate};
+use crate::environment::{
+    Environment, InterpolateError, MAX_INTERPOLATED, Surroundings, interpolate,
+};
 use crate::probe::Pace;
 use crate::signal::{SignalError, parse_signal};
 
@@ -83,7 +85,7 @@ pub enum LaunchError {
     /// The signal is not one.
     #[error("stop.signal: {0}")]
     Signal(#[from] SignalError),
-    /// A check is not one of http, tcp and command, or names a port that is not there.
+    /// A check is not one of http, tcp, command and grpc, or names a port that is not there.
     #[error("{0}")]
     Check(String),
     /// A path leads out of the task's directory.
@@ -177,6 +179,17 @@ pub enum ProbeKind {
         port: u16,
         /// Begins with a slash.
         path: String,
+        /// Whether it uses TLS.
+        scheme: Scheme,
+        /// Headers that replace or extend the default ones.
+        headers: BTreeMap<String, String>,
+    },
+    /// The gRPC health status `SERVING` is good.
+    Grpc {
+        /// On the task's address.
+        port: u16,
+        /// Empty for the whole server.
+        service: String,
     },
     /// A connection that is accepted is good.
     Tcp {
@@ -231,15 +244,18 @@ impl TaskOrder {
             return Err(LaunchError::Arguments(message));
         }
         let (mut own, mut secrets) = (self.environment.clone(), BTreeMap::new());
+        let mut templates = BTreeMap::new();
         for (name, variable) in &run.env {
             match variable {
-                Variable::Text(_) if own.contains_key(name) => None,
+                Variable::Text(_) | Variable::Template { .. } if own.contains_key(name) => None,
+                Variable::Template { template } => templates.insert(name.clone(), template.clone()),
                 Variable::Text(text) => own.insert(name.clone(), text.clone()),
                 Variable::Secret(it) => secrets.insert(name.clone(), it.secret_ref.clone()),
             };
         }
         let mut environment = surroundings.environment(&own);
         environment.retain(|name, _| !secrets.contains_key(name));
+        expand_variables(templates, &mut environment)?;
         if environment.iter().chain(&secrets).any(|(name, value)| {
             name.is_empty() || name.contains(['=', '\0']) || value.contains('\0')
         }) {
@@ -336,8 +352,8 @@ impl TaskOrder {
                 LaunchError::Check(format!("{field}: the task has no port '{name}'"))
             })
         };
-        let kind = match (&check.http, &check.tcp, &check.command) {
-            (Some(http), None, None) => {
+        let kind = match (&check.http, &check.tcp, &check.command, &check.grpc) {
+            (Some(http), None, None, None) => {
                 if !http.path.starts_with('/')
                     || http.path.contains(|c: char| c.is_control() || c == ' ')
                 {
@@ -348,18 +364,24 @@ impl TaskOrder {
                 ProbeKind::Http {
                     port: port(&http.port)?,
                     path: http.path.clone(),
+                    scheme: http.scheme.unwrap_or_default(),
+                    headers: http.headers.clone(),
                 }
             }
-            (None, Some(tcp), None) => ProbeKind::Tcp {
+            (None, None, None, Some(grpc)) => ProbeKind::Grpc {
+                port: port(&grpc.port)?,
+                service: grpc.service.clone(),
+            },
+            (None, Some(tcp), None, None) => ProbeKind::Tcp {
                 port: port(&tcp.port)?,
             },
-            (None, None, Some(CommandCheck { command, args })) => ProbeKind::Command {
+            (None, None, Some(CommandCheck { command, args }), None) => ProbeKind::Command {
                 program: command.clone(),
                 arguments: arguments(&format!("{field}.command.args"), args, environment)?,
             },
             _ => {
                 return Err(LaunchError::Check(format!(
-                    "{field} must be exactly one of http, tcp and command"
+                    "{field} must be exactly one of http, tcp, command and grpc"
                 )));
             }
         };
@@ -368,6 +390,27 @@ impl TaskOrder {
             pace: Pace::from(check),
         }))
     }
+}
+
+/// Adds templated variables. None sees the result of another, so their order does not matter.
+fn expand_variables(
+    mut templates: Environment,
+    environment: &mut Environment,
+) -> Result<(), LaunchError> {
+    let mut bytes = 0;
+    for (name, text) in &mut templates {
+        let failed = |source| LaunchError::Interpolate {
+            place: format!("env.{name}"),
+            source,
+        };
+        *text = interpolate(text, environment).map_err(failed)?;
+        bytes += text.len();
+        if bytes > MAX_INTERPOLATED {
+            return Err(failed(InterpolateError::TooLong));
+        }
+    }
+    environment.extend(templates);
+    Ok(())
 }
 
 fn arguments(
@@ -493,7 +536,9 @@ mod tests {
             plan.health.unwrap().kind,
             ProbeKind::Http {
                 port: 20_000,
-                path: "/up".to_owned()
+                path: "/up".to_owned(),
+                scheme: Scheme::Http,
+                headers: BTreeMap::new(),
             }
         );
         assert_eq!(

@@ -1,17 +1,20 @@
 //! The HTTP health check: one GET, without a proxy and without following redirects.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Uri, header};
+use http::uri::Authority;
+use http::{HeaderName, Request, Uri, header};
 use http_body_util::{BodyExt as _, Limited};
 use kelson_model::quantity::Millis;
-use kelson_trust::HttpClient;
+use kelson_model::template::Scheme;
+use kelson_trust::{HttpClient, HttpStream, connect_unverified, explain};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::once::within;
+use super::once::{authority, within};
 use super::status_line::{Recorder, is_complete, parse_status};
 
 /// How much of a body is read and discarded. Closing a socket with unread data resets the
@@ -20,20 +23,45 @@ const DRAIN_BYTES: usize = 1 << 20;
 /// How long that may take after the status line.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 
+/// What to request, and where.
+#[derive(Clone, Copy)]
+pub(super) struct Target<'a> {
+    pub(super) host: &'a str,
+    pub(super) port: u16,
+    pub(super) path: &'a str,
+    pub(super) scheme: Scheme,
+    pub(super) headers: &'a BTreeMap<String, String>,
+}
+
+impl<'a> Target<'a> {
+    /// Plain HTTP with the default headers.
+    pub(super) fn plain(host: &'a str, port: u16, path: &'a str) -> Self {
+        Self {
+            host,
+            port,
+            path,
+            scheme: Scheme::Http,
+            headers: const { &BTreeMap::new() },
+        }
+    }
+}
+
 /// Passes if a status of 200 to 399 arrives within `timeout`, whatever follows it.
-pub(super) async fn get(host: &str, port: u16, path: &str, timeout: Millis) -> Result<(), String> {
+pub(super) async fn get(to: Target<'_>, timeout: Millis) -> Result<(), String> {
+    let Target { path, port, .. } = to;
     let failed = |why: &str| format!("GET {path} on port {port}: {why}");
     let (recorded, mut start) = watch::channel(Vec::new());
     let mut has_ended = false;
     let attempt = async {
         let ended = tokio::select! {
-            ended = exchange(host, port, path, recorded.clone()) => ended,
+            ended = exchange(to, recorded.clone()) => ended,
             () = drain_deadline(&mut start) => Ok(()),
         };
         has_ended = true;
-        match ended.map_err(|error| error.kind()) {
-            Ok(()) | Err(io::ErrorKind::InvalidData) => Ok(()),
-            Err(kind) => Err(failed(&kind.to_string())),
+        match ended.map_err(|error| (error.kind(), error)) {
+            Ok(()) | Err((io::ErrorKind::InvalidData, _)) => Ok(()),
+            Err((io::ErrorKind::Other, error)) => Err(failed(&error.to_string())),
+            Err((kind, _)) => Err(failed(&kind.to_string())),
         }
     };
     let outcome = within(timeout, attempt).await;
@@ -50,24 +78,34 @@ async fn drain_deadline(start: &mut watch::Receiver<Vec<u8>>) {
     tokio::time::sleep(DRAIN_TIME).await;
 }
 
-async fn exchange(
-    host: &str,
-    port: u16,
-    path: &str,
-    recorded: watch::Sender<Vec<u8>>,
-) -> io::Result<()> {
-    let authority = match host.contains(':') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    };
-    let request = Request::get(target(path))
-        .header(header::HOST, authority)
+fn request(to: Target<'_>) -> Result<Request<Bytes>, http::Error> {
+    let mut request = Request::get(target(to.path))
+        .header(header::HOST, authority(to.host, to.port))
         .header(header::USER_AGENT, "kelson-health")
         .header(header::ACCEPT, "*/*")
         .header(header::CONNECTION, "close")
-        .body(Bytes::new())
-        .map_err(|_| io::ErrorKind::InvalidInput)?;
-    let stream = TcpStream::connect((host, port)).await?;
+        .body(Bytes::new())?;
+    for (name, value) in to.headers {
+        request
+            .headers_mut()
+            .insert(HeaderName::try_from(name)?, value.try_into()?);
+    }
+    Ok(request)
+}
+
+async fn exchange(to: Target<'_>, recorded: watch::Sender<Vec<u8>>) -> io::Result<()> {
+    let request = request(to).map_err(|_| io::ErrorKind::InvalidInput)?;
+    let stream = TcpStream::connect((to.host, to.port)).await?;
+    let stream: Box<dyn HttpStream> = match to.scheme {
+        Scheme::Http => Box::new(stream),
+        Scheme::Https => {
+            let host = request.headers().get(header::HOST);
+            let host = host.and_then(|it| Authority::try_from(it.as_bytes()).ok());
+            let name = host.as_ref().map_or(to.host, Authority::host);
+            let secured = connect_unverified(stream, name).await;
+            secured.map_err(|error| io::Error::other(format!("TLS failed: {}", explain(&error))))?
+        }
+    };
     let client = HttpClient::lenient(Recorder::new(stream, recorded));
     let mut body = Limited::new(client.send(request).await?.into_body(), DRAIN_BYTES);
     while let Some(Ok(_)) = body.frame().await {}
@@ -112,7 +150,10 @@ mod tests {
             stream.read_to_string(&mut request).await?;
             stream.take_error()?.map_or(Ok(request), Err)
         };
-        tokio::join!(get("127.0.0.1", port, path, Millis(60_000)), server)
+        tokio::join!(
+            get(Target::plain("127.0.0.1", port, path), Millis(60_000)),
+            server
+        )
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
-//! Probing a task: over HTTP, over TCP, or by a program.
+//! Probing a task: over HTTP, gRPC or TCP, or by a program.
 
 mod command;
+mod grpc;
 mod http;
 mod once;
 mod prober;

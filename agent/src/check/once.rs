@@ -18,7 +18,7 @@ pub async fn probe_once(
     timeout: Millis,
 ) -> Result<(), String> {
     if let Some(path) = path {
-        return http::get(host, port, path, timeout).await;
+        return http::get(http::Target::plain(host, port, path), timeout).await;
     }
     let attempt = async {
         let connected = TcpStream::connect((host, port)).await;
@@ -37,5 +37,13 @@ pub(super) async fn within(
     match tokio::time::timeout(Duration::from_millis(timeout.0), attempt).await {
         Ok(result) => result,
         Err(_) => Err(format!("no answer within {timeout}")),
+    }
+}
+
+/// `HOST:PORT`, with an IPv6 address in brackets.
+pub(super) fn authority(host: &str, port: u16) -> String {
+    match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
     }
 }

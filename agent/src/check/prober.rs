@@ -6,8 +6,8 @@ use kelson_agent_core::{LaunchPlan, Probe, ProbeKind};
 use kelson_model::id::TaskId;
 use tokio::sync::Semaphore;
 
-use super::command;
 use super::once::{probe_once, within};
+use super::{command, grpc, http};
 use crate::isolation::Groups;
 use crate::layout::Layout;
 use crate::shim::CheckOrder;
@@ -49,7 +49,24 @@ impl Prober {
         let _turn = self.turn.acquire().await;
         let (address, timeout) = (self.address.as_str(), probe.pace.timeout);
         match &probe.kind {
-            ProbeKind::Http { port, path } => probe_once(address, *port, Some(path), timeout).await,
+            ProbeKind::Http {
+                port,
+                path,
+                scheme,
+                headers,
+            } => {
+                let target = http::Target {
+                    host: address,
+                    port: *port,
+                    path,
+                    scheme: *scheme,
+                    headers,
+                };
+                http::get(target, timeout).await
+            }
+            ProbeKind::Grpc { port, service } => {
+                within(timeout, grpc::check(address, *port, service)).await
+            }
             ProbeKind::Tcp { port } => probe_once(address, *port, None, timeout).await,
             ProbeKind::Command { program, arguments } => {
                 let order = CheckOrder {
@@ -100,7 +117,12 @@ mod tests {
             failures: 1,
         };
         let path = "/".to_owned();
-        let kind = ProbeKind::Http { port, path };
+        let kind = ProbeKind::Http {
+            port,
+            path,
+            scheme: Default::default(),
+            headers: Default::default(),
+        };
         (plan, Probe { kind, pace })
     }
 

@@ -7,8 +7,8 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
+use kelson_trust::HttpStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 /// How many bytes of a response are recorded.
@@ -16,14 +16,14 @@ const MAX_STATUS_LINE: usize = 1024;
 
 /// A connection that publishes the first bytes read, and reads nothing before the request is sent.
 pub(super) struct Recorder {
-    stream: TcpStream,
+    stream: Box<dyn HttpStream>,
     start: watch::Sender<Vec<u8>>,
     has_written: bool,
     reader: Option<Waker>,
 }
 
 impl Recorder {
-    pub(super) fn new(stream: TcpStream, start: watch::Sender<Vec<u8>>) -> Self {
+    pub(super) fn new(stream: Box<dyn HttpStream>, start: watch::Sender<Vec<u8>>) -> Self {
         Self {
             stream,
             start,

@@ -53,6 +53,7 @@ fn read_batch(assignments: v1::Assignments) -> Batch {
                 reason: stop.reason,
             },
             assignment::Order::Forget(v1::Forget {}) => Order::Forget,
+            assignment::Order::Keep(v1::Keep {}) => Order::Keep,
         };
         Some((task, assignment.generation, order))
     });
@@ -165,7 +166,7 @@ mod tests {
             .map(|(_, _, order)| match order {
                 Order::Run(_) => "run",
                 Order::Invalid { .. } => "invalid",
-                Order::Stop { .. } | Order::Forget => "other",
+                Order::Stop { .. } | Order::Keep | Order::Forget => "other",
             })
             .collect();
         assert_eq!(kinds, ["invalid", "invalid", "run"]);
@@ -202,7 +203,9 @@ mod tests {
                 let command = order.template.run.command.as_str();
                 (order.name.as_str(), order.workload.as_str(), command)
             }
-            Order::Invalid { .. } | Order::Stop { .. } | Order::Forget => ("", "", ""),
+            Order::Invalid { .. } | Order::Stop { .. } | Order::Keep | Order::Forget => {
+                ("", "", "")
+            }
         });
         let read: Vec<_> = read.collect();
         assert_eq!(
@@ -219,7 +222,7 @@ mod tests {
     fn run_order(spec: v1::TaskSpec) -> TaskOrder {
         let order = match read_run(TaskId(7), 1, spec) {
             Order::Run(order) => Some(*order),
-            Order::Invalid { .. } | Order::Stop { .. } | Order::Forget => None,
+            Order::Invalid { .. } | Order::Stop { .. } | Order::Keep | Order::Forget => None,
         };
         order.unwrap()
     }

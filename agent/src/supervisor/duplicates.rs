@@ -3,7 +3,7 @@
 //! A restored cluster assigns the tasks of its snapshot, some of which were replaced after it was
 //! taken. Starting one beside its successor would run the slot twice.
 //!
-//! *Caveats*: a successor on another agent is not detected.
+//! *Caveats*: a successor on another agent is for the kernel to detect.
 
 use kelson_agent_core::Input;
 use kelson_model::id::TaskId;

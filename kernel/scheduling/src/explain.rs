@@ -9,6 +9,7 @@ mod limits;
 mod reservations;
 mod seat_snapshot;
 mod sources;
+mod starts;
 mod volumes;
 
 use kelson_model::declared::is_for_reconciler;
@@ -230,6 +231,8 @@ pub fn explain_glanced(
             if lines.len() > told {
                 lines.extend(explain_held_back(state, glance, object, now));
             }
+            lines.extend(starts::explain_unsupported(state, object));
+            lines.extend(starts::explain_start_hold(state, object));
             lines.extend(explain_volumes(state, object));
             let workload = object.workload;
             lines.extend(

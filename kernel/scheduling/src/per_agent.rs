@@ -3,11 +3,12 @@
 use std::ops::Bound;
 
 use kelson_model::agent::AgentState;
+use kelson_model::capability::Capability;
 use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
 use kelson_model::template::TaskTemplate;
 use kelson_state::State;
-use kelson_state::placement::Matchers;
+use kelson_state::placement::{Matchers, attribute, missing_capability};
 use kelson_state::record::Agent;
 
 /// The objects of all kinds that want a task on each agent.
@@ -23,6 +24,7 @@ pub(crate) fn per_agent_objects(state: &State) -> impl Iterator<Item = &ObjectKe
 
 /// The agents behind `after` on which a task of this template belongs, in order, each with whether
 /// it takes tasks now. One that is drained is among them until all tasks of other kinds have left.
+/// One that lacks a capability is among them and takes none, so that it keeps its older task.
 pub(crate) fn suitable_agents<'a>(
     state: &'a State,
     object: &ObjectKey,
@@ -35,9 +37,18 @@ pub(crate) fn suitable_agents<'a>(
         .range((Bound::Excluded(after), Bound::Unbounded));
     agents
         .filter(move |(_, agent)| {
-            agent.state != AgentState::Gone && matchers.suits(agent) && !is_drained(state, agent)
+            let suits = matchers.constraints().iter().all(|it| {
+                it.suits(|name| attribute(agent, name))
+                    || Capability::required_by(it.constraint).is_some()
+            });
+            agent.state != AgentState::Gone && suits && !is_drained(state, agent)
         })
-        .map(|(id, agent)| (*id, agent.takes_tasks()))
+        .map(move |(id, agent)| {
+            (
+                *id,
+                agent.takes_tasks() && missing_capability(agent, template).is_none(),
+            )
+        })
 }
 
 /// Whether nothing is left of a drain but tasks that each agent has.

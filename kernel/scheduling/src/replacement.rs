@@ -29,6 +29,9 @@ const NO_IN_PLACE: u32 = 4;
 const NOT_ALL_IN_PLACE: u32 = 8;
 /// The cluster's free capacity may not hold all successors.
 const NOT_ALL_FREE: u32 = 16;
+const NO_CAPACITY: u32 = NO_FREE | NO_IN_PLACE | NOT_ALL_IN_PLACE | NOT_ALL_FREE;
+/// Despite [`NO_IN_PLACE`], a successor fits on this agent once all predecessors have stopped.
+const AFTER_ALL: u32 = 32;
 /// Maximum number of preemption estimates in one call.
 const PREEMPTION_CHECKS: u32 = 512;
 
@@ -46,18 +49,14 @@ pub(crate) fn capacity_flags(
     let sample = instances.find(|tasks| !tasks.is_empty())?;
     let (template, namespace) = (&successor.template, successor.namespace);
 
-    // Quota does not depend on the agent, so one instance stands for all.
-    let release = |state: State, task: &TaskRef<'_>| state.with_released(*task);
-    let released = sample.iter().fold(state.clone(), release);
-    if released
-        .limit_reached(namespace, &template.resources)
-        .is_some()
+    if old
+        .values()
+        .flatten()
+        .any(|it| state.start_hold(*it).is_some())
     {
-        return Some(vec![
-            NO_FREE | NO_IN_PLACE | NOT_ALL_IN_PLACE | NOT_ALL_FREE;
-            agents.len()
-        ]);
+        return Some(vec![NO_CAPACITY; agents.len()]);
     }
+
     let total: u32 = old.values().map(|tasks| successor.count(tasks)).sum();
     let running = old
         .values()
@@ -68,6 +67,38 @@ pub(crate) fn capacity_flags(
     let has_quota_for_all = state.limit_reached(namespace, &growth).is_none();
 
     let matchers = Matchers::of(state, Some(namespace), &template.placement);
+    let has_quota_for_one = state
+        .limit_reached(namespace, &template.resources.minus(&held))
+        .is_none();
+    let after_all = |id: &AgentId| {
+        let agent = state
+            .agents
+            .get(id)
+            .filter(|it| it.claim.is_none() && matchers.suits(it));
+        let room = agent
+            .zip(old.get(id))
+            .map(|(it, own)| successor.room_after(it, own));
+        let fits = room.is_some_and(|it| it.count_of(template, 1, namespace) > 0);
+        if fits && has_quota_for_one {
+            AFTER_ALL
+        } else {
+            0
+        }
+    };
+    // Quota does not depend on the agent, so one instance stands for all.
+    let release = |state: State, task: &TaskRef<'_>| state.with_released(*task);
+    let released = sample.iter().fold(state.clone(), release);
+    if released
+        .limit_reached(namespace, &template.resources)
+        .is_some()
+    {
+        return Some(
+            agents
+                .iter()
+                .map(|(id, _)| NO_CAPACITY | after_all(id))
+                .collect(),
+        );
+    }
     let rooms = || {
         let agents = state.agents.values();
         let open = agents.filter(|it| it.takes_tasks() && matchers.suits(it));
@@ -113,7 +144,7 @@ pub(crate) fn capacity_flags(
     let flags = agents.iter().map(|(id, _)| {
         let agent = state.agents.get(id);
         let Some(agent) = agent.filter(|it| it.claim.is_none() && matchers.suits(it)) else {
-            return NO_FREE | NO_IN_PLACE | NOT_ALL_IN_PLACE | NOT_ALL_FREE;
+            return NO_CAPACITY;
         };
         let own = old.get(id).map_or(&[][..], Vec::as_slice);
         let (room, count) = (Room::of(Arc::clone(agent)), successor.count(own));
@@ -136,6 +167,7 @@ pub(crate) fn capacity_flags(
             | unless(is_in_place, NO_IN_PLACE)
             | unless(are_all_in_place, NOT_ALL_IN_PLACE)
             | unless(are_all_free, NOT_ALL_FREE)
+            | if is_in_place { 0 } else { after_all(id) }
     });
     Some(flags.collect())
 }
@@ -196,6 +228,8 @@ impl<'a> Successor<'a> {
         };
         for sidecar in sidecars {
             template.resources = template.resources.plus(&sidecar.resources);
+            let needed = sidecar.capabilities().map(|it| it.constraint());
+            template.placement.constraints.extend(needed);
             template.ports.extend(sidecar.ports.iter().cloned());
         }
         Some(Self {

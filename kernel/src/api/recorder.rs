@@ -145,6 +145,17 @@ impl Recorder {
     }
 
     async fn record_strangers(&self, strangers: v1::Strangers) -> Result<(), Ending> {
+        // An agent that was once taken over reports in every session, mostly nothing.
+        if strangers.tasks.is_empty()
+            && self.kernel.member().read_barrier().await.is_ok()
+            && !self
+                .kernel
+                .state()
+                .strangers
+                .contains_key(&self.session.agent)
+        {
+            return Ok(());
+        }
         let told = strangers.tasks.into_iter().take(MOST_STRANGERS);
         let tasks = told.map(|stranger| (TaskId(stranger.task), cut(stranger.name)));
         let command = RecordStrangers {

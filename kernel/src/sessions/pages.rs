@@ -141,11 +141,16 @@ impl Pages {
             return (self.end(id), None);
         };
         let told = told(&self.state, task);
+        let order = assignment(&self.state, task).order;
+        let is_held = matches!(order, Order::Run(_)) && self.state.start_hold(task).is_some();
         let order = if told.is_some() && task.changed() <= self.since {
             // It is as it was.
             None
+        } else if is_held {
+            // A task that has never reported is only listed, until its hold ends.
+            (task.sequence() > 0).then_some(Wire::Keep(v1::Keep {}))
         } else {
-            Some(match assignment(&self.state, task).order {
+            Some(match order {
                 Order::Run(run) => {
                     let kin = (task.workload(), task.generation(), task.template());
                     let common = if said.replace(kin) == Some(kin) && self.is_of_kin {

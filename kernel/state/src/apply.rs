@@ -47,11 +47,16 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
         term: entry.term,
         principal: entry.principal.clone(),
     };
+    // The command may delete what identifies its tenant.
+    let asked = entry
+        .asked
+        .map(|asked| (asked, entry.command.tenant(state)));
     let before = state.clone();
     let allowed = command_form(&entry.command).allow(since, state.cluster_version);
     let reply = match allowed.and_then(|()| entry.command.apply(state, &context)) {
         Ok(reply) => {
             after_entry(state, &context);
+            state.release_start_holds(&before);
             tell_of_losses(&before, state, &context);
             // While it is there, whatever is written is copied first.
             drop(before);
@@ -62,7 +67,7 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
             Reply::Refused(refused)
         }
     };
-    if let Some(asked) = entry.asked
+    if let Some((asked, tenant)) = asked
         && let Some(about) = entry.command.subject()
     {
         state.push_deed(Deed {
@@ -73,6 +78,7 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
             what: entry.command.deed().to_owned(),
             about,
             refused: reply.refused().map(|refusal| refusal.code.clone()),
+            tenant,
             #[cfg(feature = "next")]
             member: asked.member,
         });

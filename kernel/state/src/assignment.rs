@@ -12,7 +12,7 @@ use kelson_model::template::TaskTemplate;
 use kelson_model::volume::{VolumeLabel, VolumeState};
 
 use crate::object::Object;
-use crate::placement::devices_of;
+use crate::placement::{devices_of, missing_capability};
 use crate::state::{State, template_among};
 use crate::tasks::TaskRef;
 
@@ -62,7 +62,8 @@ pub struct VolumeOrder {
     pub is_new: bool,
 }
 
-/// The assignment of one task. A task whose template is not kept any more can only be ended.
+/// The assignment of one task. A task whose template is not kept any more can only be ended,
+/// as can one whose agent has lost a capability that it needs, for example in a downgrade.
 pub fn assignment(state: &State, task: TaskRef<'_>) -> Assignment {
     let order = if task.state().is_terminal() {
         Order::Forget
@@ -83,6 +84,11 @@ pub fn assignment(state: &State, task: TaskRef<'_>) -> Assignment {
 
 fn run_order(state: &State, task: TaskRef<'_>, object: &Object) -> Option<RunOrder> {
     let template = template_among(object, task)?;
+    if template.capabilities().next().is_some()
+        && missing_capability(state.agents.get(&task.agent())?, template).is_some()
+    {
+        return None;
+    }
     // Devices make up nothing that every agent has.
     let may_have_devices = !task.resources().others.is_empty();
     let host = may_have_devices.then(|| state.agents.get(&task.agent()));

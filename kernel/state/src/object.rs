@@ -11,6 +11,7 @@ use kelson_model::object::{Health, Lifecycle, ObjectKey, Origin, RolloutState, S
 use kelson_model::principal::Principal;
 use kelson_model::spec::Spec;
 use kelson_model::template::TaskTemplate;
+use kelson_model::template_reader::TemplateReader;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::{KEPT_GENERATIONS, WorkloadRow};
 use serde::Deserialize;
@@ -254,7 +255,7 @@ impl Object {
     pub(crate) fn put_spec(
         &mut self,
         spec: &Spec,
-        pointers: &[String],
+        reader: TemplateReader<'_>,
         now: ClusterTime,
         by: &Principal,
         at: WallTime,
@@ -273,16 +274,18 @@ impl Object {
         {
             quarantine.generation = self.generation;
         }
-        self.bind_templates(pointers);
+        self.bind_templates(reader);
         true
     }
 
     /// Reads the templates of the newest generation anew; called when the generation or the kind's
     /// description changes.
-    pub(crate) fn bind_templates(&mut self, pointers: &[String]) {
+    pub(crate) fn bind_templates(&mut self, reader: TemplateReader<'_>) {
         // A template is named by its place: where one cannot be read, none is known.
         let spec = self.spec.value();
-        let templates: Vec<Arc<TaskTemplate>> = TaskTemplate::all_from_spec(&spec, pointers)
+        let templates: Vec<Arc<TaskTemplate>> = reader
+            .read(&spec)
+            .into_iter()
             .map(|template| template.map(Arc::new))
             .collect::<Result<_, _>>()
             .unwrap_or_default();
@@ -368,7 +371,13 @@ pub(crate) mod tests {
             written: None,
             row_changed: Index(0),
         };
-        object.put_spec(&spec, &[], ClusterTime(0), &by, WallTime(0));
+        object.put_spec(
+            &spec,
+            TemplateReader::newest(None),
+            ClusterTime(0),
+            &by,
+            WallTime(0),
+        );
         object
     }
 
@@ -378,7 +387,13 @@ pub(crate) mod tests {
         assert!(object.completed().is_none(), "nothing was changed");
         let alice = Principal::new("alice", "cli");
         let by_hand = json!({"instances": 2}).into();
-        object.put_spec(&by_hand, &[], ClusterTime(1), &alice, WallTime(1));
+        object.put_spec(
+            &by_hand,
+            TemplateReader::newest(None),
+            ClusterTime(1),
+            &alice,
+            WallTime(1),
+        );
         let completed = object.completed().unwrap();
         assert_eq!(completed.accepted_spec().value(), json!({"instances": 1}));
         let who = completed.by_hand.as_ref().unwrap().who("/spec/instances");
@@ -392,7 +407,13 @@ pub(crate) mod tests {
         let alice = Principal::new("alice", "cli");
         for n in 2..=2 + u64::try_from(KEPT_GENERATIONS).unwrap() {
             let by_hand = json!({"instances": n}).into();
-            object.put_spec(&by_hand, &[], ClusterTime(n), &alice, WallTime(n));
+            object.put_spec(
+                &by_hand,
+                TemplateReader::newest(None),
+                ClusterTime(n),
+                &alice,
+                WallTime(n),
+            );
         }
         assert!(object.generation_of(1).is_none());
         let completed = object.completed().unwrap();
@@ -408,7 +429,13 @@ pub(crate) mod tests {
         // Nor does a change by hand make anything git's word.
         let mut changed = completed.clone();
         let by_hand = json!({"instances": 99}).into();
-        changed.put_spec(&by_hand, &[], ClusterTime(99), &alice, WallTime(99));
+        changed.put_spec(
+            &by_hand,
+            TemplateReader::newest(None),
+            ClusterTime(99),
+            &alice,
+            WallTime(99),
+        );
         let field = HandField {
             path: "/spec/instances".to_owned(),
             by: alice,

@@ -10,7 +10,7 @@ use crate::state::State;
 
 /// The newest cluster version that this program knows. A cluster has it once all its members know
 /// it; a member of a cluster with a newer one stops.
-pub const CLUSTER_VERSION: u32 = if cfg!(feature = "next") { 3 } else { 2 };
+pub const CLUSTER_VERSION: u32 = if cfg!(feature = "next") { 4 } else { 3 };
 
 /// Refuses a program that knows versions up to `newest`, where the cluster has one above that.
 ///

@@ -86,7 +86,12 @@ fn damage(good: &[u8], read: impl Fn(&[u8])) {
 /// One test, since what is allocated is counted for the whole process.
 #[test]
 fn damaged_goldens_are_refused_or_read_without_panic_and_within_bounds() {
-    for line in include_str!("state/codec/golden/entries.hex").lines() {
+    for line in concat!(
+        include_str!("state/codec/golden/entries.hex"),
+        include_str!("state/codec/golden/unreleased-entries.hex")
+    )
+    .lines()
+    {
         let good = unhex(line.rsplit(' ').next().unwrap());
         decode_entry(&good).unwrap();
         damage(&good, |bytes| drop(decode_entry(bytes)));
@@ -100,7 +105,11 @@ fn damaged_goldens_are_refused_or_read_without_panic_and_within_bounds() {
         decode_reply(&good).unwrap();
         damage(&good, |bytes| drop(decode_reply(bytes)));
     }
-    let lines = include_str!("state/codec/golden/tables.hex").lines();
+    let lines = concat!(
+        include_str!("state/codec/golden/tables.hex"),
+        include_str!("state/codec/golden/unreleased-tables.hex")
+    )
+    .lines();
     let all: Vec<Chunk> = lines.map(chunk).collect();
     for whole in &all {
         // Only what a table refers to has to be there before it.

@@ -1,5 +1,6 @@
 //! Objects, frameworks, task templates, tasks and volumes.
 
+pub mod capability;
 pub mod certified;
 pub mod framework;
 pub mod interpolation;
@@ -7,4 +8,6 @@ pub mod lifecycle;
 pub mod object;
 pub mod task;
 pub mod template;
+pub mod template_fields;
+pub mod template_reader;
 pub mod volume;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::de::value::MapAccessDeserializer;
 use serde::{Deserialize, Serialize};
 
+use crate::capability::Capability;
 use crate::id::Digest;
 use crate::placement::Rules;
 use crate::priority::Priority;
@@ -85,7 +86,7 @@ impl Run {
     /// The secrets that it names, each with the blob of its file where that is pinned.
     pub fn secrets(&self) -> impl Iterator<Item = (&str, Option<&Digest>)> {
         let variables = self.env.values().filter_map(|variable| match variable {
-            Variable::Text(_) => None,
+            Variable::Text(_) | Variable::Template { .. } => None,
             Variable::Secret(secret) => Some((&*secret.secret_ref, secret.digest.as_ref())),
         });
         let files = self.files.iter();
@@ -102,6 +103,20 @@ pub enum Variable {
     Text(String),
     /// The value of a secret.
     Secret(SecretRef),
+    /// A string in which the agent expands `${NAME}`.
+    Template {
+        /// The string, in the syntax of `run.args`.
+        template: String,
+    },
+}
+
+/// A [`Variable`] that is written as a mapping.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct VariableFields {
+    secret_ref: Option<String>,
+    digest: Option<Digest>,
+    template: Option<String>,
 }
 
 impl<'de> Deserialize<'de> for Variable {
@@ -111,7 +126,7 @@ impl<'de> Deserialize<'de> for Variable {
             type Value = Variable;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("a string, or a secretRef")
+                f.write_str("a string, a secretRef or a template")
             }
 
             fn visit_str<E>(self, text: &str) -> Result<Variable, E> {
@@ -119,7 +134,16 @@ impl<'de> Deserialize<'de> for Variable {
             }
 
             fn visit_map<A: serde::de::MapAccess<'de>>(self, map: A) -> Result<Variable, A::Error> {
-                SecretRef::deserialize(MapAccessDeserializer::new(map)).map(Variable::Secret)
+                let fields = VariableFields::deserialize(MapAccessDeserializer::new(map))?;
+                match (fields.secret_ref, fields.digest, fields.template) {
+                    (Some(secret_ref), digest, None) => {
+                        Ok(Variable::Secret(SecretRef { secret_ref, digest }))
+                    }
+                    (None, None, Some(template)) => Ok(Variable::Template { template }),
+                    _ => Err(serde::de::Error::custom(
+                        "expected either `secretRef` or `template`",
+                    )),
+                }
             }
         }
         from.deserialize_any(Either)
@@ -188,7 +212,7 @@ impl VolumeWish {
     }
 }
 
-/// A health or readiness check: exactly one of `http`, `tcp` and `command`, and its pace.
+/// A health or readiness check: exactly one of `http`, `tcp`, `command` and `grpc`, and its pace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Check {
@@ -213,6 +237,9 @@ pub struct Check {
     /// After this many failures in a row, the task is unhealthy.
     #[serde(default = "three")]
     pub failures: u32,
+    /// The status `SERVING` is healthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grpc: Option<GrpcCheck>,
 }
 
 fn ten_seconds() -> Millis {
@@ -237,6 +264,34 @@ pub struct HttpCheck {
     /// Begins with a slash.
     #[serde(default = "root_path")]
     pub path: String,
+    /// Defaults to plain HTTP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheme: Option<Scheme>,
+    /// Request headers, which replace the default ones of the same name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
+}
+
+/// The protocol of an HTTP probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Scheme {
+    /// Plain HTTP.
+    #[default]
+    Http,
+    /// HTTP over TLS. The certificate is not verified.
+    Https,
+}
+
+/// A probe that calls `grpc.health.v1.Health/Check`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct GrpcCheck {
+    /// The name of one of the task's ports.
+    pub port: String,
+    /// The service to ask about; empty for the whole server.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub service: String,
 }
 
 fn root_path() -> String {
@@ -385,30 +440,19 @@ pub fn places(pointers: &[String], spec: &serde_json::Value) -> Vec<String> {
 }
 
 impl TaskTemplate {
-    /// Reads all templates of a normalised specification, by the pointers of its kind.
-    ///
-    /// # Errors
-    /// The place of each that cannot be read or is one too many, and why.
-    pub fn all_from_spec(
-        spec: &serde_json::Value,
-        pointers: &[String],
-    ) -> impl Iterator<Item = Result<Self, (String, String)>> {
-        let places = places(pointers, spec).into_iter().enumerate();
-        places.map(move |(before, place)| {
-            let read = match before {
-                0..MOST_TEMPLATES => Self::from_spec(spec, &place),
-                _ => Err(format!(
-                    "a workload has {MOST_TEMPLATES} templates at the most"
-                )),
-            };
-            read.map_err(|why| (place, why))
-        })
+    /// The capabilities that its agent needs.
+    pub fn capabilities(&self) -> impl Iterator<Item = Capability> {
+        self.placement
+            .constraints
+            .iter()
+            .filter_map(Capability::required_by)
     }
 
     /// Most volumes of one template.
     pub const MOST_VOLUMES: usize = 16;
 
-    /// Reads the template that stands at a JSON pointer of a normalised specification.
+    /// Reads the template that stands at a JSON pointer of a normalised specification. Read a
+    /// workload with [`crate::template_reader::TemplateReader`], which knows its kind's own fields.
     ///
     /// # Errors
     /// Says which field is wrong; the other fields of the specification are not looked at.
@@ -555,7 +599,10 @@ mod tests {
         );
         let refused = |sidecars: usize| {
             let spec = spec(sidecars);
-            let mut all = TaskTemplate::all_from_spec(&spec, &pointers);
+            let kind = serde_json::json!({"kind": "Any", "schema": {}, "templates": pointers});
+            let kind = serde_json::from_value(kind).unwrap();
+            let reader = crate::template_reader::TemplateReader::newest(Some(&kind));
+            let mut all = reader.read(&spec).into_iter();
             all.find_map(Result::err).map(|(place, _)| place)
         };
         assert_eq!(refused(MOST_TEMPLATES - 1), None);

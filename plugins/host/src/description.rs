@@ -150,9 +150,7 @@ mod tests {
     fn a_specification_of_which_no_task_can_be_made_is_refused_for_what_it_lacks() {
         let pair = json!({"kind": "Pair", "schema": {}, "templates": ["/hen", "/cock"]});
         let described = with_kind(pair).unwrap();
-        let told = |spec: Value| {
-            crate::template::unreadable(&spec, &described.kinds.first().unwrap().templates)
-        };
+        let told = |spec: Value| crate::template::unreadable(&spec, described.kinds.first());
         let bird = json!({"run": {"command": "sing"}});
         assert_eq!(told(json!({"hen": bird, "cock": bird})), []);
         let lacks_one = told(json!({"hen": bird, "cock": {"command": "sing"}}));

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::framework::KindDescription;
 use kelson_model::interpolation::{Piece, Stray, pieces};
 use kelson_model::quantity::Millis;
-use kelson_model::template::{TaskTemplate, places};
+use kelson_model::template::places;
+use kelson_model::template_reader::TemplateReader;
 use kelson_scheduler_api::Problem;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::limits;
 
@@ -38,8 +40,11 @@ pub(crate) fn problems(
 
 /// What keeps tasks from being made of a specification: a template that is not there, or not in the
 /// words that the kernel understands.
-pub(crate) fn unreadable(spec: &Value, pointers: &[String]) -> Vec<Problem> {
-    let faults = TaskTemplate::all_from_spec(spec, pointers).filter_map(Result::err);
+pub(crate) fn unreadable(spec: &Value, kind: Option<&KindDescription>) -> Vec<Problem> {
+    let faults = TemplateReader::newest(kind)
+        .read(spec)
+        .into_iter()
+        .filter_map(Result::err);
     let told = |(place, why)| problem(place, format!("no task can be made of this: {why}"));
     faults.map(told).collect()
 }
@@ -60,6 +65,7 @@ fn problems_of_one(spec: &Value, is_given: &mut IsGiven<'_>) -> Vec<Problem> {
     let names = check_ports(spec, &mut problems);
     for check in ["health", "readiness"] {
         check_probe(spec, check, &names, &mut problems);
+        check_headers(spec, check, &mut problems);
     }
     check_memory(spec, &mut problems);
     check_paths(spec, &mut problems);
@@ -114,7 +120,7 @@ fn check_ports<'a>(spec: &'a Value, problems: &mut Vec<Problem>) -> BTreeSet<&'a
 }
 
 fn check_probe(spec: &Value, check: &str, names: &BTreeSet<&str>, problems: &mut Vec<Problem>) {
-    for kind in ["http", "tcp"] {
+    for kind in ["http", "tcp", "grpc"] {
         let pointer = format!("/{check}/{kind}/port");
         let Some(port) = text(spec, &pointer).filter(|port| !names.contains(port)) else {
             continue;
@@ -135,6 +141,29 @@ fn check_probe(spec: &Value, check: &str, names: &BTreeSet<&str>, problems: &mut
         if text(spec, &pointer).and_then(duration_ms) == Some(0) {
             problems.push(problem(pointer, "must be longer than nothing: 1s"));
         }
+    }
+}
+
+fn check_headers(spec: &Value, check: &str, problems: &mut Vec<Problem>) {
+    let (pointer, mut seen) = (format!("/{check}/http/headers"), BTreeSet::new());
+    let is_token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
+    let is_control = |c: char| c.is_ascii_control() && c != '\t';
+    let headers = spec.pointer(&pointer).and_then(Value::as_object);
+    for (name, value) in headers.into_iter().flatten() {
+        let lowercase = name.to_ascii_lowercase();
+        let fault = if name.is_empty() || name.len() > 256 || !name.chars().all(is_token) {
+            "is not a header name: use 1 to 256 letters, digits and hyphens"
+        } else if matches!(&*lowercase, "content-length" | "transfer-encoding") {
+            "describes a request body, and a probe has none: remove it"
+        } else if !seen.insert(lowercase) {
+            "is set twice, since header names ignore case: keep one"
+        } else if value.as_str().is_some_and(|it| it.contains(is_control)) {
+            "must not contain a line break or another control character"
+        } else {
+            continue;
+        };
+        let step = name.replace('~', "~0").replace('/', "~1");
+        problems.push(problem(format!("{pointer}/{step}"), fault));
     }
 }
 
@@ -232,11 +261,12 @@ fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
 }
 
 /// Names that the agent gives to every task, beside its ports.
-const GIVEN: [&str; 8] = [
+const GIVEN: [&str; 9] = [
     "PATH",
     "HOME",
     "TMPDIR",
     "HOST",
+    "KELSON_HOST_ADDRESS",
     "KELSON_TASK_ID",
     "KELSON_NAMESPACE",
     "KELSON_SLOT",
@@ -254,14 +284,23 @@ fn check_variables(
         known.insert("PORT".to_owned());
     }
     for port in ports {
-        known.insert(format!("PORT_{}", port.to_uppercase().replace('-', "_")));
+        let name = port.to_uppercase().replace('-', "_");
+        known.extend([format!("PORT_{name}"), format!("KELSON_HOST_PORT_{name}")]);
     }
     if spec.pointer("/resources/gpus").is_some() {
         known.extend(["KELSON_GPUS", "CUDA_VISIBLE_DEVICES"].map(str::to_owned));
     }
     let env = spec.pointer("/run/env").and_then(Value::as_object);
+    if let Some(env) = env {
+        check_env_templates(
+            env,
+            &mut |name| known.contains(name) || is_given(name),
+            problems,
+        );
+    }
     for (name, value) in env.into_iter().flatten() {
         known.insert(name.clone());
+        let value = value.get("template").unwrap_or(value);
         if value.as_str().is_some_and(|value| value.contains('\0')) {
             problems.push(problem(
                 format!("/run/env/{name}"),
@@ -291,6 +330,35 @@ fn check_variables(
         let content = text(file, "/content").filter(|_| is_template);
         if let Some(fault) = content.and_then(|text| fault_of_variables(text, &mut is_there)) {
             problems.push(problem(format!("/run/files/{place}/content"), fault));
+        }
+    }
+}
+
+/// A template sees literal and given variables. Its own name is the given value, as in `${PATH}`.
+fn check_env_templates(
+    env: &Map<String, Value>,
+    is_given: &mut IsGiven<'_>,
+    problems: &mut Vec<Problem>,
+) {
+    for (name, value) in env {
+        let Some(template) = text(value, "/template") else {
+            continue;
+        };
+        let unusable = pieces(template).find_map(|piece| {
+            let Ok(Piece::Name(used)) = piece else {
+                return None;
+            };
+            let why = match env.get(used)?.as_object()?.contains_key("template") {
+                false => "a secret; put the whole value in a secret, or use a file template",
+                true if used != name => "another template; repeat its text here",
+                true if is_given(used) => return None,
+                true => "the variable itself; remove the reference",
+            };
+            Some(format!("cannot expand ${{{used}}}, which is {why}"))
+        });
+        let mut is_there = |used: &str| env.contains_key(used) || is_given(used);
+        if let Some(fault) = unusable.or_else(|| fault_of_variables(template, &mut is_there)) {
+            problems.push(problem(format!("/run/env/{name}/template"), fault));
         }
     }
 }

@@ -62,7 +62,7 @@ steps:
   - resume: m1
   - wait: 20s
   - expect: {workload: db, health: Healthy, says: db-1 is the primary}
-  # Of one that was removed and comes back, nobody knows who has the newest data.
+  # A Stateful that is deleted and restored keeps its primary.
   - remove: db
   - apply:
       kind: Stateful
@@ -72,7 +72,18 @@ steps:
         tasks:
           - {name: server, group: db, run: {command: v1}, ports: [{name: sql}], readiness: {tcp: {port: sql}}, volumes: [{name: data, size: 1Gi, path: data}], unreachable: {tasks: fence}}
   - wait: 1m
-  - expect: {workload: db, running: 0, reason: NoPrimary}
-  - call: {verb: promote, arguments: {name: db, member: db-1, force: true}}
-  - wait: 20s
   - expect: {workload: db, running: 2, health: Healthy, says: db-1 is the primary}
+  # If it returns without that member, a user has to choose.
+  - remove: db
+  - apply:
+      kind: Stateful
+      name: db
+      spec:
+        groups: [{name: db, count: 1, primary: {}}]
+        tasks:
+          - {name: server, group: db, run: {command: v1}, ports: [{name: sql}], readiness: {tcp: {port: sql}}, volumes: [{name: data, size: 1Gi, path: data}], unreachable: {tasks: fence}}
+  - wait: 1m
+  - expect: {workload: db, running: 0, reason: NoPrimary}
+  - call: {verb: promote, arguments: {name: db, member: db-0, force: true}}
+  - wait: 20s
+  - expect: {workload: db, running: 1, health: Healthy, says: db-0 is the primary}

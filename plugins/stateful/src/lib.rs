@@ -27,6 +27,7 @@ mod status;
 mod steps;
 mod validate;
 mod verbs;
+mod volume_notes;
 
 use kelson_sdk::Framework;
 

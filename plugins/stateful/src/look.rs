@@ -12,6 +12,7 @@ use crate::change;
 use crate::ledger::{LEDGER, Ledger};
 use crate::plans::{self, Plan};
 use crate::spec::Stateful;
+use crate::volume_notes;
 
 /// As how many rows it counts to read another specification.
 pub(crate) const ROWS_OF_A_SPEC: usize = 200;
@@ -89,6 +90,7 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
             look.carry_once_over(before);
         }
     }
+    look.restore_primaries();
     look.tend_members();
     look.tend_primaries();
     look.tend_plans();
@@ -97,6 +99,7 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
     look.launch(&due);
     let status = look.status(refusal);
     look.work.say(status);
+    volume_notes::record(look.work, &look.ledger);
     if look.work.keep(LEDGER, &look.ledger) {
         // One thing may lead to the next without a change of any row.
         look.work.wake_at(look.work.turn.now);

@@ -9,6 +9,7 @@ use kelson_sdk::{KillReason, Task, Work};
 
 use crate::ledger::{LEDGER, Ledger, Member};
 use crate::rows::has_fence_closed;
+use crate::volume_notes;
 
 pub(crate) fn tend(work: &mut Work<'_, '_>) {
     // One that cannot be read only leaves unknown who the primaries are.
@@ -20,6 +21,7 @@ pub(crate) fn tend(work: &mut Work<'_, '_>) {
         }
         work.keep(LEDGER, &ledger);
     }
+    volume_notes::discard_stale(work, &ledger);
     let tasks = Rc::clone(&work.tasks);
     let there = tasks.iter().filter(|task| !task.state.is_terminal());
     let (fenced, mut others): (Vec<&Task>, Vec<&Task>) =

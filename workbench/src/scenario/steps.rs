@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
+use kelson_model::capability::Capability;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::object::{ObjectKey, is_valid_name};
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
@@ -146,6 +147,7 @@ impl Play<'_> {
         others.clone().try_for_each(check_resource_name)?;
         resources.others = others.map(|name| (Arc::<str>::from(name), one)).collect();
         let mut attributes = agents.attributes.clone();
+        attributes.extend(Capability::ALL.iter().map(Capability::advertised));
         attributes
             .entry(KEEPS_VOLUMES.to_owned())
             .or_insert("bind".to_owned());

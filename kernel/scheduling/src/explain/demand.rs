@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
+use kelson_model::capability::Capability;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::placement::Constraint;
 use kelson_model::resources::{Amount, Resources};
@@ -80,8 +81,8 @@ fn explain_unknown(state: &State, demand: &Demand) -> Explanation {
         return line("Stale", why);
     };
     let spec = generation.spec.value();
-    let pointers = state.template_pointers(&object.key);
-    let why = match TaskTemplate::all_from_spec(&spec, &pointers).find_map(Result::err) {
+    let templates = state.template_reader(&object.key).read(&spec);
+    let why = match templates.into_iter().find_map(Result::err) {
         Some((_, why)) => why,
         None => format!("there is no template {}", demand.template),
     };
@@ -159,12 +160,20 @@ pub(super) fn explain_with(
     for matcher in matchers.constraints() {
         let constraint = matcher.constraint;
         let before = sieve.left.clone();
+        let capability = Capability::required_by(constraint);
         let is_missing = sieve.is_empty_without(
-            |agents| format!("{constraint} rules out {agents}"),
+            |agents| match capability {
+                Some(it) => format!("{agents} without support for {}", it.feature),
+                None => format!("{constraint} rules out {agents}"),
+            },
             |agent| matcher.suits(|name| attribute(agent, name)),
         );
         if is_missing {
             let others = sieve.others();
+            if let Some(Capability { feature, fix, .. }) = capability {
+                let why = format!("no eligible agent supports {feature}{others}; {fix}");
+                return line("AgentUnsupported", format!("{tasks} {wait}: {why}"));
+            }
             let which = if others.is_empty() {
                 ""
             } else {

@@ -65,8 +65,8 @@ form!(SecretName { namespace, name });
 form!(LetIn { who });
 form!(Lockout { by, made, until });
 form!(Deed {
-    index, at, by, from, what as Name, about, refused,
-    #[cfg(feature = "next")] member since 3,
+    index, at, by, from, what as Name, about, refused, tenant as Name since 3,
+    #[cfg(feature = "next")] member since 4,
 });
 form!(SetProvider { provider });
 form!(Provider {
@@ -85,7 +85,7 @@ form!(FollowAuthorities { machine, since });
 form!(Asked {
     rules,
     from,
-    #[cfg(feature = "next")] member since 3,
+    #[cfg(feature = "next")] member since 4,
 });
 #[cfg(feature = "next")]
 form!(Note { text });

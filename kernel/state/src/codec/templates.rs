@@ -53,9 +53,7 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     if declares(&key.kind) {
         require(state, SINCE, &format!("'kind' of {key}"))?;
     }
-    let pointers = state.template_pointers(key);
-    let newer = |pointer: &String| newer_field(spec, pointer, state.cluster_version);
-    match pointers.iter().find_map(newer) {
+    match newer_field(spec, state.template_reader(key)) {
         Some((field, since)) => require(state, since, &format!("'{field}' of {key}")),
         None => Ok(()),
     }

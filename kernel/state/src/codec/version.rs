@@ -12,7 +12,7 @@ pub(super) type Since = &'static [u32];
 
 /// Of what has one more field where the program is one version newer, for tests.
 pub(super) const GROWN: Since = if cfg!(feature = "next") {
-    &[0, 3]
+    &[0, 4]
 } else {
     &[0]
 };

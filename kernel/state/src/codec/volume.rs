@@ -8,7 +8,9 @@ use crate::record::Volume;
 
 numbers!(VolumeState, "state of a volume" { 0 = Creating, 1 = Ready, 2 = Missing, 3 = Going });
 
-form!(Volume { id, object, slot, name as Name, agent, size, state, made, orphaned, made_for });
+form!(Volume {
+    id, object, slot, name as Name, agent, size, state, made, orphaned, made_for, note since 3,
+});
 form!(VolumeLabel { id, object, slot, name as Name, size });
 form!(DeleteVolume { volume, owned });
 form!(RecordVolumes {

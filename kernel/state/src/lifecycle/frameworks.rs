@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use kelson_model::id::Index;
 use kelson_model::object::ObjectKey;
+use kelson_model::template_fields::Field;
 
 use crate::context::Context;
 use crate::object::Object;
@@ -122,7 +123,7 @@ pub(crate) fn bind_objects(state: &mut State, kinds: &BTreeSet<String>) {
         if object.workload.is_none() {
             object.workload = Some(state.next_workload());
         }
-        object.bind_templates(&state.template_pointers(&key));
+        object.bind_templates(state.template_reader(&key));
         if let Some(workload) = object.workload {
             state.hand_over(workload, &seat);
         }
@@ -130,4 +131,19 @@ pub(crate) fn bind_objects(state: &mut State, kinds: &BTreeSet<String>) {
         object.row_changed = Index(0);
         state.put_object(object);
     }
+}
+
+/// Rereads the templates that use fields added after the cluster version `before`. An object that
+/// arrives before its framework is accepted without a check of those fields.
+pub(crate) fn bind_new_fields(state: &mut State, before: u32) {
+    let is_new = |field: &Field| before < field.since && field.since <= state.cluster_version;
+    let affected = state.objects.values().filter(|object| {
+        let (reader, spec) = (state.template_reader(&object.key), object.spec.value());
+        let places = reader.places(&spec);
+        places
+            .iter()
+            .any(|place| reader.used(&spec, place).iter().any(is_new))
+    });
+    let kinds = affected.map(|object| object.key.kind.clone()).collect();
+    bind_objects(state, &kinds);
 }

@@ -12,6 +12,7 @@ mod removal;
 mod rename;
 mod reservations;
 mod stop;
+mod volume_notes;
 mod volumes;
 
 pub(crate) use self::claims::{claim_room, give_notice, let_move, settle_claim};
@@ -20,7 +21,7 @@ pub(crate) use self::events::{Step, tell_of};
 pub(crate) use self::fields::changed_fields;
 pub use self::frameworks::why_it_stays;
 pub(crate) use self::frameworks::{
-    after_entry, bind_objects, is_leaving, kinds_of, let_go, objects_of,
+    after_entry, bind_new_fields, bind_objects, is_leaving, kinds_of, let_go, objects_of,
 };
 pub(crate) use self::launch::{Launch, launch};
 pub(crate) use self::lose::{live_on, lose};
@@ -30,5 +31,6 @@ pub(crate) use self::removal::{end_unordered, holding_up};
 pub(crate) use self::rename::rename;
 pub(crate) use self::reservations::{fill_reservations, move_reservations, settle_reservations};
 pub(crate) use self::stop::order_stop;
+pub(crate) use self::volume_notes::clear_notes;
 pub use self::volumes::left_on;
 pub(crate) use self::volumes::{grow_volumes, settle_volumes};

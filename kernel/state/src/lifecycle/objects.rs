@@ -19,7 +19,7 @@ use super::fields::changed_fields;
 use super::frameworks::{is_leaving, kinds_of};
 use super::removal::{end_at_once, end_unordered, free_name, goes_in_order};
 use super::reservations::settle_reservations;
-use super::volumes::{grow_volumes, orphan_volumes};
+use super::volumes::{adopt_volumes, grow_volumes, orphan_volumes};
 use crate::context::Context;
 use crate::object::{Object, Status};
 use crate::reply::refusal;
@@ -32,7 +32,6 @@ pub(crate) fn set_object(
     (source, revision): (&str, Option<&Revision>),
     desired: &DesiredObject,
 ) -> Option<Change> {
-    let pointers = state.template_pointers(&desired.key);
     let seat = state.seat_of(&desired.key);
     let before = state.objects.get(&desired.key);
     // A framework that was leaving stays after all, and so does a workload that was going in order;
@@ -71,7 +70,7 @@ pub(crate) fn set_object(
     object.take_word(spec.digest(), desired.written.clone());
     let is_changed = object.put_spec(
         &spec,
-        &pointers,
+        state.template_reader(&desired.key),
         context.now,
         &context.principal,
         context.wall,
@@ -96,6 +95,9 @@ pub(crate) fn set_object(
     state.put_object(object);
     if declares(&desired.key.kind) && desired.spec.pointer("/after").is_none() {
         end_promotion(state, &declared::name_of(&desired.key));
+    }
+    if is_new {
+        adopt_volumes(state, context, &desired.key);
     }
     if is_changed {
         grow_volumes(state, context, &desired.key);

@@ -10,6 +10,7 @@ use kelson_model::resources::Resources;
 use kelson_model::template::{TaskTemplate, VolumeWish};
 use kelson_model::volume::{KEEPS_VOLUMES, VolumeState};
 
+use super::volume_notes::{ADOPTION_SINCE, clear_notes, return_notes, take_notes};
 use crate::context::Context;
 use crate::placement::attribute;
 use crate::record::Volume;
@@ -103,6 +104,7 @@ pub(super) fn take_volumes(
                 state: VolumeState::Creating,
                 made: context.wall,
                 made_for: None,
+                note: None,
                 orphaned: None,
             });
             let size = wish.size.for_people();
@@ -113,14 +115,7 @@ pub(super) fn take_volumes(
             state.push_event(context.event("VolumeMade", Some(object), message));
             continue;
         };
-        if volume.orphaned.is_some() {
-            let message = format!("{} ({}) has slot {slot} again", volume.id, volume.name);
-            state.push_event(context.event("VolumeTaken", Some(object), message));
-            state.put_volume(Volume {
-                orphaned: None,
-                ..Volume::clone(&volume)
-            });
-        }
+        adopt(state, context, &volume);
         grow(state, context, volume.id, wish.size);
     }
 }
@@ -212,11 +207,54 @@ pub(crate) fn settle_volumes(state: &mut State, task: TaskRef<'_>, has_run: bool
 
 /// Keeps the volumes of an object that cannot come back, for whoever has its name next.
 pub(crate) fn orphan_volumes(state: &mut State, context: &Context, key: &ObjectKey) {
+    let notes = take_notes(state, key);
     let own: Vec<Arc<Volume>> = state.volumes_of(key).cloned().collect();
     for volume in own.into_iter().filter(|volume| volume.orphaned.is_none()) {
         state.put_volume(Volume {
             orphaned: Some(context.wall),
+            note: notes.get(&volume.slot).cloned(),
             ..Arc::unwrap_or_clone(volume)
+        });
+    }
+}
+
+/// Gives a new object the orphaned volumes that its templates name, with their notes. One that a
+/// task of its predecessor still uses stays an orphan until it is mounted again.
+pub(super) fn adopt_volumes(state: &mut State, context: &Context, key: &ObjectKey) {
+    if state.cluster_version < ADOPTION_SINCE {
+        return;
+    }
+    let newest = state
+        .objects
+        .get(key)
+        .and_then(|it| it.generation_of(it.generation));
+    let templates = newest.into_iter().flat_map(|it| &it.templates);
+    let wishes: Vec<&VolumeWish> = templates.flat_map(|it| &it.volumes).collect();
+    let wanted = state.volumes_of(key).filter(|volume| {
+        let current = state.volume_of(key, volume.slot, &volume.name);
+        current.is_some_and(|it| it.id == volume.id)
+            && wishes.iter().any(|it| it.name == volume.name)
+    });
+    let wanted: Vec<Arc<Volume>> = wanted.cloned().collect();
+    return_notes(state, key, &wanted);
+    for volume in wanted {
+        if state.users_of(&volume).next().is_none() {
+            adopt(state, context, &volume);
+        }
+    }
+    clear_notes(state, key, None);
+}
+
+fn adopt(state: &mut State, context: &Context, volume: &Volume) {
+    if volume.orphaned.is_some() {
+        let message = format!(
+            "{} ({}) has slot {} again",
+            volume.id, volume.name, volume.slot
+        );
+        state.push_event(context.event("VolumeTaken", Some(&volume.object), message));
+        state.put_volume(Volume {
+            orphaned: None,
+            ..volume.clone()
         });
     }
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::capability::Capability;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::placement::{Constraint, MACHINE, Rule, Rules, is_like};
+use kelson_model::template::TaskTemplate;
 
 use crate::record::Agent;
 use crate::state::State;
@@ -110,4 +112,10 @@ pub fn attribute<'a>(agent: &'a Agent, name: &str) -> Option<&'a str> {
     let said = agent.attributes.iter().find(|(known, _)| known == name);
     let own = || (name == MACHINE).then_some(agent.description.name.as_str());
     said.map(|(_, value)| value.as_str()).or_else(own)
+}
+
+/// A capability that a template needs and an agent lacks.
+pub fn missing_capability(agent: &Agent, template: &TaskTemplate) -> Option<Capability> {
+    let mut needed = template.capabilities();
+    needed.find(|it| !Capability::is_advertised(attribute(agent, it.attribute)))
 }

@@ -18,7 +18,7 @@ pub use self::demand::{demanded_template, may_launch};
 pub use self::devices::FreeDevices;
 pub(crate) use self::devices::{devices_of, overfull_devices};
 pub use self::domains::{Domain, Domains, is_apart, places_within, still_suits};
-pub use self::matchers::{Matcher, Matchers, attribute};
+pub use self::matchers::{Matcher, Matchers, attribute, missing_capability};
 pub(crate) use self::quota::Needed;
 pub use self::quota::{Choice, to_be_told};
 pub(crate) use self::victims::MOST_PREEMPTED_AGENTS;

@@ -178,6 +178,8 @@ pub struct Deed {
     pub about: String,
     /// Why it was refused; absent: it was done.
     pub refused: Option<ToldCode>,
+    /// Whose share of the log it counts against; empty for the cluster itself.
+    pub tenant: String,
     /// Which member was asked.
     #[cfg(feature = "next")]
     pub member: kelson_model::id::MemberId,
@@ -193,6 +195,6 @@ impl Deed {
     pub(crate) fn bytes(&self) -> usize {
         const FIXED: usize = 160;
         let by = self.by.actor.len() + self.by.via.len();
-        FIXED + by + self.what.len() + self.about.len()
+        FIXED + by + self.what.len() + self.about.len() + self.tenant.len()
     }
 }

@@ -1,5 +1,7 @@
 //! Blob and volume records.
 
+use std::sync::Arc;
+
 use kelson_model::id::{AgentId, VolumeId};
 use kelson_model::object::ObjectKey;
 use kelson_model::quantity::{Bytes, MilliCpus};
@@ -42,6 +44,8 @@ pub struct Volume {
     pub orphaned: Option<WallTime>,
     /// The name that is written on it, where its object was renamed since.
     pub made_for: Option<String>,
+    /// What its scheduler recorded about the slot, kept while the volume is an orphan.
+    pub note: Option<Arc<[u8]>>,
 }
 
 impl Volume {

@@ -6,7 +6,7 @@ use kelson_model::access::Subject;
 use kelson_model::time::WallTime;
 
 use super::State;
-use crate::record::{Deed, Grant, GrantKey, Lockout, Provider};
+use crate::record::{Grant, GrantKey, Lockout, Provider};
 
 impl State {
     /// What somebody was granted.
@@ -53,20 +53,6 @@ impl State {
     pub(crate) fn set_provider(&mut self, provider: Option<Provider>) {
         self.records.provider = provider.map(Arc::new);
         self.change_rules();
-    }
-
-    /// Notes what somebody has asked for; the oldest goes where there is no room.
-    pub(crate) fn push_deed(&mut self, deed: Deed) {
-        self.audit_bytes += deed.bytes();
-        let records = &mut *self.records;
-        records.audit.push_back(Arc::new(deed));
-        while records.audit.len() > Deed::KEPT || self.audit_bytes > Deed::KEPT_BYTES {
-            let Some(oldest) = records.audit.pop_front() else {
-                break;
-            };
-            self.audit_bytes = self.audit_bytes.saturating_sub(oldest.bytes());
-            records.audit_floor = oldest.index;
-        }
     }
 
     /// What was allowed by the rules before has to be asked again.

@@ -43,7 +43,7 @@ impl State {
             return of_source(spec).filter_map(|it| pinned(&it)).collect();
         }
         let spec = spec.value();
-        let pointers = kelson_model::template::places(&self.template_pointers(key), &spec);
+        let pointers = self.template_reader(key).places(&spec);
         let files = pointers.iter().filter_map(|pointer| {
             let files = spec.pointer(&format!("{pointer}/run/files"))?;
             files.as_array()

@@ -50,6 +50,17 @@ impl State {
         for digest in missing {
             records.blobs.remove(digest);
         }
+        // The old cluster may have used these volumes again.
+        for id in self
+            .volumes
+            .values()
+            .filter(|it| it.note.is_some())
+            .map(|it| it.id)
+        {
+            if let Some(volume) = records.volumes.get_mut(&id) {
+                Arc::make_mut(volume).note = None;
+            }
+        }
         let (now, index) = (records.time, records.index);
         let agents = records.agents.iter().map(|(id, agent)| {
             let mut agent = Arc::clone(agent);

@@ -37,15 +37,14 @@ pub struct RegisterAgent {
 impl RegisterAgent {
     /// Whether a cluster of this version knows all that the agent has.
     pub fn is_known_since(&self, cluster_version: u32) -> bool {
-        let has = &self.description;
-        cluster_version >= 2 || (has.devices.is_empty() && has.resources.others.is_empty())
+        self.clone().known_since(cluster_version) == *self
     }
 
     /// The same as far as a cluster of this version knows what an agent may have. One that has more
     /// attaches again when that is known.
     #[must_use]
     pub fn known_since(mut self, cluster_version: u32) -> Self {
-        if !self.is_known_since(cluster_version) {
+        if cluster_version < 2 {
             self.description.devices = Devices::new();
             self.description.resources.others = Others::default();
         }

@@ -4,7 +4,7 @@ use kelson_model::code::Code;
 use kelson_model::request::Refusal;
 
 use crate::context::Context;
-use crate::lifecycle::fill_reservations;
+use crate::lifecycle::{bind_new_fields, fill_reservations};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
@@ -49,5 +49,6 @@ pub(crate) fn raise(state: &mut State, context: &Context, version: u32) {
         state.push_event(context.event("ClusterVersionRaised", None, message));
     }
     // What manifests said before is in force from here on.
+    bind_new_fields(state, present);
     fill_reservations(state, context, None);
 }

@@ -6,7 +6,6 @@ use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{Refusal, SetField};
 use kelson_model::spec::{Spec, list_place, plain_numbers};
-use kelson_model::template::TaskTemplate;
 use serde_json::Value;
 
 use crate::context::Context;
@@ -62,8 +61,8 @@ pub(crate) fn apply(
             "see `kelson get OBJECT -o yaml`",
         )
     })?;
-    let pointers = state.template_pointers(&command.object);
-    for (place, template) in TaskTemplate::all_from_spec(&spec, &pointers).enumerate() {
+    let reader = state.template_reader(&command.object);
+    for (place, template) in reader.read(&spec).into_iter().enumerate() {
         let template = template.map_err(|(_, error)| {
             refusal(
                 Code::UnsettableField,
@@ -104,13 +103,7 @@ pub(crate) fn apply(
     let is_owner = object
         .lifecycle
         .is_owned_by(changed, &context.principal.actor);
-    if object.put_spec(
-        &spec,
-        &pointers,
-        context.now,
-        &context.principal,
-        context.wall,
-    ) {
+    if object.put_spec(&spec, reader, context.now, &context.principal, context.wall) {
         let field = HandField {
             path: changed.to_owned(),
             by: context.principal.clone(),
@@ -162,8 +155,8 @@ fn revert(state: &mut State, context: &Context, mut object: Object) -> Result<Re
     state.check_blobs(&key, spec)?;
     state.check_declared(&key, spec)?;
     let fields = changed_fields(&object.spec, spec);
-    let (pointers, by) = (state.template_pointers(&key), &context.principal);
-    object.put_spec(spec, &pointers, context.now, by, context.wall);
+    let (reader, by) = (state.template_reader(&key), &context.principal);
+    object.put_spec(spec, reader, context.now, by, context.wall);
     let generation = object.generation;
     let message = format!("{key} is put back to what git asks: generation {generation}");
     if let Some(source) = &object.source {

@@ -9,7 +9,7 @@ use kelson_model::task::StopReason;
 use kelson_model::volume::VolumeState;
 
 use crate::context::Context;
-use crate::lifecycle::{lose, order_stop};
+use crate::lifecycle::{clear_notes, lose, order_stop};
 use crate::record::Volume;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -71,6 +71,7 @@ pub(crate) fn apply(
     } else {
         state.drop_volume(id);
     }
+    clear_notes(state, &volume.object, Some(volume.slot));
     state.show_again(&volume.object);
     show_successors(state, &volume.object);
     Ok(context.done(None))

@@ -112,6 +112,7 @@ fn find(state: &mut State, context: &Context, agent: AgentId, label: &VolumeLabe
                 made: context.wall,
                 orphaned: Some(context.wall),
                 made_for: None,
+                note: None,
             };
             let message = format!(
                 "{agent} has {id} ({}, slot {slot}), which was not known here: it is kept",

@@ -5,12 +5,12 @@ use kelson_model::id::{Index, TaskId};
 use kelson_model::principal::Principal;
 use kelson_model::request::{SetField, SetNamespace, StopTask};
 use kelson_state::codec::encode_entry;
-use kelson_state::command::Command;
+use kelson_state::command::{Command, SetClusterVersion};
 use kelson_state::record::Deed;
 use kelson_state::{Asked, Entry, Reply, apply};
 use serde_json::json;
 
-use crate::support::world::{World, ns, service, spec, through_snapshot};
+use crate::support::world::{World, ns, service, service_in, spec, through_snapshot};
 
 fn asked(world: &World, command: Command) -> Entry {
     let from = Some([10, 0, 0, 7].into());
@@ -84,4 +84,47 @@ fn an_audited_entry_is_hardly_longer_than_another() {
     };
     let length = |entry: &Entry| encode_entry(entry, 1).unwrap().len();
     assert!(length(&audited) <= length(&plain) + 8);
+}
+
+#[test]
+fn from_version_3_a_tenant_evicts_only_its_own_rows_whatever_names_it_uses() {
+    let set = |namespace: &str| {
+        Command::SetField(SetField {
+            object: service_in(namespace, "web"),
+            path: format!("/spec/{}", "x".repeat(900)),
+            value: json!(1),
+        })
+    };
+    for (version, expected) in [(2, 0), (3, 80)] {
+        let mut world = World::new();
+        world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+        let mut hashed = world.state.hashed();
+        for number in 0..6000 {
+            let entry = match (number < 4000, number % 100) {
+                (true, 0) => asked(&world, weigh(2)),
+                (true, 50) => asked(&world, set("shop")),
+                _ => Entry {
+                    principal: Principal::new(&format!("token-{number}"), "cli"),
+                    ..asked(&world, set(&format!("noisy/n{number}")))
+                },
+            };
+            let index = Index(world.state.index.0 + 1);
+            apply(&mut world.state, index, &entry);
+            if number % 500 == 0 {
+                hashed = world.state.hashed_from(&hashed);
+            }
+        }
+        let state = &world.state;
+        assert_eq!(
+            state
+                .audit
+                .iter()
+                .filter(|it| it.by.actor == "alice")
+                .count(),
+            expected
+        );
+        assert!(state.audit.len() < 2000);
+        assert_eq!(state.hashed_from(&hashed).hash(), state.hash());
+        assert!(through_snapshot(state) == *state);
+    }
 }

@@ -8,4 +8,5 @@ mod pools;
 mod record_agent_drift;
 mod register_agent;
 mod settle_agents;
+mod start_holds;
 mod unknown_tasks;

@@ -85,13 +85,16 @@ pub(crate) fn put_row(world: World) -> World {
     let (leader, present) = (MemberId(1), vec![MemberId(1)]);
     let sight = AdvanceUpgrade { leader, present };
     let mut fleet = Fleet { world, sight };
-    fleet.start(member(1), OLD);
-    fleet.sign(OLD);
-    fleet.sign(NEW);
-    let mut at_once = naming(OLD);
+    // Release N supports cluster versions up to N + 1.
+    let new = fleet.world.state.cluster_version;
+    let old = new - 1;
+    fleet.start(member(1), old);
+    fleet.sign(old);
+    fleet.sign(new);
+    let mut at_once = naming(old);
     at_once["soak"] = json!("0s");
     fleet.declare(at_once);
-    fleet.declare(naming(NEW));
+    fleet.declare(naming(new));
     fleet.replace(member(1));
     fleet.look();
     fleet.world

@@ -1,5 +1,6 @@
 //! The bytes of each version of each form. A line of a golden file is a name, a version and bytes;
-//! a line that was released is never changed.
+//! a line that was released is never changed. The forms of the unreleased cluster version have
+//! files of their own, which `KELSON_BLESS=1` rewrites.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,20 @@ use kelson_state::codec::{
 use kelson_state::version::CLUSTER_VERSION;
 
 use super::{replies, samples};
+
+/// The newest released cluster version.
+const RELEASED: u32 = 2;
+
+/// Compares the unreleased forms with their file.
+fn assert_unreleased(name: &str, written: &str) {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state/codec/golden");
+    let file = format!("{folder}/unreleased-{name}.hex");
+    if std::env::var_os("KELSON_BLESS").is_some() {
+        std::fs::write(&file, written).unwrap();
+    }
+    let golden = std::fs::read_to_string(file).unwrap();
+    assert_eq!(written, golden, "if that is meant, run with KELSON_BLESS=1");
+}
 
 /// The lines of a golden file by name and version.
 fn lines(text: &str) -> BTreeMap<(String, u32), String> {
@@ -60,13 +75,29 @@ fn each_command_has_the_bytes_of_its_golden_and_none_has_none() {
         let version = u32::try_from(form.since.len()).unwrap();
         written.insert((form.name.to_owned(), version), hex(&bytes));
     }
-    assert_lines(&written, golden);
-    let golden = lines(golden);
+    let is_new = |name: &str| {
+        COMMANDS
+            .iter()
+            .any(|it| it.name == name && it.since.last() > Some(&RELEASED))
+    };
+    let (new, released): (BTreeMap<_, _>, _) =
+        written.into_iter().partition(|((name, _), _)| is_new(name));
+    assert_lines(&released, golden);
+    let new = new
+        .iter()
+        .map(|((name, version), bytes)| format!("{name} {version} {bytes}\n"));
+    let new = new.collect::<Vec<_>>().concat();
+    assert_unreleased("entries", &new);
+    let golden = lines(&format!("{golden}{new}"));
     for form in COMMANDS {
         for version in 1..=u32::try_from(form.since.len()).unwrap() {
             let bytes = golden.get(&(form.name.to_owned(), version));
             let bytes = bytes.unwrap_or_else(|| panic!("{} {version} has no golden", form.name));
-            decode_entry(&unhex(bytes)).unwrap();
+            let decoded = decode_entry(&unhex(bytes)).unwrap();
+            assert_eq!(
+                hex(&encode_entry(&decoded.entry, decoded.since).unwrap()),
+                *bytes
+            );
         }
     }
 }
@@ -82,7 +113,7 @@ fn each_reply_has_the_bytes_of_its_golden() {
     assert_lines(&written, include_str!("golden/replies.hex"));
 }
 
-/// The chunks of the golden state: of each table those in the newest version.
+/// The chunks of the golden state: of each table those in the newest released version.
 fn golden_chunks() -> Vec<Chunk> {
     let golden = lines(include_str!("golden/tables.hex"));
     let chunk = |table: &Table| {
@@ -91,8 +122,8 @@ fn golden_chunks() -> Vec<Chunk> {
             name,
             since,
         } = table.form();
-        let version = u32::try_from(since.len()).unwrap();
-        let line = golden.get(&(name.replace(' ', "-"), version))?;
+        let version = u32::try_from(since.iter().rposition(|it| *it <= RELEASED)? + 1).unwrap();
+        let line = &golden[&(name.replace(' ', "-"), version)];
         let (rows, bytes) = line.split_once(':').unwrap();
         Some(Chunk {
             table: number,
@@ -101,17 +132,19 @@ fn golden_chunks() -> Vec<Chunk> {
             bytes: unhex(bytes),
         })
     };
-    let known: Option<Vec<Chunk>> = TABLES.iter().map(chunk).collect();
-    known.unwrap_or_else(|| {
-        let state = samples::state();
-        let line = |(table, chunk): (&Table, Result<Chunk, _>)| {
-            let chunk: Chunk = chunk.unwrap();
-            let (name, rows) = (table.form().name.replace(' ', "-"), chunk.rows);
-            format!("{name} {} {rows}:{}\n", chunk.version, hex(&chunk.bytes))
-        };
-        let lines: String = TABLES.iter().zip(chunks(&state)).map(line).collect();
-        panic!("a table has no golden; the sample has\n{lines}")
-    })
+    TABLES.iter().filter_map(chunk).collect()
+}
+
+#[test]
+fn each_unreleased_table_has_the_bytes_of_its_golden() {
+    let state = samples::state();
+    let all = TABLES.iter().zip(chunks(&state).map(Result::unwrap));
+    let new = all.filter(|(table, _)| table.form().since.last() > Some(&RELEASED));
+    let lines = new.map(|(table, chunk)| {
+        let (name, rows) = (table.form().name.replace(' ', "-"), chunk.rows);
+        format!("{name} {} {rows}:{}\n", chunk.version, hex(&chunk.bytes))
+    });
+    assert_unreleased("tables", &lines.collect::<Vec<_>>().concat());
 }
 
 #[test]

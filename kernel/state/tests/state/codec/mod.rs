@@ -5,5 +5,6 @@ mod hashes;
 mod replies;
 mod samples;
 mod sources;
+mod template_fields;
 mod turn;
 mod versions;

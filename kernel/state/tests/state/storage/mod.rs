@@ -1,3 +1,4 @@
 //! Blobs and volumes.
 
+mod adoption;
 mod blobs;

@@ -543,7 +543,7 @@ pub(crate) fn run(steps: &[Step]) -> Vec<Applied> {
         })
     };
     let opening = vec![
-        Command::SetClusterVersion(SetClusterVersion { version: 2 }),
+        Command::SetClusterVersion(SetClusterVersion { version: 3 }),
         Command::RecordBlobs(RecordBlobs {
             blobs: ["1", "2", "m", "n"]
                 .map(|version| (component(version), 9))

@@ -110,14 +110,17 @@ fn task_variable<'a>(
                 references(text).find(|(it, name)| it.starts_with('{') && is_set(name))?;
             return Some((written, "add `template: true` to expand it"));
         }
-        ["run", "env", _] | ["run", "command"] | ["health" | "readiness", "command", "command"] => {
+        ["run", "env", _] => "to expand it, write the value as {template: \"${NAME}\"}",
+        ["run", "command"] | ["health" | "readiness", "command", "command"] => {
             "arguments are expanded: write `command: env` and `args: [\"NAME=${OTHER}\", PROGRAM]`"
         }
         ["run", "workdir"]
         | ["run", "files", _, "path"]
         | ["volumes", _, "path"]
-        | ["health" | "readiness", "http", "path"] => {
-            "write the value itself; only `args` and files with `template: true` are expanded"
+        | ["health" | "readiness", "http", "path"]
+        | ["health" | "readiness", "http", "headers", _]
+        | ["health" | "readiness", "grpc", "service"] => {
+            "write the value itself; only `args` and templates in `env` and `files` are expanded"
         }
         _ => return None,
     };

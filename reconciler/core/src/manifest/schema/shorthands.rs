@@ -11,11 +11,13 @@ use crate::manifest::yaml::ambiguous_scalars;
 use crate::manifest::yaml::tree::{Content, Entry, Meaning, Node, Scalar, cut};
 
 /// The collections of strings in a template.
-const STRINGS: [&str; 4] = [
+const STRINGS: [&str; 6] = [
     "/run/env",
     "/run/args",
     "/health/command/args",
     "/readiness/command/args",
+    "/health/http/headers",
+    "/readiness/http/headers",
 ];
 
 /// The document with the templates at these places of its `spec` rewritten, if that changes it.
@@ -106,7 +108,9 @@ fn variable(item: &Node) -> Result<Entry, Flaw> {
     let others: Vec<&Entry> = fields.iter().filter(|it| it.key != "name").collect();
     let value = match *others.as_slice() {
         [only] if only.key == "value" => only.value.clone(),
-        [only] if only.key == SECRET_REF => part(Content::Mapping(vec![only.clone()])),
+        [only] if only.key == SECRET_REF || only.key == "template" => {
+            part(Content::Mapping(vec![only.clone()]))
+        }
         [only] => {
             return Err(invalid(&format!(
                 "`{}` is not supported in `env`",
@@ -115,7 +119,7 @@ fn variable(item: &Node) -> Result<Entry, Flaw> {
         }
         _ => {
             return Err(invalid(
-                "a variable needs exactly one of `value` and `secretRef`",
+                "a variable needs exactly one of `value`, `template` and `secretRef`",
             ));
         }
     };

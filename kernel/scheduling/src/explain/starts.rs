@@ -1,0 +1,51 @@
+//! Explains tasks that wait although no demand is unmet: for a capability, or after a restore.
+
+use kelson_model::capability::Capability;
+use kelson_model::id::AgentId;
+use kelson_model::task::TaskState;
+use kelson_model::view::Explanation;
+use kelson_state::object::Object;
+use kelson_state::placement::missing_capability;
+use kelson_state::report::{few, line};
+use kelson_state::{StartHold, State};
+
+use crate::per_agent::suitable_agents;
+
+/// Names the agents that an object is tied to and that cannot run its newest generation.
+pub(super) fn explain_unsupported(state: &State, object: &Object) -> Option<Explanation> {
+    let is_per_agent = state.template_reader(&object.key).kind?.is_per_agent();
+    let (workload, newest) = (object.workload?, object.generation_of(object.generation)?);
+    newest.templates.iter().find_map(|template| {
+        template.capabilities().next()?;
+        let suitable = suitable_agents(state, &object.key, template, AgentId(0));
+        let mut tied: Vec<AgentId> = state.agents_of(workload).collect();
+        tied.extend(state.volumes_of(&object.key).map(|it| it.agent));
+        let lacking = suitable.filter_map(|(id, _)| {
+            let missing = missing_capability(state.agents.get(&id)?, template)?;
+            (is_per_agent || tied.contains(&id)).then(|| (id.to_string(), missing))
+        });
+        let (ids, missing): (Vec<String>, Vec<Capability>) = lacking.unzip();
+        let (ids, Capability { feature, fix, .. }) = (few(&ids)?, missing.first()?);
+        let message = format!(
+            "generation {} uses {feature}, which {ids} cannot run; {fix}",
+            newest.number
+        );
+        Some(line("AgentUnsupported", message))
+    })
+}
+
+/// Explains the first task that a restored cluster does not start yet.
+pub(super) fn explain_start_hold(state: &State, object: &Object) -> Option<Explanation> {
+    let tasks = state.live_tasks_of(object.workload?);
+    let mut waiting = tasks.filter(|it| it.state() == TaskState::Staging);
+    let (hold, name) = waiting.find_map(|it| Some((state.start_hold(it)?, it.name())))?;
+    let why = match hold {
+        StartHold::Unmanaged(agent, task) => format!(
+            "unmanaged task {task} runs in its place on {agent}; `kelson stop {task}` lets it start"
+        ),
+        StartHold::Awaited(agent) => format!(
+            "{agent} may still run it for the old cluster; rejoin that agent with --take-over, or run `kelson agents gone {agent}`"
+        ),
+    };
+    Some(line("PossibleDuplicate", format!("{name} waits: {why}")))
+}

@@ -1,0 +1,131 @@
+//! Keeps a restored cluster from starting a task whose successor in the old cluster may still run.
+//!
+//! *Flow*: sessions withhold the run order of a held task. The entry that ends the hold assigns the
+//! task again, so that its agent gets the order from whichever member it is attached to.
+//! *Assumes*: an agent reports its unmanaged tasks before its volumes, which end the wait for it.
+//! *Caveats*: an agent that joined after the snapshot is unknown, so nothing waits for it.
+
+use std::collections::BTreeSet;
+
+use imbl::ordmap::DiffItem;
+use kelson_model::id::{AgentId, TaskId, WorkloadId};
+use kelson_model::object::ObjectKey;
+
+use super::{State, desired_count};
+use crate::record::Stranger;
+use crate::tasks::{Draft, TaskRef};
+
+/// The cluster version that adds holds.
+const HOLDS_SINCE: u32 = 3;
+
+/// Why a task must not be started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StartHold {
+    /// This unmanaged task runs in its place.
+    Unmanaged(AgentId, TaskId),
+    /// This agent has not reported its tasks yet.
+    Awaited(AgentId),
+}
+
+/// Parses the name that agents report: `web.2 of Service shop/web`.
+fn place_of(task: &Stranger) -> Option<(ObjectKey, u32)> {
+    let (name, object) = task.name.split_once(" of ")?;
+    let (kind, path) = object.split_once(' ')?;
+    let (namespace, workload) = path.rsplit_once('/')?;
+    let key = ObjectKey::new(kind, namespace.parse().ok()?, workload);
+    Some((key, name.rsplit_once('.')?.1.parse().ok()?))
+}
+
+impl State {
+    fn may_hold_starts(&self) -> bool {
+        let is_recovering = !self.strangers.is_empty() || !self.directory.awaited().is_empty();
+        is_recovering && self.cluster_version >= HOLDS_SINCE
+    }
+
+    /// Why a task must not be started. If it already runs, it continues.
+    pub fn start_hold(&self, task: TaskRef<'_>) -> Option<StartHold> {
+        if !self.may_hold_starts() {
+            return None;
+        }
+        let object = self.object_of(task.workload())?;
+        // These tasks never move, and an agent detects its own duplicates.
+        if self
+            .template_reader(&object.key)
+            .kind
+            .is_some_and(|it| it.is_per_agent())
+        {
+            return None;
+        }
+        let count = desired_count(self, object);
+        // Roles may have changed after the snapshot, so any member could start as a second primary.
+        let generation = object.generation_of(object.generation);
+        let has_roles = count.is_none()
+            && generation.is_some_and(|it| it.templates.iter().any(|it| !it.volumes.is_empty()));
+        let is_duplicate = |other: &Stranger| {
+            other.name.ends_with(&object.key.name)
+                && place_of(other).is_some_and(|(key, slot)| {
+                    key == object.key && (slot == task.slot() || count == Some(1) || has_roles)
+                })
+        };
+        let unmanaged = self.strangers.iter().find_map(|(agent, tasks)| {
+            let (id, _) = tasks.iter().find(|(_, other)| is_duplicate(other))?;
+            Some(StartHold::Unmanaged(*agent, *id))
+        });
+        // A replicated workload is better off with a surplus task than with none.
+        let awaited = self
+            .directory
+            .awaited()
+            .get_min()
+            .filter(|_| count.is_none_or(|it| it <= 1));
+        unmanaged.or(awaited.copied().map(StartHold::Awaited))
+    }
+
+    /// Assigns the tasks again that were held in `before` and no longer are.
+    pub(crate) fn release_start_holds(&mut self, before: &Self) {
+        if !before.may_hold_starts() {
+            return;
+        }
+        let was_held = |id| {
+            before
+                .tasks
+                .get(id)
+                .and_then(|it| before.start_hold(it))
+                .is_some()
+        };
+        let workloads = self.workloads_with_changed_holds(before).into_iter();
+        let tasks = workloads.flat_map(|it| self.live_tasks_of(it));
+        let released = tasks.filter(|it| was_held(it.id()) && self.start_hold(*it).is_none());
+        let released: Vec<Draft> = released.map(TaskRef::draft).collect();
+        for mut task in released {
+            task.assign_again();
+            self.put_task(task);
+        }
+    }
+
+    /// The workloads for which an input of [`Self::start_hold`] has changed.
+    fn workloads_with_changed_holds(&self, before: &Self) -> BTreeSet<WorkloadId> {
+        let is_waiting = |state: &Self| !state.directory.awaited().is_empty();
+        if is_waiting(before) != is_waiting(self) || before.frameworks != self.frameworks {
+            return self.workloads.keys().copied().collect();
+        }
+        let mut changed = BTreeSet::new();
+        for item in before.objects.diff(&self.objects) {
+            changed.extend(match item {
+                DiffItem::Update { old, new } if old.1.generation == new.1.generation => None,
+                DiffItem::Update { old: (_, it), .. } | DiffItem::Remove(_, it) => it.workload,
+                DiffItem::Add(..) => None,
+            });
+        }
+        for item in before.strangers.diff(&self.strangers) {
+            if let DiffItem::Update {
+                old: (_, tasks), ..
+            }
+            | DiffItem::Remove(_, tasks) = item
+            {
+                let places = tasks.values().filter_map(place_of);
+                changed.extend(places.filter_map(|(key, _)| self.objects.get(&key)?.workload));
+            }
+        }
+        changed
+    }
+}

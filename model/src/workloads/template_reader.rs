@@ -1,0 +1,173 @@
+//! Reads the task templates of a specification, for a given kind and cluster version.
+//!
+//! *Guarantees*: the result equals that of a binary whose newest cluster version is the given one.
+//! A kind's own field is never read as a newer template field of the same name.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::capability::Capability;
+use crate::framework::KindDescription;
+use crate::template::{MOST_TEMPLATES, TaskTemplate, places};
+use crate::template_fields::{FIELDS, Field};
+
+/// The `$ref` by which a kind's schema includes the template.
+const TEMPLATE: &str = "urn:kelson:template";
+
+/// Reads templates.
+#[derive(Debug, Clone, Copy)]
+pub struct TemplateReader<'a> {
+    /// The kind; `None` if no framework handles it, so that it has no templates.
+    pub kind: Option<&'a KindDescription>,
+    /// The cluster version.
+    pub version: u32,
+    /// The versioned fields, normally [`FIELDS`].
+    pub fields: &'static [Field],
+}
+
+impl<'a> TemplateReader<'a> {
+    /// A reader that accepts every field of this binary.
+    pub fn newest(kind: Option<&'a KindDescription>) -> Self {
+        Self {
+            kind,
+            version: u32::MAX,
+            fields: FIELDS,
+        }
+    }
+
+    /// The JSON pointers of a specification's templates, with lists expanded.
+    pub fn places(&self, spec: &Value) -> Vec<String> {
+        self.kind
+            .map(|kind| places(&kind.templates, spec))
+            .unwrap_or_default()
+    }
+
+    /// The versioned fields that the template at `place` sets, whatever the cluster version.
+    pub fn used(&self, spec: &Value, place: &str) -> Vec<Field> {
+        let template = spec.pointer(place).unwrap_or(&Value::Null);
+        let present = self.fields.iter().filter(|it| it.is_in(template));
+        present
+            .filter(|it| !self.is_shadowed(it, place))
+            .copied()
+            .collect()
+    }
+
+    /// Reads each template, or returns its place and the error.
+    ///
+    /// A template requires the capabilities of its own fields. It prefers those of the other
+    /// templates, because schedulers put sidecars on the agent of their main task.
+    pub fn read(&self, spec: &Value) -> Vec<Result<TaskTemplate, (String, String)>> {
+        let places = self.places(spec);
+        let needs = |place: &String| -> BTreeSet<Capability> {
+            let used = self.used(spec, place).into_iter();
+            used.filter(|it| it.since <= self.version)
+                .map(|it| it.needs)
+                .collect()
+        };
+        let all: BTreeSet<Capability> = places.iter().flat_map(needs).collect();
+        let read = |(index, place): (usize, &String)| {
+            let template = match index {
+                0..MOST_TEMPLATES => self.read_one(spec, place),
+                _ => Err(format!(
+                    "a workload has {MOST_TEMPLATES} templates at the most"
+                )),
+            };
+            let mut template = template.map_err(|why| (place.clone(), why))?;
+            let (own, rules) = (needs(place), &mut template.placement);
+            rules
+                .constraints
+                .extend(own.iter().map(Capability::constraint));
+            for other in all.difference(&own) {
+                rules.preferences.insert(0, other.constraint());
+            }
+            Ok(template)
+        };
+        places.iter().enumerate().map(read).collect()
+    }
+
+    fn read_one(&self, spec: &Value, place: &str) -> Result<TaskTemplate, String> {
+        let Some(written) = spec.pointer(place) else {
+            return TaskTemplate::from_spec(spec, place);
+        };
+        let mut template = Cow::Borrowed(written);
+        for field in self.fields.iter().filter(|it| it.is_in(written)) {
+            let (is_too_new, is_shadowed) =
+                (field.since > self.version, self.is_shadowed(field, place));
+            // An older binary skips unknown fields at the top level and rejects them below it.
+            if !field.is_top_level() {
+                if is_too_new {
+                    return Err(format!(
+                        "{} needs cluster version {}",
+                        field.path, field.since
+                    ));
+                }
+            } else if (is_too_new || is_shadowed)
+                && let Some(fields) = template.to_mut().as_object_mut()
+            {
+                fields.remove(field.path);
+            }
+        }
+        TaskTemplate::from_spec(&template, "")
+    }
+
+    /// Whether the kind declares the name itself, or does not include the template's schema.
+    fn is_shadowed(&self, field: &Field, place: &str) -> bool {
+        let Some(kind) = self.kind.filter(|_| field.is_top_level()) else {
+            return false;
+        };
+        let schemas = schemas_at(&kind.schema, place);
+        schemas.iter().any(|it| property(it, field.path).is_some())
+            || !schemas.iter().any(|it| reference(it) == Some(TEMPLATE))
+    }
+}
+
+fn property<'s>(schema: &'s Value, name: &str) -> Option<&'s Value> {
+    schema.get("properties")?.get(name)
+}
+
+fn reference(schema: &Value) -> Option<&str> {
+    schema.get("$ref")?.as_str()
+}
+
+/// The subschemas that describe the value at a JSON pointer.
+fn schemas_at<'s>(root: &'s Value, pointer: &str) -> Vec<&'s Value> {
+    let mut schemas = with_branches(root, vec![root]);
+    for step in pointer.split('/').skip(1) {
+        let name = step.replace("~1", "/").replace("~0", "~");
+        let below = schemas.iter().filter_map(|&schema| {
+            property(schema, &name)
+                .or_else(|| schema.get("prefixItems")?.get(name.parse::<usize>().ok()?))
+                .or_else(|| schema.get("items"))
+                .or_else(|| schema.get("additionalProperties"))
+        });
+        schemas = with_branches(root, below.collect());
+    }
+    schemas
+}
+
+/// Adds the branches and local references of these schemas. Each reference is followed once.
+fn with_branches<'s>(root: &'s Value, mut pending: Vec<&'s Value>) -> Vec<&'s Value> {
+    let (mut found, mut followed) = (Vec::new(), BTreeSet::new());
+    while let Some(schema) = pending.pop() {
+        found.push(schema);
+        for keyword in ["allOf", "anyOf", "oneOf"] {
+            pending.extend(
+                schema
+                    .get(keyword)
+                    .and_then(Value::as_array)
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+        pending.extend(["then", "else"].iter().filter_map(|it| schema.get(it)));
+        let local = reference(schema).and_then(|it| it.strip_prefix('#'));
+        pending.extend(
+            local
+                .filter(|it| followed.insert(*it))
+                .and_then(|it| root.pointer(it)),
+        );
+    }
+    found
+}
