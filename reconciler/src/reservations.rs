@@ -3,12 +3,13 @@
 //! The deleting source reads the other sources' manifests in its own copy of the repository. The
 //! answer therefore does not depend on whether they are pinned, suspended, slow or not yet created.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kelson_model::declared::{self, MAX_SOURCES, declares};
-use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::spec::Spec;
+use kelson_reconciler_core::manifest::Link;
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause, StepKind, branch};
 
@@ -38,6 +39,9 @@ pub(crate) struct Inventory {
     keys: BTreeSet<ObjectKey>,
     /// The Sources and Environments among them.
     sources: Vec<(ObjectKey, Spec)>,
+    /// The objects with `movedFrom`, by their former key.
+    successors: BTreeMap<ObjectKey, ObjectKey>,
+    links: Vec<Link>,
     is_complete: bool,
 }
 
@@ -45,10 +49,33 @@ impl Inventory {
     pub(crate) fn of(desired: &Desired) -> Self {
         let loaded = &desired.loaded;
         let keys = loaded.wanted().into_iter();
+        let objects = loaded.objects.iter().map(|it| &it.desired);
+        let renames =
+            objects.filter_map(|it| Some((it.lifecycle.former(&it.key)?, it.key.clone())));
         Self {
             keys: keys.chain(loaded.in_bad_files.keys()).cloned().collect(),
             sources: sources_in(desired),
+            successors: renames.collect(),
+            links: loaded.links.clone(),
             is_complete: loaded.faults.is_empty(),
+        }
+    }
+
+    fn claim(&self, key: &ObjectKey, rows: &Mirror) -> Option<ReservationCause> {
+        let is_pending = |new: &ObjectKey| {
+            rows.objects()
+                .get(new)
+                .is_none_or(|it| it.health != Health::Healthy)
+        };
+        if self.keys.contains(key) {
+            Some(ReservationCause::Declared)
+        } else if self.successors.get(key).is_some_and(is_pending) {
+            Some(ReservationCause::Renamed)
+        } else {
+            self.links
+                .iter()
+                .any(|it| it.declares(key))
+                .then_some(ReservationCause::Linked)
         }
     }
 }
@@ -141,11 +168,9 @@ impl Deletions {
                         .then_some(ReservationCause::Starting)
                 };
                 for key in keys {
-                    let cause = match found.keys.contains(key) {
-                        true => Some(ReservationCause::Declared),
-                        // A broken source must not block its own removal.
-                        false => doubt.filter(|_| !declares(&key.kind)),
-                    };
+                    // A broken source must not block its own removal.
+                    let doubt = doubt.filter(|_| !declares(&key.kind));
+                    let cause = found.claim(key, &self.mirror).or(doubt);
                     reserved.extend(cause.map(|cause| Reservation {
                         object: key.clone(),
                         cause,

@@ -10,7 +10,7 @@ use kelson_model::preview::PlanRequest;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{FRAMEWORK, Kinds};
-use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause, StepKind};
+use kelson_reconciler_core::plan::{Plan, Reservation, StepKind};
 
 use super::checker::ManifestChecker;
 use super::declarations::Declared;
@@ -295,7 +295,7 @@ fn reservations(
                 .unwrap_or_default(),
         )
     });
-    reserved.retain(|it| it.cause == ReservationCause::Declared);
+    reserved.retain(|it| it.cause.is_certain());
     reserved.into_iter().collect()
 }
 

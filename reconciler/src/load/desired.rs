@@ -13,7 +13,7 @@ use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
     Checker, Kinds, Layout, Loaded, ManifestFile, Outcome, Overlays, Policies, Shelf, Unreadable,
     check_declarations, check_frameworks, check_namespaces, check_priorities, check_release,
-    check_rights, fault_at, resolve, tidy,
+    check_rights, decode_lossy, fault_at, resolve, tidy,
 };
 
 use super::bases::Bases;
@@ -270,13 +270,9 @@ impl Loader {
         for path in loaded.bad_files.clone() {
             // A file that cannot be read has been reported already.
             let text = match listing.file(&path) {
-                Some(file) => source
-                    .read(file)
-                    .map(|it| String::from_utf8_lossy(&it).into_owned()),
+                Some(file) => source.read(file).map(|it| decode_lossy(&it)),
                 None if listing.faults.iter().any(|it| *it.path == *path) => continue,
-                None => source
-                    .read_at(&path)
-                    .map(|it| String::from_utf8_lossy(&it.bytes).into_owned()),
+                None => source.read_at(&path).map(|it| decode_lossy(&it.bytes)),
             };
             loaded.find_invalid_hooks(&text.unwrap_or_default());
         }

@@ -1,6 +1,6 @@
 //! Reads which objects are declared behind symbolic links to directories.
 
-use kelson_reconciler_core::manifest::Link;
+use kelson_reconciler_core::manifest::{Link, decode_lossy};
 
 use crate::source::{FaultCause, ManifestSource, TreeFault};
 
@@ -23,7 +23,7 @@ pub(super) fn read_links(source: &dyn ManifestSource, faults: &[TreeFault]) -> V
         };
         let manifests = listing.iter().flat_map(|it| &it.files).filter_map(|file| {
             left = left.checked_sub(file.size)?;
-            Some(String::from_utf8_lossy(&source.read(file).ok()?).into_owned())
+            Some(decode_lossy(&source.read(file).ok()?))
         });
         Link::new(&fault.path, manifests)
     });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kelson_model::id::Revision;
 use kelson_reconciler_core::manifest::Kinds;
-use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause};
+use kelson_reconciler_core::plan::{Plan, Reservation};
 
 use super::retry::{Trouble, blocking};
 use crate::load::desired::{Desired, Loader};
@@ -70,7 +70,7 @@ impl SiblingManifests {
             {
                 let at_tip =
                     deletions.reserve(None, &mut |it, limits| reader.read(&tip, it, limits));
-                let is_declared = |it: &Reservation| it.cause == ReservationCause::Declared;
+                let is_declared = |it: &Reservation| it.cause.is_certain();
                 reserved.retain(|it| is_declared(it) || at_tip.contains(it));
                 reserved.extend(at_tip.into_iter().filter(is_declared));
             }

@@ -118,3 +118,17 @@ async fn a_failed_object_that_awaits_a_promotion_does_not_block_it() {
         Health::Healthy
     );
 }
+
+#[tokio::test]
+async fn an_object_stays_while_another_source_renames_it() {
+    let mut it = Clocked::new().await;
+    let renamed = "apiVersion: kelson/v1\nkind: Service\nspec: {run: {command: serve}}\n\
+        metadata: {name: site, namespace: shop, lifecycle: {movedFrom: {name: web}}}\n";
+    reorganize(&it, renamed, "", "");
+    assert!(keeps_web(&mut it).await);
+    let kept = it
+        .stand
+        .kernel
+        .look(|state| format!("{:?}", state.source.kept));
+    assert!(kept.contains("movedFrom"), "{kept}");
+}

@@ -54,7 +54,7 @@ pub use schema::kinds::{Kinds, KindsError, Standing};
 pub use schema::reference::reference;
 pub use schema::validate::{Changed, Unfit};
 pub use yaml::parse::{
-    MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, has_manifest, read_document, read_value,
+    MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, decode_lossy, has_manifest, read_document, read_value,
 };
 pub use yaml::spans::Spans;
 pub use yaml::tree::Position;

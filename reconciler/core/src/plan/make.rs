@@ -41,6 +41,7 @@ pub fn plan(loaded: &Loaded, compared: &Comparison, context: Context<'_>) -> Pla
             rewritten(context),
         );
     plan.is_blocked |= is_history_held;
+    super::moves::block_foreign_renames(loaded, observed, context, &mut plan);
     prune(loaded, compared, context, &mut holds, &mut plan);
     if is_history_held {
         wait_for_history(&mut plan, &history_reason(context));

@@ -112,6 +112,26 @@ pub(super) fn doubts<'a>(
     new.filter_map(|step| doubt(&step.object)).collect()
 }
 
+/// Blocks renames of another source's objects, whose successors would start on empty volumes.
+pub(super) fn block_foreign_renames(
+    loaded: &Loaded,
+    observed: &Observed,
+    context: Context<'_>,
+    plan: &mut Plan,
+) {
+    let foreign = |key: &ObjectKey| {
+        let former = loaded.object(key)?.desired.lifecycle.former(key)?;
+        let owner = observed.get(&former)?.source.as_deref()?;
+        (former.namespace == key.namespace && owner != context.source).then(|| {
+            let fix = "move it to this source under its old name first, then rename it";
+            (key.clone(), format!("{former} belongs to {owner}: {fix}"))
+        })
+    };
+    let new = plan.steps.iter().filter(|it| it.kind == StepKind::Create);
+    let blocked = new.filter_map(|step| foreign(&step.object)).collect();
+    put_off(&blocked, Why::WaitsForOthers, plan);
+}
+
 /// The name that an object had in its namespace, where it seems to have been renamed.
 fn renamed_from(live: &ObservedObject, observed: &Observed) -> Option<ObjectKey> {
     let former = live.lifecycle.former(&live.key)?;

@@ -40,17 +40,28 @@ pub struct Reservation {
 pub enum ReservationCause {
     /// Its manifests declare the object.
     Declared,
+    /// Its manifests name the object in `movedFrom`, and the successor is not healthy yet.
+    Renamed,
     /// Some of its manifests are invalid or unreadable.
     Unreadable,
+    /// The object is declared behind one of its symbolic links.
+    Linked,
     /// It has not finished its first fetch.
     Starting,
 }
 
 impl ReservationCause {
+    /// Whether a manifest that wants the object was found.
+    pub fn is_certain(self) -> bool {
+        matches!(self, Self::Declared | Self::Renamed | Self::Linked)
+    }
+
     fn until(self) -> &'static str {
         match self {
             Self::Declared => "has applied a revision that wants it",
+            Self::Renamed => "runs the workload that names it in `movedFrom`",
             Self::Unreadable => "has no errors: an invalid file may declare it",
+            Self::Linked => "reads it: it is behind a symbolic link, which is not followed",
             Self::Starting => "has read its repository, which may declare it",
         }
     }

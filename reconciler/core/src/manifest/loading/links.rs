@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use kelson_model::object::ObjectKey;
+
 use crate::manifest::is_within;
 use crate::manifest::yaml::parse::read;
 use crate::observed::ObservedObject;
@@ -34,8 +36,12 @@ impl Link {
         live.origin
             .as_ref()
             .is_some_and(|it| is_within(&it.file, &self.path))
-            || self
-                .declared
-                .contains(&(live.key.kind.clone(), live.key.name.clone()))
+            || self.declares(&live.key)
+    }
+
+    /// Whether an object of this kind and name is declared behind the link.
+    pub fn declares(&self, key: &ObjectKey) -> bool {
+        self.declared
+            .contains(&(key.kind.clone(), key.name.clone()))
     }
 }

@@ -42,6 +42,13 @@ pub(crate) struct Read {
     pub(crate) flaws: Vec<Flaw>,
 }
 
+/// Decodes a manifest as far as possible, for searching a file that may be invalid.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    text_of(bytes)
+        .unwrap_or_else(|_| String::from_utf8_lossy(bytes))
+        .into_owned()
+}
+
 /// The text of a file without its byte order mark.
 pub(crate) fn text_of(bytes: &[u8]) -> Result<Cow<'_, str>, Flaw> {
     let start = Position { line: 1, column: 1 };
