@@ -185,3 +185,19 @@ fn tasks_outside_a_canary_step_count_as_old() {
         "{status}"
     );
 }
+
+#[test]
+fn a_parallel_run_is_replaced_only_if_stopping_all_its_tasks_makes_room() {
+    each_way(1, |world| {
+        let update = |world: &mut World, cpus: u64| {
+            let spec = json!({"completions": 4, "parallelism": 4, "resources": {"cpus": cpus}});
+            world.commit(&[("Job/load", &spec)]);
+            world.wait(60);
+            world.tasks("Job/load")
+        };
+        let before = update(world, 1);
+        assert_eq!(before.len(), 4);
+        assert_eq!(update(world, 64), before);
+        assert_eq!(update(world, 4).len(), 1);
+    });
+}

@@ -77,8 +77,7 @@ impl Workload {
         }
         let mut spec = manifest(self.name, self.count, task);
         if self.is_batch() {
-            // A run is protected only with one task per agent, which the fixed port ensures.
-            let count = if self.has_port { self.count } else { 1 };
+            let count = self.count;
             (spec["completions"], spec["parallelism"]) = (json!(count), json!(count));
         } else if self.name != STATEFUL {
             let surge = if self.has_volume { 0 } else { self.surge };

@@ -43,7 +43,5 @@ pub(super) async fn check(host: &str, port: u16, service: &str) -> Result<(), St
 }
 
 fn root_cause(error: &dyn Error) -> String {
-    error
-        .source()
-        .map_or_else(|| error.to_string(), |it| root_cause(it))
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }

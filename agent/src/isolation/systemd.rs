@@ -80,15 +80,22 @@ impl Service {
 
     fn start_task_unit(&self) -> io::Result<()> {
         // An agent that merely descends from a service, such as a CI runner, must not add units.
-        let is_main = std::env::var("SYSTEMD_EXEC_PID") == Ok(std::process::id().to_string());
-        if !is_main || !rustix::process::geteuid().is_root() {
+        let agent = self
+            .cgroup
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy();
+        let is_main = || {
+            let pid = systemctl(&["show", "--value", "--property=MainPID", &agent]);
+            pid.is_ok_and(|it| it.trim() == std::process::id().to_string())
+        };
+        if !rustix::process::geteuid().is_root() || !is_main() {
             return Err(io::Error::other(
                 "it is not running, and only a root agent that systemd executes directly starts it",
             ));
         }
         let unit = self.task_unit();
         if systemctl(&["show", "--value", "--property=LoadState", &unit])?.trim() == "not-found" {
-            let agent = self.cgroup.file_name().unwrap_or_default().display();
             let slice = self.cgroup.parent().and_then(|it| it.file_name()?.to_str());
             let slice = slice.filter(|it| it.contains('.')).unwrap_or("-.slice");
             let definition = format!(

@@ -324,9 +324,9 @@ fn plan_turn(
     let hears = matches!(told, Told::Messages | Told::All);
     let gives_up = known.hearing.gives_up();
     let heard = match hears && known.hearing.has_news(record) {
-        true => record
-            .told_until()
-            .filter(|_| !gives_up)
+        true => known
+            .hearing
+            .batch_end(state, record)
             .unwrap_or(state.index),
         false => Index(0),
     };

@@ -1,7 +1,5 @@
 //! Keeps an active run while no task of the run that would replace it can be placed.
 
-use std::collections::BTreeSet;
-
 use kelson_sdk::{Fit, Successors};
 
 use crate::ledger::Look;
@@ -20,9 +18,7 @@ impl Look<'_, '_, '_> {
         let (work, row) = (&*self.work, &self.work.row);
         let runs = self.ledger.runs.iter().filter(|run| run.verdict.is_none());
         let tasks = Vec::from_iter(runs.flat_map(|run| self.tasks_of(run)));
-        // The estimate frees one task per agent, which is too little where several would stop.
-        let agents = BTreeSet::from_iter(tasks.iter().map(|task| task.agent));
-        if agents.len() < tasks.len() || !tasks.iter().any(|task| work.cluster.is_working(task)) {
+        if !tasks.iter().any(|task| work.cluster.is_working(task)) {
             return false;
         }
         let pinned = work.turn.read.volumes(row.id, row.generation, 0);
@@ -30,6 +26,7 @@ impl Look<'_, '_, '_> {
         tasks.iter().all(|task| {
             let is_same = task.template_id == row.template_id && !work.cluster.has_to_go(task);
             !is_same
+                && (work.cluster.has_to_go(task) || !successors.fits_after_all(work, task))
                 && Fit::Nowhere
                     == match pinned.contains_key(&task.slot) {
                         true => successors.in_place(work, task),

@@ -13,6 +13,7 @@ const NO_FREE: u32 = 2;
 const NO_IN_PLACE: u32 = 4;
 const NOT_ALL_IN_PLACE: u32 = 8;
 const NOT_ALL_FREE: u32 = 16;
+const AFTER_ALL: u32 = 32;
 
 /// Whether the successor of a task could be placed once that task has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,6 +81,12 @@ impl Successors {
             .iter()
             .filter(|(agent, _)| *agent != task.agent);
         others.map(|(_, fit)| *fit).fold(here, Fit::max)
+    }
+
+    /// Whether the task's agent could take a successor once all outdated tasks have stopped.
+    pub fn fits_after_all(&mut self, work: &Work<'_, '_>, task: &Task) -> bool {
+        let flags = self.flags(work, task.agent).filter(|it| it & OPEN != 0);
+        flags.is_some_and(|it| it & NO_IN_PLACE == 0 || it & AFTER_ALL != 0)
     }
 
     /// Whether some agent could take a successor without stopping a task.

@@ -69,6 +69,10 @@ impl Retries {
             let Some(framework) = framework.filter(|_| state.untried(seat).is_none()) else {
                 continue;
             };
+            // A skipped workload stays hidden, so its retry would prove nothing.
+            if seat.skipped.get(&workload) == Some(&isolation.failure.generation) {
+                continue;
+            }
             let failure = &isolation.failure;
             if !failure.is_retried && framework.component.as_ref() == Some(&failure.component) {
                 continue;

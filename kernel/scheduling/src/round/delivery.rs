@@ -12,6 +12,8 @@ use std::collections::VecDeque;
 use kelson_model::id::{Digest, Index};
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::TurnFault;
+use kelson_state::State;
+use kelson_state::command::IsolateWorkload;
 use kelson_state::record::Seat;
 
 use super::PlannedTurn;
@@ -129,6 +131,21 @@ impl Hearing {
     pub(super) fn gives_up(&self) -> bool {
         let pause = self.over_messages.as_ref();
         pause.is_some_and(|it| it.failures >= MOST_HEARINGS)
+    }
+
+    /// The last log entry whose messages the next turn consumes; `None` for all.
+    ///
+    /// Each abort quarters the batch. Messages that exceed a limit only together then get through,
+    /// and giving up drops those of one entry.
+    pub(super) fn batch_end(&self, state: &State, seat: &Seat) -> Option<Index> {
+        let whole = seat.told_until();
+        let pause = self.over_messages.as_ref();
+        let Some(pause) = pause.filter(|_| state.cluster_version >= IsolateWorkload::SINCE) else {
+            return whole.filter(|_| !self.gives_up());
+        };
+        let entries = || seat.messages.range(..=whole.unwrap_or(state.index));
+        let last = entries().count().saturating_sub(1) >> (2 * pause.failures.min(MOST_HEARINGS));
+        entries().nth(last).map(|(at, _)| *at)
     }
 
     pub(super) fn turn_was_void(

@@ -231,3 +231,29 @@ fn what_is_said_to_a_task_waits_until_it_has_taken_it_or_ended() {
     let refused: Vec<u64> = refusals.iter().map(|row| row.subject).collect();
     assert_eq!(refused, [task.0, other.0], "it has ended, and 64 wait");
 }
+
+#[test]
+fn messages_that_abort_a_turn_only_together_are_all_delivered() {
+    let (mut leader, agent, [task, _]) = leader();
+    leader
+        .world
+        .done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    for number in 1..=20 {
+        record(&mut leader, agent, vec![words(task, number, &["0"], 0)]);
+    }
+    let mut delivered = Vec::new();
+    for _ in 0..600 {
+        if let Some(turn) = leader.plan().turns.first() {
+            if turn.request.messages.len() > 2 {
+                leader
+                    .memory
+                    .turn_was_void(turn, &trapped(), leader.world.now);
+            } else {
+                delivered.extend(turn.request.messages.iter().map(|it| it.number));
+                commit(&mut leader, turn, false);
+            }
+        }
+        leader.world.wait(1000);
+    }
+    assert_eq!(delivered, Vec::from_iter(1..=20));
+}
