@@ -60,6 +60,6 @@ pub use secrets::{
 };
 pub use signer::{Signer, check_certified};
 pub use strangers::{Place, Strangers};
-pub use tls::{ClientTls, Protocol, ServerTls, explain, is_rejection};
+pub use tls::{ClientTls, Protocol, ServerTls, explain, install_tls_provider, is_rejection};
 pub use token::{ParseTokenError, Token, hash_of, is_same_hash};
 pub use unverified::connect_unverified;

@@ -14,6 +14,7 @@
 pub mod chaos;
 mod cli;
 pub mod compiled;
+pub mod containers;
 mod deadline;
 mod dev;
 mod guardian;

@@ -7,6 +7,7 @@
 //! changes.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -64,6 +65,48 @@ const SERVERS: &[Server] = &[
         program: "usr/bin/prometheus",
         check: "--version",
     },
+    Server {
+        name: "busybox",
+        packages: &["busybox-static"],
+        program: "bin/busybox",
+        check: "true",
+    },
+    Server {
+        name: "docker-registry",
+        packages: &["docker-registry"],
+        program: "usr/bin/docker-registry",
+        check: "--version",
+    },
+    Server {
+        name: "nft",
+        packages: &["nftables"],
+        program: "usr/sbin/nft",
+        check: "--version",
+    },
+    Server {
+        name: "runc",
+        packages: &["runc"],
+        program: "usr/sbin/runc",
+        check: "--version",
+    },
+    Server {
+        name: "skopeo",
+        packages: &["skopeo"],
+        program: "usr/bin/skopeo",
+        check: "--version",
+    },
+    Server {
+        name: "slirp4netns",
+        packages: &["slirp4netns"],
+        program: "usr/bin/slirp4netns",
+        check: "--version",
+    },
+    Server {
+        name: "umoci",
+        packages: &["umoci"],
+        program: "usr/bin/umoci",
+        check: "--version",
+    },
 ];
 
 /// Unpacks what is not there yet. What cannot be had is said; in CI it is an error.
@@ -92,7 +135,10 @@ pub(crate) fn ensure_all(root: &Path) -> Result<()> {
         std::fs::write(reason_file, format!("{error:#}"))
     };
     for server in SERVERS {
-        ensure(server.name, &[], &|_| unpack(&folder, server))?;
+        ensure(server.name, &[], &|own| {
+            unpack(&folder, server)?;
+            write_launcher(own, server)
+        })?;
     }
     let (pypi, npm) = (toolchains::of_pypi(root)?, toolchains::of_npm(root)?);
     ensure("pypi", &pypi, &|own| toolchains::pip(own, &pypi))?;
@@ -162,6 +208,27 @@ fn starts(root: &Path, server: &Server) -> Result<()> {
             .env("LD_LIBRARY_PATH", libraries),
     )
     .map(drop)
+}
+
+/// Creates `launcher/NAME`, which starts the program from `PATH` without any other variable.
+fn write_launcher(root: &Path, server: &Server) -> Result<()> {
+    std::fs::create_dir_all(root.join("launcher"))?;
+    let (launcher, program) = (
+        root.join("launcher").join(server.name),
+        root.join(server.program),
+    );
+    let libraries = std::env::join_paths(library_folders(root))?;
+    if libraries.is_empty() {
+        return Ok(symlink(Path::new("..").join(server.program), launcher)?);
+    }
+    let [libraries, program] =
+        [libraries, program.into()].map(|it| it.to_string_lossy().replace('\'', r"'\''"));
+    let script = format!("#!/bin/sh\nLD_LIBRARY_PATH='{libraries}' exec '{program}' \"$@\"\n");
+    std::fs::write(&launcher, script)?;
+    Ok(std::fs::set_permissions(
+        launcher,
+        std::fs::Permissions::from_mode(0o755),
+    )?)
 }
 
 /// Where the unpacked libraries are.

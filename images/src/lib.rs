@@ -1,0 +1,28 @@
+//! Container images and artifacts: registries, downloads and the cache of a node.
+//!
+//! The kernel uses [`Registries`] to resolve tags and to download scheduler components. An agent
+//! has one [`Store`], which turns an image into overlayfs lower directories. This crate mounts
+//! nothing and starts no process.
+//!
+//! References, manifests and configurations are parsed by `oci-client` and `oci-spec`. Requests go
+//! through `http.rs`: the client of `oci-client` buffers manifests and tokens without a limit and
+//! does not expose `Retry-After`.
+//!
+//! Read `registry/session.rs` for the protocol, `store/pull.rs` for authorization, and
+//! `archive/tree.rs` for how unpacking is confined.
+
+mod archive;
+mod error;
+mod http;
+mod registry;
+mod store;
+
+pub use error::{Error, ErrorKind};
+pub use registry::endpoints::Registries;
+pub use registry::manifest::ImageConfig;
+pub use registry::settings::{Mirror, RegistrySettings};
+pub use store::artifact::{CachedArtifact, Install};
+pub use store::cache::{Store, StoreSettings};
+pub use store::image::Image;
+pub use store::progress::Progress;
+pub use store::pull::Pull;

@@ -1,0 +1,179 @@
+//! Chooses the server for a reference: its mirrors first, then its registry.
+
+use std::sync::Arc;
+
+use kelson_model::id::Digest;
+use oci_client::Reference;
+use reqwest::{Client, Response, Url};
+use tokio::sync::OnceCell;
+
+use super::credentials::login;
+use super::session::Session;
+use super::settings::{RegistrySettings, canonical};
+use crate::error::{Error, ErrorKind};
+use crate::http::{self, Body, Size};
+
+/// A client of registries and web servers. Clones share connections.
+#[derive(Debug, Clone, Default)]
+pub struct Registries(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    settings: RegistrySettings,
+    loopback: OnceCell<Client>,
+    remote: OnceCell<Client>,
+}
+
+pub(crate) fn parse_reference(image: &str) -> Result<Reference, Error> {
+    image.parse().map_err(|error| {
+        Error::invalid(format!(
+            "{error}; write [REGISTRY/]NAME[:TAG][@sha256:DIGEST]"
+        ))
+    })
+}
+
+impl Registries {
+    /// Creates a client, without any I/O.
+    pub fn new(settings: RegistrySettings) -> Self {
+        Self(Arc::new(Shared {
+            settings,
+            ..Shared::default()
+        }))
+    }
+
+    /// The registry that a reference names; `None` if it is malformed.
+    pub fn registry_of(image: &str) -> Option<String> {
+        Some(parse_reference(image).ok()?.registry().to_owned())
+    }
+
+    /// The digest of the manifest or index that `image` names now.
+    ///
+    /// # Errors
+    /// The registry is unreachable, denies access or does not have the image.
+    pub async fn resolve(&self, image: &str, secret: Option<&[u8]>) -> Result<Digest, Error> {
+        let resolving = async { self.digest_of(&parse_reference(image)?, secret).await };
+        resolving
+            .await
+            .map_err(|error| error.context(format!("cannot resolve image \"{image}\"")))
+    }
+
+    pub(crate) async fn digest_of(
+        &self,
+        reference: &Reference,
+        secret: Option<&[u8]>,
+    ) -> Result<Digest, Error> {
+        let name = reference.digest().or(reference.tag()).unwrap_or("latest");
+        self.with_session(reference, secret, |session| async move {
+            session.resolve(name).await
+        })
+        .await
+    }
+
+    /// Downloads at most `limit` bytes from an HTTP URL, or the blob `digest` of
+    /// `oci://REGISTRY/REPOSITORY`. Only a registry receives the secret.
+    ///
+    /// # Errors
+    /// The download fails, is too large or has another digest.
+    pub async fn download(
+        &self,
+        url: &str,
+        digest: &Digest,
+        secret: Option<&[u8]>,
+        limit: u64,
+    ) -> Result<Vec<u8>, Error> {
+        let size = Size::AtMost(limit);
+        if let Some(repository) = url.strip_prefix("oci://") {
+            let read = |session: Session| async move { session.read_blob(digest, size).await };
+            return self
+                .with_session(&parse_reference(repository)?, secret, read)
+                .await;
+        }
+        let url = http::parse_url(url)?;
+        http::retrying(|| async {
+            Body::new(self.get(&url).await?, size, Some(digest))
+                .collect()
+                .await
+        })
+        .await
+    }
+
+    pub(crate) async fn get(&self, url: &Url) -> Result<Response, Error> {
+        let client = self.client(url).await?;
+        http::successful(http::send(|| client.get(url.clone())).await?)
+    }
+
+    async fn client(&self, url: &Url) -> Result<Client, Error> {
+        let is_remote = !http::is_loopback(url);
+        let cell = if is_remote {
+            &self.0.remote
+        } else {
+            &self.0.loopback
+        };
+        let build = || async {
+            let files = self.0.settings.ca_files.clone();
+            tokio::task::spawn_blocking(move || http::client(&files, is_remote)).await?
+        };
+        cell.get_or_try_init(build).await.cloned()
+    }
+
+    /// Runs `work` against one server after another until it succeeds.
+    pub(crate) async fn with_session<T, F>(
+        &self,
+        reference: &Reference,
+        secret: Option<&[u8]>,
+        work: impl Fn(Session) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (settings, registry, work) = (&self.0.settings, reference.registry(), &work);
+        let attempt = |url: Url, is_mirror: bool| async move {
+            let host = if is_mirror {
+                http::host(&url)
+            } else {
+                registry
+            };
+            let login = secret.map(|it| login(it, host, is_mirror)).transpose()?;
+            let client = self.client(&url).await?;
+            work(Session::new(
+                client,
+                url,
+                reference,
+                is_mirror,
+                login.flatten(),
+            ))
+            .await
+        };
+        let mut of_mirror = None;
+        for mirror in &settings.mirrors {
+            if mirror.registry != canonical(registry) {
+                continue;
+            }
+            match attempt(mirror.url.clone(), true).await {
+                Err(error)
+                    if !matches!(error.kind(), ErrorKind::DiskFull | ErrorKind::Platform) =>
+                {
+                    tracing::warn!(%error, %reference, "a mirror failed; trying the next server");
+                    of_mirror = Some(error);
+                }
+                result => return result,
+            }
+        }
+        let host = reference.resolve_registry();
+        let secure = http::parse_url(&format!("https://{host}"))?;
+        let may_be_plain = http::is_loopback(&secure)
+            || settings.insecure.iter().any(|it| canonical(it) == registry);
+        let mut result = attempt(secure, false).await;
+        if may_be_plain
+            && result
+                .as_ref()
+                .is_err_and(|it| it.kind() == ErrorKind::Unreachable)
+        {
+            result = attempt(http::parse_url(&format!("http://{host}"))?, false).await;
+        }
+        result.map_err(|error| match of_mirror {
+            Some(first) => Error::new(error.kind(), format!("{error} (mirror: {first})")),
+            None => error,
+        })
+    }
+}

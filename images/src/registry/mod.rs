@@ -1,0 +1,7 @@
+//! The pull side of the OCI distribution protocol.
+
+mod credentials;
+pub(crate) mod endpoints;
+pub(crate) mod manifest;
+pub(crate) mod session;
+pub(crate) mod settings;

@@ -1,0 +1,124 @@
+//! Downloads and unpacks a layer in one pass; the compressed blob is never stored.
+
+use std::fs;
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt as _;
+
+use bytes::{Buf as _, Bytes};
+use tempfile::TempDir;
+use tokio::sync::mpsc;
+
+use super::cache::{Store, name_of};
+use super::progress::Meter;
+use crate::archive::tar_archive;
+use crate::archive::tree::{Tree, is_rootless};
+use crate::error::{Error, ErrorKind};
+use crate::http;
+use crate::registry::manifest::Layer;
+use crate::registry::session::Session;
+
+/// A rootless agent unpacks owners and whiteouts differently.
+pub(super) fn format() -> &'static str {
+    if is_rootless() {
+        "rootless layer"
+    } else {
+        "layer"
+    }
+}
+
+pub(super) fn entry_name(layer: &Layer) -> String {
+    name_of(&[format(), layer.digest.hex()])
+}
+
+impl Store {
+    /// Any manifest can list the digest of a private layer. A cached layer is therefore reused
+    /// only if a server that once delivered it confirms that this session can read it.
+    pub(super) async fn ensure_layer(
+        &self,
+        session: &Session,
+        layer: Layer,
+        meter: &Meter<'_>,
+    ) -> Result<(), Error> {
+        let (name, origin) = (entry_name(&layer), name_of(&[session.host()]));
+        // Per server, so that a stalled one does not delay pulls from others.
+        let _turn = self
+            .claim(&name_of(&[&name, &origin]))
+            .acquire_owned()
+            .await;
+        if self.is_from(&name, &origin)
+            && session.can_read(&layer.digest).await
+            && self.touch(&name)
+        {
+            meter.set(&layer.digest, layer.size);
+            return Ok(());
+        }
+        let unpacked = http::retrying(|| self.download_layer(session, &layer, meter)).await;
+        let (staged, bytes) =
+            unpacked.map_err(|error| error.context(format!("layer {:.12}", layer.digest.hex())))?;
+        self.blocking(move |store| store.commit(staged, bytes, &name, &origin))
+            .await
+    }
+
+    async fn download_layer(
+        &self,
+        session: &Session,
+        layer: &Layer,
+        meter: &Meter<'_>,
+    ) -> Result<(TempDir, u64), Error> {
+        let mut body = session.open_blob(&layer.digest, layer.size).await?;
+        let (sender, chunks) = mpsc::channel(16);
+        let unpacking = self.blocking(|store| {
+            let staged = store.stage()?;
+            let root = staged.path().join("fs");
+            fs::create_dir(&root)?;
+            fs::set_permissions(&root, fs::Permissions::from_mode(0o755))?;
+            let mut tree = Tree::open(&root, None)?;
+            tar_archive::unpack(
+                Chunks {
+                    chunks,
+                    current: Bytes::new(),
+                },
+                &mut tree,
+            )?;
+            Ok((staged, tree.bytes()))
+        });
+        let feeding = async {
+            let sender = sender;
+            while let Some(chunk) = body.next().await? {
+                meter.set(&layer.digest, body.received());
+                if sender.send(chunk).await.is_err() {
+                    return Ok(false);
+                }
+            }
+            Ok::<_, Error>(true)
+        };
+        let (unpacked, is_verified) = tokio::join!(unpacking, feeding);
+        // The rest is read also after a format error, which a wrong digest explains better.
+        if !is_verified?
+            && unpacked
+                .as_ref()
+                .err()
+                .is_none_or(|it| it.kind() == ErrorKind::Invalid)
+        {
+            while body.next().await?.is_some() {}
+        }
+        unpacked
+    }
+}
+
+struct Chunks {
+    chunks: mpsc::Receiver<Bytes>,
+    current: Bytes,
+}
+
+impl Read for Chunks {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.current.is_empty() {
+            let Some(chunk) = self.chunks.blocking_recv() else {
+                return Ok(0);
+            };
+            self.current = chunk;
+        }
+        (&mut self.current).reader().read(buffer)
+    }
+}

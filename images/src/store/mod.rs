@@ -1,0 +1,18 @@
+//! An agent's cache of layers and artifacts.
+//!
+//! | Path | Content |
+//! |---|---|
+//! | `content/NAME/fs` | An unpacked layer, or an artifact's file |
+//! | `content/NAME/entry.json`, `synced` | Its size and boot ID; the proof that it is on disk |
+//! | `content/NAME/from-*` | The origins that have delivered this content |
+//! | `images/*` | Configuration and layers, per image and credentials |
+//! | `leases/*` | The layers that a container uses |
+//! | `tmp/` | Unfinished downloads and deletions; emptied at the first use |
+
+pub(crate) mod artifact;
+pub(crate) mod cache;
+mod garbage;
+pub(crate) mod image;
+mod layer;
+pub(crate) mod progress;
+pub(crate) mod pull;

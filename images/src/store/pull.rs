@@ -1,0 +1,194 @@
+//! Pulls an image into the store.
+//!
+//! *Guarantees*: a cached image is used without its registry only if it was pulled without a
+//! secret, or by the same namespace with the same secret.
+
+use std::path::{Path, PathBuf};
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use kelson_model::id::Digest;
+use oci_client::Reference;
+
+use super::cache::{Store, name_of, read_record};
+use super::garbage::Lease;
+use super::image::{Image, Record};
+use super::layer;
+use super::progress::{Meter, Progress, Report};
+use crate::error::{Error, ErrorKind};
+use crate::registry::endpoints::parse_reference;
+use crate::registry::manifest::{describe, parse_digest};
+use crate::registry::session::Session;
+
+const CONCURRENT_LAYERS: usize = 4;
+
+/// A request for an image.
+#[derive(Clone, Copy)]
+pub struct Pull<'a> {
+    /// The reference, as in the manifest.
+    pub image: &'a str,
+    /// The digest that the tag is pinned to; without one the registry is asked.
+    pub digest: Option<&'a Digest>,
+    /// The namespace of the workload.
+    pub namespace: &'a str,
+    /// The value of its pull secret.
+    pub secret: Option<&'a [u8]>,
+    /// The layers are kept for as long as this path exists.
+    pub holder: Option<&'a Path>,
+}
+
+impl Store {
+    /// Returns an image, from the cache if possible. Cancel-safe.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`]. Only complete, verified layers stay in the cache.
+    pub async fn pull(
+        &self,
+        pull: Pull<'_>,
+        progress: &(dyn Fn(Progress) + Send + Sync),
+    ) -> Result<Image, Error> {
+        // Boxed, so that callers do not embed the state of a whole download.
+        let pulling: futures_util::future::BoxFuture<'_, _> =
+            Box::pin(self.pull_leased(pull, progress));
+        pulling
+            .await
+            .map_err(|error| error.context(format!("cannot pull image \"{}\"", pull.image)))
+    }
+
+    async fn pull_leased(&self, pull: Pull<'_>, progress: Report<'_>) -> Result<Image, Error> {
+        let reference = parse_reference(pull.image)?;
+        self.open().await?;
+        let written = reference.digest().map(parse_digest).transpose()?;
+        let record = match (written.as_ref(), pull.digest) {
+            (Some(written), Some(pinned)) if written != pinned => {
+                let message = format!("imageDigest is {pinned}; remove one of the two digests");
+                return Err(Error::new(ErrorKind::Digest, message));
+            }
+            (Some(digest), _) | (None, Some(digest)) => {
+                self.by_digest(&reference, digest, pull, progress).await?
+            }
+            (None, None) => self.by_tag(&reference, pull, progress).await?,
+        };
+        if let Some(holder) = pull.holder {
+            let holder = std::path::absolute(holder)?.into_os_string();
+            let name = name_of(&[&holder.to_string_lossy(), record.digest.hex()]);
+            let lease = Lease {
+                holder,
+                layers: record.layers.clone(),
+            };
+            self.write_record(&self.path("leases").join(name), &lease)?;
+        }
+        self.collect_if_due().await;
+        Ok(Image::new(record, self.path("content")))
+    }
+
+    async fn by_tag(
+        &self,
+        reference: &Reference,
+        pull: Pull<'_>,
+        progress: Report<'_>,
+    ) -> Result<Record, Error> {
+        let path = self.record_path(reference, reference.tag().unwrap_or_default(), pull);
+        match self
+            .settings()
+            .registries
+            .digest_of(reference, pull.secret)
+            .await
+        {
+            Ok(digest) => {
+                let record = self.by_digest(reference, &digest, pull, progress).await?;
+                self.write_record(&path, &record)?;
+                Ok(record)
+            }
+            Err(error)
+                if error.is_transient()
+                    && let Some(record) = self.cached(&path) =>
+            {
+                tracing::warn!(%error, %reference, "using the last digest of the tag");
+                Ok(record)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn by_digest(
+        &self,
+        reference: &Reference,
+        digest: &Digest,
+        pull: Pull<'_>,
+        progress: Report<'_>,
+    ) -> Result<Record, Error> {
+        let version = digest.to_string();
+        let own = self.record_path(reference, &version, pull);
+        let public = self.record_path(
+            reference,
+            &version,
+            Pull {
+                secret: None,
+                ..pull
+            },
+        );
+        let _turn = self.claim(&own.to_string_lossy()).acquire_owned().await;
+        if let Some(record) = self.cached(&own).or_else(|| self.cached(&public)) {
+            return Ok(record);
+        }
+        let registries = &self.settings().registries;
+        let download = |session| self.download(session, digest, progress);
+        let record = self
+            .with_space(|| registries.with_session(reference, pull.secret, download))
+            .await?;
+        self.write_record(&own, &record)?;
+        Ok(record)
+    }
+
+    async fn download(
+        &self,
+        session: Session,
+        digest: &Digest,
+        progress: Report<'_>,
+    ) -> Result<Record, Error> {
+        let (config, layers) = describe(&session, digest).await?;
+        let names: Vec<String> = layers.iter().map(layer::entry_name).collect();
+        let _claims: Vec<_> = names.iter().map(|it| self.claim(it)).collect();
+        let meter = Meter::start(
+            layers.iter().map(|it| it.size).fold(0, u64::saturating_add),
+            progress,
+        );
+        // The base layer is usually the largest, so it starts first.
+        let downloads: Vec<_> = layers
+            .into_iter()
+            .rev()
+            .map(|it| self.ensure_layer(&session, it, &meter))
+            .collect();
+        stream::iter(downloads)
+            .buffer_unordered(CONCURRENT_LAYERS)
+            .try_collect::<()>()
+            .await?;
+        for name in &names {
+            self.touch(name);
+        }
+        Ok(Record {
+            digest: digest.clone(),
+            config,
+            layers: names,
+        })
+    }
+
+    fn record_path(&self, reference: &Reference, version: &str, pull: Pull<'_>) -> PathBuf {
+        let access = pull
+            .secret
+            .map(|it| format!("{} {}", pull.namespace, Digest::of(it)));
+        let access = access.unwrap_or_default();
+        let parts = [
+            layer::format(),
+            reference.registry(),
+            reference.repository(),
+            version,
+            &access,
+        ];
+        self.path("images").join(name_of(&parts))
+    }
+
+    fn cached(&self, path: &Path) -> Option<Record> {
+        read_record(path).filter(|it: &Record| it.layers.iter().all(|name| self.touch(name)))
+    }
+}

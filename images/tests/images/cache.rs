@@ -1,0 +1,126 @@
+//! Sharing, leases, recovery and a full disk.
+
+use std::fs;
+use std::process::Command;
+use std::sync::mpsc;
+
+use kelson_images::{ErrorKind, Pull};
+use kelson_model::id::Digest;
+use kelson_testkit::containers::{self, MockServer};
+
+use crate::fixtures::{Content, Node, archive, request, tag, text};
+
+#[test]
+fn concurrent_pulls_of_two_repositories_download_a_shared_layer_once() {
+    let (layer, (sender, requests)) = (archive(&["a=1"]), mpsc::channel());
+    let (content, node) = (Content::of(&[&layer]), Node::new());
+    let server = MockServer::start(move |request| {
+        sender.send(request.clone()).unwrap();
+        content.respond(request)
+    })
+    .unwrap();
+    let (sender, reports) = mpsc::channel();
+    let report = |it: kelson_images::Progress| sender.send(it.total).unwrap();
+    let names = ["a", "b", "a", "b"].map(|it| format!("{}/{it}:1", server.address()));
+    let pulls = names.iter().map(|it| node.store.pull(request(it), &report));
+    node.runtime
+        .block_on(futures_util::future::try_join_all(pulls))
+        .unwrap();
+    let downloads = requests
+        .try_iter()
+        .filter(|it| it.method == "GET" && it.path.ends_with(Digest::of(&layer).hex()));
+    assert_eq!((downloads.count(), reports.recv().unwrap()), (1, 513));
+}
+
+#[test]
+fn naming_the_digest_of_a_cached_layer_gives_no_access_to_it() {
+    let (layer, node) = (archive(&["a=private"]), Node::new());
+    let mut content = Content::of(&[&layer]);
+    let private = content.clone().serve();
+    node.pull_as(&tag(&private), "bank", "u:p").unwrap();
+    content
+        .0
+        .insert(Digest::of(&layer).to_string(), vec![0; layer.len()]);
+    assert_eq!(
+        node.pull(&tag(&content.serve())).unwrap_err().kind(),
+        ErrorKind::Digest
+    );
+}
+
+#[test]
+fn a_lease_keeps_layers_across_restarts_until_its_holder_is_gone() {
+    let (mut node, holder) = (Node::new(), tempfile::tempdir().unwrap());
+    let [used, unused] = ["d/a=1", "d/a=2"].map(|it| Content::of(&[&archive(&["d/", it])]).serve());
+    let image = node
+        .run(Pull {
+            holder: Some(holder.path()),
+            ..request(&tag(&used))
+        })
+        .unwrap();
+    node.pull(&tag(&unused)).unwrap();
+    node.restart();
+    let collect = || {
+        node.runtime.block_on(node.store.collect_garbage()).unwrap();
+        node.list("content").len()
+    };
+    assert_eq!(collect(), 2);
+    node.age();
+    assert_eq!((collect(), text(&image, "d/a")), (1, Some("1".into())));
+    drop(holder);
+    node.age();
+    assert_eq!(collect(), 0);
+    assert!(node.is_clean() && node.list("leases").is_empty());
+}
+
+#[test]
+fn unfinished_downloads_and_unsynced_content_of_an_earlier_boot_are_discarded() {
+    let node = Node::new();
+    for path in
+        ["tmp/a", "content/unsynced", "content/durable"].map(|it| node.directory.path().join(it))
+    {
+        fs::create_dir_all(&path).unwrap();
+        fs::write(
+            path.join("entry.json"),
+            r#"{"bytes": 1, "boot": "earlier"}"#,
+        )
+        .unwrap();
+    }
+    let durable = node.directory.path().join("content/durable");
+    fs::write(durable.join("synced"), "").unwrap();
+    node.runtime.block_on(node.store.collect_garbage()).unwrap();
+    assert_eq!([node.list("tmp"), node.list("content")].concat(), [durable]);
+}
+
+#[test]
+fn a_full_disk_is_reported_unless_unused_images_can_go() {
+    if !containers::enter() {
+        return;
+    }
+    let node = Node::new();
+    let run = |program, arguments: &[&str]| {
+        assert!(
+            Command::new(program)
+                .args(arguments)
+                .arg(node.directory.path())
+                .status()
+                .unwrap()
+                .success()
+        )
+    };
+    run("mount", &["-t", "tmpfs", "-o", "size=1m", "none"]);
+    let [one, two] = ["1", "2"]
+        .map(|it| Content::of(&[&archive(&[&format!("a={}", it.repeat(700_000))])]).serve());
+    node.pull(&tag(&one)).unwrap();
+    assert_eq!(
+        node.pull(&tag(&two)).unwrap_err().kind(),
+        ErrorKind::DiskFull
+    );
+    assert_eq!((node.list("tmp").len(), node.list("content").len()), (0, 1));
+    node.age();
+    assert!(
+        text(&node.pull(&tag(&two)).unwrap(), "a")
+            .unwrap()
+            .starts_with('2')
+    );
+    run("umount", &["-l"]);
+}

@@ -1,0 +1,9 @@
+//! The store against a real registry and against scripted servers, all on loopback.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+mod artifacts;
+mod cache;
+mod fixtures;
+mod layers;
+mod protocol;
+mod real_registry;

@@ -1,0 +1,70 @@
+//! Runs a test in its own network and mount namespaces.
+
+use anyhow::{Context, Result, ensure};
+
+use super::tools::{PACKAGES, output, path, tool};
+use crate::{command, skip};
+
+const INSIDE: &str = "KELSON_TEST_NAMESPACE";
+
+/// Runs the current test again in a child process that has only a loopback interface, private
+/// mounts and the container tools. Returns `true` in that child; the parent returns from the test.
+///
+/// # Panics
+/// When the test fails in the child.
+#[must_use]
+#[track_caller]
+pub fn enter() -> bool {
+    let entered = try_enter().inspect_err(|error| eprintln!("{error:#}"));
+    assert!(entered.is_ok(), "the test failed in its namespace");
+    entered.unwrap_or(false)
+}
+
+fn try_enter() -> Result<bool> {
+    if std::env::var_os(INSIDE).is_some() {
+        output(command(tool("busybox")?).args(["ip", "link", "set", "lo", "up"]))?;
+        return Ok(true);
+    }
+    let unshare = || {
+        let mut unshare = command("unshare");
+        unshare.args(["--net", "--mount"]);
+        unshare
+    };
+    let tools = PACKAGES.iter().try_for_each(|name| tool(name).map(drop));
+    if let Err(error) = tools.and_then(|()| output(unshare().arg("true"))) {
+        skip(format!(
+            "container tests need root and their tools: {error}"
+        ));
+        return Ok(false);
+    }
+    let thread = std::thread::current();
+    let name = thread
+        .name()
+        .context("call this on the test's own thread")?;
+    // Not a pipe, which a leaked process would keep open.
+    let log = tempfile::NamedTempFile::new()?;
+    let status = unshare()
+        .arg(std::env::current_exe()?)
+        .args(["--exact", name, "--include-ignored", "--nocapture"])
+        .env(INSIDE, "1")
+        .env("NO_PROXY", "*,0.0.0.0/0")
+        .env("PATH", path()?)
+        .stdout(log.as_file().try_clone()?)
+        .stderr(log.as_file().try_clone()?)
+        .status()?;
+    let printed = String::from_utf8_lossy(&std::fs::read(log.path())?).into_owned();
+    eprint!("{printed}");
+    ensure!(
+        status.success() && printed.contains(" 1 passed"),
+        "{name} did not pass: {status}"
+    );
+    for line in printed
+        .lines()
+        .filter(|_| std::env::var_os(crate::SKIP_LOG).is_none())
+    {
+        if let Some((_, reason)) = line.split_once(&format!("SKIPPED {name}: ")) {
+            skip(reason);
+        }
+    }
+    Ok(false)
+}
