@@ -38,6 +38,12 @@ type Slots struct {
 	Rolling *Rolling
 }
 
+// keeping is [Slots] with the settings of one call.
+type keeping struct {
+	Slots
+	isGuarded bool
+}
+
 // slot is one that is wanted, and what it holds.
 type slot struct {
 	start
@@ -48,6 +54,8 @@ type slot struct {
 	// isOpen tells whether anything is done about it now.
 	isOpen                                       bool
 	isEnding, isProved, isStaleWorking, hasTasks bool
+	// isBlocked tells whether the successor of its stale task cannot be placed.
+	isBlocked bool
 }
 
 // isAway reports whether it counts against what may be away. A slot that never had room does not.
@@ -59,7 +67,13 @@ func (s *slot) isLooping() bool {
 
 // Keep does what is to be done now, ends the tasks of all other slots, and says the status; only in
 // Tend. Each of its operations stands alone: one that is refused holds up no other.
-func (s Slots) Keep(work *Work) {
+func (s Slots) Keep(work *Work) { keeping{s, false}.keep(work) }
+
+// KeepGuarded is [Slots.Keep], but keeps a working task while its successor cannot be placed, and
+// reports a crash loop even if each task outlives the minimum healthy time.
+func (s Slots) KeepGuarded(work *Work) { keeping{s, true}.keep(work) }
+
+func (s keeping) keep(work *Work) {
 	work.mustTend("Keep")
 	s.Backoff, s.Rolling = cmp.Or(s.Backoff, &defaultBackoff), cmp.Or(s.Rolling, &defaultRolling)
 	group := work.group
@@ -154,7 +168,7 @@ func (s Slots) wanted(work *Work) []slot {
 }
 
 // weed notes what a slot holds, ends what no slot may hold, and forgets what nobody needs to see.
-func (s Slots) weed(one *slot, tasks []int, work *Work) {
+func (s keeping) weed(one *slot, tasks []int, work *Work) {
 	one.hasTasks = len(tasks) > 0
 	canMove := one.agent == 0 && !work.Template.HasVolumes
 	var ended taskRow
@@ -196,7 +210,11 @@ func (s Slots) weed(one *slot, tasks []int, work *Work) {
 	one.isProved = one.fresh.isThere() && works(one.fresh) &&
 		work.HasPassed(s.Rolling.MinHealthyTime, one.fresh.HealthySince())
 	one.isStaleWorking = one.stale.isThere() && works(one.stale)
-	if ended.isThere() && one.isProved {
+	mayCrashAgain := s.isGuarded && one.isProved && ended.isThere() &&
+		one.fresh.Attempts() > failing && ended.HealthySince() != 0 &&
+		int64(ended.StateSince()-ended.HealthySince()) >= s.Rolling.MinHealthyTime.Milliseconds() &&
+		!work.HasPassed(time.Minute, one.fresh.HealthySince())
+	if ended.isThere() && one.isProved && !mayCrashAgain {
 		work.Forget(ended.id())
 	} else if ended.isThere() && ended.TemplateID() == work.TemplateID {
 		one.lastTry = ended
@@ -204,7 +222,7 @@ func (s Slots) weed(one *slot, tasks []int, work *Work) {
 }
 
 // roll ends the tasks that may be replaced now, and returns the slots that are to start one.
-func (s Slots) roll(open []*slot, all, silent int, work *Work) (starts []start) {
+func (s keeping) roll(open []*slot, all, silent int, work *Work) (starts []start) {
 	away, surge := s.Rolling.MaxUnavailable.FloorOf(all), s.Rolling.MaxSurge.CeilOf(all)
 	if work.Template.HasVolumes || work.Template.HasFixedPort {
 		surge = 0
@@ -222,6 +240,26 @@ func (s Slots) roll(open []*slot, all, silent int, work *Work) (starts []start) 
 			surge--
 		}
 	}
+	var fitOf func(taskRow) int
+	var isPending bool
+	mayStop := func(one *slot) bool {
+		if away <= 0 || !s.isGuarded {
+			return away > 0
+		}
+		if fitOf == nil {
+			fitOf = work.successors(s.PerAgent)
+			isPending = slices.ContainsFunc(open, func(it *slot) bool {
+				return it.isAway() && !it.fresh.isThere()
+			})
+		}
+		fit := fitOf(one.stale)
+		if one.isBlocked = fit == fitsNowhere; one.isBlocked {
+			work.WakeAt((work.Now()/retryBlocked + 1) * retryBlocked)
+		}
+		isAllowed := fit == fitsAlways || fit == fitsAlone && !isPending
+		isPending = isPending || isAllowed
+		return isAllowed
+	}
 	take := func(left *int) bool {
 		*left--
 		return *left >= 0
@@ -232,7 +270,7 @@ func (s Slots) roll(open []*slot, all, silent int, work *Work) (starts []start) 
 		case !one.stale.isThere():
 			isDue = isEmpty
 		case !work.isReachable(one.stale):
-		case one.isProved || !one.isStaleWorking || isEmpty && take(&away):
+		case one.isProved || !one.isStaleWorking || isEmpty && mayStop(one) && take(&away):
 			work.Kill(one.stale.id(), KillReplaced)
 		default:
 			isDue = isEmpty && take(&surge)
@@ -250,6 +288,7 @@ func (s Slots) roll(open []*slot, all, silent int, work *Work) (starts []start) 
 func (s Slots) status(open []*slot, all int, silent []int, waiting int, work *Work) Status {
 	var proved, stale int
 	var failed taskRow
+	var blocked *slot
 	// Its first is the slot that a rollout waits for.
 	away := silent
 	for _, one := range open {
@@ -261,7 +300,11 @@ func (s Slots) status(open []*slot, all int, silent []int, waiting int, work *Wo
 		}
 		if one.isProved {
 			proved++
-		} else if !failed.isThere() && one.isLooping() {
+		}
+		if one.isBlocked && blocked == nil {
+			blocked = one
+		}
+		if !failed.isThere() && one.isLooping() {
 			failed = one.lastTry
 		}
 	}
@@ -287,6 +330,10 @@ func (s Slots) status(open []*slot, all int, silent []int, waiting int, work *Wo
 		message += fmt.Sprintf("; %s.%d has %s %d times in a row: %s",
 			work.Name, failed.slot(), what, failed.Attempts(), work.EndOf(failed.id()))
 		return Status{Degraded, RolloutProgressing, "CrashLoop", message}
+	case blocked != nil:
+		message += fmt.Sprintf("; %s.%d keeps running: no capacity for a successor of %s",
+			work.Name, blocked.slot, work.Template.Shape)
+		return Status{Degraded, RolloutProgressing, "Unplaceable", message}
 	case waiting > 0:
 		return Status{Progressing, RolloutProgressing, "Waiting", message}
 	case proved < len(open) || stale > 0:

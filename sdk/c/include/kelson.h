@@ -229,6 +229,7 @@ const kelson_slot *kelson_volumes(const kelson_work *work, uint64_t generation, 
 typedef struct {
     uint32_t agent;
     bool is_open; ///< It takes tasks now: it is neither unreachable nor draining.
+    uint32_t flags; ///< All bits of `suitable-flags`, with the capacity estimate.
 } kelson_suitable;
 
 /// The agents on which a task belongs where each is to have one, in order.
@@ -343,6 +344,9 @@ typedef struct {
     bool is_per_agent; ///< Instead: one on each agent that suits. The kind must say so too.
     const kelson_backoff *backoff;
     const kelson_rolling *rolling;
+    /// Keeps a working task while its successor cannot be placed, and reports a crash loop even if
+    /// each task outlives the minimum healthy time.
+    bool is_guarded;
 } kelson_slots;
 
 /// Keeps a task running in each slot: restarts with pauses, rolls new versions out, moves tasks

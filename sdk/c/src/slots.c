@@ -8,6 +8,8 @@ enum {
     FAILING = 3,
     // After a healthy life of so many ms, a failure is the first of a new row.
     STEADY = 60000,
+    // When to check a blocked replacement again, in ms. Freed capacity triggers no turn.
+    RETRY = 30000,
 };
 
 static const kelson_backoff usual_backoff = {{1000}, 1.15, {300000}};
@@ -34,6 +36,8 @@ typedef struct {
     // that has cut their agents off.
     uint32_t silent;
     const kelson_task *first_silent;
+    // The first task whose successor cannot be placed.
+    const kelson_task *blocked;
 } keeping;
 
 #define EACH_OPEN(slot, all)                                                                       \
@@ -167,7 +171,11 @@ static void weed(const keeping *all, held *slot, const kelson_task *tasks, size_
     slot->is_proved =
         works(slot->fresh) && kelson_has_passed(work, min_healthy, slot->fresh->healthy_since);
     slot->is_stale_working = works(slot->stale);
-    if (ended && slot->is_proved) kelson_forget(ended);
+    bool may_crash_again = all->asked.is_guarded && slot->is_proved && ended &&
+                           slot->fresh->attempts > FAILING && ended->healthy_since &&
+                           KL_LESS(ended->state_since, ended->healthy_since) >= min_healthy &&
+                           !kelson_has_passed(work, STEADY, slot->fresh->healthy_since);
+    if (ended && slot->is_proved && !may_crash_again) kelson_forget(ended);
     else if (ended && ended->template_id == work->template_id) slot->last_try = ended;
 }
 
@@ -212,8 +220,59 @@ static bool take(uint32_t *left) {
     return true;
 }
 
+// Bits of `suitable-flags`.
+enum { NO_FREE = 2, NO_IN_PLACE = 4, NOT_ALL_IN_PLACE = 8, NOT_ALL_FREE = 16 };
+// A successor fits nowhere, only if no other one is waiting, or along with all others.
+enum { NOWHERE, ALONE, ALWAYS };
+
+// The kernel's capacity estimate, read on demand.
+typedef struct {
+    bool is_read, is_pending;
+    kl_tree agents, homes;
+    // Two agents with free capacity are enough, since one may be the task's own.
+    const kelson_suitable *spare[2];
+} successors;
+
+static int fit_on(const kelson_suitable *agent, uint32_t none, uint32_t not_all) {
+    if (!agent || !agent->is_open || agent->flags & none) return NOWHERE;
+    return agent->flags & not_all ? ALONE : ALWAYS;
+}
+
+static void read_successors(const keeping *all, successors *next) {
+    size_t count, found = 0;
+    const kelson_suitable *agent = kelson_suitable_agents(all->work, &count);
+    for (; count--; agent++) {
+        kl_put(&next->agents, agent->agent, 0)->value = (void *)agent;
+        if (found < 2 && fit_on(agent, NO_FREE, 0)) next->spare[found++] = agent;
+    }
+    const kelson_slot *home = kelson_volumes(all->work, all->work->generation, &count);
+    for (; count--; home++) kl_put(&next->homes, home->slot, 0)->value = (void *)home;
+    EACH_OPEN(slot, all) next->is_pending |= is_away(slot) && !slot->fresh;
+    next->is_read = true;
+}
+
+// Whether a working task may stop before its successor has an offer.
+static bool may_stop(keeping *all, successors *next, const kelson_task *task) {
+    if (!all->asked.is_guarded) return true;
+    if (!next->is_read) read_successors(all, next);
+    const kelson_slot *home = kl_get(&next->homes, task->slot, 0);
+    bool can_move = !home && !all->asked.is_per_agent;
+    int fit = fit_on(kl_get(&next->agents, task->agent, 0), NO_IN_PLACE, NOT_ALL_IN_PLACE);
+    if ((home && !home->agent) || (can_move && task->deadline)) fit = NOWHERE;
+    for (size_t index = 0; can_move && index < 2; index++) {
+        const kelson_suitable *other = next->spare[index];
+        if (other && other->agent != task->agent)
+            fit = KL_MAX(fit, fit_on(other, NO_FREE, NOT_ALL_FREE));
+    }
+    if (fit == NOWHERE && !all->blocked) all->blocked = task;
+    bool is_allowed = fit == ALWAYS || (fit == ALONE && !next->is_pending);
+    next->is_pending |= is_allowed;
+    return is_allowed;
+}
+
 // Ends the tasks that may be replaced now, and starts those that are due. Returns how many wait.
-static size_t roll(const keeping *all) {
+static size_t roll(keeping *all) {
+    successors next = {0};
     const kelson_work *work = all->work;
     const kelson_rolling *rolling = all->asked.rolling;
     bool is_alone = work->has_volumes || work->has_fixed_port;
@@ -232,7 +291,8 @@ static size_t roll(const keeping *all) {
         bool is_empty = !slot->fresh && !slot->is_ending;
         if (slot->stale) {
             if (!kelson_is_reachable(slot->stale->agent)) continue;
-            if (slot->is_proved || !slot->is_stale_working || (is_empty && take(&away))) {
+            if (slot->is_proved || !slot->is_stale_working ||
+                (is_empty && away && may_stop(all, &next, slot->stale) && take(&away))) {
                 kelson_kill(slot->stale, KELSON_KILL_REPLACED);
                 continue;
             }
@@ -242,6 +302,9 @@ static size_t roll(const keeping *all) {
         if (slot->last_try) at = kelson_retry_at(all->asked.backoff, slot->last_try, healthy);
         if (kelson_has_passed(work, 0, at)) starts[count++] = slot->start;
     }
+    kl_clear(&next.agents);
+    kl_clear(&next.homes);
+    if (all->blocked) kelson_wake_at(work, (kelson_now() / RETRY + 1) * RETRY);
     return kelson_start(work, starts, count, NULL).count;
 }
 
@@ -276,6 +339,10 @@ static kelson_status status_of(const keeping *all, size_t waiting) {
                       failing->state == KELSON_TASK_FINISHED ? "ended" : "failed",
                       failing->attempts, end ? end : "");
         status = (kelson_status){KELSON_DEGRADED, status.rollout, "CrashLoop", text.chars};
+    } else if (all->blocked) {
+        kelson_append(&text, "; %s.%u keeps running: no capacity for a successor of %s", work->name,
+                      all->blocked->slot, work->shape);
+        status = (kelson_status){KELSON_DEGRADED, status.rollout, "Unplaceable", text.chars};
     } else if (waiting) {
         status.reason = "Waiting";
     } else if (proved < open || stale) {

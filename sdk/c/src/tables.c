@@ -313,8 +313,8 @@ const kelson_suitable *kelson_suitable_agents(const kelson_work *work, size_t *c
         if (!rows.agent.len) break;
         for (size_t row = 0; row < rows.agent.len; row++) {
             after = rows.agent.ptr[row];
-            bool is_open = rows.suitable_flags.ptr[row] & 1;
-            *KL_PUSH(&found, kelson_suitable) = (kelson_suitable){after, is_open};
+            uint32_t flags = rows.suitable_flags.ptr[row];
+            *KL_PUSH(&found, kelson_suitable) = (kelson_suitable){after, flags & 1, flags};
         }
     }
     *count = found.count;

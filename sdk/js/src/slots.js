@@ -37,12 +37,21 @@ import { LAST_SLOT } from "./starts.js";
  * @property {number} settled How many have one proved task and nothing else to them.
  * @property {Start[]} starts The others,
  * @property {Held[]} helds and what each of them holds.
+ * @property {number} [blocked] The first slot whose successor cannot be placed.
  * @property {Task[]} silent New tasks on agents that cannot be reached. They count as away: it may
  *   be the new version that has cut their agents off.
  */
 
 /** From which try in a row on a slot counts as failing. */
 const FAILING = 3;
+/** After a healthy life of this many ms, a crash loop is over. */
+const STEADY = 60_000;
+/** When to check a blocked replacement again, in ms. Freed capacity triggers no turn. */
+const RETRY = 30_000;
+/** Bits of `suitable-flags`. */
+const [OPEN, NO_FREE, NO_IN_PLACE, NOT_ALL_IN_PLACE, NOT_ALL_FREE] = [1, 2, 4, 8, 16];
+/** A successor fits nowhere, only if no other one is waiting, or along with all others. */
+const [NOWHERE, ALONE, ALWAYS] = [0, 1, 2];
 /** A slot that never had room does not count as away. @type {Held} */
 const EMPTY = {};
 /** A slot whose only task has yet to prove healthy. @type {Held} */
@@ -55,6 +64,7 @@ const USUAL_ROLLING = { maxUnavailable: 0, maxSurge: 0, minHealthyTime: 5000 };
 export class Slots {
   #size;
   #pinned;
+  #isGuarded = false;
   #backoff = USUAL_BACKOFF;
   #rolling = USUAL_ROLLING;
   /** @type {((slot: number) => How | undefined) | undefined} */
@@ -106,6 +116,15 @@ export class Slots {
    */
   rolling(rolling) {
     this.#rolling = { ...USUAL_ROLLING, ...rolling };
+    return this;
+  }
+
+  /**
+   * Keeps a working task while its successor cannot be placed, and reports a crash loop even if
+   * each task outlives the minimum healthy time.
+   */
+  guarded() {
+    this.#isGuarded = true;
     return this;
   }
 
@@ -178,7 +197,7 @@ export class Slots {
       if (!since) {
         held = only?.hasEnded
           ? { lastTry: only.templateId === templateId ? only : undefined, isAway: true }
-          : weed(work, from, next, templateId, canMove, minHealthyTime);
+          : weed(work, from, next, templateId, canMove, minHealthyTime, this.#isGuarded);
       } else if (only.templateId !== templateId) {
         held = { stale: only, isStaleWorking: since < Infinity, isAway: since === Infinity };
       } else if (since > provedSince) {
@@ -207,7 +226,8 @@ export class Slots {
    * @param {Survey} survey
    * @param {Work} work
    */
-  #roll({ starts, helds, silent }, work) {
+  #roll(survey, work) {
+    const { starts, helds, silent } = survey;
     if (helds.length === 0) return [];
     const { maxSurge, maxUnavailable, minHealthyTime } = this.#rolling;
     const { hasVolumes, hasFixedPort } = work.template;
@@ -221,6 +241,20 @@ export class Slots {
       if ((held.hasFresh ? 1 : 0) + (held.stale ? 1 : 0) + (held.isEnding ? 1 : 0) > 1) surge -= 1;
     }
     const { now } = work;
+    /** @type {((task: Task) => number) | undefined} */
+    let fitOf;
+    /** @type {boolean | undefined} */
+    let isPending;
+    const mayStop = (/** @type {Task} */ task) => {
+      if (away <= 0 || !this.#isGuarded) return away > 0;
+      fitOf ??= successors(work, !!this.#pinned);
+      isPending ??= helds.some((it) => it.isAway && !it.hasFresh);
+      const fit = fitOf(task);
+      if (fit === NOWHERE) survey.blocked ??= task.slot;
+      const isAllowed = fit === ALWAYS || (fit === ALONE && !isPending);
+      isPending ||= isAllowed;
+      return isAllowed;
+    };
     let nextTry = Infinity;
     const due = starts.filter((_, place) => {
       const held = helds[place];
@@ -229,7 +263,7 @@ export class Slots {
       const isEmpty = !held.hasFresh && !held.isEnding;
       if (stale) {
         if (!isReachable(stale, work)) return false;
-        if (held.isProved || !held.isStaleWorking || (isEmpty && away-- > 0)) {
+        if (held.isProved || !held.isStaleWorking || (isEmpty && mayStop(stale) && away-- > 0)) {
           work.kill(stale, "replaced");
           return false;
         }
@@ -240,6 +274,7 @@ export class Slots {
       return at <= now;
     });
     if (nextTry < Infinity) work.wakeAt(nextTry);
+    if (survey.blocked !== undefined) work.wakeAt(now - (now % RETRY) + RETRY);
     return due;
   }
 
@@ -268,7 +303,7 @@ export class Slots {
    * @param {Work} work
    * @returns {SlotsReport}
    */
-  #report({ settled, starts, helds, silent }, waiting, work) {
+  #report({ settled, starts, helds, silent, blocked }, waiting, work) {
     const open = settled + helds.length;
     let healthy = settled;
     let stale = 0;
@@ -282,7 +317,7 @@ export class Slots {
       if (held.isAway) away ??= slotOf(starts[place]);
       if (held.stale) stale += 1;
       if (held.isProved) healthy += 1;
-      else if (!failing && held.lastTry && isLooping(held.lastTry)) failing = held.lastTry;
+      if (!failing && held.lastTry && isLooping(held.lastTry)) failing = held.lastTry;
     }
 
     let message = `${healthy} of ${open} tasks are healthy`;
@@ -304,6 +339,11 @@ export class Slots {
       message += end;
       health = "degraded";
       reason = "CrashLoop";
+    } else if (blocked !== undefined) {
+      message += `; ${work.name}.${blocked} keeps running: no capacity for a successor of `;
+      message += work.template.shape;
+      health = "degraded";
+      reason = "Unplaceable";
     } else if (waiting.length > 0) {
       reason = "Waiting";
     } else if (healthy < open || stale > 0) {
@@ -331,9 +371,10 @@ export class Slots {
  * @param {number} templateId
  * @param {boolean} canMove
  * @param {number} minHealthyTime
+ * @param {boolean} isGuarded
  * @returns {Held | undefined}
  */
-function weed(work, from, to, templateId, canMove, minHealthyTime) {
+function weed(work, from, to, templateId, canMove, minHealthyTime, isGuarded) {
   const { tasks, seat } = work;
   const unready = unreadyOf(seat);
   /** @type {Task | undefined} */
@@ -371,10 +412,18 @@ function weed(work, from, to, templateId, canMove, minHealthyTime) {
   }
   const since = fresh?.isWorking && isReachable(fresh, work) ? fresh.healthySince : undefined;
   const isProved = since !== undefined && work.hasPassed(minHealthyTime, since);
-  if (isProved && ended) work.forget(ended);
-  if (isProved && !stale && !isEnding) return undefined;
+  const mayCrashAgain =
+    isGuarded &&
+    isProved &&
+    (fresh?.attempts ?? 0) > FAILING &&
+    ended?.healthySince !== undefined &&
+    ended.stateSince - ended.healthySince >= minHealthyTime &&
+    !work.hasPassed(STEADY, since);
+  const isSteady = isProved && !mayCrashAgain;
+  if (isSteady && ended) work.forget(ended);
+  if (isSteady && !stale && !isEnding) return undefined;
   const isStaleWorking = stale !== undefined && stale.isWorking && isReachable(stale, work);
-  const lastTry = !isProved && ended?.templateId === templateId ? ended : undefined;
+  const lastTry = !isSteady && ended?.templateId === templateId ? ended : undefined;
   const isAway = !isProved && !isStaleWorking;
   return { hasFresh: !!fresh, stale, lastTry, isEnding, isProved, isStaleWorking, isAway };
 }
@@ -442,4 +491,31 @@ function isLooping(ended) {
 /** @param {Start} start */
 function slotOf(start) {
   return typeof start === "number" ? start : start.slot;
+}
+
+/**
+ * Reads the kernel's capacity estimate. Returns a function that rates the successor of a task.
+ * @param {Work} work
+ * @param {boolean} isPerAgent
+ * @returns {(task: Task) => number}
+ */
+function successors(work, isPerAgent) {
+  const flags = work.suitableFlags();
+  /** @type {(agent: number, none: number, notAll: number) => number} */
+  const fit = (agent, none, notAll) => {
+    if ((flags[agent] & (OPEN | none)) !== OPEN) return NOWHERE;
+    return flags[agent] & notAll ? ALONE : ALWAYS;
+  };
+  /** Two are enough, since one may be the task's own. @type {number[]} */
+  const free = [];
+  for (const agent in flags) if (fit(+agent, NO_FREE, 0) && free.push(+agent) === 2) break;
+  const homes = new Map(work.volumes().map((it) => [it.slot, it.agent]));
+  return ({ slot, agent, deadline }) => {
+    work.spend(FUEL.unsettledSlot);
+    const here = fit(agent, NO_IN_PLACE, NOT_ALL_IN_PLACE);
+    if (homes.has(slot)) return homes.get(slot) ? here : NOWHERE;
+    if (isPerAgent) return here;
+    const others = free.map((it) => (it === agent ? NOWHERE : fit(it, NO_FREE, NOT_ALL_FREE)));
+    return Math.max(deadline === undefined ? here : NOWHERE, ...others);
+  };
 }

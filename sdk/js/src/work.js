@@ -120,6 +120,22 @@ export class Work {
     }
   }
 
+  /** The `suitable-flags` of each agent that meets its constraints, with the capacity estimate. */
+  suitableFlags() {
+    const { id, generation } = this.workload;
+    /** @type {Record<number, number>} */
+    const flags = {};
+    for (let after = 0; ; ) {
+      const page = this.#context.treaty.tables.suitableAgents(id, generation, 0, after);
+      if (page.agent.length === 0) return flags;
+      page.agent.forEach((agent, row) => {
+        flags[agent] = page.suitableFlags[row];
+        after = agent;
+      });
+      this.spend(page.agent.length * FUEL.knownRow);
+    }
+  }
+
   /**
    * Has tasks started in these slots, the most urgent first: now where there is room, and else in a
    * later look that says the same. Nobody checks whether a slot has a task already.

@@ -5,10 +5,10 @@ how that goes. Its decisions, their order and its sentences are those of every o
 """
 
 from bisect import bisect_left, bisect_right
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import lru_cache
-from itertools import compress, repeat
+from itertools import compress, islice, repeat
 from operator import eq, itemgetter
 from typing import Annotated, Self
 
@@ -28,6 +28,7 @@ from ._rows import (
     TaskState,
 )
 from ._seat import natural
+from ._successors import Successors
 from ._work import LAST_SLOT, Work, _How
 
 # From which try in a row on a slot counts as failing.
@@ -132,6 +133,7 @@ class Slots:
     _count: int | None
     _backoff: Backoff
     _rolling: Rolling
+    _is_guarded: bool = False
 
     @classmethod
     def count(
@@ -148,6 +150,13 @@ class Slots:
         """
         return cls(None, backoff, rolling)
 
+    def guarded(self) -> Self:
+        """Keeps a working task while its successor cannot be placed.
+
+        It also reports a crash loop when each task outlives the minimum healthy time.
+        """
+        return replace(self, _is_guarded=True)
+
     def keep(self, work: Work, demand: Demand = Demand()) -> None:
         """Does what is to be done now, ends the tasks of all other slots, and says the status.
 
@@ -158,7 +167,7 @@ class Slots:
             raise ValueError("Slots starts each task by itself, and of the newest generation")
         group, turn.group = turn.group, 0
         try:
-            _Keeping(work, self._count, self._backoff, self._rolling).keep(how)
+            _Keeping(work, self).keep(how)
         finally:
             turn.group = group
 
@@ -185,7 +194,9 @@ class _Keeping:
     counted in bulk, at a fraction of the fuel that the others take, which are called busy.
     """
 
-    def __init__(self, work: Work, count: int | None, backoff: Backoff, rolling: Rolling) -> None:
+    def __init__(self, work: Work, slots: Slots) -> None:
+        count, backoff, rolling = slots._count, slots._backoff, slots._rolling
+        self.guard = Successors(work, count is None) if slots._is_guarded else None
         self.work, self.backoff, self.rolling = work, backoff, rolling
         self.unready = work.seat._cluster.unready
         self.proof = rolling.min_healthy_time // MS
@@ -241,7 +252,11 @@ class _Keeping:
             busy.update(compress(slots, map(self.unready.__contains__, map(_AGENT, tasks))))
         working, outdated = those(_WORKING), those(_OUTDATED)
         # Each of these that is replaced takes from what may be away or beside it, in their order.
-        next_in_turn = sorted(outdated - busy)[: self.most_away + self.most_surge]
+        queued, limit = sorted(outdated - busy), self.most_away + self.most_surge
+        if (guard := self.guard) and queued:
+            placeable = (it for it in queued if guard.fit(tasks[bisect_left(slots, it)]))
+            queued = list(islice(placeable, limit)) or queued
+        next_in_turn = queued[:limit]
         most = (_FUEL_OF_A_SURVEY - _FUEL_OF_A_TASK * len(tasks)) // (2 * _FUEL_OF_A_BUSY_TASK)
         first = sorted(busy.union(next_in_turn))[: max(most, _FEWEST_BUSY)]
         self.stale = len((outdated & self.open).difference(first))
@@ -313,14 +328,24 @@ class _Keeping:
             held.is_stale_working = True
         if held.is_proved:
             self.proved += 1
-            if ended:
+            if ended and not (fresh and self._may_crash_again(fresh, ended)):
                 work.forget(ended)
+            elif ended and ended.template_id == current:
+                held.last_try = ended
         else:
             if ended and ended.template_id == current:
                 held.last_try = ended
             if not held.is_stale_working:
                 self.away.append(slot)
         self.busy.append(held)
+
+    def _may_crash_again(self, fresh: Task, ended: Task) -> bool:
+        return (
+            self.guard is not None
+            and fresh.attempts > _FAILING
+            and 0 < ended.raw_healthy_since <= ended.state_since - self.proof
+            and not self.work._has_come(fresh.raw_healthy_since + _STEADY)
+        )
 
     def _better(self, held: _Held, younger: Task, older: Task) -> Task:
         """Ends one of two tasks, and returns the other: the one that works stays."""
@@ -336,6 +361,8 @@ class _Keeping:
         if surge:
             surge -= len(self.silent)
             surge -= sum(bool(it.fresh) + bool(it.stale) + it.is_ending > 1 for it in self.busy)
+        if guard := self.guard:
+            guard.is_pending = any(not it.fresh and not it.is_stale_working for it in self.busy)
         starts = []
         for held in self.busy:
             is_empty = not held.fresh and not held.is_ending
@@ -345,7 +372,7 @@ class _Keeping:
                 if held.is_proved or not held.is_stale_working:
                     work.kill(stale)
                     continue
-                if is_empty and away > 0:
+                if is_empty and away > 0 and (not guard or guard.may_stop(stale)):
                     away -= 1
                     work.kill(stale)
                     continue
@@ -379,6 +406,10 @@ class _Keeping:
             message += f"; {work.name}.{failing.slot} has {what} {failing.attempts} times in a row"
             end = work.seat.end_of(failing) or ""
             work.say(Health.DEGRADED, f"{message}: {end}", reason="CrashLoop")
+        elif self.guard and self.guard.blocked is not None:
+            message += f"; {work.name}.{self.guard.blocked} keeps running: no capacity for a"
+            message += f" successor of {work.template.shape}"
+            work.say(Health.DEGRADED, message, reason="Unplaceable")
         elif waiting:
             work.say(Health.PROGRESSING, message, reason="Waiting")
         elif self.proved < wanted or stale:

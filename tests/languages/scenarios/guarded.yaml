@@ -1,0 +1,24 @@
+# Guarded `Slots` keeps tasks whose successors do not fit, and reports slow crash loops.
+steps:
+  - agents: {count: 1, cpus: 4}
+  - apply: {kind: MyKind, name: hall, spec: {count: 2, resources: {cpus: 1}}}
+  - wait: 10s
+  - apply: {kind: MyKind, name: hall, spec: {count: 2, resources: {cpus: 8}}}
+  - wait: 1m
+  - expect: {workload: hall, running: 2, started: 2, health: Degraded, reason: Unplaceable}
+  - agents: {count: 1, cpus: 16}
+  - wait: 1m
+  - expect: {workload: hall, agents: [m2, m2], health: Healthy}
+  - apply: {kind: MyKind, name: porch, spec: {count: 1}}
+  - wait: 10s
+  - exit: {task: porch.0, code: 1}
+  - wait: 10s
+  - exit: {task: porch.0, code: 1}
+  - wait: 10s
+  - exit: {task: porch.0, code: 1}
+  - wait: 10s
+  - exit: {task: porch.0, code: 1}
+  - wait: 10s
+  - expect: {workload: porch, running: 1, health: Degraded, reason: CrashLoop}
+  - wait: 1m
+  - expect: {workload: porch, health: Healthy}
