@@ -183,6 +183,25 @@ impl Member {
             Standing::Learner => return Err(ChangeError::NoVoter { member: id }),
             Standing::Unknown => return Err(ChangeError::Unknown { member: id }),
         }
+        // A transfer cannot be canceled: to a member that lags, it would leave nobody leading.
+        let has_caught_up = |now: &openraft::RaftMetrics<TypeConfig>| {
+            let matched = now.replication.as_ref().and_then(|it| *it.get(&id)?);
+            matched.map(|it| it.index) >= known.last_log_index
+        };
+        while !has_caught_up(&metrics.borrow_watched()) {
+            let changed = timeout_at(deadline, metrics.changed()).await;
+            let now = metrics.borrow_watched().clone();
+            if now.state != ServerState::Leader || now.current_term != known.current_term {
+                return Err(self.not_leader(now.current_leader));
+            }
+            let lagging = |_| ChangeError::Unclear {
+                reason: format!("member {id} has not caught up with the log; the leader stays"),
+            };
+            changed
+                .map_err(lagging)?
+                .map_err(|error| self.has_stopped(&error))?;
+        }
+        let deadline = Instant::now() + self.inner.config.patience;
         raft.trigger()
             .transfer_leader(id)
             .await

@@ -366,3 +366,23 @@ async fn a_member_that_waits_to_be_added_never_makes_a_cluster_of_its_own() {
     assert_eq!(cluster.voters(1), BTreeSet::from([1, 2]));
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_to_a_lagging_member_is_not_attempted() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let lagging = leader % 3 + 1;
+    cluster.kill(lagging);
+    let others = [leader, lagging % 3 + 1];
+    cluster.write(&others, "missed").await;
+    let error = loop {
+        let leader = cluster.leader_of(&others).await;
+        match within(cluster.member(leader).transfer(lagging)).await {
+            // A busy machine can cause an election.
+            Err(ChangeError::NotLeader { .. }) => {}
+            outcome => break outcome.unwrap_err(),
+        }
+    };
+    assert!(error.to_string().contains("has not caught up"), "{error}");
+    cluster.shutdown().await;
+}
