@@ -229,7 +229,6 @@ const kelson_slot *kelson_volumes(const kelson_work *work, uint64_t generation, 
 typedef struct {
     uint32_t agent;
     bool is_open; ///< It takes tasks now: it is neither unreachable nor draining.
-    uint32_t flags; ///< All bits of `suitable-flags`, with the capacity estimate.
 } kelson_suitable;
 
 /// The agents on which a task belongs where each is to have one, in order.
@@ -344,15 +343,15 @@ typedef struct {
     bool is_per_agent; ///< Instead: one on each agent that suits. The kind must say so too.
     const kelson_backoff *backoff;
     const kelson_rolling *rolling;
-    /// Keeps a working task while its successor cannot be placed, and reports a crash loop even if
-    /// each task outlives the minimum healthy time.
-    bool is_guarded;
 } kelson_slots;
 
 /// Keeps a task running in each slot: restarts with pauses, rolls new versions out, moves tasks
 /// off agents that are drained, and ends those of other slots. Says the status, and returns it.
 /// Each of its operations stands alone: one that is refused holds up no other.
 kelson_status kelson_keep_slots(const kelson_work *work, kelson_slots slots);
+/// The same, but keeps a working task while its successor cannot be placed, and reports a crash
+/// loop even if each task outlives the minimum healthy time.
+kelson_status kelson_keep_slots_guarded(const kelson_work *work, kelson_slots slots);
 
 /// From which cluster time on the slot of an ended task may be tried again. `backoff` may be
 /// NULL, for the defaults. There is no pause after a first try that was healthy for so long.

@@ -30,6 +30,7 @@ typedef struct {
 typedef struct {
     const kelson_work *work;
     kelson_slots asked;
+    bool is_guarded;
     held *slots;
     size_t count;
     // New tasks on agents that cannot be reached. They count as away: it may be the new version
@@ -118,9 +119,9 @@ static void number_late_agents(keeping *all) {
 }
 
 static void list_slots(keeping *all) {
-    const kelson_suitable *agents = NULL;
+    const kl_suitable *agents = NULL;
     all->count = all->asked.count;
-    if (all->asked.is_per_agent) agents = kelson_suitable_agents(all->work, &all->count);
+    if (all->asked.is_per_agent) agents = kl_suitable_agents(all->work, &all->count);
     all->slots = kelson_alloc(all->count, sizeof *all->slots);
     for (uint32_t place = 0; place < all->count; place++) {
         uint32_t agent = agents ? agents[place].agent : 0;
@@ -171,7 +172,7 @@ static void weed(const keeping *all, held *slot, const kelson_task *tasks, size_
     slot->is_proved =
         works(slot->fresh) && kelson_has_passed(work, min_healthy, slot->fresh->healthy_since);
     slot->is_stale_working = works(slot->stale);
-    bool may_crash_again = all->asked.is_guarded && slot->is_proved && ended &&
+    bool may_crash_again = all->is_guarded && slot->is_proved && ended &&
                            slot->fresh->attempts > FAILING && ended->healthy_since &&
                            KL_LESS(ended->state_since, ended->healthy_since) >= min_healthy &&
                            !kelson_has_passed(work, STEADY, slot->fresh->healthy_since);
@@ -230,17 +231,17 @@ typedef struct {
     bool is_read, is_pending;
     kl_tree agents, homes;
     // Two agents with free capacity are enough, since one may be the task's own.
-    const kelson_suitable *spare[2];
+    const kl_suitable *spare[2];
 } successors;
 
-static int fit_on(const kelson_suitable *agent, uint32_t none, uint32_t not_all) {
+static int fit_on(const kl_suitable *agent, uint32_t none, uint32_t not_all) {
     if (!agent || !agent->is_open || agent->flags & none) return NOWHERE;
     return agent->flags & not_all ? ALONE : ALWAYS;
 }
 
 static void read_successors(const keeping *all, successors *next) {
     size_t count, found = 0;
-    const kelson_suitable *agent = kelson_suitable_agents(all->work, &count);
+    const kl_suitable *agent = kl_suitable_agents(all->work, &count);
     for (; count--; agent++) {
         kl_put(&next->agents, agent->agent, 0)->value = (void *)agent;
         if (found < 2 && fit_on(agent, NO_FREE, 0)) next->spare[found++] = agent;
@@ -253,14 +254,14 @@ static void read_successors(const keeping *all, successors *next) {
 
 // Whether a working task may stop before its successor has an offer.
 static bool may_stop(keeping *all, successors *next, const kelson_task *task) {
-    if (!all->asked.is_guarded) return true;
+    if (!all->is_guarded) return true;
     if (!next->is_read) read_successors(all, next);
     const kelson_slot *home = kl_get(&next->homes, task->slot, 0);
     bool can_move = !home && !all->asked.is_per_agent;
     int fit = fit_on(kl_get(&next->agents, task->agent, 0), NO_IN_PLACE, NOT_ALL_IN_PLACE);
     if ((home && !home->agent) || (can_move && task->deadline)) fit = NOWHERE;
     for (size_t index = 0; can_move && index < 2; index++) {
-        const kelson_suitable *other = next->spare[index];
+        const kl_suitable *other = next->spare[index];
         if (other && other->agent != task->agent)
             fit = KL_MAX(fit, fit_on(other, NO_FREE, NOT_ALL_FREE));
     }
@@ -360,14 +361,13 @@ static kelson_status status_of(const keeping *all, size_t waiting) {
     return status;
 }
 
-kelson_status kelson_keep_slots(const kelson_work *work, kelson_slots slots) {
-    kl_require_tended(work, __func__);
+static kelson_status keep_slots(const kelson_work *work, kelson_slots slots, bool is_guarded) {
     if (slots.is_per_agent && !work->kind->is_per_agent)
         kl_misuse("slots per agent need .is_per_agent in the kind '%s' too", work->kind->name);
     if (!slots.rolling) slots.rolling = &usual_rolling;
     uint32_t group = kl_group;
     kl_group = 0;
-    keeping all = {.work = work, .asked = slots};
+    keeping all = {.work = work, .asked = slots, .is_guarded = is_guarded};
     list_slots(&all);
     kelson_spend(KL_LESS(all.count, work->task_count));
     survey(&all);
@@ -375,4 +375,14 @@ kelson_status kelson_keep_slots(const kelson_work *work, kelson_slots slots) {
     kelson_say(work, status);
     kl_group = group;
     return status;
+}
+
+kelson_status kelson_keep_slots(const kelson_work *work, kelson_slots slots) {
+    kl_require_tended(work, __func__);
+    return keep_slots(work, slots, false);
+}
+
+kelson_status kelson_keep_slots_guarded(const kelson_work *work, kelson_slots slots) {
+    kl_require_tended(work, __func__);
+    return keep_slots(work, slots, true);
 }
