@@ -201,3 +201,17 @@ fn a_parallel_run_is_replaced_only_if_stopping_all_its_tasks_makes_room() {
         assert_eq!(update(world, 4).len(), 1);
     });
 }
+
+#[test]
+fn a_preview_names_an_update_that_cannot_be_placed() {
+    let (name, world) = ("Daemon/logs", &mut World::new(Way::Warm, 1));
+    deploy(world, name, &manifest(name, 1, task(1)));
+    world.wait(30);
+    let spec = world.judge("Daemon", &manifest(name, 1, task(64))).unwrap();
+    let update = kelson_sim::object("Daemon", "default", "logs", spec).unwrap();
+    let preview = world.cluster.preview(vec![update], Vec::new()).unwrap();
+    assert_eq!(
+        Vec::from_iter(preview.waiting.iter().map(|it| &it.reason)),
+        ["Unplaceable"]
+    );
+}

@@ -186,8 +186,28 @@ impl Fork {
                 }
             }
         }
+        self.add_unplaceable(&mut preview);
         preview.waiting.extend(self.unforeseen(memory));
         preview
+    }
+
+    /// Adds the workloads that keep an outdated task and have no demand to explain it.
+    fn add_unplaceable(&self, preview: &mut Preview) {
+        let statuses = preview.steps.iter().flat_map(|step| &step.statuses);
+        let mut changed: BTreeSet<&ObjectKey> = statuses.map(|it| &it.workload).collect();
+        for explained in &preview.waiting {
+            changed.remove(&explained.workload);
+        }
+        preview
+            .waiting
+            .extend(changed.into_iter().filter_map(|key| {
+                let status = &self.state.objects.get(key)?.status;
+                (status.reason == "Unplaceable").then(|| Waiting {
+                    workload: key.clone(),
+                    reason: status.reason.clone(),
+                    message: status.message.clone(),
+                })
+            }));
     }
 
     /// Puts candidates in force, also where they would be held. Gives those that it has, and why

@@ -264,8 +264,16 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
         }
     }
     // A replacement in progress may free the capacity.
-    plan.blocked = plan.blocked.filter(|_| !is_stopping);
     let is_held = |seat: &Seat<'_>| (view.is_homeless)(seat.slot.number) && seat.stale.is_some();
+    let mut working = seats.iter().filter(|it| it.is_stale_working);
+    let stuck = working.find_map(|it| {
+        it.stale
+            .filter(|task| is_held(it) && !view.cluster.has_to_go(task))
+    });
+    plan.blocked = plan
+        .blocked
+        .or(stuck.map(|it| it.slot))
+        .filter(|_| !is_stopping);
     if plan.blocked.is_some() || seats.iter().any(is_held) {
         // Nobody tells when an agent has more room.
         plan.wake(Successors::retry_at(view.now));

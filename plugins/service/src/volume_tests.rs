@@ -84,8 +84,8 @@ fn a_task_goes_on_while_its_new_version_has_no_place_where_its_volume_is() {
     world.run_until(world.now + 600_000);
     assert_eq!((world.live().count(), world.launched), (1, 1));
     let message = &world.said().message;
-    let told = "since its new version has no place where its volumes are";
-    assert!(message.ends_with(told), "{message}");
+    let told = "keeps running: no capacity for a successor";
+    assert!(message.contains(told), "{message}");
     world.stage.volumes.insert(1, home);
     world.run();
     assert_eq!(world.launched, 2);

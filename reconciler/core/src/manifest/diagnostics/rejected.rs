@@ -17,6 +17,8 @@ pub fn rejected(object: &LoadedObject, pointer: &str, message: &str) -> Fault {
         &pointer,
         Code::Rejected,
         format!("{name}: {message}"),
-        format!("the form is right, and no {kind} can be so: change {name}, or what it has to fit"),
+        format!(
+            "the {kind} scheduler rejects this value: change {name} or the field it conflicts with"
+        ),
     )
 }
