@@ -14,14 +14,14 @@ use tonic::transport::Channel;
 
 use crate::config::{AgentConfig, AgentError, ShutdownMode};
 use crate::connection::{Attachment, Told, channel, run_connection};
-use crate::ended::OutputLimits;
+use crate::driver::remove_firewall;
 use crate::identity::{Identity, lock_directory};
 use crate::isolation::Isolation;
 use crate::launch::Launcher;
 use crate::layout::Layout;
 use crate::lease::LeaseKeeper;
-use crate::ports::PortGuard;
 use crate::recovery::recover;
+use crate::shim_binary;
 use crate::supervisor::{Notice, Supervisor};
 
 /// A running agent.
@@ -34,6 +34,7 @@ pub struct Agent {
     supervisor: JoinHandle<()>,
     connection: JoinHandle<AgentError>,
     isolation: Isolation,
+    layout: Layout,
 }
 
 impl Agent {
@@ -69,6 +70,7 @@ impl Agent {
             root: prepared.launcher.layout.root().to_owned(),
             description: prepared.description,
             layout: prepared.launcher.layout.clone(),
+            images: prepared.launcher.images.clone(),
             supervisor: notices.clone(),
             registered,
             told: Told::default(),
@@ -82,6 +84,7 @@ impl Agent {
             supervisor: tokio::spawn(supervisor.run()),
             connection: tokio::spawn(run_connection(attachment)),
             isolation: prepared.launcher.isolation.clone(),
+            layout: prepared.launcher.layout.clone(),
         })
     }
 
@@ -115,6 +118,7 @@ impl Agent {
         self.connection.abort();
         if mode == ShutdownMode::StopTasks {
             self.isolation.remove();
+            remove_firewall(&self.layout);
         }
     }
 }
@@ -138,15 +142,17 @@ impl Prepared {
     fn new(mut config: AgentConfig, kernel: Channel) -> Result<Self, AgentError> {
         let lock = lock_directory(&config.data_dir)?;
         config.data_dir = absolute(&config.data_dir)?;
-        config.shim_exe = absolute(&config.shim_exe)?;
+        config.shim_exe = config.shim_exe.as_deref().map(absolute).transpose()?;
         let identity = Identity::begin(&config.data_dir)?;
         let isolation = if config.use_cgroups {
-            Isolation::find_out(&identity.token, &config.shim_exe)
+            Isolation::find_out(&identity.token, shim_binary::path(), &config.data_dir)
         } else {
             Isolation::none()
         };
         let isolation = isolation.remember(&config.data_dir);
         let mut attributes = isolation.attributes();
+        let launcher = Launcher::new(&config, isolation, kernel, lock);
+        attributes.extend(launcher.drivers.all().flat_map(|it| it.attributes()));
         attributes.extend(config.attributes.clone());
         attributes.extend([Capability::TEMPLATE_V3.advertised()]);
         let devices = crate::capacity::devices(&config);
@@ -160,17 +166,6 @@ impl Prepared {
             pid: std::process::id(),
             version: config.version.clone(),
         };
-        let layout = Layout::new(config.data_dir);
-        let ports = PortGuard {
-            address: config.address,
-            range: config.ports,
-        };
-        let outputs = OutputLimits {
-            each: config.logs,
-            ended: config.kept_outputs,
-        };
-        let shim = config.shim_exe;
-        let launcher = Launcher::new(layout, isolation, kernel, shim, outputs, ports, lock);
         Ok(Self {
             launcher: Arc::new(launcher),
             identity,

@@ -4,18 +4,10 @@
 use std::time::Duration;
 
 use kelson_agent_core::Moment;
-use rustix::time::{ClockId, clock_gettime};
 
 /// The moment on the boot clock. All processes of a machine read the same one.
 pub(crate) fn now() -> Moment {
-    let time = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
-    Moment(
-        seconds
-            .saturating_mul(1000)
-            .saturating_add(nanos / 1_000_000),
-    )
+    Moment(kelson_shim::lease::boot_ms())
 }
 
 /// When a moment comes, as far as the machine stays awake; absent: it is too far away to be said.
@@ -31,8 +23,9 @@ mod tests {
 
     #[test]
     fn the_boot_clock_counts_as_process_starts_do() {
-        let own = crate::proc::stat(std::process::id());
-        let started = Moment(own.map_or(0, |stat| stat.start_ticks * crate::proc::MS_PER_TICK));
+        let own = kelson_shim::proc::stat(std::process::id());
+        let started =
+            Moment(own.map_or(0, |stat| stat.start_ticks * kelson_shim::proc::MS_PER_TICK));
         let now = now();
         assert!(started.0 > 0 && started <= now.after(Millis(20)), "{now:?}");
     }

@@ -11,6 +11,7 @@ use kelson_model::session::SessionEnd;
 use kelson_trust::Dialer;
 use tokio::sync::watch;
 
+use crate::driver::ContainerSettings;
 use crate::ended::KeptOutputs;
 use crate::record::LogLimit;
 
@@ -41,8 +42,12 @@ pub struct AgentConfig {
     pub ports: PortRange,
     /// Labels, beside those about isolation.
     pub attributes: BTreeMap<String, String>,
-    /// The executable that knows the modes `shim DIRECTORY`, `gate` and `check`: usually this one.
-    pub shim_exe: PathBuf,
+    /// A binary that supervises tasks instead of the embedded shim.
+    pub shim_exe: Option<PathBuf>,
+    /// How containers are run.
+    pub containers: ContainerSettings,
+    /// Registries, and the cache of images and artifacts.
+    pub images: kelson_images::StoreSettings,
     /// How much of each task's output is kept.
     pub logs: LogLimit,
     /// How much is kept of the outputs of ended tasks.
@@ -62,7 +67,7 @@ pub struct AgentConfig {
 
 impl AgentConfig {
     /// A configuration with the defaults of the contract: loopback, all of the machine, ports 20000
-    /// to 31999, this executable as the shim.
+    /// to 31999, the embedded shim.
     pub fn new(data_dir: PathBuf, kernel: Dialer) -> Self {
         Self {
             data_dir,
@@ -79,7 +84,9 @@ impl AgentConfig {
                 last: 31_999,
             },
             attributes: BTreeMap::new(),
-            shim_exe: std::env::current_exe().unwrap_or_else(|_| PathBuf::from("/proc/self/exe")),
+            shim_exe: None,
+            containers: ContainerSettings::default(),
+            images: kelson_images::StoreSettings::default(),
             logs: LogLimit::default(),
             kept_outputs: KeptOutputs::default(),
             use_cgroups: true,

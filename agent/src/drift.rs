@@ -8,8 +8,8 @@ use kelson_model::id::TaskId;
 use kelson_proto::v1::AgentDrift;
 
 use crate::isolation::{Difference, Limit};
-use crate::proc;
 use crate::started::Started;
+use kelson_shim::proc;
 
 /// Most reports that wait for a session.
 const MAX_WAITING: usize = 1000;

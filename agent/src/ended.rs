@@ -10,7 +10,7 @@ use kelson_agent_core::TaskOrder;
 use kelson_model::id::TaskId;
 use serde::{Deserialize, Serialize};
 
-use crate::record::{LOGS, LogLimit, RECORD_VERSION, RUNNING, read_record, write_record};
+use crate::record::{LOGS, RECORD_VERSION, RUNNING, read_record, write_record};
 
 /// Beside the outputs: whose they are.
 const SLOT: &str = "slot.json";
@@ -33,15 +33,6 @@ impl Default for KeptOutputs {
             bytes: 256 << 20,
         }
     }
-}
-
-/// How much of outputs is kept.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct OutputLimits {
-    /// Of each task while it is there.
-    pub(crate) each: LogLimit,
-    /// Of ended tasks.
-    pub(crate) ended: KeptOutputs,
 }
 
 /// `slot.json`.
@@ -214,6 +205,7 @@ mod tests {
             environment: BTreeMap::new(),
             devices: BTreeMap::new(),
             enforce_drift: true,
+            forbids_root: false,
             volumes: Vec::new(),
         }
     }

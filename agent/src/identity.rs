@@ -100,7 +100,11 @@ fn wait_for_lock(file: &mut File) -> Result<(), String> {
         let _ = file
             .rewind()
             .and_then(|()| file.take(20).read_to_string(&mut pid));
-        let holder = pid.trim().parse::<u32>().ok().and_then(crate::proc::stat);
+        let holder = pid
+            .trim()
+            .parse::<u32>()
+            .ok()
+            .and_then(kelson_shim::proc::stat);
         let is_alive = holder.is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'));
         let patience = if is_alive {
             PATIENCE

@@ -21,9 +21,9 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use crate::isolation::{Groups, Isolation};
 use crate::layout::Layout;
-use crate::proc;
 use crate::record::{ProcessName, RUNNING, RunningRecord, SPEC, SpecRecord, WORK, read_record};
-use crate::shim::{Command, send_command};
+use kelson_shim::proc;
+use kelson_shim::{Command, send_command};
 
 /// How long a shim may take to record an end before it counts as stuck.
 const SHIM_PATIENCE: Duration = Duration::from_secs(3);
@@ -40,6 +40,8 @@ pub(crate) struct Carriers {
     groups: Groups,
     /// Its shim, as far as the records can be read: the leader of a session.
     shim: Option<ProcessName>,
+    /// Its program. That of a container has neither the session nor the marks.
+    program: Option<ProcessName>,
 }
 
 impl Carriers {
@@ -56,10 +58,12 @@ impl Carriers {
             }
         }
         let running = read_record::<RunningRecord>(&directory, RUNNING);
-        let shim = running
+        let running = running
             .ok()
             .flatten()
-            .filter(|record| record.boot_id == proc::boot_id())
+            .filter(|record| record.boot_id == proc::boot_id());
+        let program = running.as_ref().map(|record| record.task);
+        let shim = running
             .map(|record| record.shim)
             // Where a process has the shim's number now, the number is another's, and so may be the
             // session.
@@ -69,6 +73,7 @@ impl Carriers {
             directory,
             groups,
             shim,
+            program,
         }
     }
 
@@ -157,7 +162,7 @@ impl Carriers {
         let id = format!("KELSON_TASK_ID={}", self.task);
         let work = self.directory.join(WORK);
         let homes = ["TMPDIR", "HOME"].map(|name| format!("{name}={}", work.display()));
-        let mut out = Vec::new();
+        let mut out = Vec::from_iter(self.program.filter(|it| proc::is_there(*it)));
         for pid in proc::pids() {
             let Some(stat) = proc::stat(pid).filter(|stat| !stat.is_over()) else {
                 continue;

@@ -1,39 +1,44 @@
 //! Starting one task: its directory, its specification, its shim, and the word of its end.
 
 use std::fs;
-use std::io::{Cursor, Read};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_agent_core::{Ending, FileContent, Input, LaunchPlan, Moment, TaskOrder, interpolate};
+use kelson_agent_core::{Ending, Input, LaunchPlan, Moment, TaskOrder, VolumeOrder};
+use kelson_images::Store;
 use kelson_model::id::TaskId;
-use kelson_model::interpolation::{Piece, pieces};
 use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
+use kelson_shim::ports::{PortGuard, PortRange};
+use kelson_shim::spec::InitStep;
+use kelson_shim::{Bundle, proc};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use tokio::io::{AsyncBufReadExt, BufReader, unix::AsyncFd};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, unix::AsyncFd};
+use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, mpsc};
 use tonic::transport::Channel;
 
 use crate::blob::Blobs;
-use crate::ended::{EndedOutputs, OutputLimits};
+use crate::config::AgentConfig;
+use crate::driver::{Drivers, Preparation, remove_tree};
+use crate::ended::EndedOutputs;
+use crate::fetch::Fetched;
 use crate::identity::DirectoryLock;
-use crate::isolation::{Binding, Groups, Isolation};
+use crate::isolation::{Groups, Isolation};
 use crate::kill::Carriers;
 use crate::layout::Layout;
 use crate::migration::has_unseen_oom_kill;
-use crate::ports::PortGuard;
-use crate::proc;
 use crate::record::{
-    EXITED, ExitedRecord, LOGS, LogLimit, ProcessName, RECORD_VERSION, RUNNING, SPEC, ShimLaunch,
-    SpecRecord, WORK, read_bounded, read_record, replace_record,
+    EXITED, ExitedRecord, LOGS, LogLimit, ProcessName, RECORD_VERSION, RUNNING, RunningRecord,
+    SPEC, Spec, SpecRecord, WORK, read_bounded, read_record, replace_record,
 };
 use crate::secrets::Secrets;
-use crate::shim::Bundle;
+use crate::shim_binary;
 use crate::started::Programs;
 use crate::volumes::Volumes;
 
@@ -43,46 +48,8 @@ const SHIM_LOG: &str = "shim.log";
 const AT_ONCE: usize = 16;
 /// Between two attempts to end what cannot be killed.
 const END_AGAIN: Duration = Duration::from_secs(2);
-
-/// Largest template of a file, in bytes.
-const MAX_TEMPLATE: u64 = 16 << 20;
-
-/// What a file of a task holds.
-#[derive(Debug)]
-pub(crate) enum Content {
-    Text(Cursor<Vec<u8>>),
-    Blob(fs::File),
-}
-
-impl Content {
-    /// All of it, as text of a bounded length.
-    fn text(&mut self) -> std::io::Result<String> {
-        let mut text = String::new();
-        self.take(MAX_TEMPLATE + 1).read_to_string(&mut text)?;
-        if text.len() as u64 > MAX_TEMPLATE {
-            let message = format!("a template has at most {MAX_TEMPLATE} bytes");
-            return Err(std::io::Error::other(message));
-        }
-        Ok(text)
-    }
-}
-
-impl Read for Content {
-    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
-        match self {
-            Self::Text(text) => text.read(into),
-            Self::Blob(file) => file.read(into),
-        }
-    }
-}
-
-/// What a task needs from the kernel.
-#[derive(Debug)]
-pub(crate) struct Fetched {
-    /// The files that go to the disk, by their paths.
-    files: Vec<(String, Content)>,
-    secrets: Bundle,
-}
+/// Between two checks of an adopted init step.
+const INIT_POLL: Duration = Duration::from_millis(200);
 
 /// What starting a task needs.
 #[derive(Debug)]
@@ -90,9 +57,11 @@ pub(crate) struct Launcher {
     pub(crate) layout: Layout,
     pub(crate) isolation: Isolation,
     pub(crate) blobs: Blobs,
-    secrets: Secrets,
+    pub(crate) secrets: Secrets,
+    pub(crate) images: Store,
+    pub(crate) drivers: Drivers,
     pub(crate) volumes: Volumes,
-    pub(crate) shim_exe: PathBuf,
+    shim_exe: PathBuf,
     pub(crate) logs: LogLimit,
     pub(crate) programs: Arc<Programs>,
     ports: PortGuard,
@@ -103,84 +72,58 @@ pub(crate) struct Launcher {
 }
 
 impl Launcher {
+    /// Probes the drivers. Blocks.
     pub(crate) fn new(
-        layout: Layout,
+        config: &AgentConfig,
         isolation: Isolation,
         kernel: Channel,
-        shim_exe: PathBuf,
-        outputs: OutputLimits,
-        ports: PortGuard,
         lock: DirectoryLock,
     ) -> Self {
-        let ended = EndedOutputs::open(layout.ended(), outputs.ended);
+        let layout = Layout::new(config.data_dir.clone());
+        let (first, last) = (config.ports.first, config.ports.last);
         Self {
             volumes: Volumes::new(layout.volumes()),
             blobs: Blobs::new(layout.blobs(), kernel.clone()),
             secrets: Secrets::new(kernel),
+            images: Store::new(layout.images(), config.images.clone()),
+            drivers: Drivers::detect(config, &isolation),
+            ended: EndedOutputs::open(layout.ended(), config.kept_outputs),
             layout,
             isolation,
-            shim_exe,
-            logs: outputs.each,
+            shim_exe: config
+                .shim_exe
+                .as_deref()
+                .unwrap_or(shim_binary::path())
+                .to_owned(),
+            logs: config.logs,
             programs: Arc::default(),
-            ports,
-            ended,
+            ports: PortGuard {
+                address: config.address.clone(),
+                range: PortRange { first, last },
+            },
             turn: Semaphore::new(AT_ONCE),
             _lock: lock,
         }
     }
 
-    /// Has the files and secrets of a task at hand; takes no turn of those that start tasks, since
-    /// it may wait for the kernel.
-    ///
-    /// # Errors
-    /// A sentence for people.
-    pub(crate) async fn fetch(
-        &self,
-        order: &TaskOrder,
-        plan: &LaunchPlan,
-    ) -> Result<Fetched, String> {
-        let (mut files, mut secrets) = (Vec::with_capacity(plan.files.len()), Bundle::default());
-        for (variable, name) in &plan.secrets {
-            let value = self.secrets.get(order, name).await?;
-            let no_text = || format!("the secret '{name}' is no text, and can only be a file");
-            let text = value.as_text().ok_or_else(no_text)?.to_owned();
-            secrets.environment.insert(variable.clone(), text);
-        }
-        let mut environment = plan.environment.clone();
-        environment.extend(secrets.environment.clone());
-        for file in &plan.files {
-            let path = file.path.clone();
-            let say = |what: &dyn std::fmt::Display| format!("the file '{}': {what}", file.path);
-            let mut content = match &file.content {
-                FileContent::Text(text) => Content::Text(Cursor::new(text.clone().into_bytes())),
-                FileContent::Blob(digest) => {
-                    let fetched = self.blobs.get(digest).await;
-                    Content::Blob(fetched.map_err(|error| say(&error))?)
-                }
-                FileContent::Secret(name) => {
-                    let value = self.secrets.get(order, name).await?;
-                    secrets.add_file(path, value.expose().to_vec())?;
-                    continue;
-                }
-            };
-            if file.is_template {
-                let text = content.text().map_err(|error| say(&error))?;
-                let done = interpolate(&text, &environment).map_err(|error| say(&error))?;
-                let is_secret =
-                    |it| matches!(it, Ok(Piece::Name(it)) if plan.secrets.contains_key(it));
-                if pieces(&text).any(is_secret) {
-                    secrets.add_file(path, done.into_bytes())?;
-                    continue;
-                }
-                content = Content::Text(Cursor::new(done.into_bytes()));
-            }
-            files.push((path, content));
-        }
-        Ok(Fetched { files, secrets })
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        let launcher = Arc::clone(self);
+        let done = tokio::task::spawn_blocking(move || work(&launcher)).await;
+        done.map_err(|error| error.to_string())?
     }
 
-    /// Makes the directory of a task that was ordered then, lays the files and the volumes, makes
-    /// the cgroups, and writes the specification, last.
+    /// Creates the empty directory of a task.
+    pub(crate) async fn create_directory(self: &Arc<Self>, task: TaskId) -> Result<(), String> {
+        let _turn = self.turn.acquire().await;
+        self.blocking(move |this| create_directory(&this.layout.task(task)))
+            .await
+    }
+
+    /// Makes the cgroups of a task that was ordered then, has its driver lay it out, and writes the
+    /// specification, last.
     ///
     /// # Errors
     /// A sentence for people; nothing of the task is left then but its directory.
@@ -189,85 +132,94 @@ impl Launcher {
         order: TaskOrder,
         ordered_at: Moment,
         plan: Arc<LaunchPlan>,
-        fetched: Fetched,
+        mut fetched: Vec<Fetched>,
+        group_volumes: Vec<VolumeOrder>,
     ) -> Result<Groups, String> {
-        let _turn = self
-            .turn
-            .acquire()
-            .await
-            .map_err(|error| error.to_string())?;
-        let launcher = Arc::clone(self);
-        let write = move || launcher.write(order, ordered_at, &plan, fetched);
-        tokio::task::spawn_blocking(write)
-            .await
-            .map_err(|error| error.to_string())?
+        let _turn = self.turn.acquire().await;
+        self.blocking(move |this| {
+            let groups = this.isolation.create(order.task, plan.cpus, plan.memory);
+            let mut groups = groups.map_err(|error| format!("its cgroups: {error}"))?;
+            let written = this.write(
+                &order,
+                ordered_at,
+                &plan,
+                &mut fetched,
+                &group_volumes,
+                &mut groups,
+            );
+            if written.is_err() {
+                groups.remove();
+                this.release(order.task);
+            }
+            written.map(|()| groups)
+        })
+        .await
     }
 
     fn write(
         &self,
-        order: TaskOrder,
+        order: &TaskOrder,
         ordered_at: Moment,
         plan: &LaunchPlan,
-        fetched: Fetched,
-    ) -> Result<Groups, String> {
-        let task = order.task;
-        let directory = self.layout.task(task);
-        let say = |what: &'static str| move |error: std::io::Error| format!("{what}: {error}");
-        if directory.join(RUNNING).exists() || directory.join(EXITED).exists() {
-            return Err("it was started before, and is not started again".to_owned());
-        }
-        // What stands there without these never ran: an agent ended while it prepared it.
-        if directory.exists() {
-            fs::remove_dir_all(&directory).map_err(say("the task's directory"))?;
-        }
-        for path in [&directory, &directory.join(LOGS), &directory.join(WORK)] {
-            let made = fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(path);
-            made.map_err(say("the task's directory"))?;
-        }
-        let work = directory.join(WORK);
-        for (path, mut content) in fetched.files {
-            crate::files::lay_file(&work, &path, &mut content)
-                .map_err(|error| format!("the file '{path}': {error}"))?;
-        }
-        let bindings = self
-            .volumes
-            .lay(&work, &plan.volumes, self.isolation.binds)?;
-        if plan.directory != "." {
-            let directory = through(&bindings, &work.join(&plan.directory));
-            fs::create_dir_all(directory).map_err(say("the workdir"))?;
-        }
-        let mut groups = self
-            .isolation
-            .create(task, plan.cpus, plan.memory)
-            .map_err(say("its cgroups"))?;
-        groups.bindings = bindings;
+        fetched: &mut [Fetched],
+        group_volumes: &[VolumeOrder],
+        groups: &mut Groups,
+    ) -> Result<(), String> {
+        let task = Preparation {
+            launcher: self,
+            order,
+            plan,
+            fetched,
+            group_volumes,
+            groups,
+        };
+        let mut prepared = self.drivers.of(order).prepare(task)?;
+        let mut init: Vec<_> = fetched
+            .iter_mut()
+            .map(|it| std::mem::take(&mut it.secrets))
+            .collect();
+        let mut secrets = init.pop().unwrap_or_default();
+        secrets.init = init;
+        let main = prepared
+            .programs
+            .pop()
+            .ok_or("its driver prepared no program")?;
+        let steps = order.template.init.iter().zip(prepared.programs);
         let spec = SpecRecord {
             version: RECORD_VERSION,
-            launch: ShimLaunch {
-                program: plan.program.clone(),
-                arguments: plan.arguments.clone(),
-                environment: plan.environment.clone(),
-                directory: plan.directory.clone(),
+            launch: Spec {
+                main,
+                init: steps
+                    .map(|(step, run)| InitStep {
+                        name: step.name.clone(),
+                        run,
+                    })
+                    .collect(),
                 groups: groups.clone(),
                 logs: self.logs,
                 ports: Some(self.ports.clone()),
-                ordered_at: Some(ordered_at),
-                has_secrets: !fetched.secrets.is_empty(),
-                installed: self.programs.installed(&work, plan),
+                ordered_at: Some(ordered_at.0),
+                has_secrets: !secrets.is_empty(),
+                installed: prepared.installed,
+                supervision: shim_binary::supervision(order),
+                kelson: Some(shim_binary::agent_binary()),
+                namespaces: prepared.namespaces,
+                awaits_publishing: prepared.network.is_some() && !order.ports.is_empty(),
             },
-            order,
+            network: prepared.network,
+            order: order.clone(),
         };
-        if let Err(error) = replace_record(&directory, SPEC, &spec) {
-            groups.remove();
-            return Err(error.to_string());
-        }
+        replace_record(&self.layout.task(order.task), SPEC, &spec)
+            .map_err(|error| error.to_string())?;
         if spec.launch.has_secrets {
-            self.secrets.keep(task, fetched.secrets);
+            self.secrets.keep(order.task, secrets);
         }
-        Ok(groups)
+        Ok(())
+    }
+
+    /// Frees what the drivers have for a task. Blocks.
+    fn release(&self, task: TaskId) {
+        self.drivers.all().for_each(|driver| driver.release(task));
     }
 
     /// Starts the shim when it is its turn, and reports what it says and how it ends; comes back
@@ -277,12 +229,11 @@ impl Launcher {
         task: TaskId,
         events: &mpsc::Sender<(TaskId, Input)>,
     ) {
-        let directory = self.layout.task(task);
         // Held until the shim has said something: as many as there are turns start at a time, and
         // the others wait.
-        let turn = self.turn.acquire().await;
-        let mut child = match self.spawn_shim(&directory, self.secrets.take(task)) {
-            Ok(child) => child,
+        let mut turn = self.turn.acquire().await.ok();
+        let (mut child, mut channel) = match self.spawn_shim(task) {
+            Ok(spawned) => spawned,
             Err(error) => {
                 let reason = format!("its shim could not be started: {error}");
                 let _ = events.send((task, not_held(reason))).await;
@@ -297,15 +248,28 @@ impl Launcher {
                 tracing::warn!(%task, %error, "cannot move the shim into the task unit");
             }
         }
-        if let Some(stdout) = child.stdout.take() {
-            let mut line = String::new();
-            // One short line, or the end of the pipe.
-            let _ = BufReader::new(stdout).read_line(&mut line).await;
-            if let Some(started) = parse_running(&line) {
+        let (reader, mut writer) = channel.split();
+        let mut lines = BufReader::new(reader).lines();
+        while let Ok(Some(line)) = lines.next_line().await {
+            if line == "claimed" {
+                let publish =
+                    move |this: &Self| this.drivers.all().try_for_each(|it| it.publish(task));
+                let error = self.blocking(publish).await.err().unwrap_or_default();
+                // These fail only if the shim is gone.
+                let _ = writer.write_all(error.as_bytes()).await;
+                let _ = writer.shutdown().await;
+            } else if let Some(step) = line.strip_prefix("init ") {
+                drop(turn.take());
+                let _ = events
+                    .send((task, Input::Initializing(step.to_owned())))
+                    .await;
+            } else if let Some(started) = parse_running(&line) {
                 let _ = events.send((task, started)).await;
+                break;
             }
         }
-        drop(turn);
+        drop(lines);
+        drop((turn, channel));
         let _ = child.wait().await;
         self.report_end(task, events).await;
     }
@@ -321,7 +285,33 @@ impl Launcher {
         if matches!(said, Input::SupervisorDied { .. }) {
             self.end_for_good(task).await;
         }
+        let launcher = Arc::clone(self);
+        let _ = tokio::task::spawn_blocking(move || launcher.release(task)).await;
         let _ = events.send((task, said)).await;
+    }
+
+    /// Reports the progress of an adopted shim through its init steps, until the main program
+    /// starts or the shim is gone. Its channel ended with the earlier agent.
+    pub(crate) async fn follow_init(
+        &self,
+        task: TaskId,
+        steps: &[InitStep],
+        events: &mpsc::Sender<(TaskId, Input)>,
+    ) {
+        let directory = self.layout.task(task);
+        while let Ok(Some(running)) = read_record::<RunningRecord>(&directory, RUNNING)
+            && proc::is_there(running.shim)
+        {
+            let Some(step) = running.step.and_then(|step| steps.get(step)) else {
+                let (pid, at) = (running.task.pid, WallTime(running.started_at_ms));
+                let _ = events.send((task, Input::Started { pid, at })).await;
+                return;
+            };
+            let _ = events
+                .send((task, Input::Initializing(step.name.clone())))
+                .await;
+            tokio::time::sleep(INIT_POLL).await;
+        }
     }
 
     /// Comes back when nothing runs of a task any more: nothing that may live is reported as
@@ -343,26 +333,26 @@ impl Launcher {
         Carriers::of(&self.layout, &self.isolation, task)
     }
 
-    fn spawn_shim(
-        &self,
-        directory: &Path,
-        secrets: Option<Bundle>,
-    ) -> std::io::Result<tokio::process::Child> {
-        let input = secrets.map(Bundle::into_input).transpose()?;
+    fn spawn_shim(&self, task: TaskId) -> std::io::Result<(tokio::process::Child, UnixStream)> {
+        let directory = self.layout.task(task);
+        let input = self
+            .secrets
+            .take(task)
+            .map(Bundle::into_input)
+            .transpose()?;
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
             .mode(0o600)
             .open(directory.join(LOGS).join(SHIM_LOG))?;
-        tokio::process::Command::new(&self.shim_exe)
-            .arg("shim")
-            .arg(directory)
-            .env_clear()
-            .stdin(input.map_or_else(Stdio::null, Stdio::from))
-            .stdout(Stdio::piped())
-            .stderr(Stdio::from(log))
-            .kill_on_drop(false)
-            .spawn()
+        let mut command = shim_binary::command_of(&self.shim_exe, "shim");
+        command.arg(directory).stderr(log);
+        command.stdin(input.map_or_else(Stdio::null, Stdio::from));
+        let handles: Vec<_> = self.drivers.all().flat_map(|it| it.handles(task)).collect();
+        shim_binary::spawn(
+            command,
+            &handles.iter().map(AsFd::as_fd).collect::<Vec<_>>(),
+        )
     }
 
     /// Deletes what is left of a task, its cgroups included. Blocks.
@@ -372,10 +362,11 @@ impl Launcher {
         let carriers = self.carriers(task);
         carriers.end_groups();
         carriers.remove_groups();
+        self.release(task);
         let spec = read_record::<SpecRecord>(&directory, SPEC).ok().flatten();
         let order = spec.map(|spec| spec.order);
         self.ended.keep(&directory, task, order.as_ref());
-        if let Err(error) = fs::remove_dir_all(&directory)
+        if let Err(error) = remove_tree(&directory)
             && error.kind() != std::io::ErrorKind::NotFound
         {
             tracing::warn!(%task, %error, "the directory of a task could not be deleted");
@@ -383,13 +374,22 @@ impl Launcher {
     }
 }
 
-/// Where a path leads once the bindings hold.
-fn through(bindings: &[Binding], path: &Path) -> PathBuf {
-    let mut inside = bindings.iter().filter_map(|binding| {
-        let rest = path.strip_prefix(&binding.at).ok()?;
-        Some(binding.directory.join(rest))
-    });
-    inside.next().unwrap_or_else(|| path.to_owned())
+fn create_directory(directory: &Path) -> Result<(), String> {
+    let failed = |error| format!("the task's directory: {error}");
+    if directory.join(RUNNING).exists() || directory.join(EXITED).exists() {
+        return Err("it was started before, and is not started again".to_owned());
+    }
+    // What stands there without these never ran: an agent ended while it prepared it.
+    if directory.exists() {
+        remove_tree(directory).map_err(failed)?;
+    }
+    let create = |name| {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(directory.join(name))
+    };
+    create(LOGS).and_then(|()| create(WORK)).map_err(failed)
 }
 
 fn parse_running(line: &str) -> Option<Input> {
@@ -413,6 +413,7 @@ pub(crate) fn ending(directory: &Path) -> Input {
             is_fenced: record.is_fenced,
             not_started: record.not_started,
             taken_ports: record.taken_ports,
+            step: record.step,
         }),
         Ok(None) if !directory.join(RUNNING).exists() => not_held(last_words(directory)),
         Ok(None) => Input::SupervisorDied {

@@ -6,9 +6,6 @@ use kelson_model::id::TaskId;
 
 use crate::record::{LOGS, WORK};
 
-/// The data directory, as it is seen from the directory of a task.
-pub(crate) const ROOT_OF_TASK: &str = "../..";
-
 /// The data directory of one agent; absolute, since shims work elsewhere.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
@@ -43,6 +40,20 @@ impl Layout {
     /// Where tasks have the sockets to their schedulers, and what they have said.
     pub(crate) fn words(&self) -> PathBuf {
         self.root.join("words")
+    }
+
+    /// The directory with nothing but the socket of a task, if the task needs one.
+    pub(crate) fn socket_directory(&self, task: TaskId) -> PathBuf {
+        self.words().join(task.to_string())
+    }
+
+    pub(crate) fn images(&self) -> PathBuf {
+        self.root.join("images")
+    }
+
+    /// Holds the sockets of slirp4netns. It exists once a container has had a private network.
+    pub(crate) fn network(&self) -> PathBuf {
+        self.root.join("network")
     }
 
     pub(crate) fn volumes(&self) -> PathBuf {

@@ -8,7 +8,7 @@
 //! time, is renewed on a full disk too, and never tells of a lease that was not given: where it is
 //! late it ends too early. Without a file there has been no lease. After a while without one, the
 //! next says since when it lasts: what was ordered before may run elsewhere by then. Shims read it
-//! (`shim/fence.rs`).
+//! (`shim/src/fence.rs`).
 //! *Assumes*: clocks of machines run at the same rate within a tenth. *Caveats*: the moment is one
 //! of the boot clock (`CLOCK_BOOTTIME`), which goes on while the machine sleeps, and means nothing
 //! after another start of the machine (`bootId`). A virtual machine that is frozen from outside
@@ -19,33 +19,17 @@ use std::path::{Path, PathBuf};
 
 use kelson_agent_core::Moment;
 use kelson_model::quantity::Millis;
-use serde::{Deserialize, Serialize};
+use kelson_shim::lease::{LEASE, LeaseRecord};
 use tokio::sync::watch;
 
 use crate::clock;
-use crate::proc::boot_id;
-use crate::record::{RECORD_VERSION, RecordError, read_record, replace_record};
+use crate::record::{RECORD_VERSION, RecordError, replace_record};
+use kelson_shim::proc::boot_id;
 
-/// Where the end of the lease is kept, below the data directory.
-pub(crate) const LEASE: &str = "lease.json";
 /// Heartbeats in a lease.
 const BEATS: u64 = 4;
 /// Heartbeats that may be without an answer; of older ones none is waited for.
 const OPEN: usize = 16;
-
-/// `lease.json`. The shims of an earlier agent read it too, and pass over what they do not know.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct LeaseRecord {
-    pub(crate) version: u32,
-    /// The start of the machine that the moments belong to.
-    pub(crate) boot_id: String,
-    /// On the boot clock; absent: an earlier agent, which did not say.
-    #[serde(default)]
-    pub(crate) since_ms: u64,
-    /// On the boot clock.
-    pub(crate) ends_at_ms: u64,
-}
 
 /// A lease, on the boot clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -171,8 +155,7 @@ fn write_lease(root: &Path, lease: Lease) -> Result<(), RecordError> {
 /// The lease that is kept in a data directory, whether it has ended or not; `None` where there is
 /// none that was given since the start of the machine, or it cannot be read.
 pub(crate) fn read_lease(root: &Path) -> Option<Lease> {
-    let record = read_record::<LeaseRecord>(root, LEASE).ok()??;
-    (record.boot_id == boot_id()).then_some(Lease {
+    LeaseRecord::read(root).map(|record| Lease {
         since: Moment(record.since_ms),
         end: Moment(record.ends_at_ms),
     })

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use crate::layout::Layout;
-use crate::proc;
 use crate::record::{EXITED, RUNNING, RunningRecord, SPEC, SpecRecord, read_record};
 use crate::volumes::Volumes;
+use kelson_shim::proc;
 
 /// The tasks of an agent's data directory that run although there is no agent, for people:
 /// `web.0 (tsk_7)`.

@@ -1,4 +1,4 @@
-//! The agent's shell: supervisor, process driver, shim, isolation, connection.
+//! The agent's shell: supervisor, drivers, isolation, connection.
 //!
 //! This room does what the core decides: it lays out task directories, starts shims, watches them,
 //! probes, reads logs, and keeps the session with the kernel. It never decides what should run.
@@ -10,15 +10,16 @@
 //! cgroups.json          below which cgroups it places its tasks, and has placed them
 //! blobs/                contents of files, by digest
 //! tasks/tsk_7/          spec.json, running.json, notes.json, exited.json, control, logs/, work/
+//! images/               layers and artifacts
+//! network/              the API sockets of slirp4netns
 //! words/tsk_7.json      what a task has said to its scheduler, beside the socket to that
 //! ended/tsk_3/          the output of an ended task
 //! volumes/vol_4/        volume.json, data/: what a slot keeps when its task ends
 //! ```
 //!
-//! Read `supervisor.rs` first (one loop owns all tasks), then `shim/mod.rs` (what holds a task),
-//! `recovery.rs` (how a new agent takes over) and `isolation/mod.rs` (cgroups). The entry points
-//! are [`Agent`] and [`run_agent`], and [`run_shim`], [`run_gate`] and [`run_check`] for the modes
-//! of the same executable that hold a task.
+//! Read `supervisor.rs` first (one loop owns all tasks), then `driver/` (how a task is laid out),
+//! the crate `kelson-shim` (what holds a task), `recovery.rs` (how a new agent takes over) and
+//! `isolation/mod.rs` (cgroups). The entry points are [`Agent`] and [`run_agent`].
 
 mod agent;
 mod blob;
@@ -28,8 +29,9 @@ mod clock;
 mod config;
 mod connection;
 mod drift;
+mod driver;
 mod ended;
-mod files;
+mod fetch;
 mod gpus;
 mod identity;
 mod isolation;
@@ -40,13 +42,11 @@ mod lease;
 mod left;
 mod machine;
 mod migration;
-mod ports;
-mod proc;
 mod record;
 mod recovery;
 mod reset;
 mod secrets;
-mod shim;
+mod shim_binary;
 mod started;
 mod strangers;
 mod supervisor;
@@ -57,10 +57,13 @@ pub use agent::{Agent, run_agent};
 pub use capacity::host_name;
 pub use check::probe_once;
 pub use config::{AgentConfig, AgentError, ShutdownMode};
+pub use driver::{ContainerSettings, remove_tree};
 pub use ended::KeptOutputs;
 pub use identity::{directory_name, keep_id, take_over};
+pub use kelson_agent_network::Subnet;
+pub use kelson_shim::keep_descriptors;
 pub use left::{kept_volumes, still_running};
 pub use record::LogLimit;
 pub use recovery::address_of_tasks;
 pub use reset::end_everything;
-pub use shim::{keep_descriptors, run_check, run_gate, run_shim};
+pub use shim_binary::run_shim_mode;

@@ -25,11 +25,11 @@ use rustix::fs::{FlockOperation, flock};
 use crate::isolation::Groups;
 use crate::launch::{AdoptedShim, Launcher, ending};
 use crate::migration::migrate;
-use crate::proc;
 use crate::record::{
-    EXITED, LOCK, RUNNING, RecordError, RunningRecord, SPEC, ShimLaunch, SpecRecord, read_notes,
+    EXITED, LOCK, RUNNING, RecordError, RunningRecord, SPEC, Spec, SpecRecord, read_notes,
     read_record, read_stop,
 };
+use kelson_shim::proc;
 
 /// How long a shim that has just been started may take to write its record.
 const SHIM_DEADLINE: Duration = Duration::from_secs(10);
@@ -38,7 +38,12 @@ const SHIM_DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) enum Found {
     /// Its shim lives.
-    Running { shim: AdoptedShim, adopted: Adopted },
+    Running {
+        shim: AdoptedShim,
+        adopted: Adopted,
+        /// The init step that runs.
+        step: Option<usize>,
+    },
     /// It has ended, and was asked to before if there is a note of that.
     Over { what: Input, stop: Option<StopNote> },
     /// Nobody holds it; this is to be said once nothing of it lives.
@@ -52,7 +57,7 @@ pub(crate) struct Recovered {
     /// Absent: it cannot be read.
     pub(crate) order: Option<TaskOrder>,
     /// What its shim was told; absent with the order.
-    pub(crate) launch: Option<ShimLaunch>,
+    pub(crate) launch: Option<Spec>,
     pub(crate) groups: Groups,
     pub(crate) found: Found,
 }
@@ -72,7 +77,7 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
     let tasks = launcher.layout.tasks();
     fs::create_dir_all(&tasks)?;
     let boot_id = proc::boot_id();
-    let mut out = Vec::new();
+    let (mut out, mut running) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(&tasks)? {
         let entry = entry?;
         let Some(task) = entry
@@ -90,6 +95,9 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
                         && let Err(error) = migrate(&launcher.isolation, &directory, &mut spec)
                     {
                         tracing::warn!(%task, %error, "cannot move the task into the task unit; restart the task");
+                    }
+                    if matches!(found, Found::Running { .. }) {
+                        running.push(spec.clone());
                     }
                     out.push(Recovered {
                         task,
@@ -126,6 +134,7 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
     if swept > 0 {
         tracing::info!(swept, "killed cgroups that belong to no task");
     }
+    launcher.drivers.all().for_each(|it| it.adopt(&running));
     launcher.isolation.vacate_service();
     Ok(out)
 }
@@ -196,6 +205,7 @@ fn judge(directory: &Path, boot_id: &str, record: &RunningRecord) -> Found {
     match AdoptedShim::pin(record.shim) {
         Some(shim) => Found::Running {
             shim,
+            step: record.step,
             adopted: Adopted {
                 pid: record.task.pid,
                 at: WallTime(record.started_at_ms),

@@ -6,6 +6,7 @@ use std::path::Path;
 use kelson_model::id::TaskId;
 
 use crate::config::AgentError;
+use crate::driver::remove_firewall;
 use crate::identity::lock_directory;
 use crate::isolation::Isolation;
 use crate::kill::{Carriers, shims};
@@ -39,6 +40,7 @@ pub fn end_everything(data_dir: &Path) -> Result<(), AgentError> {
     }
     isolation.sweep(|_| false);
     isolation.remove();
+    remove_firewall(&layout);
     if left.is_empty() {
         return Ok(());
     }

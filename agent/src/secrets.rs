@@ -2,7 +2,7 @@
 //!
 //! *Flow:* they are asked for when the task is prepared, for a key that this process has made. They
 //! wait here until the shim is started, which gets them as its standard input; see
-//! `shim/secrets.rs`. *Guarantees:* no value is written to a disk, or is part of an error.
+//! `shim/src/secrets.rs`. *Guarantees:* no value is written to a disk, or is part of an error.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -20,7 +20,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::connection::Backoff;
-use crate::shim::Bundle;
+use kelson_shim::Bundle;
 
 /// A secret that cannot be had for this long is given up.
 const DEADLINE: Duration = Duration::from_secs(60);

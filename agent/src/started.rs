@@ -9,15 +9,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use kelson_agent_core::{FileContent, LaunchPlan};
+use kelson_agent_core::{FileContent, StepPlan};
 use kelson_model::drift::OF_PROGRAM;
 use kelson_model::id::{Digest, Digester};
 use kelson_model::text;
+use kelson_shim::spec::Program;
 use rustix::fs::{Access, Mode, OFlags, access, open};
 use serde_json::Value;
 
 use crate::isolation::Difference;
-use crate::record::{Installed, SPEC, ShimLaunch, SpecRecord, WORK, read_record};
+use crate::record::{Installed, SPEC, SpecRecord, WORK, read_record};
 
 /// Most variables that are told of one task.
 const TOLD: usize = 8;
@@ -55,7 +56,7 @@ pub(crate) struct Programs(Mutex<BTreeMap<PathBuf, Arc<Remembered>>>);
 
 impl Programs {
     /// What the gate will find for a task with this work directory, if that is outside it. Blocks.
-    pub(crate) fn installed(&self, work: &Path, plan: &LaunchPlan) -> Option<Installed> {
+    pub(crate) fn installed(&self, work: &Path, plan: &StepPlan) -> Option<Installed> {
         // An upgrade of the cluster replaces it under running tasks.
         if plan.program == "kelson" {
             return None;
@@ -69,7 +70,7 @@ impl Programs {
         let mut paths = folders.map(|folder| here.join(folder).join(&plan.program));
         let path = paths.find(|it| it.is_file() && access(it.as_path(), Access::EXEC_OK).is_ok());
         let path = path.filter(|it| !it.starts_with(work))?;
-        let digest = self.digest(&path)?;
+        let digest = self.digest(&path)?.to_string();
         Some(Installed { path, digest })
     }
 
@@ -104,11 +105,11 @@ impl Started {
     /// Of a task with this directory; `launch`: what an earlier agent has had started.
     pub(crate) fn new(
         directory: PathBuf,
-        plan: &LaunchPlan,
-        launch: Option<&ShimLaunch>,
+        plan: &StepPlan,
+        launch: Option<&Program>,
         programs: &Arc<Programs>,
     ) -> Self {
-        let is_found = plan.program.contains('/');
+        let is_found = plan.program.contains('/') && plan.run.image.is_none();
         let program = Path::new(".").join(&plan.directory).join(&plan.program);
         let mut files = plan.files.iter().filter(|it| is_found && !it.is_template);
         let file = files.find(|file| Path::new(".").join(&file.path) == program);
@@ -147,7 +148,7 @@ impl Started {
         let Installed { path, digest } = self.installed.get()?.as_ref()?;
         // Of one that is there and cannot be read, nothing is known.
         let live = match path.try_exists().ok()? {
-            true => Some(self.programs.digest(path)?),
+            true => Some(self.programs.digest(path)?.to_string()),
             false => None,
         };
         // It may have been replaced between the specification and the start.
@@ -158,8 +159,8 @@ impl Started {
         };
         (live.as_ref() != Some(digest) && !pid.is_some_and(is_running)).then(|| Difference {
             field: format!("{OF_PROGRAM}command"),
-            desired: digest.to_string().into(),
-            live: live.map(|digest| digest.to_string()).into(),
+            desired: digest.as_str().into(),
+            live: live.into(),
         })
     }
 
@@ -174,7 +175,8 @@ impl Started {
         if way.all(is_as_laid) {
             return None;
         }
-        let live = self.read.digest(&file);
+        let real = fs::canonicalize(directory).ok()?.join(WORK).join(path);
+        let live = self.read.digest(&real);
         (live.as_ref() != Some(wanted)).then(|| Difference {
             field: format!("{OF_PROGRAM}files/{path}"),
             desired: wanted.to_string().into(),
@@ -185,7 +187,7 @@ impl Started {
 
 /// `PATH` is that of whoever starts an agent, and which variables begin with `KELSON_` depends on
 /// its version.
-fn otherwise(plan: &LaunchPlan, launch: &ShimLaunch) -> Vec<Difference> {
+fn otherwise(plan: &StepPlan, launch: &Program) -> Vec<Difference> {
     let shown = |it: Option<&String>| Value::from(it.map(|it| text::message(it)));
     let told = |field: &str, desired: Option<&String>, live: Option<&String>| Difference {
         field: format!("{OF_PROGRAM}{field}"),
@@ -214,12 +216,16 @@ fn stamp(path: &Path) -> Option<Stamp> {
     })
 }
 
-/// `None`: it is no file that can be read.
+/// `None`: it is no file that can be read, or the path is not canonical.
 fn digest_of(path: &Path) -> Option<Digest> {
     // A pipe in its place would be waited for, and a link does not change with what it leads to.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let file = fs::File::from(open(path, flags, Mode::empty()).ok()?);
     file.metadata().ok().filter(fs::Metadata::is_file)?;
+    // A task could link a parent directory to files that only the agent may read.
+    fs::read_link(kelson_shim::proc::path_of_open(&file))
+        .ok()
+        .filter(|it| it == path)?;
     let mut file = file.take(MAX_PROGRAM);
     let (mut digester, mut piece) = (Digester::default(), vec![0; 64 << 10]);
     loop {
@@ -268,7 +274,7 @@ mod tests {
         let at = |path: &str| folder.path().join(path);
         let installed = Installed {
             path: at("app"),
-            digest: Digest::of(b"one"),
+            digest: Digest::of(b"one").to_string(),
         };
         let started = Started {
             installed: OnceLock::from(Some(installed)),

@@ -10,6 +10,7 @@
 
 mod duplicates;
 mod effects;
+mod groups;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +34,7 @@ use crate::config::ShutdownMode;
 use crate::drift::{DriftBook, Seen};
 use crate::isolation::Groups;
 use crate::launch::{Launcher, not_laid};
-use crate::record::ShimLaunch;
+use crate::record::Spec;
 use crate::recovery::{Found, Recovered};
 use crate::started::Started;
 use crate::strangers::Strangers;
@@ -105,7 +106,7 @@ pub(crate) struct Supervisor {
     tasks: BTreeMap<TaskId, Held>,
     drift: DriftBook,
     strangers: Strangers,
-    /// Tasks that wait for an unmanaged task in their slot, and when they were assigned.
+    /// Tasks that wait for their slot or their group, and when they were assigned.
     deferred: BTreeMap<TaskId, Moment>,
     volumes: VolumeBook,
     words: Words,
@@ -134,11 +135,7 @@ impl Supervisor {
     ) -> (Self, mpsc::Sender<Notice>) {
         let (inputs, incoming_inputs) = mpsc::channel(1024);
         let (notices, incoming_notices) = mpsc::channel(1024);
-        let prober = Prober::new(
-            launcher.layout.clone(),
-            host.clone(),
-            launcher.shim_exe.clone(),
-        );
+        let prober = Prober::new(launcher.layout.clone(), host.clone());
         let strangers = Strangers::load(launcher.layout.root());
         let words = Words::load(&launcher.layout, notices.clone());
         let default_path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -147,7 +144,7 @@ impl Supervisor {
             launcher,
             host,
             path: std::env::var("PATH").unwrap_or_else(|_| default_path.to_owned()),
-            boot_id: crate::proc::boot_id(),
+            boot_id: kelson_shim::proc::boot_id(),
             assignments: Assignments::new(),
             queue: UpdateQueue::new(incarnation),
             tasks: BTreeMap::new(),
@@ -185,14 +182,35 @@ impl Supervisor {
             };
             let (launcher, events) = (Arc::clone(&self.launcher), self.inputs.clone());
             let (machine, effects) = match one.found {
-                Found::Running { shim, adopted } => {
+                Found::Running {
+                    shim,
+                    adopted,
+                    step,
+                } => {
                     tracing::info!(%task, pid = adopted.pid, "adopted a running task");
-                    self.words.open(task);
+                    one.order.iter().for_each(|order| self.words.open(order));
+                    let steps = one
+                        .launch
+                        .as_ref()
+                        .map(|it| it.init.clone())
+                        .unwrap_or_default();
+                    let name = step.and_then(|step| Some(steps.get(step)?.name.clone()));
                     self.work.spawn(async move {
+                        if step.is_some() {
+                            launcher.follow_init(task, &steps, &events).await;
+                        }
                         shim.ended().await;
                         launcher.report_end(task, &events).await;
                     });
-                    Task::adopt_running(task, settings, adopted, now)
+                    match name {
+                        Some(name) => Task::adopt_initializing(
+                            task,
+                            settings,
+                            name,
+                            adopted.note.and_then(|it| it.stop),
+                        ),
+                        None => Task::adopt_running(task, settings, adopted, now),
+                    }
                 }
                 Found::Over { what, stop } => Task::adopt_ended(task, settings, what, stop, now),
                 Found::Unheld { reason, cause } => {
@@ -225,7 +243,7 @@ impl Supervisor {
 
     fn plan(&self, order: &TaskOrder) -> Result<Arc<LaunchPlan>, String> {
         let home = self.launcher.layout.work(order.task);
-        let socket = self.words.socket(order.task);
+        let socket = self.words.socket(order);
         let planned = order.plan_launch(
             &self.host,
             &home.to_string_lossy(),
@@ -239,9 +257,10 @@ impl Supervisor {
         &self,
         task: TaskId,
         plan: Option<&LaunchPlan>,
-        launch: Option<&ShimLaunch>,
+        launch: Option<&Spec>,
     ) -> Arc<Started> {
         let (layout, programs) = (&self.launcher.layout, &self.launcher.programs);
+        let (plan, launch) = (plan.map(|it| &it.main), launch.map(|it| &it.main));
         let of = |plan| Started::new(layout.task(task), plan, launch, programs);
         Arc::new(plan.map(of).unwrap_or_default())
     }
@@ -266,6 +285,7 @@ impl Supervisor {
         let parts = [
             Some(self.isolation.as_str()).filter(|line| !line.is_empty()),
             disk,
+            self.launcher.drivers.of(order).unenforced(),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
     }
@@ -374,7 +394,6 @@ impl Supervisor {
                 if let Some(entry) = self.tasks.get_mut(&task) {
                     entry.groups = groups;
                 }
-                self.input(task, Input::Prepared);
             }
             Notice::Drift(seen) => {
                 self.is_comparing = false;
@@ -496,7 +515,7 @@ impl Supervisor {
         let settings = self.settings(&order, planned.as_ref().ok());
         let (machine, effects) = match &planned {
             Ok(_) => {
-                self.words.open(task);
+                self.words.open(&order);
                 Task::new(task, settings)
             }
             Err(reason) => Task::adopt_over(task, settings, not_laid(reason.clone()), now),

@@ -146,7 +146,7 @@ impl Volumes {
         let mut bindings = Vec::new();
         for PlannedVolume { order, path } in volumes {
             let its = format!("its volume {} ({})", order.label.id, order.label.name);
-            let directory = self.open(order).map_err(|error| format!("{its} {error}"))?;
+            let directory = self.directory(order)?;
             let at = work.join(path);
             let laid = if binds {
                 make_directory(&at)
@@ -163,6 +163,12 @@ impl Volumes {
     }
 
     /// Gives the directory of a volume, which is made where it is new.
+    pub(crate) fn directory(&self, order: &VolumeOrder) -> Result<PathBuf, String> {
+        let VolumeLabel { id, name, .. } = &order.label;
+        self.open(order)
+            .map_err(|error| format!("its volume {id} ({name}) {error}"))
+    }
+
     fn open(&self, VolumeOrder { label, is_new }: &VolumeOrder) -> Result<PathBuf, String> {
         let say = |error: &dyn Display| format!("cannot be used: {error}");
         let place = self.place(label.id);
@@ -258,7 +264,7 @@ impl Volumes {
     pub(crate) fn clear(&self) {
         let names = self.names().unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with(GIVEN_UP)) {
-            if let Err(error) = fs::remove_dir_all(self.root.join(name)) {
+            if let Err(error) = crate::driver::remove_tree(&self.root.join(name)) {
                 tracing::warn!(name, %error, "a volume that was given up is still there");
             }
         }

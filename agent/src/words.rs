@@ -10,12 +10,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kelson_agent_core::Mailbox;
+use kelson_agent_core::{Mailbox, SOCKET_NAME, TaskOrder};
 use kelson_model::id::TaskId;
 use kelson_proto::v1;
 use serde::{Deserialize, Serialize};
@@ -90,6 +90,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// A socket in a directory of its own is open to any user for whom that is mounted. The directory
+/// outlives the agent, so that the mount shows the next agent's socket.
+fn bind(path: &Path, has_directory: bool) -> std::io::Result<UnixListener> {
+    let Some(directory) = path.parent().filter(|_| has_directory) else {
+        return UnixListener::bind(path);
+    };
+    fs::create_dir_all(directory)?;
+    fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(0o666))?;
+    Ok(listener)
+}
+
 fn record_name(task: TaskId) -> String {
     format!("{task}.json")
 }
@@ -123,8 +136,15 @@ impl Words {
     }
 
     /// Where a task finds its socket; `None`: the path would be too long.
-    pub(crate) fn socket(&self, task: TaskId) -> Option<PathBuf> {
-        let path = self.directory.join(format!("{task}.sock"));
+    pub(crate) fn socket(&self, order: &TaskOrder) -> Option<PathBuf> {
+        let separator = if order.has_socket_directory() {
+            '/'
+        } else {
+            '.'
+        };
+        let path = self
+            .directory
+            .join(format!("{}{separator}{SOCKET_NAME}", order.task));
         (path.as_os_str().as_bytes().len() <= MOST_PATH).then_some(path)
     }
 
@@ -136,14 +156,15 @@ impl Words {
     }
 
     /// Listens for a task that is about to run, or runs.
-    pub(crate) fn open(&mut self, task: TaskId) {
-        let Some(path) = self.socket(task) else {
+    pub(crate) fn open(&mut self, order: &TaskOrder) {
+        let task = order.task;
+        let Some(path) = self.socket(order) else {
             tracing::warn!(%task, "the data directory has too long a path for sockets");
             return;
         };
         // What an earlier run has left cannot be connected to.
         let _ = fs::remove_file(&path);
-        match UnixListener::bind(&path) {
+        match bind(&path, order.has_socket_directory()) {
             Ok(listener) => {
                 let notices = self.notices.clone();
                 let (desk, listening) = self.desk(task);
@@ -161,9 +182,9 @@ impl Words {
         if let Some((_, listening)) = self.desks.get_mut(&task) {
             *listening = JoinSet::new();
         }
-        if let Some(path) = self.socket(task) {
-            let _ = fs::remove_file(path);
-        }
+        let directory = self.directory.join(task.to_string());
+        let _ = fs::remove_file(directory.with_extension(SOCKET_NAME));
+        let _ = fs::remove_dir_all(directory);
         self.drop_said(task);
     }
 

@@ -260,13 +260,14 @@ async fn written_down(is_torn: bool) {
     // A shim that cannot run leaves a specification and nothing else, as a crash between the two
     // does.
     let mut config = support::config(directory.path(), &kernel);
-    config.shim_exe = directory.path().join("slow");
+    let shim = directory.path().join("slow");
+    config.shim_exe = Some(shim.clone());
     std::fs::write(
-        &config.shim_exe,
+        &shim,
         "#!/bin/sh\necho $$ > \"${0%/*}/slow-pid\"\nexec sleep 1000\n",
     )
     .unwrap();
-    std::fs::set_permissions(&config.shim_exe, std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::set_permissions(&shim, std::fs::Permissions::from_mode(0o755)).unwrap();
     config.use_cgroups = false;
     let first = kelson_agent::Agent::start(config).await.unwrap();
     kernel.wait_attached(1).await;

@@ -14,13 +14,14 @@ async fn its_last_words_are_the_reason_of_the_failure() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let mut config = config(directory.path(), &kernel);
     config.use_cgroups = false;
-    config.shim_exe = directory.path().join("broken");
+    let shim = directory.path().join("broken");
+    config.shim_exe = Some(shim.clone());
     std::fs::write(
-        &config.shim_exe,
+        &shim,
         "#!/bin/sh\necho 'shim: the disk is full' >&2\nexit 1\n",
     )
     .unwrap();
-    std::fs::set_permissions(&config.shim_exe, std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::set_permissions(&shim, std::fs::Permissions::from_mode(0o755)).unwrap();
     let agent = Agent::start(config).await.unwrap();
     kernel.wait_attached(1).await;
     kernel.run(1, &script("exit 0"));

@@ -6,6 +6,8 @@
 mod adoption;
 mod blobs;
 mod broken_shim;
+mod conformance;
+mod containers;
 mod crashes;
 mod devices;
 mod full_disk;
@@ -15,6 +17,8 @@ mod inheritance;
 mod lifecycle;
 mod limits;
 mod ports;
+mod requests;
+mod sandbox;
 mod session;
 mod stuck;
 mod support;

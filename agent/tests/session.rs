@@ -275,6 +275,7 @@ async fn output_is_read_whole_by_its_tail_and_followed_to_its_end() {
             cancel: false,
             window: 100,
             from_end: false,
+            filter: None,
         }));
     };
     ask(1, "stdout", 0, true);
@@ -325,6 +326,7 @@ fn read_all(request: u64, task: u64, window: u32) -> kernel_message::Message {
         cancel: false,
         window,
         from_end: false,
+        filter: None,
     })
 }
 
@@ -410,5 +412,53 @@ async fn a_reader_that_rotation_overtakes_sees_the_gap() {
         read.ends_with("rotated during the read]\neeeeffffg"),
         "{read}"
     );
+    agent.stop(ShutdownMode::StopTasks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filters_span_rotated_files_and_a_log_without_an_index_has_no_timestamps() {
+    let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
+    let mut config = config(directory.path(), &kernel);
+    config.logs.bytes = 5;
+    let agent = Agent::start(config).await.unwrap();
+    kernel.wait_attached(1).await;
+    kernel.run(
+        1,
+        &script("seq 9; printf 'one\\ntw'; sleep 0.05; printf 'o\\n\\nend'"),
+    );
+    kernel.wait_over(1).await;
+    let read = async |request, timestamps| {
+        kernel.send(kernel_message::Message::Log(LogRequest {
+            request,
+            task: 1,
+            stream: "stdout".to_owned(),
+            window: 100,
+            filter: Some(kelson_proto::v1::LogFilter {
+                lines: Some(3),
+                since_ms: None,
+                timestamps,
+            }),
+            ..LogRequest::default()
+        }));
+        let whole = |seen: &Seen| seen.logs.get(&request).filter(|log| log.1).cloned();
+        let (output, _, error) = kernel.wait("the log", whole).await;
+        String::from_utf8(output).unwrap() + &error
+    };
+    let stamped = read(1, true).await;
+    let lines: Vec<_> = stamped
+        .lines()
+        .map(|line| line.split_once("Z ").unwrap().1)
+        .collect();
+    assert_eq!(lines, ["two", "", "end"]);
+
+    let files = std::fs::read_dir(directory.path().join("tasks/tsk_1/logs")).unwrap();
+    let mut indexes: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+    indexes.retain(|path| path.extension().is_some_and(|it| it == "times"));
+    assert_eq!(indexes.len(), 3, "an index is deleted with its log file");
+    for index in indexes {
+        std::fs::remove_file(index).unwrap();
+    }
+    assert!(read(2, true).await.contains("has no timestamps"));
+    assert_eq!(read(3, false).await, "two\n\nend");
     agent.stop(ShutdownMode::StopTasks).await;
 }

@@ -11,7 +11,9 @@ use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::Amount;
 use serde::{Deserialize, Serialize};
 
+use super::container_flags::ContainerFlags;
 use super::ranges::{DEFAULT, parse_range};
+use super::registry_flags::RegistryFlags;
 use super::supplies::{parse_devices, parse_resource};
 use crate::exit::Failure;
 
@@ -55,6 +57,13 @@ pub(super) struct Settings {
     /// Maximum total size of finished tasks' logs [default: 256Mi]
     #[arg(long, value_name = "BYTES")]
     kept_output_bytes: Option<Bytes>,
+    #[command(flatten)]
+    containers: ContainerFlags,
+    #[command(flatten)]
+    registries: RegistryFlags,
+    /// Size above which unused images and artifacts are deleted [default: 1/5 of the file system]
+    #[arg(long, value_name = "BYTES")]
+    image_cache_size: Option<Bytes>,
 }
 
 fn parse_attribute(text: &str) -> Result<(String, String), String> {
@@ -99,6 +108,13 @@ impl Settings {
             attributes: or(self.attributes, saved.attributes),
             kept_outputs: self.kept_outputs.or(saved.kept_outputs),
             kept_output_bytes: self.kept_output_bytes.or(saved.kept_output_bytes),
+            containers: self.containers.or(saved.containers),
+            registries: RegistryFlags {
+                mirrors: or(self.registries.mirrors, saved.registries.mirrors),
+                insecure: or(self.registries.insecure, saved.registries.insecure),
+                ca_files: or(self.registries.ca_files, saved.registries.ca_files),
+            },
+            image_cache_size: self.image_cache_size.or(saved.image_cache_size),
         })
     }
 
@@ -129,6 +145,9 @@ impl Settings {
             .map_or_else(|| parse_range(DEFAULT), Ok)
             .map_err(Failure::usage)?;
         config.attributes = self.attributes.into_iter().collect();
+        config.images.registries = self.registries.client()?;
+        config.images.cache_size = self.image_cache_size.map(|it| it.0);
+        self.containers.apply(&mut config.containers)?;
         let kept = &mut config.kept_outputs;
         kept.tasks = self.kept_outputs.unwrap_or(kept.tasks);
         kept.bytes = self.kept_output_bytes.map_or(kept.bytes, |it| it.0);
@@ -153,6 +172,7 @@ mod tests {
     fn omitted_flags_keep_their_values_and_given_ones_replace_them() {
         let directory = tempfile::tempdir().unwrap();
         let rest = "--name a --address 127.0.0.2 --memory 1Gi --disk 2Gi --resource tapes=2 \
+            --container-runtime crun --container-subnet 10.9.0.0/24 \
             --device gpus=0,1 --port-range 100-200 --kept-outputs 1 --kept-output-bytes 1Mi";
         let first = parse(&format!(
             "{rest} --cpus 1.5 --attribute a=1 --attribute b=2"

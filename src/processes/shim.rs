@@ -9,19 +9,15 @@ use kelson_node::upgrade::{WATCH_TRIAL, watch_trial};
 
 /// Runs the mode that the arguments name, if they name one.
 ///
-/// They are not among the verbs: each task starts two of them, one after the other, and would wait
-/// twice until all that can be typed is laid out.
+/// They are not among the verbs: they need a single thread, and should not wait for clap.
 pub(crate) fn run() -> Option<ExitCode> {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
     match words.as_slice() {
-        [mode, directory] if mode == "shim" => Some(kelson_agent::run_shim(Path::new(directory))),
-        [mode] if mode == "gate" => Some(kelson_agent::run_gate()),
-        [mode] if mode == "check" => Some(kelson_agent::run_check()),
         [mode, data_dir, parent, millis] if mode == WATCH_TRIAL => {
             watch_trial(Path::new(data_dir), parent, millis, || {
                 drop(super::log::start())
             })
         }
-        _ => None,
+        _ => kelson_agent::run_shim_mode(&words),
     }
 }

@@ -190,6 +190,7 @@ mod tests {
             environment: BTreeMap::new(),
             devices: BTreeMap::new(),
             enforce_drift: true,
+            forbids_root: false,
             volumes: Vec::new(),
         };
         (TaskId(task), generation, Order::Run(Box::new(order)))

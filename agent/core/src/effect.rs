@@ -34,6 +34,8 @@ pub struct Ending {
     pub not_started: Option<String>,
     /// Ports that others of the machine have, where that is why.
     pub taken_ports: Vec<u16>,
+    /// The init step that it ended in.
+    pub step: Option<String>,
 }
 
 /// What has happened.
@@ -50,6 +52,8 @@ pub enum Input {
     },
     /// It was its turn to be started: there is a shim now.
     ShimSpawned,
+    /// The init step of this name runs.
+    Initializing(String),
     /// The program runs.
     Started {
         /// Its process id.

@@ -5,21 +5,14 @@ use std::collections::BTreeMap;
 use kelson_model::agent::Devices;
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::quantity::{Bytes, MilliCpus};
-use kelson_model::secret::MOST_OF_TASK;
-use kelson_model::template::{Check, CommandCheck, Scheme, TaskTemplate, Variable};
+use kelson_model::template::{Check, CommandCheck, Scheme, TaskTemplate};
 use kelson_model::volume::VolumeLabel;
 use serde::{Deserialize, Serialize};
 
-use crate::environment::{
-    Environment, InterpolateError, MAX_INTERPOLATED, Surroundings, interpolate,
-};
+use crate::environment::{Environment, InterpolateError, Surroundings};
 use crate::probe::Pace;
 use crate::signal::{SignalError, parse_signal};
-
-/// Most files of one task.
-const MAX_FILES: usize = 1000;
-/// Most arguments of one program.
-const MAX_ARGUMENTS: usize = 10_000;
+use crate::step::{StepPlan, arguments};
 
 /// The kernel's order to run one task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +45,9 @@ pub struct TaskOrder {
     /// The volumes that the template asks for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeOrder>,
+    /// Whether its namespace forbids running as root.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forbids_root: bool,
 }
 
 /// A volume that a task is given.
@@ -82,6 +78,9 @@ pub enum LaunchError {
         #[source]
         source: InterpolateError,
     },
+    /// An init step cannot be carried out.
+    #[error("init step \"{0}\": {1}")]
+    Step(String, Box<LaunchError>),
     /// The signal is not one.
     #[error("stop.signal: {0}")]
     Signal(#[from] SignalError),
@@ -101,21 +100,13 @@ pub enum LaunchError {
     },
 }
 
-/// A program with everything filled in.
+/// A task with everything filled in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaunchPlan {
-    /// A program, found on PATH or relative to the directory.
-    pub program: String,
-    /// Its arguments.
-    pub arguments: Vec<String>,
-    /// Its environment, all of it but the secrets.
-    pub environment: Environment,
-    /// The variables that are secrets, with the names of these.
-    pub secrets: BTreeMap<String, String>,
-    /// Its directory, relative to the task's work directory, `.` or names with `/` between them.
-    pub directory: String,
-    /// What is laid into the work directory first.
-    pub files: Vec<PlannedFile>,
+    /// The main program.
+    pub main: StepPlan,
+    /// The steps that run before it.
+    pub init: Vec<StepPlan>,
     /// What of it outlives the task.
     pub volumes: Vec<PlannedVolume>,
     /// How it is asked to end.
@@ -130,10 +121,17 @@ pub struct LaunchPlan {
     pub readiness: Option<Probe>,
 }
 
+impl LaunchPlan {
+    /// The programs in the order in which they run.
+    pub fn steps(&self) -> impl Iterator<Item = &StepPlan> {
+        self.init.iter().chain([&self.main])
+    }
+}
+
 /// One file to lay down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedFile {
-    /// Relative to the work directory, never outside it.
+    /// Inside the work directory, or anywhere in a container.
     pub path: String,
     /// What it holds.
     pub content: FileContent,
@@ -157,7 +155,7 @@ pub enum FileContent {
 pub struct PlannedVolume {
     /// Which.
     pub order: VolumeOrder,
-    /// Relative to the work directory, never outside it.
+    /// Inside the work directory, or anywhere in a container.
     pub path: String,
 }
 
@@ -217,17 +215,6 @@ impl TaskOrder {
         path: &str,
         socket: Option<&str>,
     ) -> Result<LaunchPlan, LaunchError> {
-        let run = &self.template.run;
-        if run.command.is_empty() || run.command.contains('\0') {
-            return Err(LaunchError::Program);
-        }
-        if run.args.len() > MAX_ARGUMENTS || run.files.len() > MAX_FILES {
-            return Err(LaunchError::Arguments(format!(
-                "run has {} arguments and {} files; at most {MAX_ARGUMENTS} and {MAX_FILES} are taken",
-                run.args.len(),
-                run.files.len()
-            )));
-        }
         let surroundings = Surroundings {
             task: self.task,
             slot: self.slot(),
@@ -239,44 +226,19 @@ impl TaskOrder {
             ports: &self.ports,
             devices: &self.devices,
         };
-        if run.secrets().count() > MOST_OF_TASK {
-            let message = format!("run names more than {MOST_OF_TASK} secrets");
-            return Err(LaunchError::Arguments(message));
-        }
-        let (mut own, mut secrets) = (self.environment.clone(), BTreeMap::new());
-        let mut templates = BTreeMap::new();
-        for (name, variable) in &run.env {
-            match variable {
-                Variable::Text(_) | Variable::Template { .. } if own.contains_key(name) => None,
-                Variable::Template { template } => templates.insert(name.clone(), template.clone()),
-                Variable::Text(text) => own.insert(name.clone(), text.clone()),
-                Variable::Secret(it) => secrets.insert(name.clone(), it.secret_ref.clone()),
-            };
-        }
-        let mut environment = surroundings.environment(&own);
-        environment.retain(|name, _| !secrets.contains_key(name));
-        expand_variables(templates, &mut environment)?;
-        if environment.iter().chain(&secrets).any(|(name, value)| {
-            name.is_empty() || name.contains(['=', '\0']) || value.contains('\0')
-        }) {
-            return Err(LaunchError::Arguments(
-                "run.env has a name that is empty or holds '=', or a NUL".to_owned(),
-            ));
-        }
-        let files = self.plan_files()?;
+        let mut base = surroundings.environment(&Environment::new());
+        self.adapt_to_container(&mut base);
+        let (init, main) = self.plan_steps(&base)?;
+        let environment = &main.environment;
         Ok(LaunchPlan {
-            program: run.command.clone(),
-            arguments: arguments("args", &run.args, &environment)?,
-            directory: inside(&run.workdir)?,
-            volumes: self.plan_volumes(&files)?,
-            files,
+            volumes: self.plan_volumes(init.iter().chain([&main]).flat_map(|it| &it.files))?,
             stop_signal: parse_signal(&self.template.stop.signal)?,
             cpus: self.template.resources.cpus,
             memory: self.template.resources.memory,
-            health: self.probe("health", self.template.health.as_ref(), &environment)?,
-            readiness: self.probe("readiness", self.template.readiness.as_ref(), &environment)?,
-            environment,
-            secrets,
+            health: self.probe("health", self.template.health.as_ref(), environment)?,
+            readiness: self.probe("readiness", self.template.readiness.as_ref(), environment)?,
+            main,
+            init,
         })
     }
 
@@ -285,34 +247,10 @@ impl TaskOrder {
         self.name.rsplit_once('.')?.1.parse().ok()
     }
 
-    fn plan_files(&self) -> Result<Vec<PlannedFile>, LaunchError> {
-        let mut out = Vec::new();
-        for file in &self.template.run.files {
-            let content = match (&file.secret_ref, &file.content, &file.digest) {
-                (Some(name), _, _) => FileContent::Secret(name.clone()),
-                (None, Some(content), _) => FileContent::Text(content.clone()),
-                (None, None, Some(digest)) => FileContent::Blob(digest.clone()),
-                (None, None, None) => {
-                    return Err(LaunchError::Arguments(format!(
-                        "the file '{}' has neither content nor a digest",
-                        file.path
-                    )));
-                }
-            };
-            let path = inside(&file.path)?;
-            if path == "." {
-                return Err(LaunchError::Path(file.path.clone()));
-            }
-            out.push(PlannedFile {
-                path,
-                content,
-                is_template: file.template,
-            });
-        }
-        Ok(out)
-    }
-
-    fn plan_volumes(&self, files: &[PlannedFile]) -> Result<Vec<PlannedVolume>, LaunchError> {
+    fn plan_volumes<'a>(
+        &self,
+        files: impl Iterator<Item = &'a PlannedFile> + Clone,
+    ) -> Result<Vec<PlannedVolume>, LaunchError> {
         let mut out: Vec<PlannedVolume> = Vec::new();
         for wish in &self.template.volumes {
             let name = &wish.name;
@@ -320,10 +258,10 @@ impl TaskOrder {
                 name: name.clone(),
                 why,
             };
-            let path = inside(&wish.path)?;
-            let files = files.iter().map(|file| &file.path);
+            let path = self.plan_path(&wish.path)?;
+            let files = files.clone().map(|file| &file.path);
             let mut taken = files.chain(out.iter().map(|volume| &volume.path));
-            if path == "." || taken.any(|taken| meets(taken, &path)) {
+            if (path == "." && !self.is_container()) || taken.any(|taken| meets(taken, &path)) {
                 return Err(wrong("something else stands at its path"));
             }
             let mut given = self.volumes.iter();
@@ -392,70 +330,6 @@ impl TaskOrder {
     }
 }
 
-/// Adds templated variables. None sees the result of another, so their order does not matter.
-fn expand_variables(
-    mut templates: Environment,
-    environment: &mut Environment,
-) -> Result<(), LaunchError> {
-    let mut bytes = 0;
-    for (name, text) in &mut templates {
-        let failed = |source| LaunchError::Interpolate {
-            place: format!("env.{name}"),
-            source,
-        };
-        *text = interpolate(text, environment).map_err(failed)?;
-        bytes += text.len();
-        if bytes > MAX_INTERPOLATED {
-            return Err(failed(InterpolateError::TooLong));
-        }
-    }
-    environment.extend(templates);
-    Ok(())
-}
-
-fn arguments(
-    place: &str,
-    texts: &[String],
-    environment: &Environment,
-) -> Result<Vec<String>, LaunchError> {
-    let mut out = Vec::with_capacity(texts.len());
-    for (position, text) in texts.iter().enumerate() {
-        let done = interpolate(text, environment).map_err(|source| LaunchError::Interpolate {
-            place: format!("{place}[{position}]"),
-            source,
-        })?;
-        if done.contains('\0') {
-            return Err(LaunchError::Arguments(format!(
-                "{place}[{position}] holds a NUL"
-            )));
-        }
-        out.push(done);
-    }
-    Ok(out)
-}
-
-/// Gives a relative path that cannot lead out: no `..`, no absolute path, no NUL; `.` for the
-/// directory itself.
-fn inside(path: &str) -> Result<String, LaunchError> {
-    let wrong = || LaunchError::Path(path.chars().take(200).collect());
-    if path.is_empty() || path.starts_with('/') || path.contains('\0') || path.len() > 1024 {
-        return Err(wrong());
-    }
-    let mut parts = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => return Err(wrong()),
-            name if name.len() > 255 => return Err(wrong()),
-            name => parts.push(name),
-        }
-    }
-    if parts.is_empty() {
-        return Ok(".".to_owned());
-    }
-    Ok(parts.join("/"))
-}
-
 /// Whether one of two paths leads to the other or through it.
 fn meets(one: &str, other: &str) -> bool {
     let (short, long) = if one.len() < other.len() {
@@ -488,6 +362,7 @@ mod tests {
             environment: Environment::new(),
             devices: Devices::new(),
             enforce_drift: true,
+            forbids_root: false,
             volumes: vec![VolumeOrder {
                 label: VolumeLabel {
                     id: VolumeId(3),
@@ -512,9 +387,12 @@ mod tests {
         }));
         order.environment = [("RANK".to_owned(), "3".to_owned())].into();
         let plan = order.plan_launch("127.0.0.1", "/d", "/bin", None).unwrap();
-        assert_eq!(plan.arguments, ["3/0"]);
+        assert_eq!(plan.main.arguments, ["3/0"]);
         assert_eq!(
-            (&*plan.environment["RANK"], &*plan.environment["A"]),
+            (
+                &*plan.main.environment["RANK"],
+                &*plan.main.environment["A"]
+            ),
             ("3", "a")
         );
     }
@@ -529,8 +407,8 @@ mod tests {
             "stop": {"signal": "SIGINT"},
         }))
         .unwrap();
-        assert_eq!(plan.arguments, ["--port", "20000", "$x"]);
-        assert_eq!(plan.directory, "a/b");
+        assert_eq!(plan.main.arguments, ["--port", "20000", "$x"]);
+        assert_eq!(plan.main.directory, "a/b");
         assert_eq!(plan.stop_signal, 2);
         assert_eq!(
             plan.health.unwrap().kind,

@@ -8,6 +8,7 @@
 //! done comes back as [`Effect`]s. Read `effect.rs` and `task.rs` first, then `assignment.rs`.
 
 mod assignment;
+mod container;
 mod effect;
 mod environment;
 mod launch;
@@ -15,10 +16,12 @@ mod mailbox;
 mod moment;
 mod probe;
 mod signal;
+mod step;
 mod task;
 mod update;
 
 pub use assignment::{Assignments, Batch, Decision, Order};
+pub use container::{CONTAINER_SOCKETS, SOCKET_NAME};
 pub use effect::{Effect, Ending, Input, StopNote, TaskNote, Which};
 pub use environment::{Environment, InterpolateError, Surroundings, interpolate, port_variable};
 pub use launch::{
@@ -28,6 +31,7 @@ pub use launch::{
 pub use mailbox::{Mailbox, MessageError, Unsaid};
 pub use moment::Moment;
 pub use probe::{CheckNote, Pace, ProbeSchedule};
-pub use signal::{SignalError, parse_signal, signal_name};
+pub use signal::{SignalError, parse_image_signal, parse_signal, signal_name};
+pub use step::StepPlan;
 pub use task::{Adopted, Task, TaskSettings};
 pub use update::{Report, UpdateQueue};

@@ -53,6 +53,25 @@ pub fn parse_signal(name: &str) -> Result<i32, SignalError> {
         .ok_or_else(|| SignalError(name.chars().take(80).collect()))
 }
 
+/// Parses an image's STOPSIGNAL: a name in any case, a number, or a form like `SIGRTMIN+3`.
+///
+/// # Errors
+/// It is none of these.
+pub fn parse_image_signal(text: &str) -> Result<i32, SignalError> {
+    let upper = text.to_ascii_uppercase();
+    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
+    let offset = |prefix: &str, base: i32| match name.strip_prefix(prefix)? {
+        "" => Some(base),
+        offset => base.checked_add(offset.parse().ok()?),
+    };
+    let number = offset("RTMIN", 34)
+        .or(offset("RTMAX", 64))
+        .or(offset("", 0));
+    number
+        .filter(|it| (1..=64).contains(it))
+        .map_or_else(|| parse_signal(&upper), Ok)
+}
+
 /// Gives the name of a signal, or its number where it has none.
 pub fn signal_name(number: i32) -> String {
     SIGNALS

@@ -1,17 +1,19 @@
 //! One task on its way from staging to its end: what has happened goes in, what must be done comes
 //! out.
 
+mod report;
+
 use kelson_model::id::TaskId;
 use kelson_model::priority::LONGEST_GRACE;
 use kelson_model::quantity::Millis;
-use kelson_model::task::{CheckState, Exit, ExitCause, StopReason, TaskState, TaskStatus};
+use kelson_model::task::{Exit, ExitCause, StopReason, TaskState, TaskStatus};
 use kelson_model::time::WallTime;
 
 use crate::effect::{Effect, Ending, Input, StopNote, TaskNote, Which};
 use crate::moment::Moment;
 use crate::probe::{Pace, ProbeSchedule};
 use crate::signal::signal_name;
-use crate::update::Report;
+use crate::step::in_step;
 
 /// A shim that has not reported its program this long after it was started is given up.
 const START_DEADLINE: Millis = Millis(60_000);
@@ -45,6 +47,8 @@ enum Phase {
     Launching {
         deadline: Moment,
     },
+    /// An init step runs, for as long as it takes.
+    Initializing(String),
     Running,
     Stopping {
         kill_at: Moment,
@@ -158,6 +162,31 @@ impl Task {
         (task, effects)
     }
 
+    /// A task of an earlier run of the agent that is in an init step. A stop continues.
+    pub fn adopt_initializing(
+        id: TaskId,
+        settings: TaskSettings,
+        step: String,
+        stop: Option<StopNote>,
+    ) -> (Self, Vec<Effect>) {
+        let (mut task, mut effects) = (
+            Self::at(id, settings, Phase::Initializing(step)),
+            Vec::new(),
+        );
+        if let Some(StopNote {
+            reason,
+            kill_at,
+            cause,
+        }) = stop
+        {
+            (task.phase, task.stop, task.stop_cause) =
+                (Phase::Stopping { kill_at }, Some(reason), cause);
+        }
+        task.noted = task.note();
+        task.tell(&mut effects);
+        (task, effects)
+    }
+
     /// A task of an earlier run of the agent that nobody holds. What may live of it is being ended,
     /// and nothing is said before [`Input::SupervisorDied`] says that this is done.
     pub fn adopt_unheld(id: TaskId, settings: TaskSettings) -> Self {
@@ -237,7 +266,9 @@ impl Task {
     pub fn state(&self) -> TaskState {
         match &self.phase {
             Phase::Unheld => TaskState::Stopping,
-            Phase::Preparing | Phase::Queued | Phase::Launching { .. } => TaskState::Starting,
+            Phase::Preparing | Phase::Queued | Phase::Launching { .. } | Phase::Initializing(_) => {
+                TaskState::Starting
+            }
             Phase::Running => TaskState::Running,
             Phase::Stopping { .. } => TaskState::Stopping,
             Phase::Over { state, .. } => *state,
@@ -252,7 +283,11 @@ impl Task {
     /// When a [`Input::Tick`] is due; absent: nothing waits for time.
     pub fn next_wake(&self) -> Option<Moment> {
         match &self.phase {
-            Phase::Unheld | Phase::Preparing | Phase::Queued | Phase::Over { .. } => None,
+            Phase::Unheld
+            | Phase::Preparing
+            | Phase::Queued
+            | Phase::Initializing(_)
+            | Phase::Over { .. } => None,
             Phase::Launching { deadline } => Some(*deadline),
             Phase::Stopping { kill_at } => Some(*kill_at),
             Phase::Running => {
@@ -272,6 +307,7 @@ impl Task {
                 self.never_started(&reason, cause, Vec::new());
             }
             Input::ShimSpawned => self.spawned(now),
+            Input::Initializing(step) => self.initializing(now, step, &mut effects),
             Input::Started { pid, at } => self.started(now, pid, at, &mut effects),
             Input::Ended(mut ending) => {
                 if self.outlives.is_some_and(|until| until < now) && self.stop.is_none() {
@@ -321,6 +357,7 @@ impl Task {
             return;
         }
         self.phase = Phase::Queued;
+        self.remark.clear();
         effects.push(Effect::StartShim);
     }
 
@@ -333,8 +370,25 @@ impl Task {
         }
     }
 
+    fn is_launching(&self) -> bool {
+        matches!(
+            self.phase,
+            Phase::Queued | Phase::Launching { .. } | Phase::Initializing(_)
+        )
+    }
+
+    fn initializing(&mut self, now: Moment, step: String, effects: &mut Vec<Effect>) {
+        if !self.is_launching() {
+            return;
+        }
+        self.phase = Phase::Initializing(step);
+        if let Some(reason) = self.stop.clone() {
+            self.stop(now, reason, effects);
+        }
+    }
+
     fn started(&mut self, now: Moment, pid: u32, at: WallTime, effects: &mut Vec<Effect>) {
-        if !matches!(self.phase, Phase::Queued | Phase::Launching { .. }) {
+        if !self.is_launching() {
             return;
         }
         self.begin(pid, at, now);
@@ -364,7 +418,7 @@ impl Task {
             self.stop = Some(self.with_answer(reason));
         }
         match self.phase {
-            Phase::Running => {
+            Phase::Running | Phase::Initializing(_) => {
                 self.phase = Phase::Stopping {
                     kill_at: now.after(self.grace()),
                 };
@@ -407,7 +461,7 @@ impl Task {
         }
         let again = now.after(KILL_AGAIN);
         match &mut self.phase {
-            Phase::Running => {
+            Phase::Running | Phase::Initializing(_) => {
                 self.phase = Phase::Stopping { kill_at: again };
                 // First the note: whoever comes next goes on killing it.
                 self.keep_note(effects);
@@ -435,6 +489,7 @@ impl Task {
             }
             Phase::Running => self.probe(now, effects),
             Phase::Unheld
+            | Phase::Initializing(_)
             | Phase::Preparing
             | Phase::Queued
             | Phase::Launching { .. }
@@ -491,7 +546,8 @@ impl Task {
         if let Some(reason) = &ending.not_started {
             let taken_ports = ending.taken_ports.clone();
             let cause = (!taken_ports.is_empty()).then_some(ExitCause::PortsTaken);
-            self.never_started(reason, cause, taken_ports);
+            let reason = in_step(ending.step.as_deref(), reason.clone());
+            self.never_started(&reason, cause, taken_ports);
             return;
         }
         let mut said = match (ending.code, ending.signal) {
@@ -524,7 +580,7 @@ impl Task {
                 signal: ending.signal,
                 oom: ending.oom,
                 by_agent,
-                reason: said,
+                reason: in_step(ending.step.as_deref(), said),
                 cause: self.stop_cause,
                 ..Exit::default()
             },
@@ -545,80 +601,6 @@ impl Task {
     fn end(&mut self, state: TaskState, exit: Exit) {
         if !matches!(self.phase, Phase::Over { .. }) {
             self.phase = Phase::Over { state, exit };
-        }
-    }
-
-    fn health_now(&self) -> (CheckState, Option<Moment>) {
-        match (&self.phase, &self.health) {
-            (Phase::Running, Some(check)) => (check.state(), check.healthy_since()),
-            (Phase::Running, None) => (CheckState::Healthy, self.running_since),
-            (Phase::Stopping { .. } | Phase::Over { .. }, Some(check)) => (check.state(), None),
-            (
-                Phase::Unheld
-                | Phase::Preparing
-                | Phase::Queued
-                | Phase::Launching { .. }
-                | Phase::Stopping { .. }
-                | Phase::Over { .. },
-                _,
-            ) => (CheckState::Unknown, None),
-        }
-    }
-
-    fn message(&self) -> String {
-        let failing = |name: &str, check: &Option<ProbeSchedule>| {
-            let said = check.as_ref().and_then(ProbeSchedule::said);
-            said.map(|said| format!("{name}: {said}"))
-        };
-        match &self.phase {
-            Phase::Unheld => "ending what is left of it".to_owned(),
-            Phase::Preparing if !self.remark.is_empty() => self.remark.clone(),
-            Phase::Preparing => "preparing its directory".to_owned(),
-            Phase::Queued => "waiting for its turn to be started".to_owned(),
-            Phase::Launching { .. } => "starting".to_owned(),
-            Phase::Running => failing("health", &self.health)
-                .or_else(|| failing("readiness", &self.readiness))
-                .unwrap_or_else(|| self.remark.clone()),
-            Phase::Stopping { .. } => {
-                let reason = self.stop.as_deref().unwrap_or("asked to");
-                format!("stopping ({reason}), killed after {}", self.grace())
-            }
-            Phase::Over { exit, .. } => exit.reason.clone(),
-        }
-    }
-
-    /// What is to be said about it now.
-    pub fn report(&self) -> Report {
-        let (health, healthy_since) = self.health_now();
-        let is_ready = matches!(self.phase, Phase::Running)
-            && match &self.readiness {
-                Some(check) => check.state() == CheckState::Healthy,
-                None => health == CheckState::Healthy,
-            };
-        let exit = match &self.phase {
-            Phase::Over { exit, .. } => Some(exit.clone()),
-            Phase::Unheld
-            | Phase::Preparing
-            | Phase::Queued
-            | Phase::Launching { .. }
-            | Phase::Running
-            | Phase::Stopping { .. } => None,
-        };
-        Report {
-            status: TaskStatus {
-                task: self.id,
-                sequence: 0,
-                state: self.state(),
-                health,
-                ready: is_ready,
-                pid: self.pid,
-                started_at: self.started_at,
-                healthy_for: 0,
-                exit,
-                isolation: self.settings.isolation.clone(),
-                message: self.message(),
-            },
-            healthy_since,
         }
     }
 
@@ -651,27 +633,6 @@ impl Task {
         if note != self.noted {
             self.noted = note.clone();
             effects.push(Effect::Note(note));
-        }
-    }
-
-    fn tell(&mut self, effects: &mut Vec<Effect>) {
-        let is_waiting = self.unanswered > 0 && matches!(self.phase, Phase::Running);
-        if is_waiting || self.phase == Phase::Unheld {
-            return;
-        }
-        let report = self.report();
-        let is_news = self.told.as_ref().is_none_or(|told| {
-            let same = told.state == report.status.state
-                && told.health == report.status.health
-                && told.ready == report.status.ready
-                && told.pid == report.status.pid
-                && (told.message == report.status.message
-                    || !matches!(self.phase, Phase::Preparing | Phase::Running));
-            !same
-        });
-        if is_news {
-            self.told = Some(report.status.clone());
-            effects.push(Effect::EmitStatus(Box::new(report)));
         }
     }
 }

@@ -6,15 +6,15 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use kelson_agent::{AgentConfig, ShutdownMode, run_agent, run_check, run_gate, run_shim};
+use kelson_agent::{AgentConfig, ShutdownMode, run_agent, run_shim_mode};
 
 fn main() -> ExitCode {
+    if let Some(exit) = run_shim_mode(&std::env::args_os().skip(1).collect::<Vec<_>>()) {
+        return exit;
+    }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments.as_slice() {
-        ["shim", directory] => run_shim(&PathBuf::from(directory)),
-        ["gate"] => run_gate(),
-        ["check"] => run_check(),
         ["agent", directory, kernel] => agent(directory, kernel),
         ["talk"] => talk(),
         _ => {
@@ -56,7 +56,8 @@ fn agent(directory: &str, kernel: &str) -> ExitCode {
         return ExitCode::FAILURE;
     };
     let dialer = kelson_trust::Dialer::plain(addresses);
-    let config = AgentConfig::new(PathBuf::from(directory), dialer);
+    let mut config = AgentConfig::new(PathBuf::from(directory), dialer);
+    config.containers.cdi_dirs = vec![config.data_dir.join("cdi")];
     let for_ever = std::future::pending::<ShutdownMode>();
     match runtime.block_on(run_agent(config, for_ever)) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,16 +1,13 @@
 //! Who makes the probes: a bounded number at a time, each for as long as its check allows.
 
-use std::path::PathBuf;
-
-use kelson_agent_core::{LaunchPlan, Probe, ProbeKind};
+use kelson_agent_core::{Probe, ProbeKind};
 use kelson_model::id::TaskId;
 use tokio::sync::Semaphore;
 
 use super::once::{probe_once, within};
 use super::{command, grpc, http};
-use crate::isolation::Groups;
+use crate::driver::TaskAccess;
 use crate::layout::Layout;
-use crate::shim::CheckOrder;
 
 /// How many probes are made at the same time: a thousand tasks whose checks hang must not keep a
 /// thousand processes busy.
@@ -22,29 +19,25 @@ pub(crate) struct Prober {
     layout: Layout,
     /// Where tasks listen.
     address: String,
-    /// The executable that knows the mode `check`.
-    runner: PathBuf,
     turn: Semaphore,
 }
 
 impl Prober {
-    pub(crate) fn new(layout: Layout, address: String, runner: PathBuf) -> Self {
+    pub(crate) fn new(layout: Layout, address: String) -> Self {
         Self {
             layout,
             address,
-            runner,
             turn: Semaphore::new(AT_ONCE),
         }
     }
 
     /// Probes once; the error is a sentence for people. Takes no longer than the check's timeout,
-    /// from its turn on.
+    /// from its turn on. `is_mapped`: the task's ports lead into a network namespace.
     pub(crate) async fn probe(
         &self,
         task: TaskId,
-        plan: &LaunchPlan,
-        groups: &Groups,
         probe: &Probe,
+        is_mapped: bool,
     ) -> Result<(), String> {
         let _turn = self.turn.acquire().await;
         let (address, timeout) = (self.address.as_str(), probe.pace.timeout);
@@ -67,17 +60,19 @@ impl Prober {
             ProbeKind::Grpc { port, service } => {
                 within(timeout, grpc::check(address, *port, service)).await
             }
+            // slirp4netns accepts a connection whether or not the container does.
+            ProbeKind::Tcp { port } if is_mapped && !rustix::process::geteuid().is_root() => {
+                let task = TaskAccess::open(&self.layout, task)?;
+                let failed = |error: std::io::Error| format!("port {port}: {}", error.kind());
+                within(timeout, async {
+                    task.connect_behind(*port).await.map(drop).map_err(failed)
+                })
+                .await
+            }
             ProbeKind::Tcp { port } => probe_once(address, *port, None, timeout).await,
             ProbeKind::Command { program, arguments } => {
-                let order = CheckOrder {
-                    groups: groups.clone(),
-                    program: program.clone(),
-                    arguments: arguments.clone(),
-                    environment: plan.environment.clone(),
-                    directory: self.layout.work(task).join(&plan.directory),
-                    secrets_of: (!plan.secrets.is_empty()).then(|| self.layout.task(task)),
-                };
-                within(timeout, command::run(&self.runner, &order)).await
+                let task = TaskAccess::open(&self.layout, task)?;
+                within(timeout, command::run(&task, program, arguments)).await
             }
         }
     }
@@ -86,30 +81,17 @@ impl Prober {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use std::path::PathBuf;
     use std::sync::Arc;
 
-    use kelson_agent_core::{Environment, Pace};
-    use kelson_model::quantity::{Bytes, MilliCpus, Millis};
+    use kelson_agent_core::Pace;
+    use kelson_model::quantity::Millis;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 
     use super::*;
 
-    fn plan(port: u16) -> (LaunchPlan, Probe) {
-        let plan = LaunchPlan {
-            secrets: std::collections::BTreeMap::new(),
-            program: String::new(),
-            arguments: Vec::new(),
-            environment: Environment::new(),
-            directory: ".".to_owned(),
-            files: Vec::new(),
-            volumes: Vec::new(),
-            stop_signal: 15,
-            cpus: MilliCpus(0),
-            memory: Bytes(0),
-            health: None,
-            readiness: None,
-        };
+    fn probe(port: u16) -> Probe {
         let pace = Pace {
             interval: Millis(1000),
             timeout: Millis(60_000),
@@ -123,7 +105,7 @@ mod tests {
             scheme: Default::default(),
             headers: Default::default(),
         };
-        (plan, Probe { kind, pace })
+        Probe { kind, pace }
     }
 
     #[tokio::test]
@@ -133,17 +115,13 @@ mod tests {
         let prober = Arc::new(Prober::new(
             Layout::new(PathBuf::from("/nowhere")),
             "127.0.0.1".to_owned(),
-            PathBuf::from("/nowhere"),
         ));
         let mut probes = tokio::task::JoinSet::new();
         let (all, mut answered, mut waiting) = (3 * AT_ONCE, 0, Vec::new());
         for task in 1..=all {
-            let (prober, (plan, probe)) = (Arc::clone(&prober), plan(port));
+            let (prober, probe) = (Arc::clone(&prober), probe(port));
             let task = TaskId(task as u64);
-            probes.spawn(async move {
-                let groups = Groups::default();
-                prober.probe(task, &plan, &groups, &probe).await
-            });
+            probes.spawn(async move { prober.probe(task, &probe, false).await });
         }
         while answered < all {
             while waiting.len() < AT_ONCE {

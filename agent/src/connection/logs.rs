@@ -8,24 +8,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_model::id::TaskId;
-use kelson_proto::v1::{AgentMessage, LogChunk, LogFault, LogRequest, agent_message};
+use kelson_proto::v1::{AgentMessage, LogChunk, LogFault, LogFilter, LogRequest, agent_message};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::log_start::{MAX_FILES, segments, start};
+use super::log_times::Stamper;
 use crate::layout::Layout;
 use crate::record::EXITED;
-use crate::shim::loss_marker;
+use kelson_shim::loss_marker;
 
 /// Bytes in one message.
 const PIECE: usize = 64 << 10;
-/// Most rotated files that are looked at.
-const MAX_FILES: u32 = 32;
 /// Between two looks at a file that is followed.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(150);
 /// Inserted where rotation has overtaken a reader; the stream has no other channel by then.
 const GAP: &str = "\n[kelson: output may be missing here: the log was rotated during the read]\n";
 
 fn rotated(path: &Path, age: u32) -> PathBuf {
-    crate::shim::rotated(path, age)
+    kelson_shim::rotated(path, age)
 }
 
 /// Reads rotated files from the oldest to the newest, and goes on as they grow and are rotated.
@@ -35,40 +35,30 @@ struct LogReader {
     file: Option<File>,
     /// Whether rotation has deleted the start of the requested output.
     is_truncated: bool,
+    /// Present if lines get timestamps.
+    stamper: Option<Stamper>,
 }
 
 impl LogReader {
     /// Begins at most this many bytes before the end; `None`: at the oldest that is kept.
-    fn open(path: PathBuf, tail: Option<u64>) -> Self {
-        let mut reader = Self {
-            path,
-            file: None,
-            is_truncated: false,
-        };
-        let sizes: Vec<(u32, u64)> = (0..MAX_FILES)
-            .map_while(|age| {
-                fs::metadata(rotated(&reader.path, age))
-                    .ok()
-                    .map(|found| (age, found.len()))
-            })
-            .collect();
-        let mut left = tail.unwrap_or(u64::MAX);
-        let mut begin = None;
-        for (age, size) in sizes {
-            begin = Some((age, size.saturating_sub(left)));
-            left = left.saturating_sub(size);
+    fn open(path: PathBuf, tail: Option<u64>, filter: LogFilter) -> std::io::Result<Self> {
+        let segments = segments(&path);
+        let mut left = start(&path, &segments, tail.unwrap_or(u64::MAX), filter)?;
+        let mut file = None;
+        for segment in segments {
+            file.insert(segment.file)
+                .seek(SeekFrom::Start(segment.size.saturating_sub(left)))?;
+            left = left.saturating_sub(segment.size);
             if left == 0 {
                 break;
             }
         }
-        if let Some((age, offset)) = begin
-            && let Ok(mut file) = File::open(rotated(&reader.path, age))
-            && file.seek(SeekFrom::Start(offset)).is_ok()
-        {
-            reader.file = Some(file);
-        }
-        reader.is_truncated = left > 0 && loss_marker(&reader.path).exists();
-        reader
+        Ok(Self {
+            is_truncated: left > 0 && loss_marker(&path).exists(),
+            stamper: filter.timestamps.then(Stamper::default),
+            path,
+            file,
+        })
     }
 
     /// Gives the next piece; empty where there is none yet.
@@ -90,12 +80,18 @@ impl LogReader {
             let count = file.read(&mut piece)?;
             if count > 0 {
                 piece.truncate(count);
-                return Ok(piece);
+                return match &mut self.stamper {
+                    Some(stamper) => stamper.stamp(&self.path, file, &piece),
+                    None => Ok(piece),
+                };
             }
             let finished = file.metadata()?;
             match self.newer_than(finished.ino()) {
                 Some(newer) => self.file = Some(newer),
                 None => return Ok(Vec::new()),
+            }
+            if let Some(stamper) = &mut self.stamper {
+                stamper.next_file(finished.nlink() == 0);
             }
             if finished.nlink() == 0 {
                 return Ok(GAP.into());
@@ -208,7 +204,14 @@ async fn read(layout: &Layout, request: LogRequest, chunks: &Chunks) -> Result<(
         (false, 0) => None,
         (false, bytes) => Some(bytes),
     };
-    let mut reader = LogReader::open(path, tail);
+    let filter = request.filter.unwrap_or_default();
+    let opened = tokio::task::spawn_blocking(move || LogReader::open(path, tail, filter)).await;
+    let mut reader = opened
+        .map_err(unreadable)?
+        .map_err(|error| match error.kind() {
+            std::io::ErrorKind::Unsupported => (LogFault::NoTimes, error.to_string()),
+            _ => unreadable(error),
+        })?;
     // Found: whoever asks knows, also while there is nothing to read yet.
     let first = LogChunk {
         truncated: reader.is_truncated,
@@ -229,8 +232,11 @@ async fn read(layout: &Layout, request: LogRequest, chunks: &Chunks) -> Result<(
         reader = back;
         let piece = piece.map_err(unreadable)?;
         if !piece.is_empty() {
-            if !chunks.data(piece).await {
-                return Ok(());
+            // Timestamps make a piece longer.
+            for part in piece.chunks(PIECE) {
+                if !chunks.data(part.to_vec()).await {
+                    return Ok(());
+                }
             }
         } else if let Some(path) = layout
             .output(task, &request.stream)
@@ -252,6 +258,10 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
+    fn open(path: &Path, tail: Option<u64>) -> LogReader {
+        LogReader::open(path.to_owned(), tail, LogFilter::default()).unwrap()
+    }
+
     fn all(reader: &mut LogReader) -> String {
         let mut out = Vec::new();
         loop {
@@ -269,11 +279,11 @@ mod tests {
         let path = directory.path().join("stdout.log");
         fs::write(rotated(&path, 1), "aaaa").unwrap();
         fs::write(&path, "bb").unwrap();
-        assert_eq!(all(&mut LogReader::open(path.clone(), None)), "aaaabb");
-        assert_eq!(all(&mut LogReader::open(path.clone(), Some(3))), "abb");
-        assert_eq!(all(&mut LogReader::open(path.clone(), Some(1))), "b");
-        assert_eq!(all(&mut LogReader::open(path.clone(), Some(100))), "aaaabb");
-        let mut from_end = LogReader::open(path.clone(), Some(0));
+        assert_eq!(all(&mut open(&path, None)), "aaaabb");
+        assert_eq!(all(&mut open(&path, Some(3))), "abb");
+        assert_eq!(all(&mut open(&path, Some(1))), "b");
+        assert_eq!(all(&mut open(&path, Some(100))), "aaaabb");
+        let mut from_end = open(&path, Some(0));
         assert_eq!(all(&mut from_end), "");
         fs::write(&path, "bbcc").unwrap();
         assert_eq!(all(&mut from_end), "cc");
@@ -283,7 +293,7 @@ mod tests {
     fn a_reader_follows_a_rotation() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("stdout.log");
-        let mut reader = LogReader::open(path.clone(), None);
+        let mut reader = open(&path, None);
         assert_eq!(all(&mut reader), "", "nothing is written yet");
         fs::write(&path, "one").unwrap();
         assert_eq!(all(&mut reader), "one");

@@ -2,9 +2,16 @@
 
 mod backoff;
 mod channel;
+mod exec;
+mod log_start;
+mod log_times;
 mod logs;
 mod orders;
+mod port_forward;
+mod prefetch;
+mod requests;
 mod session;
+mod usage;
 
 pub(crate) use backoff::Backoff;
 pub(crate) use channel::channel;

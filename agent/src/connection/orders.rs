@@ -122,6 +122,7 @@ fn read_run(task: TaskId, generation: u64, spec: v1::TaskSpec) -> Order {
             .map(|(resource, devices)| (resource, devices.ids))
             .collect(),
         enforce_drift: spec.enforce_drift,
+        forbids_root: spec.forbids_root,
         volumes,
     }))
 }

@@ -24,6 +24,7 @@ use super::backoff::Backoff;
 use super::channel::{Reached, channel, reach};
 use super::logs;
 use super::orders::OrderReader;
+use super::requests::Requests;
 use crate::clock;
 use crate::config::AgentError;
 use crate::identity::Identity;
@@ -56,6 +57,7 @@ pub(crate) struct Attachment {
     pub(crate) root: PathBuf,
     pub(crate) description: AgentDescription,
     pub(crate) layout: Layout,
+    pub(crate) images: kelson_images::Store,
     pub(crate) supervisor: mpsc::Sender<Notice>,
     /// The id, once the kernel has given it and it is durable here.
     pub(crate) registered: watch::Sender<Option<AgentId>>,
@@ -94,6 +96,7 @@ struct Begun {
     stream: Streaming<v1::KernelMessage>,
     out: mpsc::Sender<AgentMessage>,
     output: mpsc::Sender<AgentMessage>,
+    requests: Requests,
 }
 
 /// Why a session is over.
@@ -229,9 +232,13 @@ impl Attachment {
         // Outputs have a place of their own, so that a busy one does not hold up statuses and
         // heartbeats.
         let (output, outgoing_output) = mpsc::channel(OUTGOING_OUTPUT);
-        let outgoing = ReceiverStream::new(outgoing).merge(ReceiverStream::new(outgoing_output));
+        let (requests, frames) = Requests::new(self.layout.clone(), self.images.clone());
+        let frames = frames.map(agent_message::Message::Stream).map(message);
+        let bulk = ReceiverStream::new(outgoing_output).merge(frames);
+        let outgoing = ReceiverStream::new(outgoing).merge(bulk);
         let attach = v1::Attach {
             reads_kin: true,
+            serves_streams: true,
             agent: self.identity.agent,
             incarnation: self.identity.incarnation,
             description: Some(v1::AgentDescription::from(&self.description)),
@@ -267,6 +274,7 @@ impl Attachment {
             stream,
             out,
             output,
+            requests,
         })
     }
 
@@ -282,6 +290,7 @@ impl Attachment {
             mut stream,
             out,
             output,
+            mut requests,
         } = begun;
         self.keep_id(attached.agent, &attached.cluster)?;
         self.learn(&attached.members);
@@ -324,6 +333,7 @@ impl Attachment {
                             is_new
                         });
                     }
+                    Some(Some(kernel_message::Message::Stream(frame))) => requests.receive(frame),
                     Some(Some(received)) => self.received(received, &output, &mut readers, &mut orders).await?,
                     // A newer kernel says something that this agent does not know.
                     Some(None) => {}
@@ -392,7 +402,9 @@ impl Attachment {
     ) -> Result<(), SessionError> {
         let (mut complete, mut told) = (0, Vec::new());
         let notice = match received {
-            kernel_message::Message::Attached(_) | kernel_message::Message::Renewed(_) => {
+            kernel_message::Message::Attached(_)
+            | kernel_message::Message::Renewed(_)
+            | kernel_message::Message::Stream(_) => {
                 return Err(SessionError::Protocol);
             }
             kernel_message::Message::Goodbye(goodbye) => {

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use super::group::Version;
 use super::hierarchy::{Hierarchy, parse_hierarchies};
 use super::systemd::Service;
+use kelson_shim::cgroup::Version;
 
 /// The memory limits of the agent's own group, its task unit and all visible groups above them, in
 /// bytes; none where none is set.

@@ -11,11 +11,11 @@ use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::volume::KEEPS_VOLUMES;
 
 use super::binding::can_bind;
-use super::group::{Group, Groups, Version};
 use super::hierarchy::{Hierarchy, parse_hierarchies};
 use super::known::{keep_known, read_known};
-use super::limits::{Limit, plan_limits};
+use super::limits::plan_limits;
 use super::systemd::Service;
+use kelson_shim::cgroup::{Group, Groups, Limit, Version};
 
 /// What we limit, in the order in which it is told.
 const CONTROLLERS: [&str; 3] = ["memory", "cpu", "pids"];
@@ -27,6 +27,8 @@ pub(crate) struct Isolation {
     parents: Vec<Group>,
     /// Parents that an earlier agent on the same data has used, in other places.
     earlier: Vec<Group>,
+    /// Parents in the hierarchies that only a container runtime uses, and creates.
+    of_runtime: Vec<Group>,
     /// The agent's systemd service, if the v2 parent is in its task unit.
     service: Option<Service>,
     /// Held while the task unit is checked and restored.
@@ -46,7 +48,7 @@ impl Isolation {
     ///
     /// `token` names the agent, so that two agents on a machine do not meet; `shim` is the
     /// executable that waits in its gate meanwhile.
-    pub(crate) fn find_out(token: &str, shim: &Path) -> Self {
+    pub(crate) fn find_out(token: &str, shim: &Path, data_dir: &Path) -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let hierarchies =
             parse_hierarchies(&read("/proc/self/mountinfo"), &read("/proc/self/cgroup"));
@@ -56,10 +58,9 @@ impl Isolation {
         let v2 = hierarchies.iter().filter(|one| one.version == Version::V2);
         for hierarchy in v1.chain(v2) {
             let is_wanted = match hierarchy.version {
-                Version::V1 => hierarchy
-                    .controllers
-                    .iter()
-                    .any(|name| CONTROLLERS.contains(&name.as_str()) || name == "freezer"),
+                Version::V1 => hierarchy.controllers.iter().any(|name| {
+                    CONTROLLERS.contains(&name.as_str()) || name == "freezer" || name == "cpuacct"
+                }),
                 // A v2 hierarchy without controllers could only kill, which the freezer does too,
                 // and entering it takes long.
                 Version::V2 => {
@@ -95,11 +96,12 @@ impl Isolation {
             }
         }
         Self {
+            of_runtime: runtime_parents(&hierarchies, &parents, token),
             parents,
             earlier: Vec::new(),
             service,
             restoring: Arc::default(),
-            binds: can_bind(shim.parent().unwrap_or(shim)),
+            binds: can_bind(data_dir),
         }
     }
 
@@ -107,7 +109,7 @@ impl Isolation {
     /// down where this one does.
     pub(crate) fn remember(mut self, root: &Path) -> Self {
         let mut earlier = read_known(root);
-        earlier.retain(|known| !self.parents.iter().any(|one| one.path == known.path));
+        earlier.retain(|known| !self.all_parents().any(|one| one.path == known.path));
         self.earlier = earlier;
         let all: Vec<Group> = self.all_parents().cloned().collect();
         if !all.is_empty() {
@@ -117,7 +119,20 @@ impl Isolation {
     }
 
     fn all_parents(&self) -> impl Iterator<Item = &Group> {
-        self.parents.iter().chain(&self.earlier)
+        self.parents
+            .iter()
+            .chain(&self.of_runtime)
+            .chain(&self.earlier)
+    }
+
+    /// Adds the groups that a container runtime will create, so that they are removed with ours.
+    pub(crate) fn add_runtime_groups(&self, task: TaskId, groups: &mut Groups) {
+        groups
+            .groups
+            .extend(self.of_runtime.iter().map(|parent| Group {
+                path: parent.path.join(task.to_string()),
+                ..parent.clone()
+            }));
     }
 
     /// The groups that a task of this agent has, or had: their names follow from its id.
@@ -279,7 +294,7 @@ impl Isolation {
             .map(|parent| parent.version)
     }
 
-    fn kills_whole(&self) -> bool {
+    pub(crate) fn kills_whole(&self) -> bool {
         !self.parents.is_empty()
     }
 
@@ -319,6 +334,18 @@ impl Isolation {
             .collect();
         missing.join(", ")
     }
+}
+
+/// On cgroup v1, runc places a container in every hierarchy.
+fn runtime_parents(hierarchies: &[Hierarchy], used: &[Group], token: &str) -> Vec<Group> {
+    let has_v1 = used.iter().any(|parent| parent.version == Version::V1);
+    let all = hierarchies.iter().map(|hierarchy| Group {
+        version: hierarchy.version,
+        controllers: hierarchy.controllers.clone(),
+        path: hierarchy.own.join("kelson").join(token),
+    });
+    all.filter(|it| has_v1 && used.iter().all(|ours| ours.path != it.path))
+        .collect()
 }
 
 fn try_task_unit(service: &Service, token: &str, shim: &Path) -> std::io::Result<Group> {

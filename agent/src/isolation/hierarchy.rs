@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::group::Version;
+use kelson_shim::cgroup::Version;
 
 /// The v2 group that an agent moves into, so that its own may have controllers for its children.
 pub(super) const LEAF: &str = "kelson-agent";

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::group::Group;
 use crate::record::{RECORD_VERSION, read_record, write_record};
+use kelson_shim::cgroup::Group;
 
 const FILE: &str = "cgroups.json";
 /// Most parents that are remembered; the oldest go first.

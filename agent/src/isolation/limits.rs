@@ -1,37 +1,12 @@
-//! The limits of one task as they stand in cgroup files, and whether they still do.
-
-use std::fs;
-use std::path::PathBuf;
+//! The cgroup limits that follow from the resources of a task.
 
 use kelson_model::quantity::{Bytes, MilliCpus};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
-use super::group::{Group, Version};
+use kelson_shim::cgroup::{Group, Limit, Version};
 
 /// Most processes and threads of one task.
 const MAX_PIDS: u64 = 16_384;
 /// Memory limits are kept in whole pages.
 const PAGE: u64 = 4096;
-
-/// One limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Limit {
-    pub(crate) path: PathBuf,
-    /// `memory.limit_in_bytes`.
-    pub(crate) file: String,
-    pub(crate) value: u64,
-}
-
-/// A limit that was changed by hand.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Difference {
-    /// `cgroup/memory.limit_in_bytes`.
-    pub(crate) field: String,
-    pub(crate) desired: Value,
-    pub(crate) live: Value,
-}
 
 /// The limits that a task's resources mean in its groups.
 pub(super) fn plan_limits(groups: &[Group], cpus: MilliCpus, memory: Bytes) -> Vec<Limit> {
@@ -74,39 +49,14 @@ pub(super) fn plan_limits(groups: &[Group], cpus: MilliCpus, memory: Bytes) -> V
     out
 }
 
-impl Limit {
-    /// Whether this machine has it: a Linux kernel without swap has no limit for it, and an old one
-    /// kills by process only.
-    pub(crate) fn can_be_set(&self) -> bool {
-        let is_optional = matches!(self.file.as_str(), "memory.swap.max" | "memory.oom.group");
-        !is_optional || self.path.join(&self.file).exists()
-    }
-
-    /// Writes it.
-    pub(crate) fn set(&self) -> std::io::Result<()> {
-        fs::write(self.path.join(&self.file), self.value.to_string())
-    }
-
-    /// Reads it back; absent where it is as it should be, or where the group is gone.
-    pub(crate) fn difference(&self) -> Option<Difference> {
-        let text = fs::read_to_string(self.path.join(&self.file)).ok()?;
-        let live = text.trim();
-        if live.parse() == Ok(self.value) {
-            return None;
-        }
-        Some(Difference {
-            field: format!("cgroup/{}", self.file),
-            desired: Value::from(self.value),
-            live: live
-                .parse::<u64>()
-                .map_or_else(|_| Value::from(live), Value::from),
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
+    use std::fs;
+    use std::path::PathBuf;
+
+    use serde_json::Value;
+
     use super::*;
 
     fn group(version: Version, controllers: &[&str]) -> Group {

@@ -9,16 +9,11 @@
 mod binding;
 mod budget;
 mod capability;
-mod group;
 mod hierarchy;
 mod known;
 mod limits;
 mod systemd;
 
-pub(crate) use binding::Binding;
 pub(crate) use budget::memory_limits;
 pub(crate) use capability::Isolation;
-pub(crate) use group::Groups;
-#[cfg(test)]
-pub(crate) use group::{Group, Version};
-pub(crate) use limits::{Difference, Limit};
+pub(crate) use kelson_shim::cgroup::{Binding, Difference, Groups, Limit, Version};

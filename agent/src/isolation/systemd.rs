@@ -75,7 +75,7 @@ impl Service {
 
     /// Moves a process into the task unit, outside the limits of any task.
     pub(super) fn place_shim(&self, pid: u32) -> io::Result<()> {
-        super::group::move_process(pid, &self.task_cgroup().join(SHIMS))
+        kelson_shim::cgroup::move_process(pid, &self.task_cgroup().join(SHIMS))
     }
 
     fn start_task_unit(&self) -> io::Result<()> {

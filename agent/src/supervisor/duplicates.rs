@@ -13,23 +13,20 @@ use crate::clock;
 use crate::launch::not_laid;
 
 impl Supervisor {
-    /// Prepares a newly assigned task, unless its slot is occupied.
+    /// Prepares a newly assigned task, unless it must wait for its slot or its group.
     pub(super) fn admit(&mut self, task: TaskId) {
-        match self.occupant(task) {
+        match self.obstacle(task) {
             Some(_) => drop(self.deferred.insert(task, clock::now())),
             None => self.prepare(task, clock::now()),
         }
     }
 
-    /// Prepares the deferred tasks whose slots are free, and reports what the others wait for.
+    /// Prepares the deferred tasks that may start, and reports what the others wait for.
     pub(super) fn resume_deferred(&mut self) {
         for (task, ordered_at) in self.deferred.clone() {
-            let occupant = self.occupant(task);
-            let remark = occupant.map(|other| {
-                format!("unmanaged task {other} still runs in this slot; `kelson stop {other}` lets this one start")
-            });
-            self.input(task, Input::Remark(remark.unwrap_or_default()));
-            if occupant.is_none() {
+            let obstacle = self.obstacle(task);
+            self.input(task, Input::Remark(obstacle.clone().unwrap_or_default()));
+            if obstacle.is_none() {
                 self.deferred.remove(&task);
                 self.prepare(task, ordered_at);
             }
@@ -44,6 +41,13 @@ impl Supervisor {
                 not_laid("it was stopped before it started".to_owned()),
             );
         }
+    }
+
+    fn obstacle(&self, task: TaskId) -> Option<String> {
+        let occupied = self.occupant(task).map(|other| {
+            format!("unmanaged task {other} still runs in this slot; `kelson stop {other}` lets this one start")
+        });
+        occupied.or_else(|| self.awaited_in_group(task))
     }
 
     fn occupant(&self, task: TaskId) -> Option<TaskId> {

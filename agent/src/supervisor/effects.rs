@@ -11,7 +11,7 @@ use super::{Notice, Supervisor};
 use crate::drift::{Seen, Watched, compare};
 use crate::launch::not_laid;
 use crate::record::write_notes;
-use crate::shim::{Command, send_command};
+use kelson_shim::{Command, send_command};
 
 impl Supervisor {
     pub(super) fn carry_out(&mut self, task: TaskId, effects: Vec<Effect>) {
@@ -70,6 +70,7 @@ impl Supervisor {
             return;
         };
         let has_volumes = !order.volumes.is_empty();
+        let group_volumes = self.group_volumes(&order);
         let halt = Arc::clone(&entry.halt);
         let (launcher, inputs, notices) = (
             Arc::clone(&self.launcher),
@@ -77,19 +78,23 @@ impl Supervisor {
             self.notices.clone(),
         );
         let prepare = async move {
-            let fetched = tokio::select! {
-                fetched = launcher.fetch(&order, &plan) => fetched,
-                () = halt.notified() => {
-                    Err("it is not wanted any more".to_owned())
-                }
+            // A full queue drops progress, which the next report replaces.
+            let report = |remark| drop(inputs.try_send((task, Input::Remark(remark))));
+            let prepared = async {
+                launcher.create_directory(task).await?;
+                let fetched = tokio::select! {
+                    fetched = launcher.fetch(&order, &plan, &report) => fetched?,
+                    () = halt.notified() => return Err("it is not wanted any more".to_owned()),
+                };
+                launcher
+                    .prepare(order, ordered_at, plan, fetched, group_volumes)
+                    .await
             };
-            let prepared = match fetched {
-                Ok(fetched) => launcher.prepare(order, ordered_at, plan, fetched).await,
-                Err(reason) => Err(reason),
-            };
-            match prepared {
+            match prepared.await {
                 Ok(groups) => {
                     let _ = notices.send(Notice::Groups(task, groups)).await;
+                    // Behind the progress reports. The loop takes notices first.
+                    let _ = inputs.send((task, Input::Prepared)).await;
                 }
                 Err(reason) => {
                     if has_volumes {
@@ -146,9 +151,13 @@ impl Supervisor {
         let Some(entry) = self.tasks.get(&task) else {
             return;
         };
-        let (Some(plan), groups) = (entry.plan.clone(), entry.groups.clone()) else {
+        let Some(plan) = entry.plan.clone() else {
             return;
         };
+        let is_mapped = entry
+            .order
+            .as_ref()
+            .is_some_and(|it| it.has_private_network());
         let (prober, inputs) = (Arc::clone(&self.prober), self.inputs.clone());
         let probe = self.work.spawn(async move {
             let check = match which {
@@ -158,7 +167,7 @@ impl Supervisor {
             let Some(check) = check else {
                 return;
             };
-            let result = prober.probe(task, &plan, &groups, check).await;
+            let result = prober.probe(task, check, is_mapped).await;
             let _ = inputs.send((task, Input::Probed { which, result })).await;
         });
         self.probes.insert((task, which), probe);
@@ -189,8 +198,13 @@ impl Supervisor {
         }
         self.is_comparing = true;
         let notices = self.notices.clone();
+        let launcher = Arc::clone(&self.launcher);
+        let check = move || {
+            launcher.drivers.all().for_each(|driver| driver.repair());
+            compare(&watched)
+        };
         self.work.spawn(async move {
-            let seen = tokio::task::spawn_blocking(move || compare(&watched))
+            let seen = tokio::task::spawn_blocking(check)
                 .await
                 .unwrap_or_default();
             let _ = notices.send(Notice::Drift(seen)).await;

@@ -1,6 +1,9 @@
 //! A kernel that does as a test says, and agents in this process that talk to it.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
+pub(crate) mod host;
+mod secrets;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -33,6 +36,7 @@ pub(crate) fn shim_exe() -> PathBuf {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Seen {
+    pub(crate) frames: Vec<v1::stream_frame::Frame>,
     pub(crate) attaches: Vec<v1::Attach>,
     /// Every status, in order of arrival.
     pub(crate) statuses: Vec<TaskStatus>,
@@ -105,6 +109,7 @@ impl FakeKernel {
         let serving = tonic::transport::Server::builder()
             .add_service(AgentsServer::new(kernel.clone()))
             .add_service(KernelServer::new(kernel.clone()))
+            .add_service(v1::secrets_server::SecretsServer::new(kernel.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(serving);
         kernel
@@ -321,6 +326,7 @@ impl FakeKernel {
         self.inner.seen.send_modify(|seen| match message {
             agent_message::Message::Attach(attach) => seen.attaches.push(attach),
             agent_message::Message::Heartbeat(_) => seen.heartbeats += 1,
+            agent_message::Message::Stream(frame) => seen.frames.extend(frame.frame),
             agent_message::Message::Leaving(_) => seen.farewells += 1,
             agent_message::Message::Statuses(statuses) => {
                 let statuses = statuses
@@ -545,12 +551,10 @@ impl Kernel for FakeKernel {
 }
 
 pub(crate) fn config(directory: &Path, kernel: &FakeKernel) -> AgentConfig {
-    let mut config = AgentConfig::new(
+    AgentConfig::new(
         directory.to_owned(),
         kelson_trust::Dialer::plain(kernel.address.parse().unwrap()),
-    );
-    config.shim_exe = shim_exe();
-    config
+    )
 }
 
 pub(crate) async fn start(directory: &Path, kernel: &FakeKernel) -> Agent {

@@ -172,7 +172,7 @@ impl DataDirectory {
         for name in ["kernel", "agent", "logs"] {
             let folder = self.path.join(name);
             if folder.is_dir() {
-                std::fs::remove_dir_all(&folder)
+                kelson_agent::remove_tree(&folder)
                     .with_context(|| format!("cannot remove {}", folder.display()))?;
             }
         }

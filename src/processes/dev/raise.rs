@@ -29,9 +29,11 @@ use crate::context::Context;
 use crate::dev_directory::Ready;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tint, now, plain_lines};
+use crate::processes::container_flags::ContainerFlags;
 use crate::processes::ending::Endings;
 use crate::processes::kernel::Listening;
 use crate::processes::ranges::{DEFAULT, parse_range};
+use crate::processes::registry_flags::RegistryFlags;
 use crate::processes::supplies::{parse_devices, parse_resource};
 
 /// How long startup may go without progress.
@@ -93,6 +95,13 @@ pub(crate) struct Dev {
     /// Maximum total size of finished tasks' logs [default: 256Mi]
     #[arg(long, value_name = "BYTES")]
     pub(crate) kept_output_bytes: Option<Bytes>,
+    #[command(flatten)]
+    containers: ContainerFlags,
+    #[command(flatten)]
+    pub(crate) registries: RegistryFlags,
+    /// Size above which unused images and artifacts are deleted [default: 1/5 of the file system]
+    #[arg(long, value_name = "BYTES")]
+    pub(crate) image_cache_size: Option<Bytes>,
     /// Individual and total limits for frameworks from git, such as memory=256Mi,totalMemory=2Gi
     #[arg(long, value_name = "LIMITS")]
     pub(crate) framework_limits: Option<Ceiling>,
@@ -269,6 +278,7 @@ impl Raised {
         flag(&mut agent, "--data-dir", data.join("agent"));
         let PortRange { first, last } = arguments.port_range;
         flag(&mut agent, "--port-range", format!("{first}-{last}"));
+        agent.extend(arguments.containers.arguments());
         if let Some(cpus) = arguments.agent_cpus {
             flag(&mut agent, "--cpus", cpus.to_string());
         }
@@ -280,6 +290,11 @@ impl Raised {
         }
         for (name, ids) in &arguments.agent_device {
             flag(&mut agent, "--device", format!("{name}={}", ids.join(",")));
+        }
+        kernel.extend(arguments.registries.arguments());
+        agent.extend(arguments.registries.arguments());
+        if let Some(bytes) = arguments.image_cache_size {
+            flag(&mut agent, "--image-cache-size", bytes.to_string());
         }
         if let Some(tasks) = arguments.kept_outputs {
             flag(&mut agent, "--kept-outputs", tasks.to_string());

@@ -54,6 +54,12 @@ pub(crate) const SUITES: &[Suite] = &[
         prepare: provide_release,
     },
     Suite {
+        name: "containers",
+        about: "runs 500 tasks per driver with random kills, and rootless containers with subordinate IDs",
+        tests: &["::slow_containers_"],
+        prepare: |_, _| Ok(()),
+    },
+    Suite {
         name: "vm",
         about: "runs agents under systemd with cgroup v2, in an emulated machine",
         tests: &["::in_a_vm_"],

@@ -58,6 +58,7 @@ pub(crate) const ROOMS: &[Room] = &[
         "kelson-kernel",
         &[
             "kelson-format-v1",
+            "kelson-images",
             "kelson-kernel-raft",
             "kelson-kernel-runtime",
             "kelson-model",
@@ -87,12 +88,16 @@ pub(crate) const ROOMS: &[Room] = &[
     room(
         "kelson-agent",
         &[
+            "kelson-images",
             "kelson-model",
             "kelson-proto",
             "kelson-trust",
             "kelson-agent-core",
+            "kelson-agent-network",
+            "kelson-shim",
         ],
     ),
+    room("kelson-shim", &[]),
     room("kelson-client", &["kelson-model", "kelson-trust"]),
     room(
         "kelson-node",
@@ -105,6 +110,7 @@ pub(crate) const ROOMS: &[Room] = &[
         ],
     ),
     room("kelson-http", &[]),
+    room("kelson-images", &["kelson-model", "kelson-trust"]),
     room(
         "kelson-fleet",
         &["kelson-model", "kelson-proto", "kelson-trust"],
@@ -289,14 +295,20 @@ pub(crate) const KEPT: &[Kept] = &[
         packages: &["kelson-reconciler"],
         folders: &["reconciler/src/source"],
     },
-    // Reading manifests; the binary prints `-o yaml`; and it is what a bench holds our reading
-    // against.
+    // Reading manifests and CDI specifications; the binary prints `-o yaml`; and it is what a bench
+    // holds our reading against.
     Kept {
         dependency: "yaml_serde",
         path: "serde_yaml",
-        packages: &["kelson-reconciler-core", "kelson", "kelson-bench"],
+        packages: &[
+            "kelson-reconciler-core",
+            "kelson-agent",
+            "kelson",
+            "kelson-bench",
+        ],
         folders: &[
             "reconciler/core/src/manifest",
+            "agent/src/driver/oci/cdi.rs",
             "src/output",
             "tools/bench/src/workloads",
         ],

@@ -1,0 +1,59 @@
+//! Builds the shim binary, optimized in every profile, for `src/shim_binary.rs` to embed.
+
+use std::env;
+use std::error::Error;
+use std::path::PathBuf;
+use std::process::Command;
+
+/// What the shim is built from, relative to this package.
+const SOURCES: [&str; 5] = [
+    "shim/src",
+    "shim/Cargo.toml",
+    "../durable/src",
+    "../Cargo.toml",
+    "../Cargo.lock",
+];
+/// Lints and instrumentation of the outer build. The linker settings for its target stay.
+const DROPPED: [&str; 6] = [
+    "CARGO_ENCODED_RUSTFLAGS",
+    "CARGO_INCREMENTAL",
+    "RUSTFLAGS",
+    "RUSTC_WRAPPER",
+    "RUSTC_WORKSPACE_WRAPPER",
+    "CLIPPY_ARGS",
+];
+
+fn main() -> Result<(), Box<dyn Error>> {
+    for source in SOURCES {
+        println!("cargo::rerun-if-changed={source}");
+    }
+    let (out, triple) = (PathBuf::from(env::var("OUT_DIR")?), env::var("TARGET")?);
+    // OUT_DIR is `<target>/<profile>/build/<package>/out`.
+    let target = out
+        .ancestors()
+        .nth(4)
+        .ok_or("OUT_DIR is in no target directory")?;
+    // The directory and profile of the built-in schedulers, to share their procedural macros.
+    let inner = target.join("guests");
+    let mut cargo = Command::new(env::var("CARGO")?);
+    cargo.args(["build", "--locked", "--quiet", "--package", "kelson-shim"]);
+    cargo.args([
+        "--profile",
+        "guest",
+        "--config",
+        "profile.guest.opt-level='z'",
+    ]);
+    cargo.args(["--message-format", "short", "--target", &triple]);
+    cargo.arg("--target-dir").arg(&inner);
+    for name in DROPPED {
+        cargo.env_remove(name);
+    }
+    if !cargo.status()?.success() {
+        return Err("cannot build the shim".into());
+    }
+    std::fs::copy(
+        inner.join(triple).join("guest/kelson-shim"),
+        out.join("kelson-shim"),
+    )?;
+    Ok(())
+}

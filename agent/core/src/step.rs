@@ -1,0 +1,232 @@
+//! One program of a task, worked out: an init step or the main program.
+
+use std::collections::BTreeMap;
+
+use kelson_model::secret::MOST_OF_TASK;
+use kelson_model::template::{Run, Variable};
+
+use crate::environment::{Environment, InterpolateError, MAX_INTERPOLATED, interpolate};
+use crate::launch::{FileContent, LaunchError, PlannedFile, TaskOrder};
+
+/// Most files of one task.
+const MAX_FILES: usize = 1000;
+/// Most arguments of one program.
+const MAX_ARGUMENTS: usize = 10_000;
+
+/// A program with everything filled in. In a container, paths may also be absolute, and the image
+/// supplies what is empty.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StepPlan {
+    /// The name of an init step; absent for the main program.
+    pub name: Option<String>,
+    /// Its part of the template.
+    pub run: Run,
+    /// A program, found on PATH or relative to the directory.
+    pub program: String,
+    /// Its arguments.
+    pub arguments: Vec<String>,
+    /// Its environment, all of it but the secrets.
+    pub environment: Environment,
+    /// The variables that are secrets, with the names of these.
+    pub secrets: BTreeMap<String, String>,
+    /// Its directory, relative to the task's work directory, `.` or names with `/` between them.
+    pub directory: String,
+    /// What is laid into the work directory first.
+    pub files: Vec<PlannedFile>,
+}
+
+impl StepPlan {
+    /// Names the init step in an error message.
+    pub fn blame(&self, message: String) -> String {
+        in_step(self.name.as_deref(), message)
+    }
+}
+
+pub(crate) fn in_step(step: Option<&str>, message: String) -> String {
+    match step {
+        Some(name) => format!("init step \"{name}\": {message}"),
+        None => message,
+    }
+}
+
+impl TaskOrder {
+    /// Plans the init steps and the main program, over the variables that the agent sets.
+    pub(crate) fn plan_steps(
+        &self,
+        base: &Environment,
+    ) -> Result<(Vec<StepPlan>, StepPlan), LaunchError> {
+        let main = self.plan_step(&self.template.run, base)?;
+        let mut init: Vec<StepPlan> = Vec::new();
+        for step in &self.template.init {
+            let failed = |error| LaunchError::Step(step.name.clone(), Box::new(error));
+            let mut plan = self.plan_step(&step.run, base).map_err(failed)?;
+            plan.name = Some(step.name.clone());
+            // Processes share one directory, so what several of them name is written once.
+            for other in init.iter().chain([&main]).filter(|_| !self.is_container()) {
+                plan.files.retain(|it| !other.files.contains(it));
+                plan.run
+                    .artifacts
+                    .retain(|it| !other.run.artifacts.contains(it));
+            }
+            init.push(plan);
+        }
+        Ok((init, main))
+    }
+
+    fn plan_step(&self, run: &Run, base: &Environment) -> Result<StepPlan, LaunchError> {
+        if (run.command.is_empty() && run.image.is_none()) || run.command.contains('\0') {
+            return Err(LaunchError::Program);
+        }
+        if run.args.len() > MAX_ARGUMENTS || run.files.len() > MAX_FILES {
+            return Err(LaunchError::Arguments(format!(
+                "run has {} arguments and {} files; at most {MAX_ARGUMENTS} and {MAX_FILES} are taken",
+                run.args.len(),
+                run.files.len()
+            )));
+        }
+        if run.secrets().count() > MOST_OF_TASK {
+            let message = format!("run names more than {MOST_OF_TASK} secrets");
+            return Err(LaunchError::Arguments(message));
+        }
+        let (mut own, mut secrets) = (self.environment.clone(), BTreeMap::new());
+        let mut templates = BTreeMap::new();
+        for (name, variable) in &run.env {
+            match variable {
+                Variable::Text(_) | Variable::Template { .. } if own.contains_key(name) => None,
+                Variable::Template { template } => templates.insert(name.clone(), template.clone()),
+                Variable::Text(text) => own.insert(name.clone(), text.clone()),
+                Variable::Secret(it) => secrets.insert(name.clone(), it.secret_ref.clone()),
+            };
+        }
+        let mut environment = base.clone();
+        environment.extend(own);
+        environment.retain(|name, _| !secrets.contains_key(name));
+        expand_variables(templates, &mut environment)?;
+        if environment.iter().chain(&secrets).any(|(name, value)| {
+            name.is_empty() || name.contains(['=', '\0']) || value.contains('\0')
+        }) {
+            return Err(LaunchError::Arguments(
+                "run.env has a name that is empty or holds '=', or a NUL".to_owned(),
+            ));
+        }
+        let artifacts = run.artifacts.iter().map(|it| &it.path);
+        for path in artifacts.chain(
+            run.mounts
+                .iter()
+                .filter(|_| self.is_container())
+                .map(|it| &it.path),
+        ) {
+            self.plan_path(path)?;
+        }
+        Ok(StepPlan {
+            name: None,
+            run: run.clone(),
+            files: self.plan_files(run)?,
+            program: run.command.clone(),
+            arguments: arguments("args", &run.args, &environment)?,
+            directory: self.plan_path(&run.workdir)?,
+            environment,
+            secrets,
+        })
+    }
+
+    fn plan_files(&self, run: &Run) -> Result<Vec<PlannedFile>, LaunchError> {
+        let mut out = Vec::new();
+        for file in &run.files {
+            let content = match (&file.secret_ref, &file.content, &file.digest) {
+                (Some(name), _, _) => FileContent::Secret(name.clone()),
+                (None, Some(content), _) => FileContent::Text(content.clone()),
+                (None, None, Some(digest)) => FileContent::Blob(digest.clone()),
+                (None, None, None) => {
+                    return Err(LaunchError::Arguments(format!(
+                        "the file '{}' has neither content nor a digest",
+                        file.path
+                    )));
+                }
+            };
+            let path = self.plan_path(&file.path)?;
+            if path == "." {
+                return Err(LaunchError::Path(file.path.clone()));
+            }
+            out.push(PlannedFile {
+                path,
+                content,
+                is_template: file.template,
+            });
+        }
+        Ok(out)
+    }
+
+    /// Normalizes a path, which may be absolute only in a container.
+    pub(crate) fn plan_path(&self, path: &str) -> Result<String, LaunchError> {
+        if !self.is_container() || !path.starts_with('/') {
+            return inside(path);
+        }
+        let relative = inside(&format!(".{path}"))?;
+        Ok(format!("/{}", if relative == "." { "" } else { &relative }))
+    }
+}
+
+/// Adds templated variables. None sees the result of another, so their order does not matter.
+fn expand_variables(
+    mut templates: Environment,
+    environment: &mut Environment,
+) -> Result<(), LaunchError> {
+    let mut bytes = 0;
+    for (name, text) in &mut templates {
+        let failed = |source| LaunchError::Interpolate {
+            place: format!("env.{name}"),
+            source,
+        };
+        *text = interpolate(text, environment).map_err(failed)?;
+        bytes += text.len();
+        if bytes > MAX_INTERPOLATED {
+            return Err(failed(InterpolateError::TooLong));
+        }
+    }
+    environment.extend(templates);
+    Ok(())
+}
+
+pub(crate) fn arguments(
+    place: &str,
+    texts: &[String],
+    environment: &Environment,
+) -> Result<Vec<String>, LaunchError> {
+    let mut out = Vec::with_capacity(texts.len());
+    for (position, text) in texts.iter().enumerate() {
+        let done = interpolate(text, environment).map_err(|source| LaunchError::Interpolate {
+            place: format!("{place}[{position}]"),
+            source,
+        })?;
+        if done.contains('\0') {
+            return Err(LaunchError::Arguments(format!(
+                "{place}[{position}] holds a NUL"
+            )));
+        }
+        out.push(done);
+    }
+    Ok(out)
+}
+
+/// Gives a relative path that cannot lead out: no `..`, no absolute path, no NUL; `.` for the
+/// directory itself.
+fn inside(path: &str) -> Result<String, LaunchError> {
+    let wrong = || LaunchError::Path(path.chars().take(200).collect());
+    if path.is_empty() || path.starts_with('/') || path.contains('\0') || path.len() > 1024 {
+        return Err(wrong());
+    }
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => return Err(wrong()),
+            name if name.len() > 255 => return Err(wrong()),
+            name => parts.push(name),
+        }
+    }
+    if parts.is_empty() {
+        return Ok(".".to_owned());
+    }
+    Ok(parts.join("/"))
+}

@@ -1,0 +1,153 @@
+//! Real namespaces, veth pairs and nftables rules, inside a network namespace of each test's own.
+
+#![expect(clippy::unwrap_used, reason = "tests")]
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::AsFd as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use kelson_agent_network::{Network, NetworkError, PortMapping, Published, Sandbox, Subnet};
+use kelson_testkit::{Look, containers, wait_for};
+
+const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+const DEADLINE: Duration = Duration::from_secs(20);
+
+fn sh(script: &str) -> String {
+    let output = Command::new("sh").args(["-ec", script]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn inside<T: Send>(sandbox: &Sandbox, work: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| {
+        let thread = scope.spawn(|| {
+            rustix::thread::move_into_link_name_space(sandbox.namespace.as_fd(), None).unwrap();
+            work()
+        });
+        thread.join().unwrap()
+    })
+}
+
+/// Maps 8080 to 80, for TCP and UDP.
+fn ports(sandbox: &Sandbox) -> Published {
+    let port = |is_udp| PortMapping {
+        is_udp,
+        host: 8080,
+        container: 80,
+    };
+    Published {
+        address: sandbox.address,
+        ports: vec![port(false), port(true)],
+    }
+}
+
+fn is_open(address: Ipv4Addr, port: u16) -> bool {
+    TcpStream::connect_timeout(&SocketAddr::from((address, port)), DEADLINE).is_ok()
+}
+
+fn network() -> Network {
+    Network::new(Path::new("agent"), None, Subnet::default())
+}
+
+#[test]
+fn a_published_port_is_reached_from_the_host_a_neighbour_and_itself() {
+    if !containers::enter() {
+        return;
+    }
+    sh("busybox ip addr add 192.0.2.1/32 dev lo");
+    let network = network();
+    let [server, client] = [(); 2].map(|()| network.create().unwrap());
+    let _listener = inside(&server, || TcpListener::bind("0.0.0.0:80").unwrap());
+    let receiver = inside(&server, || UdpSocket::bind("0.0.0.0:80").unwrap());
+    assert!(!is_open(HOST, 8080));
+    network.publish(1, ports(&server)).unwrap();
+    assert!(is_open(HOST, 8080) && is_open(Ipv4Addr::LOCALHOST, 8080));
+    assert!(inside(&client, || is_open(HOST, 8080)) && inside(&server, || is_open(HOST, 8080)));
+    UdpSocket::bind((HOST, 0))
+        .unwrap()
+        .send_to(b"hi", (HOST, 8080))
+        .unwrap();
+    receiver.set_read_timeout(Some(DEADLINE)).unwrap();
+    assert_eq!(receiver.recv(&mut [0; 8]).unwrap(), 2);
+    network.unpublish(1).unwrap();
+    assert!(!is_open(HOST, 8080));
+}
+
+#[test]
+fn another_host_keeps_its_source_address_and_sees_the_agents() {
+    if !containers::enter() {
+        return;
+    }
+    // A namespace whose link has been renamed stands for the other host.
+    let lan = Network::new(Path::new("lan"), None, "192.0.2.0/24".parse().unwrap());
+    let remote = lan.create().unwrap();
+    lan.restore(BTreeMap::new()).unwrap();
+    let link = format!("busybox ip link set kelson{:08x}", remote.address.to_bits());
+    sh(&format!(
+        "{link} down; {link} name lan; busybox ip link set lan up"
+    ));
+    let network = Network::new(Path::new("agent"), Some(HOST), Subnet::default());
+    let container = network.create().unwrap();
+    network.publish(1, ports(&container)).unwrap();
+    let [near, far] =
+        [&container, &remote].map(|it| inside(it, || TcpListener::bind("0.0.0.0:80").unwrap()));
+    assert!(inside(&remote, || is_open(HOST, 8080)));
+    assert_eq!(near.accept().unwrap().1.ip(), IpAddr::from(remote.address));
+    assert!(inside(&container, || is_open(remote.address, 80)));
+    assert_eq!(far.accept().unwrap().1.ip(), IpAddr::from(HOST));
+    assert!(inside(&container, || is_open(Subnet::default().gateway(), 8080)));
+    let direct = SocketAddr::from((container.address, 80));
+    assert!(
+        inside(&remote, || TcpStream::connect_timeout(
+            &direct,
+            Duration::from_millis(300)
+        ))
+        .is_err()
+    );
+}
+
+#[test]
+fn mappings_survive_a_late_predecessor_a_flush_and_a_restart() {
+    if !containers::enter() {
+        return;
+    }
+    let before = network();
+    let [old, new] = [(); 2].map(|()| before.create().unwrap());
+    let _listener = inside(&new, || TcpListener::bind("0.0.0.0:80").unwrap());
+    before.publish(1, ports(&old)).unwrap();
+    sh("nft flush ruleset");
+    before.publish(2, ports(&new)).unwrap();
+    before.unpublish(1).unwrap();
+    assert!(is_open(Ipv4Addr::LOCALHOST, 8080));
+    sh("nft flush ruleset");
+    before.repair().unwrap();
+    assert!(is_open(Ipv4Addr::LOCALHOST, 8080));
+    let after = network();
+    after.restore([(2, ports(&new))].into()).unwrap();
+    assert!(is_open(Ipv4Addr::LOCALHOST, 8080));
+    assert!(![old.address, new.address].contains(&after.create().unwrap().address));
+    after.restore(BTreeMap::new()).unwrap();
+    assert_eq!(sh("nft list ruleset"), "");
+}
+
+#[test]
+fn a_full_or_overlapping_subnet_is_an_error_and_addresses_return() {
+    if !containers::enter() {
+        return;
+    }
+    sh("busybox ip route add 10.213.7.0/24 dev lo");
+    assert!(matches!(network().create(), Err(NetworkError::Overlap(..))));
+    let small = Network::new(Path::new("agent"), None, "10.9.0.0/29".parse().unwrap());
+    let all = [(); 5].map(|()| small.create().unwrap());
+    assert!(matches!(small.create(), Err(NetworkError::Exhausted(_))));
+    drop(all);
+    let look = || {
+        Ok(small
+            .create()
+            .map_or_else(|it| Look::NotYet(it.to_string()), Look::Found))
+    };
+    wait_for("an address is free again", DEADLINE, look).unwrap();
+}

@@ -1,0 +1,60 @@
+//! One limit in a cgroup file, and whether it still holds.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// One limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Limit {
+    /// The cgroup's directory.
+    pub path: PathBuf,
+    /// `memory.limit_in_bytes`.
+    pub file: String,
+    /// What the file should contain.
+    pub value: u64,
+}
+
+/// A limit that was changed by hand.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Difference {
+    /// `cgroup/memory.limit_in_bytes`.
+    pub field: String,
+    /// What the agent set.
+    pub desired: Value,
+    /// What is set now.
+    pub live: Value,
+}
+
+impl Limit {
+    /// Whether this machine has it: a Linux kernel without swap has no limit for it, and an old one
+    /// kills by process only.
+    pub fn can_be_set(&self) -> bool {
+        let is_optional = matches!(self.file.as_str(), "memory.swap.max" | "memory.oom.group");
+        !is_optional || self.path.join(&self.file).exists()
+    }
+
+    /// Writes it.
+    pub fn set(&self) -> std::io::Result<()> {
+        fs::write(self.path.join(&self.file), self.value.to_string())
+    }
+
+    /// Reads it back; absent where it is as it should be, or where the group is gone.
+    pub fn difference(&self) -> Option<Difference> {
+        let text = fs::read_to_string(self.path.join(&self.file)).ok()?;
+        let live = text.trim();
+        if live.parse() == Ok(self.value) {
+            return None;
+        }
+        Some(Difference {
+            field: format!("cgroup/{}", self.file),
+            desired: Value::from(self.value),
+            live: live
+                .parse::<u64>()
+                .map_or_else(|_| Value::from(live), Value::from),
+        })
+    }
+}

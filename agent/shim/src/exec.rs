@@ -1,0 +1,213 @@
+//! One command inside a running task, for a health check or `kelson exec`.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{
+    Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, getpid, ioctl_tiocsctty, kill_process_group,
+    pidfd_open, set_child_subreaper, setsid, waitpid,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::cgroup::Groups;
+use crate::channel::receive_descriptors;
+use crate::clean::{keep_descriptors, stop_ignoring};
+use crate::container::Container;
+use crate::gate::{find_program, yield_to_the_agent};
+use crate::sandbox::set_rlimits;
+use crate::secrets::Bundle;
+use crate::spec::{Environment, Program, Spec};
+use crate::sweep::sweep_orphans;
+
+/// Longest order, in bytes: an environment may be large.
+const MAX_ORDER: u64 = 16 << 20;
+
+/// What to run, one line of JSON on the standard input.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ExecOrder {
+    /// The cgroups of the task.
+    pub groups: Groups,
+    /// The command.
+    pub program: String,
+    /// Its arguments.
+    pub arguments: Vec<String>,
+    /// Its variables, without secrets.
+    pub environment: Environment,
+    /// The working directory of a process.
+    pub directory: PathBuf,
+    /// The directory of the task, where some of its variables are secrets.
+    pub secrets_of: Option<PathBuf>,
+    /// The directory of the task; released agents omit it.
+    pub task: Option<PathBuf>,
+    /// The init step that is running.
+    pub step: Option<usize>,
+    /// The container to enter.
+    pub container: Option<Container>,
+    /// The binary that the command `kelson` falls back to.
+    pub kelson: Option<PathBuf>,
+    /// Whether three descriptors are queued on the channel. Otherwise it gets `/dev/null`.
+    pub has_stdio: bool,
+    /// Whether they are a terminal.
+    pub is_terminal: bool,
+}
+
+/// What came of it, one line of JSON on the standard output.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExecVerdict {
+    /// The exit status, if it exited.
+    pub code: Option<i32>,
+    /// The signal that killed it.
+    pub signal: Option<i32>,
+    /// Why the program could not be started.
+    pub not_started: Option<String>,
+}
+
+/// Runs the mode `check`: reads an order, enters the task's cgroups, runs the program, kills what
+/// it has left behind, and says how it ended.
+///
+/// Where the standard input ends before the program does, nobody waits for it any more: it is
+/// killed. Must be called before any thread is started: this process moves itself into cgroups, and
+/// Linux counts threads one by one.
+pub(crate) fn run_check() -> ExitCode {
+    // Fails only where we lead a session already.
+    let _ = setsid();
+    let _ = set_child_subreaper(Some(getpid()));
+    keep_descriptors();
+    stop_ignoring(|_| true);
+    let verdict = match carry_out() {
+        Ok(Some(status)) => ExecVerdict {
+            code: status.exit_status(),
+            signal: status.terminating_signal(),
+            not_started: None,
+        },
+        // Nobody listens.
+        Ok(None) => return ExitCode::FAILURE,
+        Err(reason) => ExecVerdict {
+            not_started: Some(reason),
+            ..ExecVerdict::default()
+        },
+    };
+    let Ok(line) = serde_json::to_string(&verdict) else {
+        return ExitCode::FAILURE;
+    };
+    let mut out = std::io::stdout();
+    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    ExitCode::SUCCESS
+}
+
+/// Gives how the program ended; absent where it was killed because nobody waits for it.
+fn carry_out() -> Result<Option<WaitStatus>, String> {
+    let mut line = Vec::new();
+    let mut input = BufReader::new(std::io::stdin().take(MAX_ORDER));
+    let read = input.read_until(b'\n', &mut line);
+    read.map_err(|error| format!("the order of a check: {error}"))?;
+    let mut order: ExecOrder =
+        serde_json::from_slice(&line).map_err(|error| format!("the order of a check: {error}"))?;
+    if let Some(task) = &order.secrets_of {
+        order
+            .environment
+            .extend(Bundle::of(task)?.of_step(order.step).environment);
+    }
+    let stdio = stdio(order.has_stdio).map_err(|error| format!("its standard streams: {error}"))?;
+    let of_process = order.task.as_deref().filter(|_| order.container.is_none());
+    let spec = of_process.map(Spec::read).transpose()?.unwrap_or_default();
+    let running = spec.program(order.step);
+    let child = match (&order.container, &order.task) {
+        (Some(container), Some(task)) => container.exec(task, &order, stdio)?,
+        _ => start_process(&order, running, stdio)?,
+    };
+    let has_ended = wait(child)?;
+    // Not reaped yet: its number, and so its group's, cannot be another's.
+    let _ = kill_process_group(child, Signal::KILL);
+    let status = waitpid(Some(child), WaitOptions::empty()).map_err(|error| error.to_string())?;
+    // Those that have left the group come to us, unless a sandbox's PID 1 inherits them.
+    if !running.sandbox.as_ref().is_some_and(|it| it.is_isolated) {
+        sweep_orphans(&Groups::default());
+    }
+    Ok(status.filter(|_| has_ended).map(|(_, status)| status))
+}
+
+fn stdio(is_given: bool) -> std::io::Result<[OwnedFd; 3]> {
+    if is_given {
+        let received = receive_descriptors(std::io::stdout())?.try_into();
+        return received.map_err(|_| std::io::Error::other("expected three descriptors"));
+    }
+    let null = OwnedFd::from(File::options().read(true).write(true).open("/dev/null")?);
+    Ok([null.try_clone()?, null.try_clone()?, null])
+}
+
+fn start_process(order: &ExecOrder, running: &Program, stdio: [OwnedFd; 3]) -> Result<Pid, String> {
+    order.groups.enter()?;
+    yield_to_the_agent();
+    if let Some(sandbox) = &running.sandbox {
+        sandbox
+            .join(&stdio)
+            .map_err(|error| format!("cannot enter the task's sandbox: {error}"))?;
+    }
+    set_rlimits(&running.rlimits)?;
+    let cannot_enter = |error| format!("the workdir '{}': {error}", order.directory.display());
+    std::env::set_current_dir(&order.directory).map_err(cannot_enter)?;
+    let kelson = order.kelson.as_deref();
+    let program = find_program(&order.program, &order.environment, "the task's", kelson)?;
+    let mut command = Command::new(&program);
+    command.arg0(&order.program).args(&order.arguments);
+    command.env_clear().envs(&order.environment);
+    attach(&mut command, stdio, order.is_terminal);
+    let child = command
+        .spawn()
+        .map_err(|error| format!("'{}' could not be started: {}", order.program, error.kind()))?;
+    Ok(Pid::from_child(&child))
+}
+
+/// Gives a command its streams and a process group, or a session with a controlling terminal.
+pub(crate) fn attach(
+    command: &mut Command,
+    [stdin, stdout, stderr]: [OwnedFd; 3],
+    is_terminal: bool,
+) {
+    command.stdin(stdin).stdout(stdout).stderr(stderr);
+    if !is_terminal {
+        command.process_group(0);
+        return;
+    }
+    let take_terminal = || {
+        setsid()?;
+        Ok(ioctl_tiocsctty(rustix::stdio::stdin())?)
+    };
+    #[expect(
+        unsafe_code,
+        reason = "the hook makes two system calls and does not allocate"
+    )]
+    let _ = unsafe { command.pre_exec(take_terminal) };
+}
+
+/// Waits for the program, or until nobody waits for us; says whether the program has ended.
+fn wait(child: Pid) -> Result<bool, String> {
+    let pidfd = pidfd_open(child, PidfdFlags::empty());
+    let pidfd = pidfd.map_err(|error| format!("the program's pidfd: {error}"))?;
+    let stdin = std::io::stdin();
+    loop {
+        let mut fds = [
+            PollFd::new(&pidfd, PollFlags::IN),
+            PollFd::from_borrowed_fd(stdin.as_fd(), PollFlags::IN),
+        ];
+        match poll(&mut fds, None) {
+            Ok(_) => {}
+            Err(rustix::io::Errno::INTR) => continue,
+            Err(error) => return Err(error.to_string()),
+        }
+        let [program, listener] = &fds;
+        if !program.revents().is_empty() {
+            return Ok(true);
+        }
+        if !listener.revents().is_empty() {
+            return Ok(false);
+        }
+    }
+}

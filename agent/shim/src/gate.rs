@@ -1,0 +1,227 @@
+//! The start gate: the child of a shim that waits until everything is on record, and then becomes
+//! the program.
+
+use std::io::{Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+
+use rustix::process::{
+    Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit,
+};
+
+use super::clean::stop_ignoring;
+use crate::record::WORK;
+use crate::sandbox::set_rlimits;
+use crate::spec::{Environment, Program, Spec};
+
+/// The gate was never opened.
+const EXIT_CLOSED: u8 = 126;
+/// The program could not be started; the shim has been told why.
+const EXIT_NOT_STARTED: u8 = 127;
+/// Open files that a program gets, where the hard limit allows it.
+const OPEN_FILES: u64 = 65_536;
+
+/// Runs the mode `gate`: waits for one byte on its standard input, a socket that the shim holds,
+/// then becomes the program.
+///
+/// Works in the task directory. Where the socket ends before the byte came, the shim is gone: the
+/// exit status is 126, and the program has never run. Where the program cannot be started, the
+/// reason is written to the socket, which otherwise closes without a word.
+///
+/// Must be called before any thread is started: it moves itself into cgroups, and Linux counts
+/// threads one by one.
+pub(super) fn run_gate(step: Option<usize>) -> ExitCode {
+    // Before the byte is waited for: a shim that dies from now on takes this process with it.
+    let _ = set_parent_process_death_signal(Some(Signal::KILL));
+    let Ok(socket) = std::io::stdin().as_fd().try_clone_to_owned() else {
+        return ExitCode::from(EXIT_CLOSED);
+    };
+    let mut socket = UnixStream::from(socket);
+    stop_ignoring(|_| true);
+    // While the shim writes its record, so that neither waits for the other.
+    let reason = match prepare(step, &socket) {
+        Ok((spec, program)) => {
+            if !matches!(socket.read(&mut [0u8; 1]), Ok(1)) {
+                return ExitCode::from(EXIT_CLOSED);
+            }
+            // A sandbox's fork or change of user has cleared it.
+            let _ = set_parent_process_death_signal(Some(Signal::KILL));
+            become_program(&program, spec.kelson.as_deref())
+        }
+        Err(reason) => {
+            // The shim of a sandbox reads this before it opens the gate.
+            let _ = socket.write_all(reason.as_bytes());
+            let _ = socket.shutdown(std::net::Shutdown::Write);
+            let is_opened = matches!(socket.read(&mut [0u8; 1]), Ok(1));
+            return ExitCode::from(if is_opened {
+                EXIT_NOT_STARTED
+            } else {
+                EXIT_CLOSED
+            });
+        }
+    };
+    let _ = socket.write_all(reason.as_bytes());
+    ExitCode::from(EXIT_NOT_STARTED)
+}
+
+/// Reads what is to be run, and enters the task's cgroups and sandbox, with its volumes bound.
+fn prepare(step: Option<usize>, shim: &UnixStream) -> Result<(Spec, Program), String> {
+    let spec = Spec::read(Path::new("."))?;
+    let mut program = spec.program(step).clone();
+    let secrets = spec.secrets(Path::new("."), step)?;
+    program.environment.extend(secrets.environment);
+    spec.groups.enter()?;
+    yield_to_the_agent();
+    if let Some(sandbox) = &program.sandbox {
+        let files = spec.secrets(Path::new("."), None)?.into_all_files();
+        let created = sandbox.create(&files, spec.kelson.as_deref(), shim);
+        created.map_err(|error| format!("its sandbox: {error}"))?;
+    }
+    Ok((spec, program))
+}
+
+/// Does not come back, but with the reason why it could not.
+fn become_program(spec: &Program, kelson: Option<&Path>) -> String {
+    clamp_limits();
+    if let Err(reason) = set_rlimits(&spec.rlimits) {
+        return reason;
+    }
+    let directory = Path::new(WORK).join(&spec.directory);
+    // A sandboxed task creates it with its own privileges: a volume may hold links to anywhere.
+    let made = spec
+        .sandbox
+        .as_ref()
+        .map_or(Ok(()), |_| std::fs::create_dir_all(&directory));
+    if let Err(error) = made.and_then(|()| std::env::set_current_dir(&directory)) {
+        return format!(
+            "the workdir '{}' cannot be entered: {}",
+            spec.directory,
+            plain(&error)
+        );
+    }
+    let program = match find_program(&spec.program, &spec.environment, &spec.directory, kelson) {
+        Ok(program) => program,
+        Err(reason) => return reason,
+    };
+    let error = Command::new(&program)
+        .arg0(&spec.program)
+        .args(&spec.arguments)
+        .env_clear()
+        .envs(&spec.environment)
+        .stdin(Stdio::null())
+        .exec();
+    match error.kind() {
+        std::io::ErrorKind::NotFound => format!(
+            "'{}' names an interpreter that is not there (look at its first line)",
+            spec.program
+        ),
+        std::io::ErrorKind::PermissionDenied => format!("'{}' may not be executed", spec.program),
+        _ => format!("'{}': {}", spec.program, plain(&error)),
+    }
+}
+
+/// The task goes before the agent when the machine is short of memory.
+pub(super) fn yield_to_the_agent() {
+    let _ = std::fs::write("/proc/self/oom_score_adj", "300");
+}
+
+/// Never asks for more than the agent itself may have.
+fn clamp_limits() {
+    let hard = getrlimit(Resource::Nofile).maximum;
+    let soft = hard.map_or(OPEN_FILES, |hard| hard.min(OPEN_FILES));
+    let _ = setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: Some(soft),
+            maximum: hard,
+        },
+    );
+    let core = getrlimit(Resource::Core).maximum;
+    let _ = setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: Some(0),
+            maximum: core,
+        },
+    );
+}
+
+/// Finds a program on the task's PATH, then relative to the current directory, which is called
+/// `directory`. `kelson` is always found, for gates that are `kelson probe`.
+pub(super) fn find_program(
+    name: &str,
+    environment: &Environment,
+    directory: &str,
+    kelson: Option<&Path>,
+) -> Result<PathBuf, String> {
+    let mut candidates = Vec::new();
+    if name.contains('/') {
+        candidates.push(PathBuf::from(name));
+    } else {
+        let path = environment
+            .get("PATH")
+            .map(String::as_str)
+            .unwrap_or_default();
+        candidates.extend(
+            path.split(':')
+                .filter(|one| !one.is_empty())
+                .map(|one| Path::new(one).join(name)),
+        );
+        candidates.push(Path::new(".").join(name));
+        if name == "kelson" {
+            // An agent that does not name its binary runs that binary as the shim.
+            candidates.push(kelson.unwrap_or(Path::new("/proc/self/exe")).to_owned());
+        }
+    }
+    let mut found_but = None;
+    for candidate in candidates {
+        match rustix::fs::access(&candidate, rustix::fs::Access::EXEC_OK) {
+            Ok(()) if candidate.is_file() => return Ok(candidate),
+            Ok(()) => found_but = Some(format!("'{name}' is a directory")),
+            Err(rustix::io::Errno::ACCESS) if candidate.is_file() => {
+                found_but = Some(format!("'{}' may not be executed", candidate.display()));
+            }
+            Err(_) => {}
+        }
+    }
+    Err(found_but.unwrap_or_else(|| {
+        if name.contains(char::is_whitespace) {
+            return format!(
+                "there is no program '{name}'; command is one program, and its arguments stand in \
+                 args: for a line of a shell, write `command: sh` and `args: [\"-c\", \"…\"]`"
+            );
+        }
+        if name.contains('/') {
+            format!("there is no program '{name}' (relative to the workdir '{directory}')")
+        } else {
+            format!("there is no program '{name}' on PATH or in the workdir")
+        }
+    }))
+}
+
+/// The text of an error without its number.
+pub(crate) fn plain(error: &std::io::Error) -> String {
+    let text = error.to_string();
+    match text.split_once(" (os error") {
+        Some((plain, _)) => plain.to_lowercase(),
+        None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_line_that_is_no_program_says_what_to_write() {
+        let find = |name| find_program(name, &Environment::new(), ".", None).unwrap_err();
+        let told = find("sleep 100 && echo hi");
+        assert!(told.starts_with("there is no program 'sleep 100 && echo hi'; "));
+        assert!(told.contains("`command: sh`"), "{told}");
+        assert!(!find("sleep").contains("command"));
+    }
+}

@@ -1,0 +1,291 @@
+//! The shim's life, from the lock to the exit record.
+
+use std::fs::{File, OpenOptions};
+use std::io::{PipeWriter, Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, ExitCode, Stdio};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rustix::fs::{FlockOperation, flock};
+use rustix::process::{Pid, getpid, set_child_subreaper, setsid};
+
+use crate::channel::{await_published, say};
+use crate::clean::{SIGCHLD, keep_descriptors, stop_ignoring};
+use crate::container::Container;
+use crate::fence::Fence;
+use crate::record::{
+    EXITED, ExitedRecord, LOCK, RECORD_VERSION, RUNNING, RecordError, RunningRecord, reserve_exit,
+    sync_spec, write_exit, write_record,
+};
+use crate::spec::Spec;
+use crate::sweep::sweep_orphans;
+use crate::watch::Watcher;
+use crate::{namespaces, proc, sandbox, secrets};
+
+/// Longest reason why a program could not be started, in characters.
+const MAX_REASON: usize = 1000;
+
+/// The shim could not do its work.
+#[derive(Debug, thiserror::Error)]
+enum ShimError {
+    #[error("another shim holds this task")]
+    Held,
+    #[error("this task was started before")]
+    StartedBefore,
+    #[error("{0}")]
+    Spec(String),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error("{what}: {source}")]
+    Io {
+        what: &'static str,
+        #[source]
+        source: std::io::Error,
+    },
+}
+
+fn io(what: &'static str) -> impl FnOnce(std::io::Error) -> ShimError {
+    move |source| ShimError::Io { what, source }
+}
+
+/// Runs the mode `shim`: holds the task of this directory until it has ended.
+///
+/// Reports its progress to the agent on its standard output (`channel.rs`). Must be called before
+/// any thread is started: the program lives as long as the thread that started it.
+pub(crate) fn run_shim(directory: &Path) -> ExitCode {
+    match hold(directory) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            // A container does not die with its parent.
+            sweep_orphans(&crate::cgroup::Groups::default());
+            // Standard error is a file in the task's directory.
+            let _ = writeln!(std::io::stderr(), "shim: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn hold(directory: &Path) -> Result<(), ShimError> {
+    std::env::set_current_dir(directory).map_err(io("the task's directory"))?;
+    // Fails only where we lead a session already.
+    let _ = setsid();
+    keep_descriptors();
+    // Where it is ignored, nobody can be waited for.
+    stop_ignoring(|number| number == SIGCHLD);
+    let _ = set_child_subreaper(Some(getpid()));
+    let here = Path::new(".");
+    let _lock = take_lock()?;
+    if Path::new(RUNNING).exists() || Path::new(EXITED).exists() {
+        return Err(ShimError::StartedBefore);
+    }
+    let spec = Spec::read(here).map_err(ShimError::Spec)?;
+    let claimed = spec
+        .ports
+        .as_ref()
+        .map(|it| it.claim(&spec.supervision.ports));
+    // Held until this process is gone, and never handed on.
+    let _claims = match claimed.transpose() {
+        Ok(claims) => claims,
+        Err(taken) => {
+            let mut record = unstarted(&taken.reason);
+            record.taken_ports = taken.ports;
+            return finish(record, &spec);
+        }
+    };
+    if spec.awaits_publishing {
+        say("claimed");
+    }
+    let is_container = spec.main.container.is_some();
+    let _namespaces = is_container
+        .then(|| namespaces::hold(&spec.namespaces))
+        .transpose()
+        .map_err(io("the container's namespaces"))?;
+    let _secrets = match spec
+        .has_secrets
+        .then(|| secrets::hold(&spec.main))
+        .transpose()
+    {
+        Ok(held) => held,
+        Err(reason) => return finish(unstarted(&reason), &spec),
+    };
+    let mut watcher = Watcher::new(&spec).map_err(io("the control pipe"))?;
+    for (index, step) in spec.init.iter().enumerate() {
+        let mut exited = run_program(&spec, Some(index), &mut watcher)?;
+        if exited.code != Some(0) || exited.by_agent || exited.is_fenced {
+            exited.step = Some(step.name.clone());
+            return finish(exited, &spec);
+        }
+    }
+    finish(run_program(&spec, None, &mut watcher)?, &spec)
+}
+
+/// A process that exists, and does not run its program yet.
+enum Created<'a> {
+    Gate(UnixStream),
+    Container(&'a Container),
+}
+
+/// Runs an init step, or the main program, to its end.
+fn run_program(
+    spec: &Spec,
+    step: Option<usize>,
+    watcher: &mut Watcher,
+) -> Result<ExitedRecord, ShimError> {
+    let here = Path::new(".");
+    let container = spec.program(step).container.as_ref();
+    let output = watcher.pipes().map_err(io("the output pipes"))?;
+    let (pid, created) = match container {
+        None => {
+            let (gate, socket) = start_gate(step, output)?;
+            let pid = match spec.program(step).sandbox {
+                Some(_) => sandbox::await_created(gate, &socket),
+                None => Ok(Pid::from_child(&gate)),
+            };
+            match pid {
+                Ok(pid) => (pid, Created::Gate(socket)),
+                Err(reason) => return Ok(unstarted(&reason)),
+            }
+        }
+        Some(container) => match spec
+            .secrets(here, step)
+            .and_then(|it| container.create(it, &spec.groups, output))
+        {
+            Ok(pid) => (pid, Created::Container(container)),
+            Err(reason) => return Ok(unstarted(&reason)),
+        },
+    };
+    let record = running_record(pid.as_raw_pid().unsigned_abs(), step);
+    let is_first = step.unwrap_or(spec.init.len()) == 0;
+    if is_first {
+        // While the gate starts.
+        sync_spec(here)?;
+        reserve_exit(here)?;
+    }
+    write_record(here, RUNNING, &record)?;
+    if is_first
+        && spec.awaits_publishing
+        && let Err(reason) = await_published()
+    {
+        return Ok(unstarted(&reason));
+    }
+    // Only now, since all that may take long.
+    watcher.fence = match Fence::around(spec) {
+        Ok(fence) => fence,
+        Err(reason) => {
+            return Ok(ExitedRecord {
+                is_fenced: true,
+                ..unstarted(&reason)
+            });
+        }
+    };
+    let started = match created {
+        Created::Gate(socket) => open_gate(socket),
+        Created::Container(container) => container.start(),
+    };
+    if let Err(reason) = started {
+        return Ok(unstarted(&reason));
+    }
+    match step.and_then(|step| spec.init.get(step)) {
+        Some(step) => say(&format!("init {}", step.name)),
+        None => say(&format!(
+            "running {} {}",
+            record.task.pid, record.started_at_ms
+        )),
+    }
+    watcher
+        .watch(pid, container)
+        .map_err(io("waiting for the program"))
+}
+
+fn take_lock() -> Result<File, ShimError> {
+    let lock = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .mode(0o600)
+        .open(LOCK)
+        .map_err(io("the lock"))?;
+    flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|_| ShimError::Held)?;
+    Ok(lock)
+}
+
+fn start_gate(
+    step: Option<usize>,
+    [stdout, stderr]: [PipeWriter; 2],
+) -> Result<(Child, UnixStream), ShimError> {
+    let (ours, theirs) = UnixStream::pair().map_err(io("a socket"))?;
+    let child = std::process::Command::new("/proc/self/exe")
+        .arg("gate")
+        .args(step.map(|step| step.to_string()))
+        .env_clear()
+        .process_group(0)
+        .stdin(Stdio::from(OwnedFd::from(theirs)))
+        .stdout(stdout)
+        .stderr(stderr)
+        .spawn()
+        .map_err(io("the start gate"))?;
+    Ok((child, ours))
+}
+
+/// Opens the gate; the error says why the program could not be started.
+fn open_gate(mut socket: UnixStream) -> Result<(), String> {
+    let is_there = socket.write_all(b"1").is_ok();
+    let mut reason = String::new();
+    let _ = socket.take(4096).read_to_string(&mut reason);
+    if !is_there && reason.is_empty() {
+        reason.push_str("its start gate has gone");
+    }
+    if reason.is_empty() {
+        Ok(())
+    } else {
+        Err(reason)
+    }
+}
+
+fn running_record(pid: u32, step: Option<usize>) -> RunningRecord {
+    let name = |pid: u32| {
+        proc::name_of(pid).unwrap_or(crate::record::ProcessName {
+            pid,
+            start_ticks: 0,
+        })
+    };
+    RunningRecord {
+        version: RECORD_VERSION,
+        boot_id: proc::boot_id(),
+        shim: name(std::process::id()),
+        task: name(pid),
+        started_at_ms: now_ms(),
+        step,
+    }
+}
+
+fn unstarted(reason: &str) -> ExitedRecord {
+    ExitedRecord {
+        not_started: Some(reason.chars().take(MAX_REASON).collect()),
+        ..ExitedRecord::default()
+    }
+}
+
+/// Records the end of the task.
+fn finish(mut record: ExitedRecord, spec: &Spec) -> Result<(), ShimError> {
+    (record.version, record.ended_at_ms) = (RECORD_VERSION, now_ms());
+    if record.not_started.is_some() {
+        sweep_orphans(&spec.groups);
+        sync_spec(Path::new("."))?;
+    }
+    write_exit(Path::new("."), &record)?;
+    spec.groups.remove();
+    Ok(())
+}
+
+fn now_ms() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |since| {
+            u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+        })
+}

@@ -1,0 +1,145 @@
+//! What the shim runs: the `launch` part of `spec.json`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::cgroup::Groups;
+use crate::container::Container;
+use crate::namespaces::Handle;
+use crate::ports::PortGuard;
+use crate::record::{LogLimit, SPEC, read_record};
+use crate::sandbox::Sandbox;
+use crate::secrets::Bundle;
+
+/// Variables by name.
+pub type Environment = BTreeMap<String, String>;
+
+/// The part of a task's specification that the shim needs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Spec {
+    /// The main program.
+    #[serde(flatten)]
+    pub main: Program,
+    /// What runs before it, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub init: Vec<InitStep>,
+    /// Where the programs are placed, empty without cgroups.
+    pub groups: Groups,
+    /// How much output is kept.
+    pub logs: LogLimit,
+    /// How ports are claimed; early agents omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ports: Option<PortGuard>,
+    /// When the kernel's order came, in milliseconds since boot; early agents omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordered_at: Option<u64>,
+    /// Whether the shim is given secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_secrets: bool,
+    /// The file of the host that the main program resolved to, for drift detection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub installed: Option<Installed>,
+    /// What the shim needs from the order.
+    #[serde(default, skip_serializing_if = "Supervision::is_unset")]
+    pub supervision: Supervision,
+    /// The binary that the command `kelson` falls back to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kelson: Option<PathBuf>,
+    /// The descriptors that are queued on the channel, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<Handle>,
+    /// Whether the agent maps the ports once they are claimed, before anything runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_publishing: bool,
+}
+
+/// The main program or an init step.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Program {
+    /// The command.
+    pub program: String,
+    /// Its arguments.
+    pub arguments: Vec<String>,
+    /// Its variables, without secrets.
+    pub environment: Environment,
+    /// Relative to the work directory.
+    pub directory: String,
+    /// Its container, whose configuration merges the fields above with the image's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<Container>,
+    /// The sandbox of a process that is isolated or has another user than the agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandbox: Option<Sandbox>,
+    /// The resource limits of a process.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rlimits: BTreeMap<String, u64>,
+}
+
+/// A program that must succeed before the next one starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InitStep {
+    /// Its name in the manifest.
+    pub name: String,
+    /// What it runs.
+    pub run: Program,
+}
+
+/// The parts of the order that the shim acts on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Supervision {
+    /// The host ports to claim, by name.
+    pub ports: BTreeMap<String, u16>,
+    /// The signal that the fence sends.
+    pub stop_signal: i32,
+    /// The grace period.
+    pub grace_ms: u64,
+    /// Whether the task ends with the agent's lease.
+    pub is_fenced: bool,
+}
+
+impl Supervision {
+    /// Whether a released agent wrote the specification.
+    pub fn is_unset(&self) -> bool {
+        self.stop_signal == 0
+    }
+}
+
+/// A program of the host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Installed {
+    /// With its links, which may come to lead elsewhere.
+    pub path: PathBuf,
+    /// The digest of its content.
+    pub digest: String,
+}
+
+impl Spec {
+    /// Reads the specification in a task's directory.
+    pub fn read(directory: &Path) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Record {
+            launch: Spec,
+        }
+        let record = read_record::<Record>(directory, SPEC).map_err(|error| error.to_string())?;
+        Ok(record.ok_or_else(|| format!("{SPEC} is missing"))?.launch)
+    }
+
+    /// The program of an init step, or the main one.
+    pub fn program(&self, step: Option<usize>) -> &Program {
+        let step = step.and_then(|step| self.init.get(step));
+        step.map_or(&self.main, |step| &step.run)
+    }
+
+    /// The secrets of that program.
+    pub(crate) fn secrets(&self, directory: &Path, step: Option<usize>) -> Result<Bundle, String> {
+        match self.has_secrets {
+            true => Ok(Bundle::of(directory)?.of_step(step)),
+            false => Ok(Bundle::default()),
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Watching a running program: its output, the agent's commands, the fence and its exit.
+
+use std::fs::File;
+use std::io::{PipeReader, PipeWriter, Read};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::process::{
+    Pid, PidfdFlags, Signal, WaitOptions, kill_process_group, pidfd_open, waitpid,
+};
+
+use crate::container::Container;
+use crate::control::{Command, listen};
+use crate::fence::Fence;
+use crate::oom::OomWatch;
+use crate::output::{RotatedFile, Stream};
+use crate::proc;
+use crate::record::{ExitedRecord, LOGS};
+use crate::spec::Spec;
+use crate::sweep::{kill_all, reap_strangers, survivor, sweep_orphans};
+
+/// How often strangers that have ended are reaped.
+const REAP_INTERVAL: Timespec = Timespec {
+    tv_sec: 5,
+    tv_nsec: 0,
+};
+/// Pieces of 64 KiB carried per stream before the other things are looked at.
+const PIECES: usize = 4;
+/// Pieces carried after the end, when nobody can write any more.
+const LAST_PIECES: usize = 1024;
+
+/// The state that the init steps and the main program of a task share.
+pub(crate) struct Watcher<'a> {
+    spec: &'a Spec,
+    control: File,
+    stdout: Stream<PipeReader>,
+    stderr: Stream<PipeReader>,
+    oom: OomWatch<'a>,
+    pub(crate) fence: Option<Fence>,
+}
+
+impl<'a> Watcher<'a> {
+    /// Opens the control pipe.
+    pub(crate) fn new(spec: &'a Spec) -> std::io::Result<Self> {
+        let stream = |name: &str| {
+            let path = Path::new(LOGS).join(format!("{name}.log"));
+            Stream::new(None, RotatedFile::new(path, spec.logs))
+        };
+        Ok(Self {
+            spec,
+            control: listen()?,
+            stdout: stream("stdout"),
+            stderr: stream("stderr"),
+            oom: OomWatch::new(&spec.groups),
+            fence: None,
+        })
+    }
+
+    /// Creates the standard output and error of the next program.
+    pub(crate) fn pipes(&mut self) -> std::io::Result<[PipeWriter; 2]> {
+        let attach = |stream: &mut Stream<PipeReader>| {
+            let (reader, writer) = std::io::pipe()?;
+            fcntl_setfl(&reader, OFlags::NONBLOCK)?;
+            stream.source = Some(reader);
+            std::io::Result::Ok(writer)
+        };
+        Ok([attach(&mut self.stdout)?, attach(&mut self.stderr)?])
+    }
+
+    /// Carries output and commands until the program has ended, then ends the rest. After a stop
+    /// signal, its whole process group has the grace period: a wrapper script often exits first.
+    pub(crate) fn watch(
+        &mut self,
+        program: Pid,
+        container: Option<&Container>,
+    ) -> std::io::Result<ExitedRecord> {
+        let Self {
+            spec,
+            control,
+            stdout,
+            stderr,
+            oom,
+            fence,
+        } = self;
+        let pid = program.as_raw_pid().unsigned_abs();
+        let mut pidfd = pidfd_open(program, PidfdFlags::empty())?;
+        let mut by_agent = false;
+        let (mut signalled_at, mut has_exited) = (None, false);
+        let grace = Duration::from_millis(spec.supervision.grace_ms);
+        loop {
+            let timer = fence.as_ref().map(|fence| &fence.timer);
+            let has_ended = wait_for_something(&pidfd, control, timer, stdout, stderr)?;
+            stdout.carry(PIECES);
+            stderr.carry(PIECES);
+            has_exited |= has_ended;
+            if has_exited {
+                let is_in_grace = signalled_at.is_some_and(|at: Instant| at.elapsed() < grace);
+                let next = is_in_grace.then(|| survivor(pid)).flatten();
+                match next.and_then(|next| pidfd_open(next, PidfdFlags::empty()).ok()) {
+                    Some(next) => pidfd = next,
+                    None => break,
+                }
+            }
+            let mut commands = read_commands(control);
+            if let Some(fence) = fence {
+                if !commands.is_empty() {
+                    fence.note_asked();
+                }
+                commands.extend(fence.due());
+            }
+            for command in commands {
+                by_agent = true;
+                match command {
+                    Command::Signal(number) => {
+                        signalled_at.get_or_insert_with(Instant::now);
+                        if let Some(container) = container {
+                            container.stop(program, number);
+                        } else if let Some(signal) = Signal::from_named_raw(number) {
+                            let _ = kill_process_group(program, signal);
+                        }
+                    }
+                    Command::Kill => {
+                        signalled_at = None;
+                        kill_all(Some(program), &spec.groups);
+                    }
+                }
+            }
+            reap_strangers(pid);
+            oom.look();
+        }
+        // The program is not reaped yet: its number, and so its group's, cannot be another's.
+        let times = proc::stat(pid);
+        let _ = kill_process_group(program, Signal::KILL);
+        let was_short = oom.has_struck();
+        let (_, status) =
+            waitpid(Some(program), WaitOptions::empty())?.ok_or(rustix::io::Errno::CHILD)?;
+        let orphans = sweep_orphans(&spec.groups);
+        stdout.carry(LAST_PIECES);
+        stderr.carry(LAST_PIECES);
+        Ok(ExitedRecord {
+            code: status.exit_status(),
+            signal: status.terminating_signal(),
+            oom: was_short && status.exit_status() != Some(0),
+            by_agent,
+            is_fenced: fence.as_ref().is_some_and(Fence::is_closed),
+            orphans,
+            user_ms: times.map_or(0, |times| {
+                times.user_ticks.saturating_mul(proc::MS_PER_TICK)
+            }),
+            system_ms: times.map_or(0, |times| {
+                times.system_ticks.saturating_mul(proc::MS_PER_TICK)
+            }),
+            max_memory_bytes: spec.groups.max_memory(),
+            ..ExitedRecord::default()
+        })
+    }
+}
+
+/// Waits; says whether the process of `pidfd` has ended.
+fn wait_for_something(
+    pidfd: &OwnedFd,
+    control: &File,
+    timer: Option<&OwnedFd>,
+    stdout: &Stream<PipeReader>,
+    stderr: &Stream<PipeReader>,
+) -> std::io::Result<bool> {
+    let mut fds = vec![
+        PollFd::new(pidfd, PollFlags::IN),
+        PollFd::new(control, PollFlags::IN),
+    ];
+    if let Some(timer) = timer {
+        fds.push(PollFd::new(timer, PollFlags::IN));
+    }
+    if let Some(source) = &stdout.source {
+        fds.push(PollFd::new(source, PollFlags::IN));
+    }
+    if let Some(source) = &stderr.source {
+        fds.push(PollFd::new(source, PollFlags::IN));
+    }
+    match poll(&mut fds, Some(&REAP_INTERVAL)) {
+        Ok(_) => {}
+        Err(rustix::io::Errno::INTR) => return Ok(false),
+        Err(error) => return Err(error.into()),
+    }
+    Ok(fds
+        .first()
+        .is_some_and(|fd| fd.revents().contains(PollFlags::IN)))
+}
+
+fn read_commands(control: &mut File) -> Vec<Command> {
+    let mut buffer = [0u8; 4096];
+    match control.read(&mut buffer) {
+        Ok(count) => Command::parse_lines(&String::from_utf8_lossy(
+            buffer.get(..count).unwrap_or_default(),
+        )),
+        Err(_) => Vec::new(),
+    }
+}

@@ -1,0 +1,106 @@
+//! Serves the kernel's request streams.
+//!
+//! *Guarantees:* a handler is cancelled when its stream closes or the session ends. One task's
+//! streams cannot use up the agent's limit.
+
+use std::collections::HashMap;
+
+use kelson_images::Store;
+use kelson_model::id::TaskId;
+use kelson_proto::v1::StreamFrame;
+use kelson_proto::v1::stream_request::Request;
+use kelson_proto::{Frames, Stream, StreamError, Streams};
+use tokio::task::{Id, JoinSet};
+
+use super::{exec, port_forward, prefetch, usage};
+use crate::layout::Layout;
+
+/// Concurrent streams into tasks, in total.
+const MAX_STREAMS: usize = 256;
+/// Concurrent streams into one task; requests to the agent itself count as one more task.
+const MAX_PER_TASK: usize = 64;
+
+/// The requests of one session.
+#[derive(Debug)]
+pub(super) struct Requests {
+    layout: Layout,
+    images: Store,
+    streams: Streams,
+    handlers: JoinSet<()>,
+    /// The task that each running handler enters.
+    targets: HashMap<Id, Option<TaskId>>,
+}
+
+impl Requests {
+    pub(super) fn new(layout: Layout, images: Store) -> (Self, Frames) {
+        let (streams, frames) = Streams::new();
+        let requests = Self {
+            layout,
+            images,
+            streams,
+            handlers: JoinSet::new(),
+            targets: HashMap::new(),
+        };
+        (requests, frames)
+    }
+
+    /// Takes a frame from the kernel without blocking.
+    pub(super) fn receive(&mut self, frame: StreamFrame) {
+        let Some((request, stream)) = self.streams.receive(frame) else {
+            return;
+        };
+        let Some(request) = request.request else {
+            let message = "the agent does not support this request: it runs an older version";
+            return stream.close(Err(StreamError::unsupported(message)));
+        };
+        let target = target_of(&request);
+        if let Err(busy) = self.admit(target) {
+            return stream.close(Err(busy));
+        }
+        let (layout, images) = (self.layout.clone(), self.images.clone());
+        let handler = self.handlers.spawn(async move {
+            tokio::select! {
+                outcome = serve(&layout, &images, request, &stream) => stream.close(outcome),
+                _ = stream.closed() => {}
+            }
+        });
+        self.targets.insert(handler.id(), target);
+    }
+
+    fn admit(&mut self, target: Option<TaskId>) -> Result<(), StreamError> {
+        while let Some(finished) = self.handlers.try_join_next_with_id() {
+            self.targets
+                .remove(&finished.map_or_else(|error| error.id(), |(id, ())| id));
+        }
+        let own = self.targets.values().filter(|it| **it == target).count();
+        let total = self.targets.values().flatten().count();
+        if own < MAX_PER_TASK && (target.is_none() || total < MAX_STREAMS) {
+            return Ok(());
+        }
+        Err(StreamError::unavailable(format!(
+            "too many open streams: an agent allows {MAX_PER_TASK} per task and {MAX_STREAMS} in total"
+        )))
+    }
+}
+
+fn target_of(request: &Request) -> Option<TaskId> {
+    match request {
+        Request::Exec(exec) => Some(TaskId(exec.task)),
+        Request::Forward(forward) => Some(TaskId(forward.task)),
+        Request::Usage(_) | Request::Prefetch(_) => None,
+    }
+}
+
+async fn serve(
+    layout: &Layout,
+    images: &Store,
+    request: Request,
+    stream: &Stream,
+) -> Result<(), StreamError> {
+    match request {
+        Request::Exec(request) => exec::serve(layout, request, stream).await,
+        Request::Forward(request) => port_forward::serve(layout, request, stream).await,
+        Request::Prefetch(request) => prefetch::serve(images, request, stream).await,
+        Request::Usage(request) => usage::serve(layout, request, stream).await,
+    }
+}

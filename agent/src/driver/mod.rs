@@ -1,0 +1,15 @@
+//! Task drivers: how a planned task becomes something that a shim can run.
+//!
+//! A [`Driver`] lays out the task and owns what it needs on the host. Fetching, cgroups, the shim,
+//! logs, health checks, recovery and drift are the same for all drivers, and so is [`TaskAccess`].
+
+mod access;
+mod interface;
+mod oci;
+mod process;
+mod user;
+
+pub(crate) use access::{Exec, TaskAccess};
+pub(crate) use interface::{Driver, Drivers, Preparation, Prepared};
+pub use oci::{ContainerSettings, remove_tree};
+pub(crate) use oci::{NetworkRecord, remove_firewall};

@@ -1,0 +1,379 @@
+//! Writes the bundles of a task: its template merged with its images.
+//!
+//! Files, artifacts, secrets and volumes are bind mounts from paths that the agent names. So the
+//! agent never follows a path of the image, whose links could lead anywhere on the host.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Read};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use kelson_agent_core::{
+    CONTAINER_SOCKETS, Environment, LaunchPlan, StepPlan, TaskOrder, VolumeOrder,
+    parse_image_signal,
+};
+use kelson_images::{Image, Install};
+use kelson_shim::container::{CONFIG, Container, ROOTFS, secret_path};
+use kelson_shim::files::lay_file;
+use kelson_shim::namespaces::Handle;
+use kelson_shim::spec::Program;
+use oci_spec::runtime::Mount;
+
+use super::cdi::Edits;
+use super::config::{Config, bind};
+use super::runtime::Runtime;
+use super::slirp;
+use crate::driver::user::{self, User};
+use crate::fetch::Fetched;
+use crate::isolation::Groups;
+use crate::launch::Launcher;
+
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const SIGTERM: i32 = 15;
+
+/// What the containers of one task have in common.
+pub(super) struct Bundles<'a> {
+    pub(super) launcher: &'a Launcher,
+    pub(super) runtime: &'a Runtime,
+    pub(super) order: &'a TaskOrder,
+    pub(super) plan: &'a LaunchPlan,
+    pub(super) group_volumes: &'a [VolumeOrder],
+    pub(super) groups: &'a Groups,
+    pub(super) devices: &'a Edits,
+    /// Absent with host networking.
+    pub(super) address: Option<Ipv4Addr>,
+}
+
+/// Bind mounts, and the owners that the shim gives to their sources.
+#[derive(Default)]
+struct Binds {
+    mounts: Vec<Mount>,
+    owners: Vec<(PathBuf, u32, u32)>,
+}
+
+impl Binds {
+    fn add_owned(&mut self, source: PathBuf, destination: &Path, user: &User) {
+        self.mounts.push(bind(&source, destination, false));
+        if user.uid != 0 {
+            self.owners.push((source, user.uid, user.gid));
+        }
+    }
+}
+
+impl Bundles<'_> {
+    /// Writes one bundle for each step.
+    pub(super) fn write(&self, fetched: &mut [Fetched]) -> Result<Vec<Program>, String> {
+        let main = fetched.last().and_then(|it| it.image.as_ref());
+        let mut shared = self.volumes(main.ok_or("the task has no image")?)?;
+        let system = self
+            .system_files()
+            .map_err(|error| format!("the container's /etc: {error}"))?;
+        shared.mounts.extend(system);
+        let mut programs = Vec::new();
+        for (index, (step, fetched)) in self.plan.steps().zip(fetched).enumerate() {
+            let binds = Binds {
+                mounts: shared.mounts.clone(),
+                owners: std::mem::take(&mut shared.owners),
+            };
+            let container = self.write_one(index, step, fetched, binds);
+            programs.push(Program {
+                program: step.program.clone(),
+                arguments: step.arguments.clone(),
+                environment: step.environment.clone(),
+                container: Some(container.map_err(|error| step.blame(error))?),
+                ..Program::default()
+            });
+        }
+        Ok(programs)
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.launcher.layout.task(self.order.task)
+    }
+
+    fn write_one(
+        &self,
+        index: usize,
+        step: &StepPlan,
+        fetched: &mut Fetched,
+        mut binds: Binds,
+    ) -> Result<Container, String> {
+        let failed = |error: io::Error| format!("the container's bundle: {error}");
+        let image = fetched
+            .image
+            .take()
+            .ok_or("it needs an image, since the task has one")?;
+        let bundle = self.directory().join(format!("container-{index}"));
+        fs::create_dir(&bundle).map_err(failed)?;
+        let (user, workdir) = (self.user(step, &image)?, workdir(step, &image));
+        self.add_mounts(step, &workdir, &mut binds)?;
+        self.add_files(fetched, &bundle, &workdir, &user, &mut binds)?;
+        if binds
+            .mounts
+            .iter()
+            .any(|it| it.destination().parent().is_none())
+        {
+            return Err(
+                "a volume, mount or artifact cannot replace \"/\"; choose a directory such as /app"
+                    .to_owned(),
+            );
+        }
+        let (cgroup_root, cgroup) = self.cgroup();
+        let config = Config {
+            runtime: self.runtime,
+            root: bundle.join(ROOTFS),
+            hostname: self.hostname(),
+            arguments: arguments(step, &image)?,
+            environment: self.environment(step, &image, &user),
+            workdir,
+            user: &user,
+            forbids_root: self.order.forbids_root,
+            rlimits: &step.run.rlimits,
+            mounts: binds.mounts,
+            devices: self.devices,
+            network: self
+                .address
+                .map(|_| Handle::Network.path(&self.directory())),
+            cgroup,
+        };
+        fs::write(bundle.join(CONFIG), config.render()?).map_err(failed)?;
+        let signal = image
+            .config
+            .stop_signal
+            .as_deref()
+            .filter(|_| self.plan.stop_signal == SIGTERM);
+        let signal = signal.map(parse_image_signal).transpose();
+        let is_placed_by_shim = config.cgroup.is_none();
+        let flag = (is_placed_by_shim && self.runtime.name == "crun")
+            .then_some("--cgroup-manager=disabled");
+        let xattrs = if image.user_xattr { ",userxattr" } else { "" };
+        Ok(Container {
+            id: format!("{}-{index}", self.order.task),
+            runtime: self.runtime.binary.clone(),
+            flags: flag.map(str::to_owned).into_iter().collect(),
+            bundle,
+            overlay: format!("lowerdir={}{xattrs}", image.lowerdir()),
+            layers: image.layer_dir,
+            cgroup_root,
+            is_placed_by_shim,
+            stop_signal: signal.map_err(|error| format!("the image's STOPSIGNAL: {error}"))?,
+            owners: binds.owners,
+        })
+    }
+
+    /// The cgroup that the runtime sees as the root, and its path to the task's cgroup.
+    fn cgroup(&self) -> (Option<PathBuf>, Option<PathBuf>) {
+        let task = self.order.task.to_string();
+        match self.groups.groups.first().and_then(|it| it.path.parent()) {
+            Some(parent) if self.runtime.is_unified => {
+                (Some(parent.to_owned()), Some(Path::new("/").join(task)))
+            }
+            // In each v1 hierarchy, runc resolves a relative path against its own cgroup.
+            Some(parent) if self.runtime.rootless.is_none() => (
+                None,
+                parent
+                    .file_name()
+                    .map(|token| Path::new("kelson").join(token).join(task)),
+            ),
+            _ => (None, None),
+        }
+    }
+
+    fn hostname(&self) -> String {
+        let name = self.order.name.replace('.', "-");
+        name.chars().take(63).collect()
+    }
+
+    fn user(&self, step: &StepPlan, image: &Image) -> Result<User, String> {
+        let read = |path| match image.read_file(path) {
+            Ok(content) => Ok(String::from_utf8_lossy(&content.unwrap_or_default()).into_owned()),
+            Err(error) => Err(format!("the image's {path}: {error}")),
+        };
+        let wanted = step.run.user.as_deref().or(image.config.user.as_deref());
+        let mut user = user::resolve(
+            user::Origin::Image,
+            wanted.unwrap_or_default(),
+            &read("/etc/passwd")?,
+            &read("/etc/group")?,
+        )?;
+        let forbids_root = self.order.forbids_root;
+        if user.uid == 0 && forbids_root {
+            let namespace = &self.order.namespace;
+            return Err(format!(
+                "the container would run as root, which namespace \"{namespace}\" forbids; set run.user to another user"
+            ));
+        }
+        if self.runtime.has_one_user() {
+            if user.uid != 0 && (forbids_root || step.run.user.is_some()) {
+                return Err("this rootless agent cannot switch users; install uidmap, and give its user ranges in /etc/subuid and /etc/subgid".to_owned());
+            }
+            (user.uid, user.gid) = (0, 0);
+        }
+        Ok(user)
+    }
+
+    fn environment(&self, step: &StepPlan, image: &Image, user: &User) -> Environment {
+        let hostname = self.hostname();
+        let defaults = [
+            ("PATH", DEFAULT_PATH),
+            ("HOME", &user.home),
+            ("HOSTNAME", &hostname),
+        ];
+        let entries = image.config.env.iter().chain(&self.devices.env);
+        let entries = entries.filter_map(|it| it.split_once('='));
+        let all = defaults
+            .into_iter()
+            .chain(entries)
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        all.chain(step.environment.clone()).collect()
+    }
+
+    /// The task's volumes, at the same paths and with the same owner in every step.
+    fn volumes(&self, image: &Image) -> Result<Binds, String> {
+        let (main, mut binds) = (&self.plan.main, Binds::default());
+        for volume in &self.plan.volumes {
+            let source = self.launcher.volumes.directory(&volume.order)?;
+            // For images that switch users without taking ownership of the mount point.
+            if volume.order.is_new && fs::read_dir(&source).is_ok_and(|mut it| it.next().is_none())
+            {
+                // It fails only if an earlier rootless container owns it.
+                let _ = fs::set_permissions(&source, Permissions::from_mode(0o755));
+            }
+            binds.add_owned(
+                source,
+                &workdir(main, image).join(&volume.path),
+                &self.user(main, image)?,
+            );
+        }
+        Ok(binds)
+    }
+
+    /// Name resolution and the scheduler socket.
+    fn system_files(&self) -> io::Result<Vec<Mount>> {
+        let (name, of_host) = (self.hostname(), |path| {
+            fs::read_to_string(path).unwrap_or_default()
+        });
+        let hosts = match self.address {
+            Some(address) => {
+                format!("127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost\n{address}\t{name}\n")
+            }
+            None => format!("{}\n127.0.0.1\t{name}\n", of_host("/etc/hosts")),
+        };
+        let resolver = match (self.address, &self.runtime.rootless) {
+            (None, _) => of_host("/etc/resolv.conf"),
+            (Some(_), None) => kelson_agent_network::resolv_conf(),
+            (Some(_), Some(_)) => slirp::RESOLV_CONF.to_owned(),
+        };
+        let mut mounts = Vec::new();
+        for (file, content) in [
+            ("hosts", hosts),
+            ("resolv.conf", resolver),
+            ("hostname", name + "\n"),
+        ] {
+            let source = write_readable(&self.directory(), file, &mut content.as_bytes())?;
+            mounts.push(bind(&source, &Path::new("/etc").join(file), false));
+        }
+        let sockets = self.launcher.layout.socket_directory(self.order.task);
+        if sockets.is_dir() {
+            mounts.push(bind(&sockets, Path::new(CONTAINER_SOCKETS), true));
+        }
+        Ok(mounts)
+    }
+
+    fn add_mounts(&self, step: &StepPlan, workdir: &Path, binds: &mut Binds) -> Result<(), String> {
+        for mount in &step.run.mounts {
+            let source = match (&mount.host_path, &mount.volume) {
+                (Some(path), None) => fs::canonicalize(path)
+                    .map_err(|error| format!("hostPath \"{path}\": {error}"))?,
+                (None, Some(name)) => {
+                    let mut volumes = self.order.volumes.iter().chain(self.group_volumes);
+                    let volume = volumes.find(|it| it.label.name == *name);
+                    let volume = volume
+                        .ok_or_else(|| format!("no task of its group has the volume \"{name}\""))?;
+                    self.launcher.volumes.directory(volume)?
+                }
+                _ => return Err("a mount needs either hostPath or volume".to_owned()),
+            };
+            binds
+                .mounts
+                .push(bind(&source, &workdir.join(&mount.path), mount.read_only));
+        }
+        Ok(())
+    }
+
+    fn add_files(
+        &self,
+        fetched: &mut Fetched,
+        bundle: &Path,
+        workdir: &Path,
+        user: &User,
+        binds: &mut Binds,
+    ) -> Result<(), String> {
+        for (index, (artifact, cached)) in fetched.artifacts.iter().enumerate() {
+            let name = format!("artifact-{index}");
+            let install = Install {
+                path: &name,
+                extract: artifact.extract,
+                executable: artifact.executable,
+                owner: self
+                    .runtime
+                    .rootless
+                    .is_none()
+                    .then_some((user.uid, user.gid)),
+            };
+            cached
+                .install(bundle, install)
+                .map_err(|error| error.to_string())?;
+            binds.add_owned(bundle.join(name), &workdir.join(&artifact.path), user);
+        }
+        for (index, (path, content)) in fetched.files.iter_mut().enumerate() {
+            let source = write_readable(bundle, &format!("file-{index}"), content);
+            let source = source.map_err(|error| format!("the file '{path}': {error}"))?;
+            binds.add_owned(source, &workdir.join(path), user);
+        }
+        for (index, path) in fetched.secrets.files.keys().enumerate() {
+            binds
+                .mounts
+                .push(bind(&secret_path(bundle, index), &workdir.join(path), true));
+        }
+        Ok(())
+    }
+}
+
+fn workdir(step: &StepPlan, image: &Image) -> PathBuf {
+    let of_image = Path::new("/").join(image.config.workdir.as_deref().unwrap_or_default());
+    of_image.join(&step.directory).components().collect()
+}
+
+/// `command` replaces ENTRYPOINT and discards CMD; `args` replace CMD.
+fn arguments(step: &StepPlan, image: &Image) -> Result<Vec<String>, String> {
+    let config = &image.config;
+    // `ENTRYPOINT [""]` clears that of a base image.
+    let entrypoint: &[String] = if config.entrypoint == [""] {
+        &[]
+    } else {
+        &config.entrypoint
+    };
+    let all = match (step.program.is_empty(), step.arguments.is_empty()) {
+        (false, _) => [std::slice::from_ref(&step.program), &step.arguments].concat(),
+        (true, false) => [entrypoint, &step.arguments].concat(),
+        (true, true) => [entrypoint, &config.cmd].concat(),
+    };
+    match all.is_empty() {
+        true => Err("the image has no ENTRYPOINT or CMD; set run.command".to_owned()),
+        false => Ok(all),
+    }
+}
+
+/// Writes a file that every user of the container can read.
+fn write_readable(directory: &Path, name: &str, content: &mut impl Read) -> io::Result<PathBuf> {
+    lay_file(directory, name, content)?;
+    let path = directory.join(name);
+    let is_program = fs::metadata(&path)?.permissions().mode() & 0o100 != 0;
+    fs::set_permissions(
+        &path,
+        Permissions::from_mode(if is_program { 0o755 } else { 0o644 }),
+    )?;
+    Ok(path)
+}

@@ -1,0 +1,225 @@
+//! The OCI runtime configuration of a container, with Docker's security defaults.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use kelson_agent_core::Environment;
+use kelson_shim::sandbox::rlimit_named;
+use oci_spec::runtime::{Mount, Spec, get_default_maskedpaths, get_default_readonly_paths};
+use rustix::process::getrlimit;
+use serde_json::{Value, json};
+
+use super::cdi::{Edits, Hook};
+use super::runtime::Runtime;
+use super::seccomp;
+use crate::driver::user::User;
+
+const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD \
+    NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
+/// The same as for processes.
+const DEFAULT_RLIMITS: [(&str, u64); 2] = [("core", 0), ("nofile", 65_536)];
+
+/// What differs between containers.
+#[derive(Debug)]
+pub(super) struct Config<'a> {
+    pub(super) runtime: &'a Runtime,
+    pub(super) root: PathBuf,
+    pub(super) hostname: String,
+    pub(super) arguments: Vec<String>,
+    pub(super) environment: Environment,
+    pub(super) workdir: PathBuf,
+    pub(super) user: &'a User,
+    /// Whether setuid programs are ineffective.
+    pub(super) forbids_root: bool,
+    pub(super) rlimits: &'a BTreeMap<String, u64>,
+    pub(super) mounts: Vec<Mount>,
+    pub(super) devices: &'a Edits,
+    /// The network namespace; absent for the host's.
+    pub(super) network: Option<PathBuf>,
+    /// Absent if the runtime cannot use cgroups. The agent sets the limits in either case.
+    pub(super) cgroup: Option<PathBuf>,
+}
+
+/// A bind mount.
+pub(super) fn bind(source: &Path, destination: &Path, is_read_only: bool) -> Mount {
+    let options = if is_read_only {
+        "rbind,rprivate,ro"
+    } else {
+        "rbind,rprivate"
+    };
+    mount("bind", source, destination, options)
+}
+
+fn mount(kind: &str, source: &Path, destination: &Path, options: &str) -> Mount {
+    let mut mount = Mount::default();
+    mount.set_typ(Some(kind.to_owned()));
+    mount.set_source(Some(source.to_owned()));
+    mount.set_destination(destination.components().collect());
+    mount.set_options(Some(
+        options.split_terminator(',').map(str::to_owned).collect(),
+    ));
+    mount
+}
+
+impl Config<'_> {
+    /// The content of `config.json`.
+    pub(super) fn render(&self) -> Result<Vec<u8>, String> {
+        let mut hooks = BTreeMap::<&str, Vec<&Hook>>::new();
+        for hook in &self.devices.hooks {
+            hooks.entry(&hook.hook_name).or_default().push(hook);
+        }
+        let invalid = |error| format!("invalid container configuration: {error}");
+        let spec = json!({
+            "ociVersion": "1.0.2",
+            "root": {"path": self.root.to_str()},
+            "hostname": self.hostname,
+            "process": self.process()?,
+            "hooks": hooks,
+            "linux": self.linux()?,
+        });
+        let mut spec: Spec = serde_json::from_value(spec).map_err(invalid)?;
+        spec.set_mounts(Some(self.all_mounts()));
+        serde_json::to_vec(&spec).map_err(invalid)
+    }
+
+    fn process(&self) -> Result<Value, String> {
+        let User {
+            uid, gid, groups, ..
+        } = self.user;
+        let groups = match self.runtime.has_one_user() {
+            true => Vec::new(),
+            false => [groups.as_slice(), &self.devices.additional_gids].concat(),
+        };
+        let all: Vec<_> = CAPABILITIES
+            .split_whitespace()
+            .map(|it| format!("CAP_{it}"))
+            .collect();
+        // Rootless layers belong to root, including the files that the image gives to its user.
+        let ambient: &[&str] = match self.runtime.rootless.is_some() && *uid != 0 {
+            true => &["CAP_DAC_OVERRIDE", "CAP_FOWNER"],
+            false => &[],
+        };
+        let variables = self
+            .environment
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"));
+        Ok(json!({
+            "args": self.arguments,
+            "env": variables.collect::<Vec<_>>(),
+            "cwd": self.workdir.to_str(),
+            "user": {"uid": uid, "gid": gid, "additionalGids": groups, "umask": 0o022},
+            // Linux clears the effective and permitted sets when a non-root user executes.
+            "capabilities": {
+                "bounding": all, "effective": all, "permitted": all,
+                "inheritable": ambient, "ambient": ambient,
+            },
+            "noNewPrivileges": self.forbids_root,
+            "rlimits": self.clamped_rlimits()?,
+            "oomScoreAdj": oom_score(),
+        }))
+    }
+
+    fn clamped_rlimits(&self) -> Result<Vec<Value>, String> {
+        let defaults = DEFAULT_RLIMITS.map(|(name, soft)| (name, (soft, u64::MAX)));
+        let given = self
+            .rlimits
+            .iter()
+            .map(|(name, limit)| (name.as_str(), (*limit, *limit)));
+        let limits: BTreeMap<_, _> = defaults.into_iter().chain(given).collect();
+        let clamped = limits.into_iter().map(|(name, (soft, hard))| {
+            let resource =
+                rlimit_named(name).ok_or_else(|| format!("unknown rlimit \"{name}\""))?;
+            let most = getrlimit(resource).maximum.unwrap_or(u64::MAX);
+            let kind = format!("RLIMIT_{}", name.to_ascii_uppercase());
+            Ok(json!({"type": kind, "soft": soft.min(most), "hard": hard.min(most)}))
+        });
+        clamped.collect()
+    }
+
+    fn linux(&self) -> Result<Value, String> {
+        let mut namespaces =
+            Vec::from(["pid", "ipc", "uts", "mount"].map(|it| json!({"type": it})));
+        if self.runtime.is_unified {
+            namespaces.push(json!({"type": "cgroup"}));
+        }
+        let mut sysctl = BTreeMap::new();
+        if let Some(path) = &self.network {
+            namespaces.push(json!({"type": "network", "path": path.to_str()}));
+            sysctl.insert("net.ipv4.ip_unprivileged_port_start", "0");
+        }
+        // The runtime adds the standard devices, such as /dev/null.
+        let (mut devices, mut rules) = (Vec::new(), vec![json!({"allow": false, "access": "rwm"})]);
+        for node in &self.devices.device_nodes {
+            let (device, rule) = node.to_oci(self.user.uid, self.user.gid)?;
+            devices.push(device);
+            rules.push(rule);
+        }
+        let mut masked = get_default_maskedpaths();
+        masked.push("/sys/devices/virtual/powercap".to_owned());
+        Ok(json!({
+            "namespaces": namespaces,
+            "sysctl": sysctl,
+            "devices": devices,
+            "resources": self.runtime.rootless.is_none().then(|| json!({"devices": rules})),
+            "cgroupsPath": self.cgroup.as_deref().and_then(Path::to_str),
+            "seccomp": seccomp::profile(),
+            "maskedPaths": masked,
+            "readonlyPaths": get_default_readonly_paths(),
+        }))
+    }
+
+    fn all_mounts(&self) -> Vec<Mount> {
+        let special =
+            |kind, at: &str, options| mount(kind, Path::new(kind), Path::new(at), options);
+        let terminals = match self.runtime.has_one_user() {
+            true => "nosuid,noexec,newinstance,ptmxmode=0666,mode=0620",
+            false => "nosuid,noexec,newinstance,ptmxmode=0666,mode=0620,gid=5",
+        };
+        let mut mounts = vec![
+            special("proc", "/proc", "nosuid,noexec,nodev"),
+            special("tmpfs", "/dev", "nosuid,mode=755,size=64m"),
+            special("devpts", "/dev/pts", terminals),
+            // Without a size of its own: it counts against the task's memory limit.
+            special("tmpfs", "/dev/shm", "nosuid,noexec,nodev,mode=1777"),
+            special("mqueue", "/dev/mqueue", "nosuid,noexec,nodev"),
+        ];
+        // Only the owner of a network namespace may mount its sysfs.
+        mounts.push(
+            match self.runtime.rootless.is_some() && self.network.is_none() {
+                true => mount(
+                    "bind",
+                    Path::new("/sys"),
+                    Path::new("/sys"),
+                    "rbind,nosuid,noexec,nodev,ro",
+                ),
+                false => special("sysfs", "/sys", "nosuid,noexec,nodev,ro"),
+            },
+        );
+        if self.cgroup.is_some() {
+            mounts.push(special(
+                "cgroup",
+                "/sys/fs/cgroup",
+                "nosuid,noexec,nodev,ro",
+            ));
+        }
+        mounts.extend(self.mounts.iter().cloned());
+        mounts.extend(self.devices.mounts.iter().map(|it| {
+            let kind = it.kind.as_deref().unwrap_or("bind");
+            mount(
+                kind,
+                &it.host_path,
+                &it.container_path,
+                &it.options.join(","),
+            )
+        }));
+        // A parent that is mounted later would hide its children.
+        mounts.sort_by_key(|it| it.destination().components().count());
+        mounts
+    }
+}
+
+/// Tasks are killed before the agent, as with processes. Lowering the score needs a privilege.
+fn oom_score() -> i32 {
+    let own = std::fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
+    own.trim().parse().unwrap_or(0).max(300)
+}

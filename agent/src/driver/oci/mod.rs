@@ -1,0 +1,19 @@
+//! The OCI driver: a container from an image, run by runc or crun.
+//!
+//! The agent writes one bundle for each init step and one for the main program (`bundle.rs`), and
+//! creates the network that they share (`network.rs`). The shim mounts and runs them.
+
+mod bundle;
+mod cdi;
+mod config;
+mod driver;
+mod network;
+mod rootless;
+mod runtime;
+mod seccomp;
+mod slirp;
+
+pub(super) use driver::Oci;
+pub(crate) use network::{NetworkRecord, remove_firewall};
+pub use rootless::remove_tree;
+pub use runtime::ContainerSettings;

@@ -1,0 +1,143 @@
+//! User namespaces for an agent that is not root.
+//!
+//! Root in the namespace is the agent's user. The other IDs come from `/etc/subuid` and
+//! `/etc/subgid`, if the user has ranges there and `newuidmap` is installed.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{getegid, geteuid};
+
+use super::runtime::find_program;
+use crate::driver::user::entries;
+use crate::shim_binary;
+
+/// The IDs that the agent's user may map.
+#[derive(Debug)]
+pub(super) struct IdMap {
+    /// The first subordinate user ID and their count, and the same for groups.
+    subordinate: Option<[[u32; 2]; 2]>,
+}
+
+/// A process in new user and network namespaces, which exits when this is dropped.
+#[derive(Debug)]
+pub(super) struct Holder(Child);
+
+impl IdMap {
+    /// Finds the widest map that works.
+    pub(super) fn detect() -> io::Result<Self> {
+        let ranges = range("/etc/subuid").zip(range("/etc/subgid"));
+        let widest = Self {
+            subordinate: ranges.map(Into::into),
+        };
+        match widest.create() {
+            Ok(_) => Ok(widest),
+            Err(error) if widest.is_single() => Err(error),
+            Err(error) => {
+                tracing::info!(%error, "cannot use subordinate IDs");
+                let single = Self { subordinate: None };
+                single.create().map(|_| single)
+            }
+        }
+    }
+
+    pub(super) fn is_single(&self) -> bool {
+        self.subordinate.is_none()
+    }
+
+    pub(super) fn create(&self) -> io::Result<Holder> {
+        let mut command = shim_binary::command("ns-create");
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let mut holder = Holder(command.spawn()?);
+        await_ready(&mut holder.0)?;
+        let (pid, user, group) = (holder.pid(), geteuid().as_raw(), getegid().as_raw());
+        let Some([users, groups]) = self.subordinate else {
+            fs::write(format!("/proc/{pid}/setgroups"), "deny")?;
+            fs::write(format!("/proc/{pid}/uid_map"), format!("0 {user} 1"))?;
+            fs::write(format!("/proc/{pid}/gid_map"), format!("0 {group} 1"))?;
+            return Ok(holder);
+        };
+        for (tool, own, [first, count]) in
+            [("newuidmap", user, users), ("newgidmap", group, groups)]
+        {
+            let missing = || io::Error::other(format!("{tool} is missing; install uidmap"));
+            let arguments = [pid, 0, own, 1, 1, first, count].map(|it| it.to_string());
+            run(Command::new(find_program(tool).ok_or_else(missing)?).args(arguments))?;
+        }
+        Ok(holder)
+    }
+}
+
+impl Holder {
+    pub(super) fn pid(&self) -> u32 {
+        self.0.id()
+    }
+
+    /// Opens its `user` or `net` namespace.
+    pub(super) fn open(&self, kind: &str) -> io::Result<OwnedFd> {
+        Ok(File::open(format!("/proc/{}/ns/{kind}", self.pid()))?.into())
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        // Closes its input first.
+        let _ = self.0.wait();
+    }
+}
+
+/// Waits for the first byte of a child's output. If it exits instead, its stderr is the error.
+fn await_ready(child: &mut Child) -> io::Result<()> {
+    if child
+        .stdout
+        .as_mut()
+        .is_some_and(|it| it.read_exact(&mut [0]).is_ok())
+    {
+        return Ok(());
+    }
+    let message = child.stderr.take().map(io::read_to_string).transpose()?;
+    Err(io::Error::other(message.unwrap_or_default().trim()))
+}
+
+fn run(command: &mut Command) -> io::Result<()> {
+    let output = command.output()?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(
+            String::from_utf8_lossy(&output.stderr).trim(),
+        )),
+    }
+}
+
+/// The first range of the agent's user in a file.
+fn range(file: &str) -> Option<[u32; 2]> {
+    let id = geteuid().as_raw().to_string();
+    let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let own = entries(&passwd).find(|[_, _, user]| *user == id);
+    let name = own
+        .map(|[name, ..]| name.to_owned())
+        .or_else(|| std::env::var("USER").ok());
+    let ranges = fs::read_to_string(file).ok()?;
+    let [_, first, count] = entries::<3>(&ranges)
+        .find(|[owner, ..]| *owner == id || Some(*owner) == name.as_deref())?;
+    Some([first.parse().ok()?, count.parse().ok()?])
+}
+
+/// Deletes a tree, including what a rootless container wrote under subordinate IDs. Blocks.
+pub fn remove_tree(tree: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(tree) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && !geteuid().is_root() => {
+            let holder = IdMap::detect().map_err(|_| error)?.create()?;
+            run(shim_binary::command("ns-remove")
+                .arg(tree)
+                .stdin(holder.open("user")?))
+        }
+        removed => removed,
+    }
+}

@@ -1,0 +1,123 @@
+//! Lays out the work directory that a task's init steps and main program share.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use kelson_agent_core::StepPlan;
+use kelson_images::Install;
+use kelson_shim::files::lay_file;
+use kelson_shim::sandbox::Sandbox;
+use kelson_shim::spec::Program;
+
+use super::sandbox;
+use crate::driver::{Driver, Preparation, Prepared};
+use crate::fetch::Fetched;
+use crate::isolation::Binding;
+
+/// The process driver.
+#[derive(Debug)]
+pub(crate) struct Process;
+
+impl Driver for Process {
+    fn attributes(&self) -> BTreeMap<String, String> {
+        let mut attributes = sandbox::detect();
+        attributes.insert("driver.process".to_owned(), "true".to_owned());
+        attributes
+    }
+
+    fn prepare(&self, task: Preparation) -> Result<Prepared, String> {
+        let Preparation {
+            launcher,
+            order,
+            plan,
+            fetched,
+            groups,
+            ..
+        } = task;
+        let work = launcher.layout.work(order.task);
+        for step in fetched.iter() {
+            install_artifacts(&work, step)?;
+        }
+        for (path, content) in fetched.iter_mut().flat_map(|step| &mut step.files) {
+            lay_file(&work, path, content)
+                .map_err(|error| format!("the file '{path}': {error}"))?;
+        }
+        let directories = plan.steps().map(|step| &step.directory);
+        for path in plan.volumes.iter().map(|it| &it.path).chain(directories) {
+            check_inside(&work, path)?;
+        }
+        let mut sandboxes = sandbox::plan(launcher, order, plan)?.into_iter();
+        // A sandbox gets links to its volumes. A bind mount is made as root for each program and
+        // check, at a path that the task could have redirected in the meantime.
+        let binds = launcher.isolation.binds && sandboxes.len() == 0;
+        groups.bindings = launcher.volumes.lay(&work, &plan.volumes, binds)?;
+        // A sandboxed program creates its own.
+        for step in plan
+            .steps()
+            .filter(|step| step.directory != "." && sandboxes.len() == 0)
+        {
+            let directory = through(&groups.bindings, &work.join(&step.directory));
+            fs::create_dir_all(directory).map_err(|error| format!("the workdir: {error}"))?;
+        }
+        Ok(Prepared {
+            programs: plan
+                .steps()
+                .map(|step| program(step, sandboxes.next()))
+                .collect(),
+            installed: launcher.programs.installed(&work, &plan.main),
+            ..Prepared::default()
+        })
+    }
+}
+
+fn program(step: &StepPlan, sandbox: Option<Sandbox>) -> Program {
+    Program {
+        program: step.program.clone(),
+        arguments: step.arguments.clone(),
+        environment: step.environment.clone(),
+        directory: step.directory.clone(),
+        sandbox,
+        rlimits: step.run.rlimits.clone(),
+        ..Program::default()
+    }
+}
+
+fn install_artifacts(work: &Path, step: &Fetched) -> Result<(), String> {
+    for (artifact, cached) in &step.artifacts {
+        let install = Install {
+            path: &artifact.path,
+            extract: artifact.extract,
+            executable: artifact.executable,
+            owner: None,
+        };
+        cached
+            .install(work, install)
+            .map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+/// Fails if a symbolic link from an archive leads a path out of the work directory.
+fn check_inside(work: &Path, path: &str) -> Result<(), String> {
+    let full = work.join(path);
+    let mut links = full
+        .ancestors()
+        .take_while(|it| *it != work)
+        .filter(|it| it.is_symlink());
+    match links.all(|link| link.canonicalize().is_ok_and(|it| it.starts_with(work))) {
+        true => Ok(()),
+        false => Err(format!(
+            "'{path}' leads out of the task's directory through a symbolic link"
+        )),
+    }
+}
+
+/// Where a path leads once the bindings hold.
+fn through(bindings: &[Binding], path: &Path) -> PathBuf {
+    let mut inside = bindings.iter().filter_map(|binding| {
+        let rest = path.strip_prefix(&binding.at).ok()?;
+        Some(binding.directory.join(rest))
+    });
+    inside.next().unwrap_or_else(|| path.to_owned())
+}

@@ -1,0 +1,132 @@
+//! Detects support for the process sandbox, and plans the sandboxes that a shim creates.
+
+use std::collections::BTreeMap;
+use std::{fs, io};
+
+use kelson_agent_core::{LaunchPlan, StepPlan, TaskOrder};
+use kelson_model::capability::Capability;
+use kelson_shim::sandbox::{HostMount, Sandbox};
+use rustix::process::{getegid, geteuid};
+
+use crate::driver::user::{Origin, User, entries, resolve};
+use crate::launch::Launcher;
+use crate::shim_binary;
+
+/// The default user of an isolated process on a root agent. User 0 could read `/etc/shadow`.
+const NOBODY: &str = "65534:65534";
+/// Lower groups, such as `shadow` and `disk`, can amount to root.
+const FIRST_REGULAR_GROUP: u32 = 1000;
+
+/// Probes the node, and returns the attributes for its best sandbox level. Blocks.
+pub(super) fn detect() -> BTreeMap<String, String> {
+    let level = |name: &str| ("sandbox".to_owned(), name.to_owned());
+    let reason = match shim_binary::command("sandbox-probe").output() {
+        Ok(output) if output.status.success() => {
+            return [level("isolated"), Capability::SANDBOX.advertised()].into();
+        }
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    tracing::info!(reason, "this agent cannot isolate processes");
+    [level("none")].into()
+}
+
+/// One sandbox for each of [`LaunchPlan::steps`], or none if the task runs as the agent does.
+pub(super) fn plan(
+    launcher: &Launcher,
+    order: &TaskOrder,
+    plan: &LaunchPlan,
+) -> Result<Vec<Sandbox>, String> {
+    let of_step = |step: &StepPlan| plan_step(launcher, order, step).map_err(|it| step.blame(it));
+    let mut all: Vec<Sandbox> = plan.steps().map(of_step).collect::<Result<_, _>>()?;
+    if all
+        .iter()
+        .all(|it| !it.is_isolated && is_agent(it.uid, it.gid))
+    {
+        return Ok(Vec::new());
+    }
+    for volume in &plan.volumes {
+        let directory = launcher.volumes.directory(&volume.order)?;
+        all.iter_mut()
+            .for_each(|it| it.volumes.push(directory.clone()));
+    }
+    Ok(all)
+}
+
+fn is_agent(uid: u32, gid: u32) -> bool {
+    (uid, gid) == (geteuid().as_raw(), getegid().as_raw())
+}
+
+fn plan_step(launcher: &Launcher, order: &TaskOrder, step: &StepPlan) -> Result<Sandbox, String> {
+    let (is_isolated, is_rootless) = (order.template.is_sandboxed_process(), !geteuid().is_root());
+    let default = (is_isolated && !is_rootless).then_some(NOBODY);
+    let (uid, gid, groups) = match order.template.user_of(&step.run).or(default) {
+        Some(wanted) => look_up(wanted).map(|it| (it.uid, it.gid, it.groups))?,
+        None => (geteuid().as_raw(), getegid().as_raw(), Vec::new()),
+    };
+    if uid == 0 && order.forbids_root {
+        return Err(
+            "its namespace forbids running as root: set run.user to another user".to_owned(),
+        );
+    }
+    if order.forbids_root
+        && !is_rootless
+        && gid < FIRST_REGULAR_GROUP
+        && (gid == 0 || !is_primary_group(uid, gid)?)
+    {
+        return Err(format!(
+            "its namespace forbids running as root, which rules out the system group {gid}: use the account's own group, or one from {FIRST_REGULAR_GROUP} up"
+        ));
+    }
+    if is_rootless && !is_isolated && !is_agent(uid, gid) {
+        return Err(format!(
+            "cannot run as {uid}:{gid}, because the agent is not root: run it as root, or set `run.sandbox: isolated`"
+        ));
+    }
+    let (layout, mut mounts) = (&launcher.layout, Vec::new());
+    for mount in &step.run.mounts {
+        let source = mount.host_path.as_ref().filter(|_| is_isolated);
+        mounts.push(HostMount {
+            source: source
+                .ok_or("a process can mount only a hostPath, with `run.sandbox: isolated`")?
+                .into(),
+            target: layout.work(order.task).join(&mount.path),
+            is_read_only: mount.read_only,
+        });
+    }
+    Ok(Sandbox {
+        is_isolated,
+        is_rootless,
+        uid,
+        gid,
+        groups,
+        agent: layout.root().to_owned(),
+        task: layout.task(order.task),
+        volumes: Vec::new(),
+        socket_directory: layout.socket_directory(order.task),
+        mounts,
+    })
+}
+
+fn is_primary_group(uid: u32, gid: u32) -> Result<bool, String> {
+    let passwd = read("/etc/passwd")?;
+    Ok(entries(&passwd)
+        .any(|[_, _, user, group]| user.parse() == Ok(uid) && group.parse() == Ok(gid)))
+}
+
+fn read(path: &str) -> Result<String, String> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(format!("cannot read {path}: {error}")),
+    }
+}
+
+fn look_up(wanted: &str) -> Result<User, String> {
+    resolve(
+        Origin::Node,
+        wanted,
+        &read("/etc/passwd")?,
+        &read("/etc/group")?,
+    )
+}

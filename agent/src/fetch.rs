@@ -1,0 +1,174 @@
+//! Fetches what a task needs: files and secrets from the kernel, images and artifacts.
+
+use std::fs;
+use std::io::{Cursor, Read};
+
+use kelson_agent_core::{FileContent, LaunchPlan, StepPlan, TaskOrder, interpolate};
+use kelson_images::{CachedArtifact, Image, Pull};
+use kelson_model::interpolation::{Piece, pieces};
+use kelson_model::template::Artifact;
+use kelson_shim::Bundle;
+
+use crate::launch::Launcher;
+
+/// Largest template of a file, in bytes.
+const MAX_TEMPLATE: u64 = 16 << 20;
+
+/// What a file of a task holds.
+#[derive(Debug)]
+pub(crate) enum Content {
+    Text(Cursor<Vec<u8>>),
+    Blob(fs::File),
+}
+
+impl Content {
+    /// All of it, as text of a bounded length.
+    fn text(&mut self) -> std::io::Result<String> {
+        let mut text = String::new();
+        self.take(MAX_TEMPLATE + 1).read_to_string(&mut text)?;
+        if text.len() as u64 > MAX_TEMPLATE {
+            let message = format!("a template has at most {MAX_TEMPLATE} bytes");
+            return Err(std::io::Error::other(message));
+        }
+        Ok(text)
+    }
+}
+
+impl Read for Content {
+    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+        match self {
+            Self::Text(text) => text.read(into),
+            Self::Blob(file) => file.read(into),
+        }
+    }
+}
+
+/// What one program of a task needs.
+pub(crate) struct Fetched {
+    /// The files that go to the disk, by their paths.
+    pub(crate) files: Vec<(String, Content)>,
+    pub(crate) secrets: Bundle,
+    pub(crate) artifacts: Vec<(Artifact, CachedArtifact)>,
+    pub(crate) image: Option<Image>,
+}
+
+/// Shows a message in the task's status.
+type Report<'a> = &'a (dyn Fn(String) + Send + Sync);
+
+impl Launcher {
+    /// Fetches for each step. It may wait for the network, so it does not count against the
+    /// concurrent starts. The task's directory must exist: it keeps the images in the cache.
+    pub(crate) async fn fetch(
+        &self,
+        order: &TaskOrder,
+        plan: &LaunchPlan,
+        report: Report<'_>,
+    ) -> Result<Vec<Fetched>, String> {
+        self.drivers.of(order).check()?;
+        let mut all = Vec::new();
+        for step in plan.steps() {
+            let fetched = self.fetch_step(order, step, report).await;
+            all.push(fetched.map_err(|error| step.blame(error))?);
+        }
+        Ok(all)
+    }
+
+    async fn fetch_step(
+        &self,
+        order: &TaskOrder,
+        step: &StepPlan,
+        report: Report<'_>,
+    ) -> Result<Fetched, String> {
+        let image = self.pull(order, step, report).await?;
+        let mut artifacts = Vec::new();
+        for artifact in &step.run.artifacts {
+            // Not its URL, which may contain a token.
+            report(format!("fetching the artifact \"{}\"", artifact.path));
+            let cached =
+                self.images
+                    .fetch_artifact(&artifact.url, &artifact.sha256, &order.namespace);
+            artifacts.push((
+                artifact.clone(),
+                cached.await.map_err(|error| error.to_string())?,
+            ));
+        }
+        let (files, secrets) = self.fetch_files(order, step).await?;
+        Ok(Fetched {
+            files,
+            secrets,
+            artifacts,
+            image,
+        })
+    }
+
+    async fn pull(
+        &self,
+        order: &TaskOrder,
+        step: &StepPlan,
+        report: Report<'_>,
+    ) -> Result<Option<Image>, String> {
+        let Some(image) = &step.run.image else {
+            return Ok(None);
+        };
+        let secret = match &step.run.pull_secret {
+            Some(secret) => Some(self.secrets.get(order, &secret.secret_ref).await?),
+            None => None,
+        };
+        let holder = self.layout.task(order.task);
+        let pull = Pull {
+            image,
+            digest: step.run.image_digest.as_ref(),
+            namespace: &order.namespace,
+            secret: secret.as_ref().map(|it| it.expose()),
+            holder: Some(&holder),
+        };
+        let progress = |progress| report(format!("pulling {image}: {progress}"));
+        let pulled = self.images.pull(pull, &progress).await;
+        pulled.map(Some).map_err(|error| error.to_string())
+    }
+
+    async fn fetch_files(
+        &self,
+        order: &TaskOrder,
+        plan: &StepPlan,
+    ) -> Result<(Vec<(String, Content)>, Bundle), String> {
+        let (mut files, mut secrets) = (Vec::with_capacity(plan.files.len()), Bundle::default());
+        for (variable, name) in &plan.secrets {
+            let value = self.secrets.get(order, name).await?;
+            let no_text = || format!("the secret '{name}' is no text, and can only be a file");
+            let text = value.as_text().ok_or_else(no_text)?.to_owned();
+            secrets.environment.insert(variable.clone(), text);
+        }
+        let mut environment = plan.environment.clone();
+        environment.extend(secrets.environment.clone());
+        for file in &plan.files {
+            let path = file.path.clone();
+            let say = |what: &dyn std::fmt::Display| format!("the file '{}': {what}", file.path);
+            let mut content = match &file.content {
+                FileContent::Text(text) => Content::Text(Cursor::new(text.clone().into_bytes())),
+                FileContent::Blob(digest) => {
+                    let fetched = self.blobs.get(digest).await;
+                    Content::Blob(fetched.map_err(|error| say(&error))?)
+                }
+                FileContent::Secret(name) => {
+                    let value = self.secrets.get(order, name).await?;
+                    secrets.add_file(path, value.expose().to_vec())?;
+                    continue;
+                }
+            };
+            if file.is_template {
+                let text = content.text().map_err(|error| say(&error))?;
+                let done = interpolate(&text, &environment).map_err(|error| say(&error))?;
+                let is_secret =
+                    |it| matches!(it, Ok(Piece::Name(it)) if plan.secrets.contains_key(it));
+                if pieces(&text).any(is_secret) {
+                    secrets.add_file(path, done.into_bytes())?;
+                    continue;
+                }
+                content = Content::Text(Cursor::new(done.into_bytes()));
+            }
+            files.push((path, content));
+        }
+        Ok((files, secrets))
+    }
+}
