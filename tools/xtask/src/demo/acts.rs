@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::stage::Stage;
-use super::{drift_acts, fail_over, job_acts, release_acts};
+use super::{container_act, drift_acts, fail_over, job_acts, release_acts};
 
 /// One thing to be seen.
 pub(crate) struct Act {
@@ -65,6 +65,12 @@ pub(crate) const ACTS: &[Act] = &[
         name: "jobs",
         title: "a job retries a failed task, then a dependent job runs",
         play: job_acts::jobs,
+        is_played: true,
+    },
+    Act {
+        name: "container",
+        title: "an image runs as a container, and a command runs inside it",
+        play: container_act::container,
         is_played: true,
     },
     Act {

@@ -32,6 +32,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         bail!("no act {unknown}; there are: {}", names.join(", "));
     }
     setup::ensure_tools(root)?;
+    crate::packages::ensure_container_tools(root)?;
     if is_built {
         programs::example_http()?;
     } else {

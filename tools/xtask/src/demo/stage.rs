@@ -31,7 +31,11 @@ impl Stage {
         }
         println!("   repository: {}", repo.path().display());
         println!("   $ kelson dev");
-        let dev = Dev::builder().repo(repo.path()).start()?;
+        let path = kelson_testkit::containers::path()?;
+        let dev = Dev::builder()
+            .env("PATH", path.to_string_lossy())
+            .repo(repo.path())
+            .start()?;
         println!("   ready at {}", dev.address());
         Ok(Stage { repo, dev })
     }

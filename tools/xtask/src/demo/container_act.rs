@@ -1,0 +1,63 @@
+//! The act that runs a container.
+
+use anyhow::{Context, Result, ensure};
+use kelson_testkit::containers::{ImageBuilder, Registry};
+use kelson_testkit::programs;
+
+use super::stage::Stage;
+
+const FILE: &str = "kelson/boxed.yaml";
+const TEXT: &str = "hello from a container";
+
+/// Builds an image, pushes it to a registry on loopback, and deploys it.
+pub(crate) fn container(stage: &mut Stage) -> Result<()> {
+    let (_registry, image) = match prepare(stage) {
+        Ok(prepared) => prepared,
+        Err(error) if kelson_testkit::is_ci() => return Err(error),
+        Err(error) => {
+            println!("   skipped: {error:#}");
+            return Ok(());
+        }
+    };
+    stage.saw(&format!("built and pushed {image}"));
+    // Host networking leaves this machine's firewall alone.
+    let manifest = format!(
+        "apiVersion: kelson/v1
+kind: Service
+metadata: {{name: boxed}}
+spec:
+  run: {{image: '{image}', network: host, args: [--text, {TEXT}]}}
+  ports: [{{name: http}}]
+  health: {{http: {{port: http, path: /health}}}}
+  update: {{minHealthyTime: 500ms}}
+"
+    );
+    stage.repo.write(FILE, manifest)?;
+    stage.settle(&stage.commit("run a container")?)?;
+    stage.fetch_all("Service/boxed", TEXT)?;
+    stage.saw(&format!("it answers {TEXT:?}"));
+    println!("   $ kelson exec boxed -- cat /proc/1/comm");
+    let first = stage
+        .dev
+        .ok(&["exec", "boxed", "--", "cat", "/proc/1/comm"])?;
+    ensure!(first.trim() == "server", "PID 1 is {first}");
+    stage.saw("the server is PID 1 of its own namespace");
+    stage.repo.remove(FILE)?;
+    stage
+        .settle(&stage.commit("remove the container")?)
+        .map(drop)
+}
+
+/// Returns the registry and the image's reference, or what this machine lacks.
+fn prepare(stage: &Stage) -> Result<(Registry, String)> {
+    let agents = stage.dev.json(&["agents"])?;
+    let runtime = agents.pointer("/items/0/attributes/driver.oci");
+    runtime.context("the agent has no container runtime; see docs/guides/containers.md")?;
+    let registry = Registry::start()?;
+    let image = ImageBuilder::busybox()
+        .context("cannot build an image")?
+        .program(programs::example_http()?, "/bin/server")?
+        .entrypoint(&["server"])
+        .push(&registry, "demo/server:1")?;
+    Ok((registry, image.reference))
+}
