@@ -13,11 +13,9 @@ const SOURCES: [&str; 5] = [
     "../Cargo.toml",
     "../Cargo.lock",
 ];
-/// Lints and instrumentation of the outer build. The linker settings for its target stay.
-const DROPPED: [&str; 6] = [
-    "CARGO_ENCODED_RUSTFLAGS",
+/// Wrappers of the outer build. Its flags stay, since they may select a linker or static linking.
+const DROPPED: [&str; 4] = [
     "CARGO_INCREMENTAL",
-    "RUSTFLAGS",
     "RUSTC_WRAPPER",
     "RUSTC_WORKSPACE_WRAPPER",
     "CLIPPY_ARGS",

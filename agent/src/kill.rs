@@ -13,6 +13,7 @@
 //! is not found.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -163,6 +164,12 @@ impl Carriers {
         let work = self.directory.join(WORK);
         let homes = ["TMPDIR", "HOME"].map(|name| format!("{name}={}", work.display()));
         let mut out = Vec::from_iter(self.program.filter(|it| proc::is_there(*it)));
+        // A container that has no cgroup and is not on record yet is known by a file mounted in it.
+        let inode = |path: PathBuf| std::fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+        let mounted = inode(self.directory.join("hostname")).filter(|_| !self.has_groups());
+        let is_inside = |pid| {
+            mounted.is_some() && mounted == inode(format!("/proc/{pid}/root/etc/hostname").into())
+        };
         for pid in proc::pids() {
             let Some(stat) = proc::stat(pid).filter(|stat| !stat.is_over()) else {
                 continue;
@@ -170,7 +177,9 @@ impl Carriers {
             let session = self.shim.map(|shim| shim.pid);
             let is_shim = session == Some(pid);
             let is_in_session = session == Some(stat.session);
-            if !is_shim && (is_in_session || proc::environment_holds(pid, &id, &homes)) {
+            if !is_shim
+                && (is_in_session || is_inside(pid) || proc::environment_holds(pid, &id, &homes))
+            {
                 out.push(ProcessName {
                     pid,
                     start_ticks: stat.start_ticks,

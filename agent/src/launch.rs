@@ -134,7 +134,7 @@ impl Launcher {
         plan: Arc<LaunchPlan>,
         mut fetched: Vec<Fetched>,
         group_volumes: Vec<VolumeOrder>,
-    ) -> Result<Groups, String> {
+    ) -> Result<Spec, String> {
         let _turn = self.turn.acquire().await;
         self.blocking(move |this| {
             let groups = this.isolation.create(order.task, plan.cpus, plan.memory);
@@ -151,7 +151,7 @@ impl Launcher {
                 groups.remove();
                 this.release(order.task);
             }
-            written.map(|()| groups)
+            written
         })
         .await
     }
@@ -164,7 +164,7 @@ impl Launcher {
         fetched: &mut [Fetched],
         group_volumes: &[VolumeOrder],
         groups: &mut Groups,
-    ) -> Result<(), String> {
+    ) -> Result<Spec, String> {
         let task = Preparation {
             launcher: self,
             order,
@@ -214,7 +214,7 @@ impl Launcher {
         if spec.launch.has_secrets {
             self.secrets.keep(order.task, secrets);
         }
-        Ok(())
+        Ok(spec.launch)
     }
 
     /// Frees what the drivers have for a task. Blocks.
@@ -282,7 +282,7 @@ impl Launcher {
         events: &mpsc::Sender<(TaskId, Input)>,
     ) {
         let said = ending(&self.layout.task(task));
-        if matches!(said, Input::SupervisorDied { .. }) {
+        if !matches!(said, Input::Ended(_)) {
             self.end_for_good(task).await;
         }
         let launcher = Arc::clone(self);

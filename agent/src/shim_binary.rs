@@ -43,7 +43,11 @@ fn load() -> io::Result<(PathBuf, File)> {
     let written = kelson_shim::sealed_file("kelson-shim", BINARY, Mode::from_raw_mode(0o555))?;
     let file = File::open(path(&written))?;
     drop(written);
-    Command::new(path(&file)).env_clear().output()?;
+    // Without a mode it reports a usage error.
+    let status = Command::new(path(&file)).env_clear().output()?.status;
+    if status.code() != Some(2) {
+        return Err(io::Error::other(format!("it does not load ({status})")));
+    }
     Ok((path(&file), file))
 }
 

@@ -236,6 +236,9 @@ impl Supervisor {
                 },
             );
             self.carry_out(task, effects);
+            if let Some(warning) = one.launch.and_then(|it| it.warning()) {
+                self.input(task, Input::Warning(warning));
+            }
         }
         let tasks = &self.tasks;
         self.words.keep(|task| tasks.contains_key(&task));

@@ -23,6 +23,21 @@ async fn host(registry: &Registry, user: Option<u32>) -> Host {
         .unwrap()
         .file("/etc/group", groups, 0o644)
         .unwrap();
+    let with_capability = |root: &std::path::Path| {
+        // Revision 2, effective; CAP_SETUID is permitted.
+        let value = [0x0200_0001_u32, 1 << 7, 0, 0, 0]
+            .map(u32::to_le_bytes)
+            .concat();
+        let (file, flags) = (root.join("grep"), rustix::fs::XattrFlags::empty());
+        fs::copy(root.join("bin/busybox"), &file)?;
+        Ok(rustix::fs::setxattr(
+            file,
+            "security.capability",
+            &value,
+            flags,
+        )?)
+    };
+    let image = image.edit(with_capability).unwrap().volume("/data");
     let image = image.entrypoint(&["echo", "entry"]).cmd(&["default"]);
     let image = image
         .env("A=image")
@@ -47,6 +62,7 @@ fn containers_follow_their_images_and_are_confined() {
         the_template_overrides_the_image_as_in_docker(&mut host).await;
         the_default_stop_signal_yields_to_the_image(&mut host).await;
         root_is_confined(&mut host).await;
+        file_capabilities_do_not_lead_to_a_forbidden_root(&mut host).await;
         bad_input_is_explained(&mut host).await;
         only_assigned_devices_are_visible(&mut host).await;
         a_group_shares_its_network_and_volume_through_an_agent_crash(&mut host).await;
@@ -122,7 +138,7 @@ async fn root_is_confined(host: &mut Host) {
     let mut template = host.script(
         "echo $$; grep -E '^(CapEff|Seccomp):' /proc/self/status; stat -fc %T /etc/key
          unshare -U true || echo no namespace; touch $SHARED/new || echo read-only
-         ls $SHARED/..; grep -c $HOSTNAME /etc/hosts",
+         ls $SHARED/..; su app -c 'grep -c $(hostname) /etc/hosts > /dev/stdout'",
     );
     template["run"]["user"] = "root".into();
     template["run"]["mounts"][0]["readOnly"] = true.into();
@@ -133,6 +149,16 @@ async fn root_is_confined(host: &mut Host) {
     assert_eq!(host.output(task).await, expected);
     let task = host.run(&host.script("grep CapEff /proc/1/status"));
     assert_eq!(host.output(task).await, "CapEff:\t0000000000000000\n");
+}
+
+async fn file_capabilities_do_not_lead_to_a_forbidden_root(host: &mut Host) {
+    let mut template = host.script("");
+    template["run"]["command"] = "/grep".into();
+    template["run"]["args"] = json!(["CapPrm", "/proc/self/status"]);
+    for (forbids_root, mask) in [(false, 0x80), (true, 0)] {
+        let task = host.run_with(&template, |spec| spec.forbids_root = forbids_root);
+        assert_eq!(host.output(task).await, format!("CapPrm:\t{mask:016x}\n"));
+    }
 }
 
 async fn bad_input_is_explained(host: &mut Host) {
@@ -233,6 +259,7 @@ async fn a_group_shares_its_network_and_volume_through_an_agent_crash(host: &mut
     host.start_agent().await;
     host.release("fill");
     let pid = host.ready(main).await;
+    assert_eq!(host.kernel.seen().last(main).unwrap().message, "");
     assert_eq!(host.output(sidecar).await, "/run/kelson/sock\n".repeat(2));
     let outsider = host.run(&host.script("! wget -qO- 127.0.0.1"));
     host.output(outsider).await;
@@ -254,6 +281,11 @@ async fn host_networking_binds_the_host_port(host: &mut Host) {
     template["health"] = json!({"tcp": {"port": "http"}, "interval": "100ms"});
     let task = host.run(&template);
     let pid = host.ready(task).await;
+    let message = host.kernel.seen().last(task).unwrap().message.clone();
+    assert!(
+        message.contains("VOLUME /data is not persistent"),
+        "{message}"
+    );
     let network = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/net")).unwrap();
     assert_eq!(network(pid), network(std::process::id()));
 }

@@ -88,6 +88,8 @@ pub enum Input {
     },
     /// Something is to be said of it while it waits or runs, where its checks say nothing.
     Remark(String),
+    /// A lasting message for while it runs, shown when there is no other.
+    Warning(String),
     /// Time has gone by.
     Tick,
 }

@@ -96,6 +96,7 @@ pub struct Task {
     readiness: Option<ProbeSchedule>,
     /// What its agent has to say of it.
     remark: String,
+    warning: String,
     told: Option<TaskStatus>,
     noted: TaskNote,
     /// How many first answers are waited for before anything is told.
@@ -251,6 +252,7 @@ impl Task {
             health: None,
             readiness: None,
             remark: String::new(),
+            warning: String::new(),
             told: None,
             noted: TaskNote::default(),
             unanswered: 0,
@@ -337,6 +339,7 @@ impl Task {
             Input::Forget => self.forget(now, &mut effects),
             Input::Probed { which, result } => self.probed(now, which, result),
             Input::Remark(remark) => self.remark = remark,
+            Input::Warning(warning) => self.warning = warning,
             Input::Tick => self.tick(now, &mut effects),
         }
         self.keep_note(&mut effects);

@@ -28,6 +28,7 @@ use crate::exec::{ExecOrder, attach};
 use crate::files::mode_of;
 use crate::namespaces::{Handle, enter};
 use crate::proc::path_of_open;
+use crate::sandbox::own_directory;
 use crate::secrets::{Bundle, sealed_file};
 use crate::spec::Environment;
 
@@ -63,6 +64,8 @@ pub struct Container {
     pub stop_signal: Option<i32>,
     /// Paths to give to a user and group. A rootless agent cannot do that itself.
     pub owners: Vec<(PathBuf, u32, u32)>,
+    /// What the task's status shows while it runs.
+    pub warning: Option<String>,
 }
 
 /// Where the shim writes a secret file, by its position in the [`Bundle`].
@@ -86,6 +89,11 @@ impl Container {
         let (mut call, pid_file) = (self.call("create")?, self.run().join("pid"));
         call.command.arg("--bundle").arg(self.run());
         call.command.arg("--pid-file").arg(&pid_file).arg(&self.id);
+        // So that /dev/stdout can be opened after the entrypoint has switched users.
+        for pipe in [&stdout, &stderr] {
+            let opened = rustix::fs::fchmod(pipe, Mode::from_raw_mode(0o666));
+            opened.map_err(|error| format!("the output pipes: {error}"))?;
+        }
         call.command.stdout(stdout).stderr(stderr);
         call.finish()?;
         let pid = take_pid(&pid_file)?;
@@ -202,7 +210,10 @@ impl Container {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }
         for (path, user, group) in &self.owners {
-            std::os::unix::fs::lchown(path, Some(*user), Some(*group))?;
+            match path.is_dir() {
+                true => own_directory(path, (*user, *group))?,
+                false => std::os::unix::fs::lchown(path, Some(*user), Some(*group))?,
+            }
         }
         let config = self.config(&secrets.environment)?;
         fs::write(self.run().join(CONFIG), config.to_string())

@@ -135,6 +135,11 @@ impl Spec {
         step.map_or(&self.main, |step| &step.run)
     }
 
+    /// What the task's status shows while the main program runs.
+    pub fn warning(&self) -> Option<String> {
+        self.main.container.as_ref()?.warning.clone()
+    }
+
     /// The secrets of that program.
     pub(crate) fn secrets(&self, directory: &Path, step: Option<usize>) -> Result<Bundle, String> {
         match self.has_secrets {

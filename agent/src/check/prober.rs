@@ -65,6 +65,7 @@ impl Prober {
                 let task = TaskAccess::open(&self.layout, task)?;
                 let failed = |error: std::io::Error| format!("port {port}: {}", error.kind());
                 within(timeout, async {
+                    probe_once(address, *port, None, timeout).await?;
                     task.connect_behind(*port).await.map(drop).map_err(failed)
                 })
                 .await

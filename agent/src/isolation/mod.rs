@@ -16,4 +16,4 @@ mod systemd;
 
 pub(crate) use budget::memory_limits;
 pub(crate) use capability::Isolation;
-pub(crate) use kelson_shim::cgroup::{Binding, Difference, Groups, Limit, Version};
+pub(crate) use kelson_shim::cgroup::{Binding, Difference, Groups, Limit};

@@ -91,8 +91,11 @@ impl Supervisor {
                     .await
             };
             match prepared.await {
-                Ok(groups) => {
-                    let _ = notices.send(Notice::Groups(task, groups)).await;
+                Ok(spec) => {
+                    if let Some(warning) = spec.warning() {
+                        let _ = inputs.send((task, Input::Warning(warning))).await;
+                    }
+                    let _ = notices.send(Notice::Groups(task, spec.groups)).await;
                     // Behind the progress reports. The loop takes notices first.
                     let _ = inputs.send((task, Input::Prepared)).await;
                 }
@@ -204,9 +207,7 @@ impl Supervisor {
             compare(&watched)
         };
         self.work.spawn(async move {
-            let seen = tokio::task::spawn_blocking(check)
-                .await
-                .unwrap_or_default();
+            let seen = tokio::task::spawn_blocking(check).await.unwrap_or_default();
             let _ = notices.send(Notice::Drift(seen)).await;
         });
     }

@@ -41,7 +41,8 @@ impl Task {
             Phase::Initializing(step) => format!("running init step \"{step}\""),
             Phase::Running => failing("health", &self.health)
                 .or_else(|| failing("readiness", &self.readiness))
-                .unwrap_or_else(|| self.remark.clone()),
+                .or_else(|| Some(self.remark.clone()).filter(|it| !it.is_empty()))
+                .unwrap_or_else(|| self.warning.clone()),
             Phase::Stopping { .. } => {
                 let reason = self.stop.as_deref().unwrap_or("asked to");
                 format!("stopping ({reason}), killed after {}", self.grace())

@@ -19,6 +19,7 @@ mod rlimits;
 mod settings;
 
 pub(crate) use lifecycle::{await_created, probe};
+pub(crate) use ownership::own_directory;
 pub use rlimits::rlimit_named;
 pub(crate) use rlimits::set_rlimits;
 pub use settings::{HostMount, Sandbox};

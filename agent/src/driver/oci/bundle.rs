@@ -119,6 +119,7 @@ impl Bundles<'_> {
                     .to_owned(),
             );
         }
+        let warning = unmounted_volume(&image, &binds.mounts);
         let (cgroup_root, cgroup) = self.cgroup();
         let config = Config {
             runtime: self.runtime,
@@ -159,6 +160,7 @@ impl Bundles<'_> {
             is_placed_by_shim,
             stop_signal: signal.map_err(|error| format!("the image's STOPSIGNAL: {error}"))?,
             owners: binds.owners,
+            warning,
         })
     }
 
@@ -344,6 +346,20 @@ impl Bundles<'_> {
 fn workdir(step: &StepPlan, image: &Image) -> PathBuf {
     let of_image = Path::new("/").join(image.config.workdir.as_deref().unwrap_or_default());
     of_image.join(&step.directory).components().collect()
+}
+
+/// Warns of a directory that the image declares as data and that is deleted with the task.
+fn unmounted_volume(image: &Image, mounts: &[Mount]) -> Option<String> {
+    let is_mounted = |path: &str| {
+        mounts
+            .iter()
+            .any(|it| Path::new("/").join(path).starts_with(it.destination()))
+    };
+    let path = image.config.volumes.iter().find(|it| !is_mounted(it))?;
+    let path = kelson_model::text::message(path);
+    Some(format!(
+        "the image's VOLUME {path} is not persistent; add it to `volumes`"
+    ))
 }
 
 /// `command` replaces ENTRYPOINT and discards CMD; `args` replace CMD.

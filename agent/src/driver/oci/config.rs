@@ -99,6 +99,11 @@ impl Config<'_> {
             true => &["CAP_DAC_OVERRIDE", "CAP_FOWNER"],
             false => &[],
         };
+        // File capabilities can keep whatever is permitted, even with `no_new_privs`.
+        let permitted: Vec<&str> = match self.forbids_root {
+            true => [ambient, &["CAP_NET_BIND_SERVICE"]].concat(),
+            false => all.iter().map(String::as_str).collect(),
+        };
         let variables = self
             .environment
             .iter()
@@ -110,7 +115,7 @@ impl Config<'_> {
             "user": {"uid": uid, "gid": gid, "additionalGids": groups, "umask": 0o022},
             // Linux clears the effective and permitted sets when a non-root user executes.
             "capabilities": {
-                "bounding": all, "effective": all, "permitted": all,
+                "bounding": all, "effective": permitted, "permitted": permitted,
                 "inheritable": ambient, "ambient": ambient,
             },
             "noNewPrivileges": self.forbids_root,

@@ -33,6 +33,12 @@ impl Oci {
         if let Err(reason) = &runtime {
             tracing::info!(reason, "this agent cannot run containers");
         }
+        if runtime.as_ref().is_ok_and(Runtime::has_one_user) {
+            tracing::warn!(
+                "images that switch users will fail; install uidmap and give the agent's user \
+                 subordinate IDs with `usermod --add-subuids --add-subgids`, or run it as root"
+            );
+        }
         let layout = Layout::new(config.data_dir.clone());
         Self {
             runtime,

@@ -62,6 +62,9 @@ impl Runtime {
                 None
             }
             true => return Err("it runs as root without permission to mount or to create cgroups".to_owned()),
+            false if find_program("slirp4netns").is_none() => {
+                return Err("rootless networking needs slirp4netns; install it".to_owned());
+            }
             false => Some(IdMap::detect().map_err(|error| {
                 format!("it cannot create a user namespace ({error}); enable unprivileged user namespaces or run it as root")
             })?),

@@ -36,11 +36,7 @@ impl Slirp<'_> {
     /// Connects the namespace of process `pid`. Returns the process ID of slirp4netns and the pipe
     /// that keeps it running.
     pub(super) fn start(self, pid: u32, log: &Path) -> io::Result<(u32, OwnedFd)> {
-        let missing = || {
-            io::Error::other(
-                "rootless networking needs slirp4netns; install it or set `network: host`",
-            )
-        };
+        let missing = || io::Error::other("rootless networking needs slirp4netns; install it");
         let mut command = Command::new(find_program("slirp4netns").ok_or_else(missing)?);
         command.args(["--configure", "--mtu=65520", "--disable-host-loopback"]);
         command.args(["--exit-fd=0", "--ready-fd=1", "--api-socket"]);

@@ -1,4 +1,4 @@
-//! Builds images with umoci and pushes them with skopeo. Needs root.
+//! Builds images with umoci and pushes them with skopeo.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -40,7 +40,14 @@ impl ImageBuilder {
         };
         builder.run("umoci", ["init", "--layout=layout"])?;
         builder.run("umoci", ["new", IMAGE])?;
-        builder.run("umoci", ["unpack", IMAGE, "bundle"])?;
+        let rootless = (!rustix::process::geteuid().is_root()).then_some("--rootless");
+        builder.run(
+            "umoci",
+            ["unpack"]
+                .into_iter()
+                .chain(rootless)
+                .chain([IMAGE, "bundle"]),
+        )?;
         Ok(builder)
     }
 
@@ -169,6 +176,12 @@ impl ImageBuilder {
     #[must_use]
     pub fn user(self, value: &str) -> Self {
         self.set("config.user", &[value])
+    }
+
+    /// Sets VOLUME.
+    #[must_use]
+    pub fn volume(self, value: &str) -> Self {
+        self.set("config.volume", &[value])
     }
 
     /// Sets WORKDIR.

@@ -130,6 +130,7 @@ pub(crate) const ROOMS: &[Room] = &[
     room("kelson-plugins-builder", &[]),
     room("kelson-format-v1", &["kelson-state"]),
     room("kelson-durable", &[]),
+    room("kelson-agent-network", &[]),
     room("kelson-sdk", &[]),
     room("kelson-sdk-bindings", &[]),
     room(
