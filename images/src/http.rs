@@ -33,8 +33,7 @@ pub(crate) fn client(ca_files: &[PathBuf], uses_proxy: bool) -> Result<Client, E
             .user_agent(concat!("kelson/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(Duration::from_secs(10))
             .read_timeout(Duration::from_secs(60))
-            .referer(false)
-            .redirect(redirect::Policy::custom(follow));
+            .redirect(redirect::Policy::none());
         if uses_proxy {
             builder
         } else {
@@ -47,15 +46,40 @@ pub(crate) fn client(ca_files: &[PathBuf], uses_proxy: bool) -> Result<Client, E
     built.map_err(|error| Error::invalid(cause(error)).context("cannot set up TLS"))
 }
 
-fn follow(attempt: redirect::Attempt<'_>) -> redirect::Action {
-    let was_secure = attempt.previous().iter().any(|it| it.scheme() == "https");
-    if attempt.previous().len() > MAX_REDIRECTS {
-        attempt.error("too many redirects")
-    } else if was_secure && attempt.url().scheme() != "https" {
-        attempt.error("refusing a redirect from HTTPS to HTTP")
-    } else {
-        attempt.follow()
+/// Follows redirects. Once one has left the first origin, no later hop gets the credentials.
+async fn follow(request: RequestBuilder) -> Result<Response, Error> {
+    let (client, request) = request.build_split();
+    let request = request.map_err(unanswered)?;
+    let (method, mut url, mut headers) = (
+        request.method().clone(),
+        request.url().clone(),
+        request.headers().clone(),
+    );
+    for _ in 0..=MAX_REDIRECTS {
+        let hop = client
+            .request(method.clone(), url.clone())
+            .headers(headers.clone());
+        let response = hop.send().await.map_err(unanswered)?;
+        let location = response.headers().get(header::LOCATION);
+        let next = location.and_then(|it| url.join(&String::from_utf8_lossy(it.as_bytes())).ok());
+        let Some(next) = next.filter(|_| response.status().is_redirection()) else {
+            return Ok(response);
+        };
+        if url.scheme() == "https" && next.scheme() != "https" {
+            return Err(Error::invalid(format!(
+                "{} redirects from HTTPS to HTTP",
+                host(&url)
+            )));
+        }
+        if next.origin() != url.origin() {
+            headers.remove(header::AUTHORIZATION);
+        }
+        url = next;
     }
+    Err(Error::new(
+        ErrorKind::Unavailable,
+        format!("{} sends too many redirects", host(&url)),
+    ))
 }
 
 pub(crate) fn parse_url(text: &str) -> Result<Url, Error> {
@@ -114,7 +138,7 @@ fn unanswered(error: reqwest::Error) -> Error {
 pub(crate) async fn send(request: impl Fn() -> RequestBuilder) -> Result<Response, Error> {
     let mut attempt = 1;
     loop {
-        let response = request().send().await.map_err(unanswered)?;
+        let response = follow(request()).await?;
         let status = response.status();
         let asked = response.headers().get(header::RETRY_AFTER);
         let asked = asked.and_then(|it| it.to_str().ok()?.parse().ok());

@@ -92,6 +92,8 @@ pub struct KernelConfig {
     pub seal: Option<PathBuf>,
     /// Where it makes a seal when it needs one and has no other; absent: nowhere.
     pub own_seal: Option<PathBuf>,
+    /// Resolves image tags and downloads components.
+    pub registries: kelson_images::Registries,
     /// Which member it is, and how it reaches the others.
     pub place: Place,
     /// The heartbeat interval and election timeout of Raft.

@@ -22,6 +22,7 @@ mod comparison;
 mod components;
 mod doctor;
 mod gathering;
+mod images;
 mod kernel;
 pub mod leader;
 mod machine;

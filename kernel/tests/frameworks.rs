@@ -36,6 +36,7 @@ async fn start(data_dir: &Path, host: Arc<Talker>) -> Kernel {
         repository: None,
         seal: None,
         own_seal: None,
+        registries: Default::default(),
         timers: kelson_kernel::raft::Timers::LAN,
         place: Place::default(),
     };

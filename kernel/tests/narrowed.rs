@@ -156,3 +156,23 @@ async fn a_preview_is_of_the_own_namespace_and_its_refusals_tell_nothing_of_othe
     refusals.dedup();
     assert!(matches!(refusals[..], [(403, _)]), "{refusals:?}");
 }
+
+#[tokio::test]
+async fn a_reader_cannot_have_a_pull_secret_sent_to_a_new_registry() {
+    let folder = tempfile::tempdir().unwrap();
+    let stage = Stage::start(folder.path()).await;
+    let digest = kelson_model::id::Digest::of(b"");
+    let request = json!({
+        "query": {"image": "no reference", "secret": "db", "secretDigest": digest},
+        "files": {digest.to_string(): []},
+    });
+    for (role, expected) in [("reader", "only an operator"), ("operator", "cannot open")] {
+        let asked = json!({"role": role, "namespace": "shop", "name": "", "ttl": "60s", "uses": 0});
+        let (_, token) = stage.token(asked).await;
+        let ask = |path| stage.post_by_token(&token, path, request.clone());
+        assert_eq!(ask("/v1/images/resolve?namespace=bank").await.0, 403);
+        assert_eq!(ask("/v1/images/resolve").await.0, 403);
+        let (_, answer) = ask("/v1/images/resolve?namespace=shop").await;
+        assert!(answer.to_string().contains(expected), "{answer}");
+    }
+}

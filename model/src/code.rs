@@ -127,6 +127,10 @@ codes! {
         /// A revision of the environment before that is older than the last one that was promoted:
         /// a warning.
         OlderNotPromoted = "K0139", "Older commit not promoted automatically";
+        /// An image, an artifact or a component that cannot be downloaded.
+        DownloadFailed = "K0145", "Image or download unavailable";
+        /// A task template that breaks a security rule of its namespace.
+        SecurityViolation = "K0146", "Forbidden by namespace security";
     }
     Requests {
         /// A plan that was made against another state than the present one.
@@ -173,6 +177,12 @@ codes! {
         OutputAway = "K0321", "Task logs unavailable";
         /// A program that does not know all that the members of its cluster write.
         ProgramTooOld = "K0322", "Binary too old for the cluster";
+        /// An exec or port-forward that the task's agent could not carry out.
+        TaskAccessFailed = "K0323", "Cannot access the task";
+        /// A request that the task's agent, or a member on the way, is too old for.
+        AgentUnsupported = "K0324", "Agent does not support the request";
+        /// A restart of an object that has no tasks or was rolled back.
+        RestartRefused = "K0325", "Restart rejected";
         /// A verb that the scheduler does not answer.
         NoQueryAnswer = "K0330", "Framework query or call failed";
         /// An agent that is not there.

@@ -16,13 +16,15 @@ mod security;
 mod values;
 mod workloads;
 
-pub use api::{event, preview, report, request, view};
+pub use api::{event, preview, report, request, tunnel, usage, view};
 pub use gitops::{declared, drift, guard, history, overrides, reason, source};
 pub use nodes::{agent, archive, cluster, doctor, member, pool, session};
 pub use scheduling::{moves, namespace, overcommit, placement, priority};
-pub use security::{access, audit, authority, enrol, grant, principal, secret, token};
+pub use security::{
+    access, audit, authority, enrol, grant, principal, secret, task_security, token,
+};
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
-    capability, certified, framework, interpolation, lifecycle, object, task, template,
+    capability, certified, framework, image_pins, interpolation, lifecycle, object, task, template,
     template_fields, template_reader, volume,
 };

@@ -8,6 +8,7 @@ use kelson_model::guard;
 use kelson_model::id::Revision;
 use kelson_model::quantity::Millis;
 
+use crate::images::port::{ImagePort, Offline};
 use crate::load::validator::{SchemaOnly, Validator};
 use crate::source::{GitSource, Limits, RefWatcher, SourceError};
 
@@ -82,6 +83,8 @@ pub struct Hooks {
     pub on_beat: OnBeat,
     /// Is asked where a mirror lacks the applied commit, so that git cannot say what came before.
     pub has_applied: HasApplied,
+    /// Resolves tags and starts downloads.
+    pub images: Arc<dyn ImagePort>,
 }
 
 impl Default for Hooks {
@@ -91,6 +94,7 @@ impl Default for Hooks {
             on_note: Arc::new(|_| {}),
             on_beat: Arc::new(|_, _| {}),
             has_applied: Arc::new(|_| false),
+            images: Arc::new(Offline),
         }
     }
 }

@@ -12,7 +12,8 @@
 //!    has its signature verified.
 //! 3. [`source`] reads it from git's objects, never from the working tree. `load/` validates only
 //!    the files that changed and those that they affect.
-//! 4. `planning.rs` compares the result with the kernel's rows in `observed/`.
+//! 4. `images/` pins tags to digests, and `planning.rs` compares the result with the kernel's rows
+//!    in `observed/`.
 //! 5. `apply/` stores blobs on a quorum and stages the objects in parts. One small command then
 //!    switches objects, inventory and revision atomically.
 //! 6. [`notify`] reports the outcome.
@@ -24,6 +25,7 @@ mod apply;
 pub mod client;
 mod config;
 mod dry_run;
+mod images;
 mod load;
 pub mod notify;
 mod observed;
@@ -42,6 +44,7 @@ mod tests;
 pub use config::{Config, HasApplied, Hooks, OnBeat};
 pub use dry_run::checker::ManifestChecker;
 pub use dry_run::error::PlanError;
+pub use dry_run::images::{Lookup, Resolutions};
 pub use dry_run::namespace_scope::NamespaceScope;
 pub use dry_run::offline::{plan_source, validation};
 pub use dry_run::overlays::{NoOverlay, check_tree, extension_warnings, overlay_of};
@@ -49,6 +52,7 @@ pub use dry_run::planner::{Draft, PlanOptions, Planner};
 pub use dry_run::prediction::{Components, Foretold, check_source};
 pub use dry_run::report::PlanReport;
 pub use dry_run::source_name::{SourceNameError, resolve_source};
+pub use images::port::{ImagePort, OnProgress};
 pub use load::desired::{Desired, Loader, Reading};
 pub use load::framework_validation::MAX_OBJECT_BYTES;
 pub use load::kinds::of_rows;

@@ -137,6 +137,7 @@ impl<'a> Founding<'a> {
             None,
             place,
             kelson_kernel::raft::Timers::default(),
+            kelson_images::Registries::default(),
         )
         .await?;
         let (cluster, id) = (member.state().cluster.clone(), member.member().id());

@@ -182,6 +182,7 @@ async fn serve_as(
         arguments.seal.clone(),
         place,
         timers,
+        arguments.registries.client()?,
     )
     .await?;
     let is_local = |source: &String| declared::key_of(source).is_none();
@@ -305,6 +306,7 @@ pub(super) async fn start_member(
     seal: Option<PathBuf>,
     place: Place,
     timers: Timers,
+    registries: kelson_images::Registries,
 ) -> Result<Member> {
     let host = WasmHost::new(HostConfig {
         compiler: compiler(),
@@ -318,6 +320,7 @@ pub(super) async fn start_member(
         repository,
         seal,
         own_seal: own_seal(),
+        registries,
         place,
         timers,
     };
@@ -441,6 +444,7 @@ pub(super) fn hooks(member: &Member, heart: Heart) -> Hooks {
             runtime: Handle::current(),
             awaited: Mutex::default(),
         }),
+        images: Arc::new(super::image_port::MemberImages(member.clone())),
         on_note: Arc::new(tell),
         on_beat: Arc::new(move |doing, limit| heart.works(doing, limit)),
         ..Hooks::default()

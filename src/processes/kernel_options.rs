@@ -8,10 +8,13 @@ use kelson_kernel::raft::Timers;
 use kelson_model::framework::Ceiling;
 use kelson_model::quantity::Millis;
 
+use super::registry_flags::RegistryFlags;
 use crate::exit::Failure;
 
 /// What may be typed to run a member.
 #[derive(Debug, Args)]
+// clap leaves the group of a struct with a flattened field empty; `Option<Run>` needs a member.
+#[group(args = ["data_dir"])]
 pub(super) struct Run {
     /// Directory for the log and other persistent state
     #[arg(
@@ -49,6 +52,8 @@ pub(super) struct Run {
     /// Raft election timeout; failover takes up to twice as long [default: 1500ms]
     #[arg(long, value_name = "DURATION")]
     pub(super) election_timeout: Option<Millis>,
+    #[command(flatten)]
+    pub(super) registries: RegistryFlags,
     /// Exit when stdin closes
     #[arg(long, hide = true)]
     pub(super) supervised: bool,

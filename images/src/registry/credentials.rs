@@ -1,4 +1,7 @@
-//! Reads a pull secret: Docker's `config.json`, or `user:password`.
+//! Reads a pull secret: Docker's `config.json`, or `REGISTRY user:password`.
+//!
+//! Both name their registry. Otherwise a manifest or a plan could have any secret with a colon in
+//! it sent to any host, before anyone approves it.
 
 use std::collections::BTreeMap;
 
@@ -24,15 +27,17 @@ struct Entry {
     password: Option<String>,
 }
 
-/// The login for `host`. A bare `user:password` is never sent to a mirror.
-pub(super) fn login(secret: &[u8], host: &str, is_mirror: bool) -> Result<Option<Login>, Error> {
+/// The login for `host`.
+pub(super) fn login(secret: &[u8], host: &str) -> Result<Option<Login>, Error> {
     let unusable = |why: &str| Error::new(ErrorKind::Denied, format!("the pull secret {why}"));
     let text = std::str::from_utf8(secret).map_err(|_| unusable("is not UTF-8"))?;
     let text = text.trim_start_matches('\u{feff}').trim();
     if !text.starts_with('{') {
-        let why = "is neither a Docker config.json nor user:password";
-        let login = split(text).ok_or_else(|| unusable(why))?;
-        return Ok((!is_mirror).then_some(login));
+        let malformed =
+            || unusable("is neither a Docker config.json nor \"REGISTRY user:password\"");
+        let (registry, rest) = text.split_once(char::is_whitespace).ok_or_else(malformed)?;
+        let login = split(rest.trim_start()).ok_or_else(malformed)?;
+        return Ok((canonical(registry) == canonical(host)).then_some(login));
     }
     // The parser's own message can quote a value.
     let config: DockerConfig = serde_json::from_str(text).map_err(|error| {

@@ -133,7 +133,7 @@ impl Registries {
             } else {
                 registry
             };
-            let login = secret.map(|it| login(it, host, is_mirror)).transpose()?;
+            let login = secret.map(|it| login(it, host)).transpose()?;
             let client = self.client(&url).await?;
             work(Session::new(
                 client,
@@ -172,6 +172,10 @@ impl Registries {
             result = attempt(http::parse_url(&format!("http://{host}"))?, false).await;
         }
         result.map_err(|error| match of_mirror {
+            // On an air-gapped node, the mirror has the last word.
+            Some(first) if error.kind() == ErrorKind::Unreachable => {
+                Error::new(first.kind(), format!("{first} (registry: {error})"))
+            }
             Some(first) => Error::new(error.kind(), format!("{error} (mirror: {first})")),
             None => error,
         })

@@ -120,9 +120,10 @@ impl Session {
 
     /// Whether the server confirms that these credentials can read a blob.
     pub(crate) async fn can_read(&self, digest: &Digest) -> bool {
-        self.request(Method::HEAD, &format!("blobs/{digest}"))
-            .await
-            .is_ok()
+        let path = format!("blobs/{digest}");
+        // Some registries reject HEAD for blobs. The body of the GET is not read.
+        self.request(Method::HEAD, &path).await.is_ok()
+            || self.request(Method::GET, &path).await.is_ok()
     }
 
     async fn read(

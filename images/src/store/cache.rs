@@ -213,18 +213,11 @@ impl Store {
 
 /// The thread ends with its one system call, and is detached so that a shutdown need not wait.
 fn sync_later(entry: PathBuf) -> io::Result<()> {
-    use rustix::fs::{Mode, OFlags, openat, syncfs};
     let directory = File::open(&entry)?;
     let sync = move || {
-        let mark = |()| {
-            openat(
-                &directory,
-                "synced",
-                OFlags::CREATE | OFlags::CLOEXEC,
-                Mode::RUSR,
-            )
-        };
-        if let Err(error) = syncfs(&directory).and_then(mark) {
+        let synced = rustix::fs::syncfs(&directory).map_err(io::Error::from);
+        // By path, so that nothing is added to an entry that has been moved away for deletion.
+        if let Err(error) = synced.and_then(|()| fs::write(entry.join("synced"), "")) {
             tracing::warn!(%error, entry = %entry.display(), "a cache entry will not survive a reboot");
         }
     };

@@ -37,7 +37,8 @@ fn naming_the_digest_of_a_cached_layer_gives_no_access_to_it() {
     let (layer, node) = (archive(&["a=private"]), Node::new());
     let mut content = Content::of(&[&layer]);
     let private = content.clone().serve();
-    node.pull_as(&tag(&private), "bank", "u:p").unwrap();
+    node.pull_as(&tag(&private), "bank", "localhost u:p")
+        .unwrap();
     content
         .0
         .insert(Digest::of(&layer).to_string(), vec![0; layer.len()]);

@@ -16,6 +16,9 @@ fn simple() -> Content {
 #[test]
 fn an_expired_token_is_renewed_and_no_credentials_follow_a_redirect() {
     let storage = MockServer::start(|request| match request.header("authorization") {
+        None if request.path.starts_with("/v2") => {
+            Response::status(302).header("Location", &format!("/cdn{}", request.path))
+        }
         None => simple().respond(request),
         Some(_) => Response::status(400),
     })
@@ -44,7 +47,7 @@ fn an_expired_token_is_renewed_and_no_credentials_follow_a_redirect() {
     let (node, host) = (Node::new(), registry.address());
     let config = |host: String, entry| format!("{:#}", json!({"auths": {host: entry}}));
     for secret in [
-        "u:p:q\r\n".to_owned(),
+        format!("{host} u:p:q\r\n"),
         config(format!("https://{host}/v1/"), json!({"auth": "dTpwOnE="})),
         "\u{feff}".to_owned()
             + &config(
@@ -62,8 +65,9 @@ fn an_expired_token_is_renewed_and_no_credentials_follow_a_redirect() {
         );
     }
     for (secret, expected) in [
-        ("u:hunter2", "401"),
-        ("hunter2", "neither"),
+        (format!("{host} u:hunter2").as_str(), "401"),
+        ("other.test u:p:q", "no pullSecret"),
+        ("u:hunter2", "neither"),
         (r#"{"auths": "hunter2"}"#, "line 1"),
         (&config(host.to_string(), json!({})), "credential helpers"),
         (
@@ -208,7 +212,17 @@ fn a_mirror_gets_no_password_of_the_registry_which_is_the_fallback() {
         ..Default::default()
     });
     assert_eq!(
-        text(&node.pull_as(&tag(&registry), "shop", "u:p").unwrap(), "a").unwrap(),
+        text(
+            &node
+                .pull_as(
+                    &tag(&registry),
+                    "shop",
+                    &format!("{} u:p", registry.address())
+                )
+                .unwrap(),
+            "a"
+        )
+        .unwrap(),
         "1"
     );
 }

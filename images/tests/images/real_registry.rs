@@ -92,11 +92,12 @@ fn a_cached_private_image_needs_its_credentials_and_no_registry() {
     let (mut registry, mut node) = (Registry::private().unwrap(), Node::new());
     let pushed = small().push(&registry, "app:1").unwrap();
     let image = format!("{}@{}", pushed.reference, pushed.digest);
-    node.pull_as(&image, "shop", Registry::CREDENTIALS).unwrap();
+    node.pull_as(&image, "shop", &registry.pull_secret())
+        .unwrap();
     for expected in [ErrorKind::Denied, ErrorKind::Unreachable] {
         assert_eq!(node.pull(&image).unwrap_err().kind(), expected);
         assert_eq!(
-            node.pull_as(&image, "bank", "user:guess")
+            node.pull_as(&image, "bank", &(registry.pull_secret() + "x"))
                 .unwrap_err()
                 .kind(),
             expected
@@ -106,7 +107,9 @@ fn a_cached_private_image_needs_its_credentials_and_no_registry() {
     }
     assert_eq!(
         text(
-            &node.pull_as(&image, "shop", Registry::CREDENTIALS).unwrap(),
+            &node
+                .pull_as(&image, "shop", &registry.pull_secret())
+                .unwrap(),
             "a"
         )
         .unwrap(),
@@ -137,6 +140,10 @@ fn a_short_name_goes_to_the_mirror_and_wrong_images_are_explained() {
     assert_eq!(node.pull(&foreign).unwrap_err().kind(), ErrorKind::Platform);
     assert_eq!(
         node.pull(&(foreign + "0")).unwrap_err().kind(),
+        ErrorKind::NotFound
+    );
+    assert_eq!(
+        node.pull("nginx:typo").unwrap_err().kind(),
         ErrorKind::NotFound
     );
     assert!(node.is_clean());

@@ -112,8 +112,12 @@ const ROUTES: &[Route] = &[
     route("/v1/client", READER, Scope::Nowhere),
     // What is asked for decides.
     route("/v1/requests", READER, Scope::Nowhere),
+    route("/v1/images/resolve", READER, Scope::Object),
     route("/v1/plan", READER, Scope::Namespace),
     route("/v1/logs", READER, Scope::Task),
+    route("/v1/exec", OPERATOR, Scope::Task),
+    route("/v1/port-forward", OPERATOR, Scope::Task),
+    route("/v1/usage", READER, Scope::MaybeObject),
     route("/v1/watch", READER, Scope::Namespace),
     route("/v1/info", READER, Scope::Nowhere),
     route("/v1/snapshot", ADMIN, Scope::Everywhere),
@@ -182,6 +186,7 @@ const ROUTES: &[Route] = &[
     route("/kelson.v1.Relay/Hold", MEMBER, Scope::Nowhere),
     route("/kelson.v1.Relay/Hashes", MEMBER, Scope::Everywhere),
     route("/kelson.v1.Relay/Rows", MEMBER, Scope::Everywhere),
+    route("/kelson.v1.Relay/Tunnel", MEMBER, Scope::Everywhere),
     #[cfg(feature = "faults")]
     route("/v1/notes", OPERATOR, Scope::Everywhere),
 ];
@@ -320,6 +325,7 @@ async fn shown(kernel: &Kernel, from: IpAddr, header: &HeaderValue) -> Result<Wh
 /// Tells the member that a request is handed on to who has asked, in place of what has shown it.
 pub(super) fn vouch(who: &Who, headers: &mut HeaderMap) {
     headers.remove(header::AUTHORIZATION);
+    headers.remove(header::SEC_WEBSOCKET_PROTOCOL);
     let told = serde_json::to_vec(who).ok();
     let told = told.and_then(|told| HeaderValue::from_bytes(&told).ok());
     // What cannot be told is read as nobody.
@@ -351,6 +357,7 @@ pub(crate) async fn admit(
     let caller = caller.map(|ConnectInfo(caller)| caller.clone());
     let from = caller.as_ref().map(|Caller(peer)| peer.address.ip());
     let authorization = request.headers().get(header::AUTHORIZATION).cloned();
+    let authorization = authorization.or_else(|| super::websocket::bearer(request.headers()));
     let (who, unknown) = match who(&kernel, caller, authorization).await {
         Ok(who) => {
             let state = kernel.state();

@@ -3,14 +3,14 @@
 use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, FromRequestParts, Query, Request, State as Shared};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use futures_util::StreamExt;
 use kelson_model::code::Code;
 use kelson_model::declared;
-use kelson_model::id::{AgentId, Index};
+use kelson_model::id::Index;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::report::{LoopReport, LoopState};
 use kelson_model::request::{Answer, Refusal};
@@ -27,7 +27,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::forward::{hand_on, may_go_on, to_leader};
 use crate::api::guard::refuse_foreign;
-use crate::api::logs::{LogError, LogQuery, TRAILER, open_log};
+use crate::api::logs::{LogError, LogQuery, SinceTime, TRAILER, open_log};
 use crate::api::reads::{self, Freshness};
 use crate::api::{
     archive, audit, authorities, clients, cluster, enrolment, frameworks, grants, members, secrets,
@@ -45,6 +45,7 @@ const MAX_BODY: usize = 64 << 20;
 pub(crate) fn routes(kernel: Kernel) -> Router {
     // Whoever asks is not known yet, and has little to say.
     let joining = post(enrolment::enrol).layer(DefaultBodyLimit::max(enrolment::MAX_BODY));
+    let audited = Extension(super::task_access::AuditedForwards::default());
     let of_leader = Router::new()
         .route("/v1/frameworks", get(list_frameworks))
         .route("/v1/frameworks/reset", post(frameworks::reset))
@@ -57,6 +58,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         )
         .route("/v1/why", get(why))
         .route("/v1/fetch", get(last_fetch))
+        .route("/v1/images/resolve", post(super::images::resolve))
         .route("/v1/plan", post(super::previews::plan))
         .route("/v1/secrets/keys", get(secrets::keys).post(secrets::change))
         .route("/v1/members", get(members::list).post(members::change))
@@ -85,6 +87,12 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/v1/client", get(client))
         .route("/v1/requests", post(requests))
         .route("/v1/logs", get(logs))
+        .route("/v1/exec", get(super::task_access::exec))
+        .route(
+            "/v1/port-forward",
+            get(super::task_access::port_forward).layer(audited),
+        )
+        .route("/v1/usage", get(super::usage::list_usage))
         .route("/v1/watch", get(watch_rows))
         .route("/v1/info", get(info))
         .route("/v1/snapshot", get(archive::snapshot))
@@ -195,7 +203,7 @@ pub(super) fn reply(value: impl serde::Serialize) -> Answered {
 pub(super) struct Asked {
     namespace: Option<String>,
     kind: Option<String>,
-    name: Option<String>,
+    pub(super) name: Option<String>,
     all: Option<bool>,
     since: Option<u64>,
     resume: Option<u64>,
@@ -203,6 +211,9 @@ pub(super) struct Asked {
     task: Option<String>,
     stream: Option<String>,
     tail: Option<u64>,
+    lines: Option<u64>,
+    since_time: Option<SinceTime>,
+    timestamps: bool,
     follow: Option<bool>,
     stale: Option<bool>,
     lease: Option<bool>,
@@ -236,7 +247,7 @@ impl Asked {
     }
 
     /// The object that is asked for; its kind in any case.
-    fn object<'a>(&self, state: &'a State) -> Result<&'a Object, Failure> {
+    pub(super) fn object<'a>(&self, state: &'a State) -> Result<&'a Object, Failure> {
         let (Some(kind), Some(name)) = (&self.kind, &self.name) else {
             return Err(Failure::bad(
                 "an object is named by kind, namespace and name",
@@ -303,8 +314,9 @@ async fn healthz() -> &'static str {
 }
 
 /// What is measured of this process, in the OpenMetrics form for whoever asks for that.
-async fn metrics(Shared(kernel): Shared<Kernel>, headers: HeaderMap) -> Response {
-    let page = kernel.metrics().scrape(&kernel);
+async fn metrics(Shared(kernel): Shared<Kernel>, uri: Uri, headers: HeaderMap) -> Response {
+    let usage = super::usage::for_scrape(&kernel, &uri).await;
+    let page = kernel.metrics().scrape(&kernel, &usage);
     let accepted = headers.get(header::ACCEPT).and_then(|it| it.to_str().ok());
     if accepted.is_some_and(|accepted| accepted.contains("application/openmetrics-text")) {
         return ([(header::CONTENT_TYPE, MEDIA_TYPE)], page).into_response();
@@ -576,7 +588,7 @@ async fn logs(Shared(kernel): Shared<Kernel>, asked: Asked, request: Request) ->
         .map_err(|error: kelson_model::id::ParseIdError| Failure::bad(error.to_string()))?;
     let state = reads::state(&kernel, Freshness::Linearizable).await?;
     let agent = state.tasks.get(task).map(|task| task.agent());
-    if let Some((member, address)) = agent.and_then(|agent| attached_elsewhere(&kernel, agent))
+    if let Some((member, address)) = agent.and_then(|agent| kernel.attached_elsewhere(agent))
         && may_go_on(&request)
     {
         return hand_on(&kernel, member, &address, request).await;
@@ -586,6 +598,11 @@ async fn logs(Shared(kernel): Shared<Kernel>, asked: Asked, request: Request) ->
         task,
         stream,
         tail: asked.tail,
+        filter: kelson_proto::v1::LogFilter {
+            lines: asked.lines,
+            since_ms: asked.since_time.map(|SinceTime(time)| time.0),
+            timestamps: asked.timestamps,
+        },
         follow: asked.follow.unwrap_or(false),
     };
     let has_trailers = headers
@@ -597,6 +614,9 @@ async fn logs(Shared(kernel): Shared<Kernel>, asked: Asked, request: Request) ->
         .map_err(|error| {
             let status = match &error {
                 LogError::NoTask(_) => StatusCode::NOT_FOUND,
+                LogError::Unsupported(_) | LogError::Failed(Fault::NoTimes, _) => {
+                    StatusCode::NOT_IMPLEMENTED
+                }
                 LogError::Failed(Fault::NotKept, _) => StatusCode::GONE,
                 LogError::Failed(Fault::NotNow, _) => StatusCode::CONFLICT,
                 LogError::Failed(Fault::NoStream, _) => StatusCode::BAD_REQUEST,
@@ -606,20 +626,6 @@ async fn logs(Shared(kernel): Shared<Kernel>, asked: Asked, request: Request) ->
     let content = (header::CONTENT_TYPE, "application/octet-stream");
     let trailer = (header::TRAILER, TRAILER);
     Ok(([content, trailer], body.truncation(), Body::new(body)).into_response())
-}
-
-/// The member that an agent is attached to, or the one that may know, where that is not this one.
-fn attached_elsewhere(kernel: &Kernel, agent: AgentId) -> Option<(u64, String)> {
-    if kernel.sessions().find(agent).is_some() {
-        return None;
-    }
-    let told = kernel.roll().as_ref().and_then(|roll| roll.via(agent));
-    let Some(member) = told else {
-        return kernel.leader_elsewhere();
-    };
-    let mut members = kernel.member().members().into_iter();
-    let found = members.find(|known| known.id == member)?;
-    Some((member, found.address))
 }
 
 async fn watch_rows(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {

@@ -8,7 +8,8 @@
 //! frameworks, `logs.rs` relays the output of tasks, `members.rs` is about the members,
 //! `archive.rs` gives the whole cluster as one file, `reads.rs` says how fresh an answer is,
 //! `forward.rs` takes to another member what only that one can answer, `previews.rs` says
-//! whose preview is next.
+//! whose preview is next. `task_access.rs` serves exec and port-forward over `websocket.rs`, and
+//! `usage.rs` measures tasks.
 //!
 //! `access.rs` says which route wants which role, `grants.rs` is about who was given one,
 //! `audit.rs` about what was changed and refused,
@@ -30,6 +31,7 @@ mod grants;
 mod guard;
 mod history;
 mod http;
+mod images;
 mod lasting;
 mod logs;
 mod members;
@@ -42,9 +44,12 @@ mod recorder;
 mod secrets;
 mod serve;
 mod sessions;
+mod task_access;
 mod tokens;
+mod usage;
 mod views;
 mod watch;
+mod websocket;
 mod words;
 
 pub(crate) use authorities::hand_secretly;

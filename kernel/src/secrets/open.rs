@@ -60,7 +60,16 @@ impl Kernel {
         secret: &SecretName,
         digest: &Digest,
     ) -> Result<Plaintext, Unopened> {
-        let file = self.secret_file(digest).await?;
+        self.open_secret_file(secret, self.secret_file(digest).await?)
+            .await
+    }
+
+    /// The value of a secret whose file need not be stored yet.
+    pub(crate) async fn open_secret_file(
+        &self,
+        secret: &SecretName,
+        file: Vec<u8>,
+    ) -> Result<Plaintext, Unopened> {
         if kept_in(&file)? == Kept::OnMembers {
             return self.held().read(secret).await;
         }

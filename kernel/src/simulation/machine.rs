@@ -80,6 +80,7 @@ impl Machine {
             repository: None,
             seal: None,
             own_seal: None,
+            registries: Default::default(),
             timers: crate::raft::Timers::LAN,
             place,
         };

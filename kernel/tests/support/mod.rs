@@ -91,6 +91,7 @@ pub(crate) fn config(data_dir: &Path, lease: Duration) -> KernelConfig {
         repository: None,
         seal: None,
         own_seal: None,
+        registries: Default::default(),
         timers: kelson_kernel::raft::Timers::LAN,
         place: Place::default(),
     }

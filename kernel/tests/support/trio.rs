@@ -145,6 +145,7 @@ impl Start {
             repository: None,
             seal: None,
             own_seal: None,
+            registries: Default::default(),
             timers: kelson_kernel::raft::Timers::LAN,
             place,
         };

@@ -132,6 +132,9 @@ pub struct ObjectRow {
     /// Whether volumes are left under the name of its `movedFrom`: it was not renamed, then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_left_volumes: bool,
+    /// The image digests of its retained generations, by the fingerprints of their uses.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_pins: BTreeMap<Digest, Digest>,
 }
 
 /// An object as `kelson get -o json` prints it, GET /v1/object.

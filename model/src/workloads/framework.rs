@@ -456,8 +456,15 @@ pub struct RecordRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ComponentRef {
-    /// A file of the same commit, relative to the repository's root.
+    /// A file of the same commit, relative to the repository's root; empty with a `url`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub path: String,
+    /// An HTTP URL or `oci://REGISTRY/REPOSITORY`, which has the content of the Framework's digest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// The credentials for that registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pull_secret: Option<crate::secret::SecretRef>,
 }
 
 #[cfg(test)]

@@ -3,9 +3,11 @@
 pub mod capability;
 pub mod certified;
 pub mod framework;
+pub mod image_pins;
 pub mod interpolation;
 pub mod lifecycle;
 pub mod object;
+mod run;
 pub mod task;
 pub mod template;
 pub mod template_fields;

@@ -267,7 +267,7 @@ fn compare_in_order(place: &Place, desired: &[Value], live: &[Value], found: &mu
 }
 
 fn spell_out(place: &Place, value: &Value, spans: &Spans, found: &mut Vec<Difference>) {
-    if !spans.is_written(&place.path) {
+    if !spans.is_written(&place.path) && !place.path.ends_with("/run/imageDigest") {
         return;
     }
     match value {

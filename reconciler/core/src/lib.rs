@@ -14,6 +14,7 @@ pub mod drift;
 pub mod manifest;
 pub mod observed;
 mod order;
+pub mod pinning;
 pub mod plan;
 pub mod render;
 pub mod review;

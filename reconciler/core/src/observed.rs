@@ -64,6 +64,9 @@ pub struct ObservedObject {
     /// Whether volumes are left under the name of its `movedFrom`: it was not renamed, then.
     #[serde(default)]
     pub has_left_volumes: bool,
+    /// The image digests of its retained generations, by the fingerprints of their uses.
+    #[serde(default)]
+    pub image_pins: BTreeMap<Digest, Digest>,
     /// How well it does.
     #[serde(default)]
     pub health: Health,
@@ -88,6 +91,7 @@ impl ObservedObject {
             quarantined: false,
             is_word_unknown: true,
             has_left_volumes: false,
+            image_pins: Default::default(),
             health: Health::Unknown,
         }
     }

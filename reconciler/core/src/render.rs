@@ -347,6 +347,9 @@ fn text_change<'a>(field: &'a FieldChange, texts: &'a Texts) -> Option<(&'a str,
 fn change(field: &FieldChange) -> String {
     let is_list = |value: &Option<Value>| value.as_ref().and_then(Value::as_array).cloned();
     let values = match (&field.before, &field.after) {
+        (Some(before), Some(after)) if field.path.ends_with("/run/imageDigest") => {
+            format!("{} → {}", shown(before), shown(after))
+        }
         (Some(before), Some(after)) => {
             let sorted = |value| {
                 is_list(value).map(|items| {
@@ -380,7 +383,12 @@ fn place(origin: Option<&Origin>) -> String {
 }
 
 fn shown(value: &Value) -> String {
-    cut(&one_line(value), MAX_VALUE)
+    let text = one_line(value);
+    // Only a whole digest can be copied into a manifest.
+    match text.parse::<kelson_model::id::Digest>() {
+        Ok(_) => text,
+        Err(_) => cut(&text, MAX_VALUE),
+    }
 }
 
 fn one_line(value: &Value) -> String {

@@ -4,6 +4,7 @@
 //! task changes, and not when a label does.
 
 use kelson_model::id::{Digest, Revision};
+use kelson_model::image_pins::HOOK_VARIABLES;
 use kelson_model::object::DesiredObject;
 use serde_json::{Map, Value};
 
@@ -12,9 +13,9 @@ use crate::observed::ObservedObject;
 /// The label that names what the source asked for when the hook last ran; absent: it is due.
 const RAN_FOR: &str = "kelson/ran-for";
 /// The variable with the revision that began the run.
-const REVISION: &str = "KELSON_REVISION";
+const REVISION: &str = HOOK_VARIABLES[0];
 /// The variable with a number that grows with each run, so that one revision can begin two.
-const RELEASE: &str = "KELSON_RELEASE";
+const RELEASE: &str = HOOK_VARIABLES[1];
 
 /// Whether a hook has run, or runs, for this content of its source.
 pub(crate) fn is_for(live: &ObservedObject, content: &Digest) -> bool {

@@ -60,6 +60,7 @@ impl World {
         self.now += 1000;
         let kinds = kinds();
         let scan = scan(Sight {
+            moved_tags: &[],
             source: "dev",
             places: self.loaded.as_ref(),
             kinds: Some(&kinds),

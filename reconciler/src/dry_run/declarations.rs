@@ -195,7 +195,9 @@ impl Planner<'_> {
         if let Some(fault) = desired.errors().first() {
             return Some(format!("it would have an error: {}", fault.message));
         }
-        let (lineage, now) = (Lineage::GoesOn, self.now);
+        let mut desired = desired.clone();
+        super::images::pin(&mut desired, then, kinds, None);
+        let (desired, lineage, now) = (&desired, Lineage::GoesOn, self.now);
         let plan_by = |rows: &Mirror| plan_source(desired, rows, record, Some(kinds), lineage, now);
         let plan = match self.scope {
             Some(scope) => scope.plan((&desired.loaded, record.name.as_str()), then, plan_by),

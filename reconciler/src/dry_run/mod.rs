@@ -10,6 +10,7 @@
 pub(crate) mod checker;
 mod declarations;
 pub(crate) mod error;
+pub(crate) mod images;
 pub(crate) mod namespace_scope;
 pub(crate) mod offline;
 pub(crate) mod overlays;

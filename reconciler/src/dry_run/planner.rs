@@ -1,5 +1,6 @@
 //! Plans what a set of manifests would change for one source.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::declared;
@@ -15,6 +16,7 @@ use kelson_reconciler_core::plan::{Plan, Reservation, StepKind};
 use super::checker::ManifestChecker;
 use super::declarations::Declared;
 use super::error::PlanError;
+use super::images::{Lookup, Resolutions, pin};
 use super::namespace_scope::NamespaceScope;
 use super::source_name::{SourceNameError, resolve_source};
 use crate::dry_run::offline::{plan_reserving, plan_source};
@@ -48,6 +50,8 @@ pub struct PlanOptions<'a> {
     pub source: Option<&'a str>,
     /// Whether the plan is saved to be applied later.
     pub is_saved: bool,
+    /// The answers to [`Draft::unresolved`] of an earlier draft.
+    pub images: Option<&'a Resolutions>,
 }
 
 /// A plan that the kernel has not previewed yet.
@@ -60,6 +64,8 @@ pub struct Draft {
     pub desired: Desired,
     /// The steps and holds.
     pub plan: Plan,
+    /// The tags whose digests the kernel must look up.
+    pub unresolved: BTreeSet<Lookup>,
     /// Why the check for a force-push failed. The plan then assumes that there was none.
     pub history_error: Option<SourceError>,
     pub(super) declared: Option<Declared>,
@@ -119,7 +125,10 @@ impl Planner<'_> {
         let mut place = self.location.clone();
         place.path = place.path.or_else(|| mirror.folder(&record.name));
         let files = place.open_with(mirror.limits(&record.name))?;
-        let Foretold { desired, kinds } = self.checker.check(files.as_ref(), &mirror, reading)?;
+        let Foretold { mut desired, kinds } =
+            self.checker.check(files.as_ref(), &mirror, reading)?;
+        let mut unresolved = pin(&mut desired, &mirror, &kinds, options.images);
+        unresolved.retain(|(of, _)| self.scope.is_none_or(|it| it.namespace() == of));
         let rewritten = is_rewritten(&place, &desired, &record);
         let lineage = match rewritten {
             Ok(true) => Lineage::Rewritten,
@@ -145,6 +154,7 @@ impl Planner<'_> {
             mirror,
             desired,
             plan,
+            unresolved,
             history_error: rewritten.err(),
             declared,
             kinds,
@@ -169,6 +179,8 @@ impl Planner<'_> {
         let objects = plan
             .to_stage(&desired.loaded)
             .chain(coming.map(|it| &it.desired))
+            // The kernel would reject a component that it has not downloaded yet.
+            .filter(|it| it.key.kind != FRAMEWORK || it.spec.pointer("/component/url").is_none())
             .filter(|it| namespace.is_none_or(|own| it.key.namespace == *own));
         Some(PlanRequest {
             source: asker,

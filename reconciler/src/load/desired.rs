@@ -10,10 +10,11 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::secret::KeyView;
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
+use kelson_model::task_security::TaskSecurity;
 use kelson_reconciler_core::manifest::{
     Checker, Kinds, Layout, Loaded, ManifestFile, Outcome, Overlays, Policies, Shelf, Unreadable,
     check_declarations, check_frameworks, check_namespaces, check_priorities, check_release,
-    check_rights, decode_lossy, fault_at, resolve, tidy,
+    check_rights, check_security, decode_lossy, fault_at, resolve, tidy,
 };
 
 use super::bases::Bases;
@@ -37,7 +38,8 @@ pub struct Desired {
     /// Whether something could not be read that may be readable the next time.
     pub is_unsure: bool,
     /// What is wrong with components that its frameworks name, where they were asked here. Their
-    /// objects are accepted all the same, and the kernel says so of them.
+    /// objects are accepted all the same, and the kernel says so of them. In a dry run, also the
+    /// images that cannot be resolved.
     pub components: Vec<Fault>,
     /// What policies warn of, and what the command line doubts; it keeps nothing back.
     pub warnings: Vec<Fault>,
@@ -54,6 +56,8 @@ pub struct Reading {
     pub policies: Vec<(ObjectKey, Spec)>,
     /// Those that it has set itself.
     pub own_policies: Vec<(ObjectKey, Spec)>,
+    /// The security rules of the namespaces that other sources have declared.
+    pub security: Vec<(Namespace, TaskSecurity)>,
 }
 
 /// What the verdict about any file may depend on, beside the file itself and the kinds.
@@ -63,6 +67,7 @@ struct Terms {
     /// The objects of Kelson's own kinds, as they were read and as they were pinned.
     own: [Vec<(ObjectKey, Spec)>; 2],
     policies: u64,
+    security: Vec<(Namespace, TaskSecurity)>,
     judges: u64,
     keys: Vec<KeyView>,
     /// Without one, nothing is shelved.
@@ -101,6 +106,7 @@ pub struct Loader {
     overlays: Overlays,
     judging: Judging,
     policies: Policies,
+    security: Vec<(Namespace, TaskSecurity)>,
     digests: BTreeMap<BlobId, Digest>,
     checked: u64,
     /// Whether something could not be read in this load that may be readable the next time.
@@ -119,6 +125,7 @@ impl Loader {
             overlays: Overlays::default(),
             judging: Judging::new(validator),
             policies: Policies::default(),
+            security: Vec::new(),
             digests: BTreeMap::new(),
             checked: 0,
             is_unsure: false,
@@ -128,6 +135,7 @@ impl Loader {
     /// Loads by these terms from now on.
     pub fn read_by(&mut self, reading: Reading) {
         self.tenancy = reading.tenancy;
+        self.security = reading.security;
         self.select(reading.overlay);
         self.obey(reading.policies);
         self.recall(reading.own_policies);
@@ -280,6 +288,7 @@ impl Loader {
         let pinned = self.pin(source, &mut loaded)?;
         let loaded = resolve(loaded, &mut self.shelf.cache, |it| pinned.get(it).cloned());
         let own = [as_read, of_own_kinds(&loaded, kinds)];
+        let loaded = check_security(loaded, kinds, &self.security);
         let loaded = check_namespaces(check_frameworks(loaded, kinds));
         let loaded = check_declarations(check_priorities(loaded, kinds));
         let mut loaded = check_release(loaded);
@@ -290,6 +299,7 @@ impl Loader {
             tenancy: self.tenancy.clone(),
             own,
             policies: self.policies.version(),
+            security: self.security.clone(),
             judges: self.judging.version,
             keys,
             layout: self.overlays.layout(&loaded),

@@ -24,6 +24,7 @@ use super::revert_backoff::Reverts;
 use crate::apply::size_limits;
 use crate::apply::source_status::Verdict;
 use crate::apply::submit::{Flip, Submitter};
+use crate::images::tag_watch::TagWatch;
 use crate::observed::mirror::Mirror;
 use crate::revision::tip::Lookout;
 
@@ -112,6 +113,7 @@ impl Drifting {
         source: &str,
         mirror: &Mirror,
         (places, kinds): (Option<&Loaded>, &Kinds),
+        tags: &mut TagWatch,
         submitter: &mut Submitter,
         now: WallTime,
     ) -> Result<Vec<Fault>, Trouble> {
@@ -125,12 +127,11 @@ impl Drifting {
             by_hand: mirror.by_hand(),
             tasks: &tasks,
             agents: &[],
+            moved_tags: &tags.moved(source, mirror, &ledger),
             ledger: &ledger,
             now,
         });
-        if news.is_empty() {
-            self.scanned = Some(mirror.version());
-        }
+        self.scanned = news.is_empty().then(|| mirror.version());
         let mut wrong = too_many(unlisted);
         for items in size_limits::pages(news) {
             let update = Request::RecordDrift(DriftReportUpdate {

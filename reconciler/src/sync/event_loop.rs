@@ -78,6 +78,7 @@ pub(crate) async fn run_loop(
     };
     let mut reconciler =
         Reconciler::new(&config, (Arc::clone(&git), upstream), port, &hooks, beats);
+    let downloads = reconciler.downloads();
     let mut timer = tokio::time::interval(config.interval);
     let mut notes = Notes::default();
     let mut is_due = true;
@@ -131,6 +132,10 @@ pub(crate) async fn run_loop(
                 is_due = true;
             }
             () = at(wake.filter(|_| !is_due)) => {
+                reconciler.stir();
+                is_due = true;
+            }
+            () = downloads.notified() => {
                 reconciler.stir();
                 is_due = true;
             }

@@ -1,5 +1,7 @@
 //! One pass of the sync loop: look at the whole, decide, carry out one thing.
 
+mod reporting;
+
 use std::sync::Arc;
 
 use kelson_model::declared::ForcePush;
@@ -12,6 +14,7 @@ use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{Comparison, Plan, ReportLine, Step, Why};
 use kelson_reconciler_core::window::closed;
+use tokio::sync::Notify;
 
 use super::drift::Drifting;
 use super::retry::Trouble;
@@ -20,10 +23,12 @@ use super::sibling_sources::Others;
 use crate::apply::execute;
 use crate::apply::renames::refused_renames;
 use crate::apply::size_limits;
-use crate::apply::source_status::{Makers, Verdict, Voice, source_fault, told_of};
+use crate::apply::source_status::{Verdict, Voice, source_fault, told_of};
 use crate::apply::submit::Submitter;
 use crate::client::KernelPort;
 use crate::config::{Config, Hooks};
+use crate::images::downloads::Images;
+use crate::images::tag_watch::TagWatch;
 use crate::load::desired::Desired;
 use crate::observed::mirror::Mirror;
 use crate::planning::{Circumstances, Lineage, plan_revision};
@@ -52,6 +57,8 @@ pub(crate) struct Reconciler {
     others: Others,
     siblings: SiblingManifests,
     revisions: Revisions,
+    images: Images,
+    tags: TagWatch,
     mirror: Mirror,
     /// The first watch whose rows count.
     watch: u64,
@@ -85,7 +92,10 @@ impl Reconciler {
         beats: Beats,
     ) -> Self {
         let reads_tip = !upstream.as_ref().is_some_and(Upstream::is_signed);
+        let news = Arc::new(Notify::new());
         Self {
+            tags: TagWatch::start(Arc::clone(&hooks.images), Arc::clone(&news)),
+            images: Images::new(Arc::clone(&git), Arc::clone(&hooks.images), news),
             siblings: SiblingManifests::new(Arc::clone(&git), reads_tip),
             lookout: Lookout::new(Arc::clone(&git), beats),
             overlay: config.overlay.clone(),
@@ -167,6 +177,11 @@ impl Reconciler {
         // Its mirror may be a new one.
         self.kept = None;
         self.stir();
+    }
+
+    /// Notified when a registry or a download has news.
+    pub(crate) fn downloads(&self) -> Arc<Notify> {
+        Arc::clone(&self.images.news)
     }
 
     /// When a pass is due although nothing has changed.
@@ -313,6 +328,7 @@ impl Reconciler {
                 return self.stand_still(verdict, record, now).await;
             }
         };
+        let desired = self.images.pin(desired, &self.mirror, record).await;
         self.is_unsure = desired.is_unsure;
         self.look_for_drift(record, now).await?;
         let lineage = match target.is_chosen {
@@ -320,6 +336,7 @@ impl Reconciler {
             false => self.lineage(revision, record).await?,
         };
         let (mut plan, waits) = self.plan(revision, &desired, record, lineage, now).await?;
+        self.images.prefetch(revision, &plan);
         self.awaits_health = plan.waits_for_others();
         let is_applied = record.applied.as_ref() == Some(revision);
         let is_stopped = plan.is_blocked || self.voice.is_refused(revision);
@@ -461,6 +478,7 @@ impl Reconciler {
             return Ok(false);
         };
         let desired = self.voice.with_refusals(desired);
+        let desired = self.images.pin(desired, &self.mirror, record).await;
         let (plan, _) = self
             .plan(applied, &desired, record, Lineage::GoesOn, now)
             .await?;
@@ -468,6 +486,7 @@ impl Reconciler {
         if !desired.is_unsure {
             self.note_progress(applied, &desired, &plan);
         }
+        self.images.prefetch(applied, &plan);
         self.awaits_health |= plan.waits_for_others();
         if !self.has_work(applied, &desired, &plan, record) {
             return Ok(false);
@@ -508,7 +527,8 @@ impl Reconciler {
         // What a person keeps back is not tried, so that nobody knows how it does.
         let waits = |line: &ReportLine| line.why.reason().waits() || line.why == Why::Suspended;
         let is_due = |step: &Step| !step.is_drift && step.held.is_none();
-        let progress = if !desired.loaded.faults.is_empty() {
+        let has_failed = desired.loaded.delayed.values().any(|it| it.is_failure);
+        let progress = if has_failed || !desired.loaded.faults.is_empty() {
             Progress::Faulty
         } else if plan.report.iter().any(waits) || plan.steps.iter().any(is_due) {
             Progress::UnderWay
@@ -617,7 +637,7 @@ impl Reconciler {
         record: &SourceRecord,
         now: WallTime,
     ) -> Result<(), Trouble> {
-        if self.drifting.has_scanned(&self.mirror) {
+        if self.drifting.has_scanned(&self.mirror) && !self.tags.has_news() {
             return Ok(());
         }
         let has_changes = !self.mirror.by_hand().is_empty();
@@ -629,7 +649,14 @@ impl Reconciler {
         let known = (loaded(places.as_ref()), &**self.mirror.kinds());
         self.voice.standing = self
             .drifting
-            .record(source, &self.mirror, known, &mut self.submitter, now)
+            .record(
+                source,
+                &self.mirror,
+                known,
+                &mut self.tags,
+                &mut self.submitter,
+                now,
+            )
             .await?;
         Ok(())
     }
@@ -656,39 +683,5 @@ impl Reconciler {
             return Ok(());
         }
         self.say(verdict, record, now).await
-    }
-
-    /// Who has made a commit, and who has signed it where that is known.
-    async fn maker(&mut self, revision: Option<&Revision>) -> Result<Option<String>, Trouble> {
-        let author = self.authors.of(&self.git, revision).await?;
-        Ok(author.map(|author| match self.aiming.signer(revision) {
-            Some(signer) => format!("{author}, signed by {signer}"),
-            None => author,
-        }))
-    }
-
-    /// Says what the source shows, unless the kernel knows that already.
-    async fn say(
-        &mut self,
-        mut verdict: Verdict,
-        record: &SourceRecord,
-        now: WallTime,
-    ) -> Result<(), Trouble> {
-        verdict.errors.extend(self.aiming.passed_over.clone());
-        size_limits::wanted_before_pin(&mut verdict.kept, record, self.mirror.objects(), now);
-        self.drifting.tell_pauses(&self.mirror, &mut verdict);
-        let makers = Makers {
-            observed: self.maker(verdict.observed.as_ref()).await?,
-            applied: match self.maker(record.applied.as_ref()).await? {
-                // A new leader may not have the commit.
-                None if self.aiming.upstream.is_some() => record.applied_by.clone(),
-                maker => maker,
-            },
-        };
-        if let Some(report) = self.voice.report(record, verdict, makers, now) {
-            // A refusal has been logged, and the next pass tries again.
-            let _ = self.submitter.change(Request::ReportSource(report)).await?;
-        }
-        Ok(())
     }
 }

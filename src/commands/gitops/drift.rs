@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_model::drift::{DriftState, FieldDrift, Plane, Severity};
+use kelson_model::image_pins::TAG_MOVED;
 use kelson_model::object::DriftPolicy;
 use kelson_model::report::{DriftReport, DriftRow, DriftSummary};
 use kelson_model::text::number;
@@ -230,7 +231,12 @@ fn whole(item: &DriftRow) -> String {
     };
     for field in &item.fields {
         lines.push(format!("  {} ({})", field_path(&field.path), field.op));
-        lines.push(format!("    git asks: {}", field.desired));
+        let origin = if field.op == TAG_MOVED {
+            "registry"
+        } else {
+            "git asks"
+        };
+        lines.push(format!("    {origin}: {}", field.desired));
         lines.push(format!("    {is}   {}", field.live));
     }
     lines.iter().map(|line| plain(line) + "\n").collect()
@@ -273,6 +279,7 @@ pub(crate) fn fields(fields: &[FieldDrift]) -> String {
                 "added" => format!("{path} + {}", short(&field.live)),
                 "removed" => format!("{path} - {}", short(&field.desired)),
                 "changed" => format!("{path} {} → {}", short(&field.desired), short(&field.live)),
+                TAG_MOVED => format!("{path}: the tag moved to {}", field.desired),
                 other => format!("{path} {other}"),
             }
         })

@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::Subcommand;
 use kelson_client::Client;
 use kelson_model::drift::{DriftState, FieldDrift, Plane};
+use kelson_model::image_pins::TAG_MOVED;
 use kelson_model::object::ObjectKey;
 use kelson_model::report::{DriftReport, ObjectStatus};
 use kelson_model::request::{RemoveObject, Request, SetField};
@@ -87,7 +88,20 @@ async fn differing(client: &Client, key: &ObjectKey) -> Result<Vec<FieldDrift>> 
     let open = report.items.into_iter().filter(|it| {
         it.object == *key && it.state == DriftState::Open && it.plane == Plane::Specification
     });
-    let fields: Vec<FieldDrift> = open.flat_map(|item| item.fields).collect();
+    let mut fields: Vec<FieldDrift> = open.flat_map(|item| item.fields).collect();
+    let moved = fields
+        .iter()
+        .find(|it| it.op == TAG_MOVED)
+        .map(|it| it.desired.clone());
+    // The reconciler writes these, so no manifest has them.
+    fields.retain(|it| !it.path.ends_with("/run/imageDigest") || it.op == "changed");
+    if let Some(Value::String(digest)) = moved
+        && fields.is_empty()
+    {
+        let message = format!("{key} has no manual change: its image tag has moved");
+        let hint = format!("to run the new image, append @{digest} to `image` and commit");
+        return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
+    }
     if fields.is_empty() {
         let hint = "what is enforced is put back at once; `kelson suspend` leaves it as it is set";
         let message = format!("no field of {key} differs from git");

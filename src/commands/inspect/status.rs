@@ -2,8 +2,10 @@
 
 use anyhow::Result;
 use clap::Args;
+use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS};
 use kelson_model::object::{Health, RolloutState, Sync};
+use kelson_model::reason::KeptReason;
 use kelson_model::report::{ObjectStatus, SourceStatus, StatusReport};
 
 use super::rollup::{self, By};
@@ -208,9 +210,13 @@ pub(crate) fn source(source: &SourceStatus, palette: Palette) -> String {
         );
         // Its good files go ahead, so that such a revision may be the applied one.
         let keeping = source.errors.iter().filter(|error| error.keeps_back());
+        let has_bad_file = keeping.clone().any(|it| it.code != Code::DownloadFailed);
         match u64::try_from(keeping.count()).unwrap_or(u64::MAX) {
             0 if applied == Some(observed) => {}
             0 => text.push_str(&format!("{newest} is not applied\n")),
+            errors if !has_bad_file => {
+                text.push_str(&format!("{newest} has {}\n", number(errors, "error")));
+            }
             errors => text.push_str(&format!(
                 "{newest} has {}; nothing of a file with an error is accepted\n",
                 number(errors, "error")
@@ -235,6 +241,7 @@ pub(crate) fn source(source: &SourceStatus, palette: Palette) -> String {
             text.push_str(&format!("  release it with: {}\n", plain(confirm)));
         }
     }
+    text.push_str(&waiting(source, palette));
     let is_warned_of = |next: &str| source.errors.iter().any(|it| it.message == next);
     if let Some(next) = source.next_promotion.as_deref()
         && !is_warned_of(next)
@@ -247,6 +254,24 @@ pub(crate) fn source(source: &SourceStatus, palette: Palette) -> String {
     let more = source.errors.len().saturating_sub(FAULTS_SHOWN);
     if more > 0 {
         text.push_str(&format!("and {more} more; -o json lists all\n"));
+    }
+    text
+}
+
+/// The changes that wait for a download or for other objects, unless an error says so already.
+fn waiting(source: &SourceStatus, palette: Palette) -> String {
+    let is_error = |why: &str| source.errors.iter().any(|it| why.ends_with(&it.message));
+    let mut all = source
+        .kept
+        .iter()
+        .filter(|it| it.reason == KeptReason::WaitsForOthers && !is_error(&it.message));
+    let mut text = String::new();
+    for kept in all.by_ref().take(FAULTS_SHOWN) {
+        let object = palette.paint(Tint::Warn, &plain(&kept.object.to_string()));
+        text.push_str(&format!("{object}: {}\n", plain(&kept.message)));
+    }
+    if all.next().is_some() {
+        text.push_str("more objects wait; see -o json\n");
     }
     text
 }

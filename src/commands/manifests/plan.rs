@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use kelson_client::{Client, ClientError, WatchBatch};
 use kelson_model::code::Code;
 use kelson_model::id::Index;
@@ -14,7 +15,7 @@ use kelson_model::time::WallTime;
 use kelson_model::view::{List, NamespaceView};
 use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler::{
-    Draft, Mirror, NamespaceScope, PlanError, PlanOptions, PlanReport, Planner,
+    Draft, Mirror, NamespaceScope, PlanError, PlanOptions, PlanReport, Planner, Resolutions,
 };
 use kelson_reconciler_core::plan::Plan as CorePlan;
 use kelson_reconciler_core::render::{Mark, Texts, plan_lines};
@@ -62,8 +63,16 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let options = PlanOptions {
         source: arguments.source.as_deref(),
         is_saved: arguments.out.is_some(),
+        images: None,
     };
-    let draft = planner.draft(options).map_err(failure)?;
+    let mut draft = planner.draft(options).map_err(failure)?;
+    if !draft.unresolved.is_empty() {
+        let resolved = resolve_images(&client, &draft).await?;
+        let images = Some(&resolved);
+        draft = planner
+            .draft(PlanOptions { images, ..options })
+            .map_err(failure)?;
+    }
     if let Some(error) = &draft.history_error {
         let error = plain(&error.to_string());
         say(&format!(
@@ -115,6 +124,25 @@ fn failure(error: PlanError) -> anyhow::Error {
         }
     };
     failure.into()
+}
+
+/// Asks the kernel, which has the registry settings and can open pull secrets.
+async fn resolve_images(client: &Client, draft: &Draft) -> Result<Resolutions> {
+    let lookups = draft
+        .unresolved
+        .clone()
+        .into_iter()
+        .map(|lookup| async move {
+            let path = format!("/v1/images/resolve?namespace={}", lookup.0);
+            let answer = client
+                .post_as(&path, &draft.resolve_request(&lookup.1))
+                .await?;
+            Ok((lookup, answer))
+        });
+    stream::iter(lookups)
+        .buffer_unordered(8)
+        .try_collect()
+        .await
 }
 
 /// Gives the kernel the components that would be new, so that they decide in the preview. Where it

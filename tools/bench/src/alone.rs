@@ -62,6 +62,7 @@ pub fn config_alone(folder: &Path) -> KernelConfig {
         repository: None,
         seal: None,
         own_seal: None,
+        registries: Default::default(),
         timers: kelson_kernel::raft::Timers::default(),
         place: Place::default(),
     }

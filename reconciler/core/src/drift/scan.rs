@@ -3,12 +3,13 @@
 use kelson_model::drift::{DriftItem, Plane};
 
 use super::sight::{Scan, Sight};
-use super::{ledger, placement, specification};
+use super::{ledger, moved_tags, placement, specification};
 
 /// Looks for drift on all three planes.
 pub fn scan(sight: Sight<'_>) -> Scan {
     let mut findings = specification::find(sight);
     findings.extend(placement::find(sight));
+    findings.extend(moved_tags::find(sight));
     findings.retain(|finding| ledger::is_ours(&finding.item, sight));
     let mut scan = ledger::lay(findings, sight);
     scan.items.extend(agents(sight));

@@ -1,6 +1,7 @@
 //! What a scan looks at, and the shape of what it found.
 
-use kelson_model::drift::DriftItem;
+use kelson_model::drift::{DriftItem, FieldDrift};
+use kelson_model::object::ObjectKey;
 use kelson_model::time::WallTime;
 
 use crate::manifest::{Kinds, Loaded};
@@ -27,6 +28,8 @@ pub struct Sight<'a> {
     /// The items that the kernel keeps: open ones and the last healed ones. Those of the agent
     /// plane are not looked at.
     pub ledger: &'a [DriftItem],
+    /// The pinned digests whose tags have moved.
+    pub moved_tags: &'a [(ObjectKey, FieldDrift)],
     /// For `firstSeen` and `healedAt`.
     pub now: WallTime,
 }

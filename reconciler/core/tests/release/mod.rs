@@ -3,6 +3,7 @@
 
 mod checks;
 mod consent;
+mod downloads;
 mod hooks;
 mod moves;
 mod order;

@@ -347,6 +347,7 @@ impl Bench {
         observed.insert(key, live);
         let (found, wall, cpu) = timed(|| {
             scan(Sight {
+                moved_tags: &[],
                 source: SOURCE,
                 places: Some(&desired.loaded),
                 kinds: None,
@@ -401,6 +402,7 @@ fn accepted(wish: &DesiredObject) -> ObservedObject {
         quarantined: false,
         is_word_unknown: false,
         has_left_volumes: false,
+        image_pins: Default::default(),
         good_generation: 0,
         health: Health::Healthy,
     }

@@ -65,6 +65,11 @@ impl Registry {
         &self.address
     }
 
+    /// The value of a pull secret for it.
+    pub fn pull_secret(&self) -> String {
+        format!("{} {}", self.address, Self::CREDENTIALS)
+    }
+
     /// Kills it, and keeps its content.
     pub fn stop(&mut self) {
         if let Some(mut process) = self.process.take() {

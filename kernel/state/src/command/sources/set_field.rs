@@ -3,6 +3,7 @@
 use kelson_model::code::Code;
 use kelson_model::drift::HandField;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
+use kelson_model::image_pins::unpin_changed;
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{Refusal, SetField};
 use kelson_model::spec::{Spec, list_place, plain_numbers};
@@ -62,6 +63,11 @@ pub(crate) fn apply(
         )
     })?;
     let reader = state.template_reader(&command.object);
+    let programs = match state.cluster_version {
+        3.. => reader.programs(&spec),
+        _ => Vec::new(),
+    };
+    unpin_changed(&before, &mut spec, pointer, &programs);
     for (place, template) in reader.read(&spec).into_iter().enumerate() {
         let template = template.map_err(|(_, error)| {
             refusal(
@@ -71,6 +77,7 @@ pub(crate) fn apply(
             )
         })?;
         state.check_priority(&object, place, template.priority)?;
+        state.check_security(&object, place, &template)?;
     }
     let spec = Spec::from(spec);
     let size = spec.text().len();
@@ -133,6 +140,12 @@ pub(crate) fn apply(
     if is_owner {
         let mut accepted = object.accepted_spec().value();
         if set_at(&mut accepted, pointer, &command.value).is_some() {
+            unpin_changed(
+                &object.accepted_spec().value(),
+                &mut accepted,
+                pointer,
+                &programs,
+            );
             object.take_owners_word(accepted.into(), changed);
         }
     }

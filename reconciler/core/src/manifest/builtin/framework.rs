@@ -30,13 +30,34 @@ pub fn framework_schema() -> Value {
                 "description": "The scheduler, a WASM component.",
                 "type": "object",
                 "additionalProperties": false,
-                "required": ["path"],
                 "properties": {
                     "path": {
                         "description": "A file of the same commit.",
                         "type": "string",
                         "minLength": 1,
                         "maxLength": 1024,
+                    },
+                    "url": {
+                        "description": "Instead of path: an HTTP(S) URL or oci://REGISTRY/REPOSITORY. Requires spec.digest.",
+                        "type": "string",
+                        "minLength": 1,
+                        "maxLength": 2048,
+                    },
+                    "pullSecret": {
+                        "description": "Credentials for an oci:// URL.",
+                        "type": "object",
+                        "additionalProperties": false,
+                        "required": ["secretRef"],
+                        "properties": {
+                            "secretRef": {
+                                "description": "A secret of the same namespace.",
+                                "type": "string", "format": "name",
+                            },
+                            "digest": {
+                                "description": "SHA-256 of its file. If omitted, the commit pins it.",
+                                "type": "string", "format": "digest",
+                            },
+                        },
                     },
                 },
             },
@@ -170,6 +191,7 @@ pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
                 ));
             }
         }
+        faults.extend(wrong_component(object));
         faults.append(&mut wrong_config(object, kinds));
         roots.insert(
             &key.name,
@@ -214,6 +236,54 @@ pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
     loaded.refuse(faults);
     loaded.settle(kinds);
     loaded
+}
+
+/// Checks that a component has one origin, and that a URL is pinned.
+fn wrong_component(object: &LoadedObject) -> Option<Fault> {
+    let spec = object.desired.spec.value();
+    let has = |pointer: &str| spec.pointer(pointer).is_some();
+    let url = spec.pointer("/component/url").and_then(Value::as_str);
+    let (scheme, rest) = url.and_then(|it| it.split_once("://")).unwrap_or_default();
+    let is_repository = rest
+        .split_once('/')
+        .is_some_and(|(_, name)| !name.is_empty() && !name.contains([':', '@']));
+    let (field, message, hint) = match (url, scheme) {
+        _ if url.is_some() == has("/component/path") => (
+            "",
+            "a component needs exactly one of path and url",
+            "set path to a file of the commit, or url together with spec.digest",
+        ),
+        _ if has("/component/pullSecret") && scheme != "oci" => (
+            "/pullSecret",
+            "a pull secret applies only to an oci:// URL",
+            "remove it",
+        ),
+        (None, _) => return None,
+        (Some(_), "oci") if !is_repository => (
+            "/url",
+            "an oci:// URL names a repository, without a tag or digest",
+            "write oci://REGISTRY/REPOSITORY; spec.digest selects the content",
+        ),
+        (Some(_), "oci" | "https" | "http") if has("/digest") => return None,
+        (Some(_), "oci" | "https" | "http") => (
+            "/url",
+            "a component from a URL needs spec.digest",
+            "set it to sha256: followed by the checksum of the .wasm file",
+        ),
+        (Some(_), _) => (
+            "/url",
+            "the URL has no supported scheme",
+            "begin it with https://, http:// or oci://",
+        ),
+    };
+    let pointer = format!("/spec/component{field}");
+    Some(fault_at(
+        object,
+        &pointer,
+        Code::BadValue,
+        message.to_owned(),
+        hint.to_owned(),
+    ))
 }
 
 /// A Framework whose name another one has.

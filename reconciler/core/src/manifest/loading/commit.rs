@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::image_pins::Delay;
 use kelson_model::object::{DesiredObject, ObjectKey, Origin};
 use kelson_model::source::{Fault, Related};
 
@@ -106,6 +107,8 @@ pub struct Loaded {
     pub awaited: BTreeSet<String>,
     /// Those of `awaited` that are held, and why.
     pub held: BTreeMap<String, String>,
+    /// The objects whose change waits for a registry or a download.
+    pub delayed: BTreeMap<ObjectKey, Delay>,
     /// What is known to be in `bad_files`: keys, each with its file.
     pub in_bad_files: BTreeMap<ObjectKey, String>,
     /// The `before` hooks in `bad_files`, each with its wave.

@@ -5,10 +5,10 @@ use kelson_model::declared::SOURCE;
 use kelson_model::interpolation::{Piece, pieces};
 use kelson_model::object::ObjectKey;
 use kelson_model::secret::{self, Kept, MOST_OF_TASK, OF_SOURCE, SECRET_REF, SecretName};
-use kelson_model::template::places;
 use serde_json::Value;
 
 use super::resolve::BlobNeed;
+use crate::manifest::builtin::framework::FRAMEWORK;
 use crate::manifest::diagnostics::error::Flaw;
 use crate::manifest::pointer;
 use crate::manifest::yaml::tree::Node;
@@ -25,19 +25,20 @@ const ARGUMENTS: [&str; 3] = [
 pub(crate) fn needs<'a>(
     file_of: impl Fn(u32) -> &'a str,
     key: &ObjectKey,
-    templates: &[String],
+    programs: &[String],
     spec: &Value,
     document: &Node,
 ) -> (Vec<BlobNeed>, Vec<Flaw>) {
     let of_source = OF_SOURCE.into_iter().filter(|_| key.kind == SOURCE);
     let mut holders: Vec<String> = of_source.map(str::to_owned).collect();
+    holders.extend((key.kind == FRAMEWORK).then(|| "/component/pullSecret".to_owned()));
     let mut flaws = Vec::new();
-    for template in places(templates, spec) {
-        let own = secret::places(spec, &template);
+    for program in programs {
+        let own = secret::places(spec, program);
         if own.is_empty() {
             continue;
         }
-        for (at, what, hint) in misplaced(spec, &template, &own) {
+        for (at, what, hint) in misplaced(spec, program, &own) {
             let at = format!("/spec{at}");
             let message = format!("{} {what}", pointer::dotted(&at));
             let node = document.at(&at).unwrap_or(document);

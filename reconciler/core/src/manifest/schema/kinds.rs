@@ -10,6 +10,7 @@ use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::Namespace;
 use kelson_model::pool::AGENT_POOL;
+use kelson_model::template_reader::TemplateReader;
 use serde_json::Value;
 
 use super::validate::{Changed, Schema, Unfit};
@@ -29,10 +30,19 @@ pub(crate) struct Kind {
     pub(crate) schema: Schema,
     /// JSON pointers into the specification where task templates stand.
     pub(crate) templates: Vec<String>,
+    /// As its framework describes it, with the template's schema still a reference.
+    described: Option<KindDescription>,
     /// Whose kind it is; `None` for those of the kernel itself.
     pub(crate) framework: Option<String>,
     /// Names the content: equal for equal kinds.
     fingerprint: Digest,
+}
+
+impl Kind {
+    /// Reads its task templates as the kernel does.
+    pub(crate) fn reader(&self) -> TemplateReader<'_> {
+        TemplateReader::newest(self.described.as_ref())
+    }
 }
 
 /// A framework's description that cannot be used, wholly or in part.
@@ -142,6 +152,7 @@ impl Kinds {
                 let kind = Kind {
                     schema,
                     templates: Vec::new(),
+                    described: None,
                     framework: None,
                     fingerprint: Digest::of(name.as_bytes()),
                 };
@@ -215,6 +226,13 @@ impl Kinds {
     /// Which framework brings a kind; `None` for those of the kernel and for what is not known.
     pub fn framework_of(&self, kind: &str) -> Option<&str> {
         self.get(kind)?.framework.as_deref()
+    }
+
+    /// The JSON pointers of the templates and init steps in a specification.
+    pub(crate) fn programs(&self, kind: &str, spec: &Value) -> Vec<String> {
+        self.get(kind)
+            .map(|it| it.reader().programs(spec))
+            .unwrap_or_default()
     }
 
     /// The same kinds, with how their frameworks stand, by name.
@@ -376,6 +394,7 @@ fn compile(
     Ok(Kind {
         schema,
         templates: described.templates.clone(),
+        described: Some(described.clone()),
         framework: Some(framework.to_owned()),
         fingerprint: Digest::of(format!("{framework}{}", self::described(described)).as_bytes()),
     })

@@ -77,8 +77,10 @@ impl<'a> Chains<'a> {
             return true;
         };
         let needs_person = |it: &Member<'_>| it.state.gravity() >= State::Held.gravity();
-        matches!(self.waits.of(cause), Some(Wait::NeededBy(_)))
-            || self.members.get(cause).is_some_and(needs_person)
+        matches!(
+            self.waits.of(cause),
+            Some(Wait::NeededBy(_) | Wait::Download)
+        ) || self.members.get(cause).is_some_and(needs_person)
     }
 
     /// What is said of a member behind its name.
@@ -89,6 +91,7 @@ impl<'a> Chains<'a> {
                 let other = self.members.get(on)?;
                 let why = match (link, other.rank) {
                     (Link::Needs, _) => "dependsOn".to_owned(),
+                    (Link::Atomic, _) => "apply: atomic".to_owned(),
                     (Link::UsedBy, _) => "depends on it".to_owned(),
                     (Link::Order, Some(rank)) => rank.to_string(),
                     (Link::Order, None) => format!("wave {}", other.accepted_wave()),
@@ -103,6 +106,7 @@ impl<'a> Chains<'a> {
                 format!("is to go, and stays as long as {by} depends on it")
             }
             Some(Wait::OwnRun) => "is still running for an earlier revision".to_owned(),
+            Some(Wait::Download) => format!("waits for a download: {}", member.delay?),
             Some(Wait::Failure) => "runs only after a failure".to_owned(),
             Some(Wait::Window) => "waits until the windows of its source are open".to_owned(),
             None => standing(member),
@@ -132,7 +136,7 @@ impl<'a> Chains<'a> {
 fn next(waits: &Waits, at: usize) -> Option<usize> {
     match waits.of(at)? {
         Wait::For(on, _) => Some(on),
-        Wait::NeededBy(_) | Wait::OwnRun | Wait::Failure | Wait::Window => None,
+        Wait::NeededBy(_) | Wait::OwnRun | Wait::Download | Wait::Failure | Wait::Window => None,
     }
 }
 

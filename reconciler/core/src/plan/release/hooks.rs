@@ -12,6 +12,7 @@ use super::members::{is_change, is_in_bad_file, is_left};
 use crate::diff::as_kept;
 use crate::manifest::Loaded;
 use crate::observed::ObservedObject;
+use crate::pinning::unpinned;
 use crate::plan::comparison::Comparison;
 use crate::plan::moves::MOVED_FROM;
 use crate::plan::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
@@ -150,7 +151,7 @@ pub(in crate::plan) fn part(object: &DesiredObject) -> Option<Digest> {
     object.lifecycle.hook.is_none().then(|| {
         let mut digester = Digester::default();
         digester.update(&serde_json::to_vec(&(&object.key, &object.labels)).unwrap_or_default());
-        let spec = without_ignored(&object.spec, &object.lifecycle);
+        let spec = unpinned(without_ignored(&object.spec, &object.lifecycle));
         digester.update(spec.text().as_bytes());
         digester.finish()
     })

@@ -86,6 +86,8 @@ pub(super) struct Member<'a> {
     pub(super) needs: Vec<(usize, Condition)>,
     /// The members that it depends on as the kernel has it.
     pub(super) uses: Vec<usize>,
+    /// The download that its change waits for.
+    pub(super) delay: Option<&'a str>,
 }
 
 impl Member<'_> {
@@ -154,6 +156,11 @@ impl<'a> Members<'a> {
             members.add(Cow::Borrowed(&live.key), State::Ends, None, Some(live));
         }
         members.take_in(steps, report);
+        for (key, delay) in &loaded.delayed {
+            if let Some(member) = members.get_mut(key).filter(|it| it.state.is_pending()) {
+                member.delay = Some(&delay.message);
+            }
+        }
         members.link(loaded, &compared.observed);
         members
     }
@@ -191,6 +198,7 @@ impl<'a> Members<'a> {
                 live,
                 needs: Vec::new(),
                 uses: Vec::new(),
+                delay: None,
             });
             self.all.len() - 1
         })

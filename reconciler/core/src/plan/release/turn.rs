@@ -25,6 +25,7 @@ pub fn release(
     confirmation::go_on(&mut plan, context);
     let mut leaving = context.leaving.iter();
     if compared.ordered.is_empty()
+        && loaded.delayed.is_empty()
         && loaded.invalid_hooks.is_empty()
         && context.terms.closed.is_none()
         && !leaving.any(|live| is_ordered(&live.lifecycle) && is_ours(live, context.source))
@@ -47,7 +48,7 @@ fn put_off(plan: &mut Plan, loaded: &Loaded, compared: &Comparison, context: Con
     let members = Members::new(&steps, &plan.report, loaded, compared, context);
     // A plan that is held as a whole shows the order in which it would go.
     let closed = context.terms.closed.filter(|_| !plan.is_blocked);
-    let waits = Waits::new(&members, closed.is_some());
+    let waits = Waits::new(&members, closed.is_some(), context.terms.is_atomic);
     let chains = Chains::new(&members, &waits);
     let mut later = Vec::new();
     let mut lines = Vec::new();
@@ -59,7 +60,11 @@ fn put_off(plan: &mut Plan, loaded: &Loaded, compared: &Comparison, context: Con
             Some((_, Wait::Failure)) => plan.unchanged += 1,
             Some((
                 at,
-                wait @ (Wait::For(..) | Wait::NeededBy(_) | Wait::OwnRun | Wait::Window),
+                wait @ (Wait::For(..)
+                | Wait::NeededBy(_)
+                | Wait::OwnRun
+                | Wait::Download
+                | Wait::Window),
             )) => {
                 // Whether or not it is its turn: a hold that changes is told anew.
                 let rank = members.get(at).and_then(|member| member.rank);

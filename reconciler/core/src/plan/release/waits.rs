@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use kelson_model::lifecycle::Condition;
-use kelson_model::object::Health;
+use kelson_model::object::{Health, Namespace};
 
 use super::members::{Member, Members, State};
 use crate::order::{Part, Rank, depths};
@@ -20,6 +20,8 @@ pub(super) enum Wait {
     NeededBy(usize),
     /// A hook, for the end of its run for an earlier revision.
     OwnRun,
+    /// For a registry or a download.
+    Download,
     /// A hook, for a failure that need never come.
     Failure,
     /// It would be its turn, and the windows of its source are closed.
@@ -35,6 +37,8 @@ pub(super) enum Link {
     Needs,
     /// The other depends on it.
     UsedBy,
+    /// The other waits for a download, and the source applies all or nothing.
+    Atomic,
 }
 
 /// When a step is likely to have its turn, for showing an order.
@@ -50,8 +54,11 @@ pub(super) enum Turn {
 pub(super) struct Waits(Vec<(Option<Wait>, Turn)>);
 
 impl Waits {
-    pub(super) fn new(members: &Members<'_>, is_closed: bool) -> Self {
-        let window = is_closed.then_some(Wait::Window);
+    pub(super) fn new(members: &Members<'_>, is_closed: bool, is_atomic: bool) -> Self {
+        let is_delayed = |it: &Member<'_>| it.delay.is_some() && it.rank != Some(Rank::OnFailure);
+        let delayed = members.iter().find(|(_, it)| is_atomic && is_delayed(it));
+        let delayed = delayed.map(|(at, _)| Wait::For(at, Link::Atomic));
+        let gate = is_closed.then_some(Wait::Window).or(delayed);
         let open = Open::new(members);
         let pending = |(on, _): &(usize, Condition)| {
             let other = members.get(*on)?;
@@ -67,17 +74,17 @@ impl Waits {
             if member.state == State::Goes {
                 let wave = Reverse(member.accepted_wave());
                 let turn = Turn::Removal(wave, depth(&open.removal_depths));
-                return (open.of_removal(at, member).or(window), turn);
+                return (open.of_removal(at, member).or(gate), turn);
             }
             let turn = match member.rank {
                 Some(Rank::After(_) | Rank::OnFailure) => Turn::Last,
                 Some(Rank::Wave(..)) | None => Turn::Change,
             };
-            let window = window.filter(|_| member.rank != Some(Rank::OnFailure));
+            let gate = gate.filter(|_| member.rank != Some(Rank::OnFailure));
             let wait = member
                 .state
                 .is_pending()
-                .then(|| open.of_change(member).or(window));
+                .then(|| open.of_change(member).or(gate));
             (wait.flatten(), turn(member.rank, depth(&change_depths)))
         });
         let mut waits = Self(all.collect());
@@ -106,7 +113,8 @@ impl Waits {
         let peers = || (members.iter()).filter(|(_, it)| first.is_some() && it.rank == first);
         let is_on_its_way = |(at, member): (usize, &Member<'_>)| {
             member.state == State::Is(Health::Progressing)
-                || member.state.is_pending() && matches!(self.of(at), None | Some(Wait::OwnRun))
+                || member.state.is_pending()
+                    && matches!(self.of(at), None | Some(Wait::OwnRun | Wait::Download))
         };
         peers().any(|(_, member)| member.state.has_failed()) && !peers().any(is_on_its_way)
     }
@@ -121,6 +129,8 @@ struct Open<'a> {
     waves: BTreeMap<i32, usize>,
     /// Of the hooks that come before.
     hook: Option<usize>,
+    /// Of new objects that wait for a download, by namespace: each may replace one that goes.
+    downloading: BTreeMap<Namespace, usize>,
     /// Of removals that need no person.
     removal: Option<usize>,
     /// For each member, the first that stays and whose manifest depends on it.
@@ -139,6 +149,7 @@ impl<'a> Open<'a> {
             ranks: BTreeMap::new(),
             waves: BTreeMap::new(),
             hook: None,
+            downloading: BTreeMap::new(),
             removal: None,
             needed_by: BTreeMap::new(),
             removal_depths: depths(&users),
@@ -172,6 +183,9 @@ impl<'a> Open<'a> {
         let Some(rank) = member.rank.filter(|_| !member.is(Condition::Healthy)) else {
             return;
         };
+        if member.delay.is_some() && member.live.is_none() && matches!(rank, Rank::Wave(..)) {
+            self.downloading.insert(member.key.namespace.clone(), at);
+        }
         match rank {
             Rank::Wave(_, Part::Hooks) => keep(self.hook.get_or_insert(at)),
             Rank::Wave(wave, Part::Objects) => keep(self.waves.entry(wave).or_insert(at)),
@@ -182,6 +196,9 @@ impl<'a> Open<'a> {
     }
 
     fn of_change(&self, member: &Member<'_>) -> Option<Wait> {
+        if member.delay.is_some() {
+            return Some(Wait::Download);
+        }
         let rank = member.rank.filter(|rank| *rank != Rank::OnFailure);
         let lower = rank.and_then(|rank| self.ranks.range(..rank).next_back());
         let removal = self
@@ -204,7 +221,8 @@ impl<'a> Open<'a> {
         }
         let above = (Excluded(member.accepted_wave()), Unbounded);
         let above = self.waves.range(above).next().map(|(_, at)| *at);
-        let order = above.into_iter().chain(self.hook);
+        let successor = self.downloading.get(&member.key.namespace).copied();
+        let order = above.into_iter().chain(self.hook).chain(successor);
         // Lifecycles that were accepted at different times may make a circle: nobody can mend it.
         let is_in_circle = |at: &usize| self.removal_depths.get(*at) == Some(&None);
         let users = self.users.get(at).into_iter().flatten();

@@ -1,0 +1,83 @@
+//! Image digests in a dry run. The caller asks the kernel for those that are missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kelson_model::id::Digest;
+use kelson_model::image_pins::{Delay, ImageQuery, Resolution, ResolveRequest};
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::spec::Spec;
+use kelson_reconciler_core::manifest::{Kinds, LoadedObject};
+use kelson_reconciler_core::pinning::{Downloads, Pinning};
+
+use super::planner::Draft;
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
+
+/// A tag, and the namespace of its pull secret.
+pub type Lookup = (Namespace, ImageQuery);
+/// The kernel's answers.
+pub type Resolutions = BTreeMap<Lookup, Resolution>;
+
+struct Answers<'a> {
+    known: Option<&'a Resolutions>,
+    missing: BTreeSet<Lookup>,
+}
+
+impl Downloads for Answers<'_> {
+    fn digest(&mut self, object: &LoadedObject, query: &ImageQuery) -> Result<Digest, Delay> {
+        let lookup = (object.desired.key.namespace.clone(), query.clone());
+        match self.known.and_then(|it| it.get(&lookup)).cloned() {
+            Some(Resolution::Digest(digest)) => Ok(digest),
+            Some(Resolution::Unresolved(delay)) => Err(delay),
+            None => {
+                self.missing.insert(lookup);
+                Err(Delay::transient(format!(
+                    "image \"{}\" is not resolved yet",
+                    query.image
+                )))
+            }
+        }
+    }
+
+    /// A dry run downloads nothing.
+    fn prefetched(&mut self, _: &LoadedObject, _: &ObjectKey, _: Spec) -> Result<(), Delay> {
+        Ok(())
+    }
+}
+
+/// Pins as the sync loop does, and returns the tags that `known` lacks.
+pub(super) fn pin(
+    desired: &mut Desired,
+    mirror: &Mirror,
+    kinds: &Kinds,
+    known: Option<&Resolutions>,
+) -> BTreeSet<Lookup> {
+    let mut answers = Answers {
+        known,
+        missing: BTreeSet::new(),
+    };
+    if let Some((loaded, faults)) =
+        Pinning::default().update(&desired.loaded, mirror.objects(), kinds, &mut answers)
+    {
+        desired.loaded = loaded;
+        desired.components.extend(faults);
+    }
+    answers.missing
+}
+
+impl Draft {
+    /// The request for one of [`Draft::unresolved`].
+    pub fn resolve_request(&self, query: &ImageQuery) -> ResolveRequest {
+        let file = |digest: &Digest| {
+            let file = self
+                .files
+                .read_at(self.desired.loaded.named.path(digest)?)
+                .ok()?;
+            Some((digest.clone(), file.bytes.to_vec()))
+        };
+        ResolveRequest {
+            query: query.clone(),
+            files: query.secret_digest.iter().filter_map(file).collect(),
+        }
+    }
+}

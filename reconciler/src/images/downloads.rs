@@ -1,0 +1,258 @@
+//! The lookups and downloads that a revision waits for.
+//!
+//! *Guarantees*: objects of one revision and namespace share the lookup of a tag. Agents download
+//! nothing for a plan that is blocked, for example by a pending approval.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kelson_model::id::{Digest, Revision};
+use kelson_model::image_pins::{Delay, ImageQuery, SecretFiles};
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::source::SourceRecord;
+use kelson_model::spec::Spec;
+use kelson_reconciler_core::manifest::{Loaded, LoadedObject};
+use kelson_reconciler_core::pinning::{Downloads, Pinning};
+use kelson_reconciler_core::plan::Plan;
+use tokio::sync::{Notify, Semaphore};
+
+use super::job::Job;
+use super::port::ImagePort;
+use crate::load::desired::Desired;
+use crate::observed::mirror::Mirror;
+use crate::source::{GitSource, ManifestSource as _};
+
+const LOOKUPS_PER_REGISTRY: usize = 8;
+/// Shorter than the time after which agents and the kernel collect unused content.
+const REFRESH: Duration = Duration::from_secs(300);
+
+type Lookup = (Revision, Namespace, ImageQuery);
+/// An object, and the digest of its new specification.
+type Prefetch = (ObjectKey, Digest);
+
+pub(crate) struct Images {
+    git: Arc<GitSource>,
+    port: Arc<dyn ImagePort>,
+    /// Notified when a job has news.
+    pub(crate) news: Arc<Notify>,
+    pinning: Pinning,
+    lookups: BTreeMap<Lookup, Job<Digest>>,
+    prefetches: BTreeMap<Prefetch, Job<()>>,
+    /// What the newest and the applied revision last asked for.
+    wanted: BTreeMap<Revision, Wanted>,
+}
+
+#[derive(Default)]
+struct Wanted {
+    lookups: BTreeMap<Lookup, Secrets>,
+    prefetches: BTreeMap<Prefetch, (ObjectKey, Spec, Secrets)>,
+}
+
+impl Images {
+    pub(crate) fn new(git: Arc<GitSource>, port: Arc<dyn ImagePort>, news: Arc<Notify>) -> Self {
+        Self {
+            git,
+            port,
+            news,
+            pinning: Pinning::default(),
+            lookups: BTreeMap::new(),
+            prefetches: BTreeMap::new(),
+            wanted: BTreeMap::new(),
+        }
+    }
+
+    /// Adds digests, delays and download errors to a revision.
+    pub(crate) async fn pin(
+        &mut self,
+        desired: Arc<Desired>,
+        mirror: &Mirror,
+        record: &SourceRecord,
+    ) -> Arc<Desired> {
+        let Some(revision) = &desired.revision else {
+            return desired;
+        };
+        let current = [record.applied.as_ref(), record.observed.as_ref()];
+        self.wanted.retain(|it, _| current.contains(&Some(it)));
+        let mut pinned = self.update(revision, &desired, mirror);
+        if self.start_lookups(revision) {
+            for job in self.lookups.values_mut() {
+                job.settle().await;
+            }
+            pinned = self.update(revision, &desired, mirror);
+        }
+        let wanted = || self.wanted.values();
+        self.lookups
+            .retain(|key, _| wanted().any(|it| it.lookups.contains_key(key)));
+        self.prefetches
+            .retain(|key, _| wanted().any(|it| it.prefetches.contains_key(key)));
+        pinned.map_or(desired, Arc::new)
+    }
+
+    fn update(
+        &mut self,
+        revision: &Revision,
+        desired: &Desired,
+        mirror: &Mirror,
+    ) -> Option<Desired> {
+        let mut pinning = std::mem::take(&mut self.pinning);
+        let mut asking = Asking {
+            images: self,
+            revision,
+            loaded: &desired.loaded,
+            wanted: Wanted::default(),
+        };
+        let pinned = pinning.update(
+            &desired.loaded,
+            mirror.objects(),
+            mirror.kinds(),
+            &mut asking,
+        );
+        let wanted = asking.wanted;
+        self.wanted.insert(revision.clone(), wanted);
+        self.pinning = pinning;
+        let (loaded, mut warnings) = pinned?;
+        // Not among the faults of files, which would block their other objects and all pruning.
+        warnings.extend(desired.warnings.iter().cloned());
+        Some(Desired {
+            loaded,
+            warnings,
+            ..desired.clone()
+        })
+    }
+
+    /// Returns whether any was started.
+    fn start_lookups(&mut self, revision: &Revision) -> bool {
+        let mut limits = BTreeMap::new();
+        for (key, secrets) in self
+            .wanted
+            .get(revision)
+            .into_iter()
+            .flat_map(|it| &it.lookups)
+        {
+            if self.lookups.contains_key(key) {
+                continue;
+            }
+            let registry = key.2.image.split_once('/').map(|it| it.0);
+            let limit = limits
+                .entry(registry)
+                .or_insert_with(|| Arc::new(Semaphore::new(LOOKUPS_PER_REGISTRY)));
+            let inputs = (
+                Arc::clone(&self.port),
+                key.clone(),
+                secrets.clone(),
+                Arc::clone(limit),
+            );
+            let job = Job::start(&self.news, None, move |_| {
+                let (port, (_, namespace, query), secrets, limit) = inputs.clone();
+                async move {
+                    let _turn = limit.acquire().await;
+                    port.resolve(&namespace, &query, &secrets.read().await?)
+                        .await
+                }
+            });
+            self.lookups.insert(key.clone(), job);
+        }
+        !limits.is_empty()
+    }
+
+    /// Starts the downloads that the steps of a plan wait for.
+    pub(crate) fn prefetch(&mut self, revision: &Revision, plan: &Plan) {
+        let Some(wanted) = self.wanted.get(revision).filter(|_| !plan.is_blocked) else {
+            return;
+        };
+        let waiting: BTreeSet<&ObjectKey> = plan.later.iter().map(|it| &it.object).collect();
+        for (key, inputs) in &wanted.prefetches {
+            if self.prefetches.contains_key(key) || !waiting.contains(&key.0) {
+                continue;
+            }
+            let inputs = (Arc::clone(&self.port), inputs.clone());
+            let job = Job::start(&self.news, Some(REFRESH), move |progress| {
+                let (port, (live, spec, secrets)) = inputs.clone();
+                async move {
+                    let report = |text| drop(progress.send_replace(text));
+                    port.prefetch(&live, &spec, &secrets.read().await?, &report)
+                        .await
+                }
+            });
+            self.prefetches.insert(key.clone(), job);
+        }
+    }
+}
+
+/// Answers from the jobs, and notes what was asked.
+struct Asking<'a> {
+    images: &'a Images,
+    revision: &'a Revision,
+    loaded: &'a Loaded,
+    wanted: Wanted,
+}
+
+impl Asking<'_> {
+    fn secrets(&self, object: &LoadedObject) -> Secrets {
+        let named = object
+            .pinned()
+            .filter(|(need, _)| need.digest_at.ends_with("/pullSecret/digest"));
+        let paths =
+            named.filter_map(|(_, digest)| self.loaded.named.path(&digest).map(str::to_owned));
+        Secrets {
+            git: Arc::clone(&self.images.git),
+            revision: self.revision.clone(),
+            paths: paths.collect(),
+        }
+    }
+}
+
+impl Downloads for Asking<'_> {
+    fn digest(&mut self, object: &LoadedObject, query: &ImageQuery) -> Result<Digest, Delay> {
+        let key = (
+            self.revision.clone(),
+            object.desired.key.namespace.clone(),
+            query.clone(),
+        );
+        let status = self.images.lookups.get(&key).and_then(Job::status);
+        self.wanted.lookups.insert(key, self.secrets(object));
+        status.unwrap_or_else(|| {
+            Err(Delay::transient(format!(
+                "resolving image \"{}\"",
+                query.image
+            )))
+        })
+    }
+
+    fn prefetched(
+        &mut self,
+        object: &LoadedObject,
+        live: &ObjectKey,
+        spec: Spec,
+    ) -> Result<(), Delay> {
+        let key = (object.desired.key.clone(), spec.digest());
+        let status = self.images.prefetches.get(&key).and_then(Job::status);
+        self.wanted
+            .prefetches
+            .insert(key, (live.clone(), spec, self.secrets(object)));
+        status.unwrap_or_else(|| Err(Delay::transient("fetching what the new version needs")))
+    }
+}
+
+/// Where a commit has the pull secrets of an object.
+#[derive(Clone)]
+struct Secrets {
+    git: Arc<GitSource>,
+    revision: Revision,
+    paths: Vec<String>,
+}
+
+impl Secrets {
+    async fn read(self) -> Result<SecretFiles, Delay> {
+        let reading = tokio::task::spawn_blocking(move || {
+            let files = self.git.at(self.revision);
+            let read = |path: &String| {
+                let bytes = files.read_at(path).map_err(Delay::transient)?.bytes;
+                Ok((Digest::of(&bytes), bytes.to_vec()))
+            };
+            self.paths.iter().map(read).collect()
+        });
+        reading.await.map_err(Delay::transient)?
+    }
+}
