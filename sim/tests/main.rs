@@ -6,6 +6,7 @@
 mod boxed;
 mod capabilities;
 mod choosing;
+mod containers;
 mod cron_jobs;
 mod daemons;
 mod disruption;

@@ -231,6 +231,8 @@ pub fn explain_glanced(
             if lines.len() > told {
                 lines.extend(explain_held_back(state, glance, object, now));
             }
+            let violation = state.explain_violation(object, object.generation);
+            lines.extend(violation.filter(|it| !lines.contains(it)));
             lines.extend(starts::explain_unsupported(state, object));
             lines.extend(starts::explain_start_hold(state, object));
             lines.extend(explain_volumes(state, object));

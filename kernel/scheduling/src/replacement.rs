@@ -53,6 +53,7 @@ pub(crate) fn capacity_flags(
         .values()
         .flatten()
         .any(|it| state.start_hold(*it).is_some())
+        || state.explain_violation(object, asked.generation).is_some()
     {
         return Some(vec![NO_CAPACITY; agents.len()]);
     }

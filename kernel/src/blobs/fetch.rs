@@ -189,7 +189,7 @@ fn written_out(state: &State, digest: &Digest) -> Option<String> {
     let generations = state.objects.values().flat_map(|object| &object.history);
     let templates = generations.flat_map(|generation| &generation.templates);
     let contents = templates
-        .flat_map(|template| &template.run.files)
+        .flat_map(|template| template.files())
         .filter_map(|file| file.content.as_ref());
     contents
         .filter(|content| content.len() > crate::sessions::INLINE)

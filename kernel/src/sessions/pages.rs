@@ -225,6 +225,7 @@ fn spec(task: TaskRef<'_>, run: RunOrder, common: v1::TaskSpec) -> v1::TaskSpec 
         slot: task.slot(),
         ports: ports.collect(),
         enforce_drift: run.is_drift_enforced,
+        forbids_root: run.forbids_root,
         environment: task.environment().into_iter().collect(),
         resources: run.resources.into_iter().collect(),
         devices: devices.collect(),

@@ -62,7 +62,7 @@ impl Templates {
             let text = serde_json::to_string(template);
             text.unwrap_or_default().into()
         };
-        if template.run.files.iter().any(is_long) {
+        if template.files().any(is_long) {
             return text(&with_blobs(template, &self.blobs));
         }
         let text = text(template);
@@ -86,7 +86,14 @@ fn is_long(file: &File) -> bool {
 /// stays where it is.
 fn with_blobs(template: &TaskTemplate, blobs: &Blobs) -> TaskTemplate {
     let mut template = template.clone();
-    for file in template.run.files.iter_mut().filter(|file| is_long(file)) {
+    let of_steps = template
+        .init
+        .iter_mut()
+        .flat_map(|step| &mut step.run.files);
+    for file in of_steps
+        .chain(&mut template.run.files)
+        .filter(|file| is_long(file))
+    {
         let Some(content) = file.content.take() else {
             continue;
         };

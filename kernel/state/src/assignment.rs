@@ -51,6 +51,8 @@ pub struct RunOrder {
     pub devices: Devices,
     /// Whether limits that were changed by hand are put back.
     pub is_drift_enforced: bool,
+    /// Whether its namespace forbids running as root.
+    pub forbids_root: bool,
 }
 
 /// A volume that a task is given.
@@ -99,6 +101,7 @@ fn run_order(state: &State, task: TaskRef<'_>, object: &Object) -> Option<RunOrd
         volumes: volumes_of(state, task, template),
         devices: devices.unwrap_or_default(),
         is_drift_enforced: object.lifecycle.drift == DriftPolicy::Enforce,
+        forbids_root: state.forbids_root(&object.key.namespace),
     })
 }
 
@@ -129,7 +132,7 @@ pub fn needs_file(state: &State, agent: AgentId, digest: &Digest) -> bool {
     // Many tasks run the same, and what stands in place has to be hashed.
     templates.sort_unstable_by_key(Arc::as_ptr);
     templates.dedup_by(|one, other| Arc::ptr_eq(one, other));
-    let files = || templates.iter().flat_map(|template| &template.run.files);
+    let files = || templates.iter().flat_map(|template| template.files());
     let is_it = |content: &String| Digest::of(content.as_bytes()) == *digest;
     files().any(|file| file.digest.as_ref() == Some(digest))
         || files().filter_map(|file| file.content.as_ref()).any(is_it)
@@ -148,7 +151,7 @@ pub fn secret_of(
     let (true, Order::Run(run)) = (is_its, assignment(state, task).order) else {
         return None;
     };
-    let mut secrets = run.template.run.secrets();
+    let mut secrets = run.template.secrets();
     let digest = secrets.find(|(named, _)| *named == name)?.1?.clone();
     let (namespace, name) = (task.object().namespace.clone(), name.to_owned());
     Some((SecretName { namespace, name }, digest))

@@ -206,6 +206,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
     } else if is_skipped(state, object) {
         let said = (Some(SKIPPED.to_owned()), Some(WHY_SKIPPED.to_owned()));
         (Health::Suspended, said.0, said.1, None)
+    } else if let Some(it) = state.explain_violation(object, object.generation) {
+        (Health::Degraded, Some(it.reason), Some(it.message), None)
     } else if object.status.generation != object.generation {
         let message = "its scheduler has not looked at it yet".to_owned();
         (

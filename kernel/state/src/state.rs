@@ -37,6 +37,7 @@ mod sources;
 mod start_holds;
 mod task_index;
 mod task_messages;
+mod task_security;
 mod tokens;
 mod unknown_tasks;
 mod upgrade;

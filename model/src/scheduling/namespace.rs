@@ -15,6 +15,7 @@ use crate::priority::Priority;
 use crate::quantity::{Bytes, MilliCpus, ParseQuantityError};
 use crate::resources::{Amount, Others, Resources, check_resource_name};
 use crate::spec::Spec;
+use crate::task_security::TaskSecurity;
 
 /// The kind whose objects declare namespaces.
 pub const NAMESPACE: &str = "Namespace";
@@ -46,6 +47,9 @@ pub struct NamespaceSpec {
     /// Room that is kept for it on some agents, whether it uses that or not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reservations: Vec<ReservationWish>,
+    /// Restrictions on its tasks and those of its descendants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security: Option<TaskSecurity>,
 }
 
 /// So much on so many agents, for the tasks in a namespace and in all below it.

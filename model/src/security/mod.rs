@@ -7,4 +7,5 @@ pub mod enrol;
 pub mod grant;
 pub mod principal;
 pub mod secret;
+pub mod task_security;
 pub mod token;

@@ -81,7 +81,7 @@ pub struct SecretRef {
     pub digest: Option<Digest>,
 }
 
-/// The places of a specification that name a secret, in the template that stands at `template`:
+/// The places of a specification that name a secret, in the template or init step at `template`:
 /// JSON pointers to what has [`SECRET_REF`] and `digest`.
 pub fn places(spec: &Value, template: &str) -> Vec<String> {
     let at = |field: &str| spec.pointer(&format!("{template}/run/{field}"));
@@ -92,7 +92,9 @@ pub fn places(spec: &Value, template: &str) -> Vec<String> {
     let files = files.enumerate().filter(|(_, file)| names(file));
     let variables = variables.map(|(name, _)| format!("{template}/run/env/{name}"));
     let files = files.map(|(index, _)| format!("{template}/run/files/{index}"));
-    variables.chain(files).collect()
+    let registry = at("pullSecret").filter(|it| names(it));
+    let registry = registry.map(|_| format!("{template}/run/pullSecret"));
+    variables.chain(files).chain(registry).collect()
 }
 
 /// What a key is called, whose public half is too long for that: 16 hex digits of its digest.

@@ -4,11 +4,13 @@
 //! constraint on that attribute. Offers, preemption and `apply` need no rule of their own.
 
 use crate::placement::Constraint;
+use crate::template::TaskTemplate;
 
 /// A feature that not every agent has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Capability {
-    /// The agent attribute. It is stored in templates, so it never changes.
+    /// The agent attribute. It is stored in templates, so it never changes. Capabilities are
+    /// checked in this order, so a prerequisite sorts first.
     pub attribute: &'static str,
     /// Completes "the agent does not support …".
     pub feature: &'static str,
@@ -26,8 +28,30 @@ impl Capability {
         fix: "upgrade the agents",
     };
 
+    /// The OCI driver.
+    pub const CONTAINERS: Self = Self {
+        attribute: "capability.template-v3.oci",
+        feature: "containers (`run.image`)",
+        fix: "install runc or crun on a node and restart its agent; a root agent also needs nftables, any other slirp4netns",
+    };
+
+    /// The process sandbox.
+    pub const SANDBOX: Self = Self {
+        attribute: "capability.template-v3.sandbox",
+        feature: "`run.sandbox: isolated`",
+        fix: "on Linux 5.12 or later, run an agent as root or enable unprivileged user namespaces",
+    };
+
     /// Every capability. Simulated agents advertise all of them.
-    pub const ALL: &[Self] = &[Self::TEMPLATE_V3];
+    pub const ALL: &[Self] = &[Self::TEMPLATE_V3, Self::CONTAINERS, Self::SANDBOX];
+
+    /// What the driver of a template needs from the node.
+    pub fn of_driver(template: &TaskTemplate) -> Option<Self> {
+        match template.run.image {
+            Some(_) => Some(Self::CONTAINERS),
+            None => template.is_sandboxed_process().then_some(Self::SANDBOX),
+        }
+    }
 
     /// The capability that an attribute stands for.
     pub fn named(attribute: &str) -> Option<Self> {

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::value::MapAccessDeserializer;
 use serde::{Deserialize, Serialize};
 
 use crate::capability::Capability;
@@ -14,7 +13,8 @@ use crate::placement::Rules;
 use crate::priority::Priority;
 use crate::quantity::{Bytes, MilliCpus, Millis, ParseQuantityError};
 use crate::resources::{Others, Resources};
-use crate::secret::SecretRef;
+
+pub use super::run::{Artifact, File, InitStep, Mount, NetworkMode, Run, SandboxLevel, Variable};
 
 /// Everything that an agent needs to run one task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +50,9 @@ pub struct TaskTemplate {
     /// Who comes first where there is not room for all. Left out as above.
     #[serde(default, skip_serializing_if = "Priority::is_default")]
     pub priority: Priority,
+    /// Steps that run to completion, in order, before the main program.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub init: Vec<InitStep>,
 }
 
 /// The resources of a task whose manifest names none.
@@ -62,123 +65,6 @@ fn some_resources<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Resources
     default_resources().read_over(from)
 }
 
-/// A program, never a shell.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Run {
-    /// A program, found on PATH or relative to `workdir`.
-    pub command: String,
-    /// Arguments; `${NAME}` is taken from the task's environment, `$$` is a dollar.
-    #[serde(default)]
-    pub args: Vec<String>,
-    /// Added to the task's environment, last.
-    #[serde(default)]
-    pub env: BTreeMap<String, Variable>,
-    /// Inside the task's directory.
-    #[serde(default = "default_workdir")]
-    pub workdir: String,
-    /// Files laid into the task's directory before the program starts.
-    #[serde(default)]
-    pub files: Vec<File>,
-}
-
-impl Run {
-    /// The secrets that it names, each with the blob of its file where that is pinned.
-    pub fn secrets(&self) -> impl Iterator<Item = (&str, Option<&Digest>)> {
-        let variables = self.env.values().filter_map(|variable| match variable {
-            Variable::Text(_) | Variable::Template { .. } => None,
-            Variable::Secret(secret) => Some((&*secret.secret_ref, secret.digest.as_ref())),
-        });
-        let files = self.files.iter();
-        variables
-            .chain(files.filter_map(|it| Some((it.secret_ref.as_deref()?, it.digest.as_ref()))))
-    }
-}
-
-/// What a variable of a task is set to.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[serde(untagged)]
-pub enum Variable {
-    /// This, as it stands.
-    Text(String),
-    /// The value of a secret.
-    Secret(SecretRef),
-    /// A string in which the agent expands `${NAME}`.
-    Template {
-        /// The string, in the syntax of `run.args`.
-        template: String,
-    },
-}
-
-/// A [`Variable`] that is written as a mapping.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct VariableFields {
-    secret_ref: Option<String>,
-    digest: Option<Digest>,
-    template: Option<String>,
-}
-
-impl<'de> Deserialize<'de> for Variable {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Either;
-        impl<'de> serde::de::Visitor<'de> for Either {
-            type Value = Variable;
-
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("a string, a secretRef or a template")
-            }
-
-            fn visit_str<E>(self, text: &str) -> Result<Variable, E> {
-                Ok(Variable::Text(text.to_owned()))
-            }
-
-            fn visit_map<A: serde::de::MapAccess<'de>>(self, map: A) -> Result<Variable, A::Error> {
-                let fields = VariableFields::deserialize(MapAccessDeserializer::new(map))?;
-                match (fields.secret_ref, fields.digest, fields.template) {
-                    (Some(secret_ref), digest, None) => {
-                        Ok(Variable::Secret(SecretRef { secret_ref, digest }))
-                    }
-                    (None, None, Some(template)) => Ok(Variable::Template { template }),
-                    _ => Err(serde::de::Error::custom(
-                        "expected either `secretRef` or `template`",
-                    )),
-                }
-            }
-        }
-        from.deserialize_any(Either)
-    }
-}
-
-fn default_workdir() -> String {
-    ".".to_owned()
-}
-
-/// One file of a task: `content` in place, a blob of the commit named by `source` and pinned by
-/// `digest`, or the value of a secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct File {
-    /// Where it goes, relative to the task's directory; never outside it.
-    pub path: String,
-    /// The file of the same commit that it came from, for people.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source: Option<String>,
-    /// The content, where the manifest gives it in place.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub content: Option<String>,
-    /// The secret whose value it holds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub secret_ref: Option<String>,
-    /// The blob that holds the content of `source`, or the file of the secret; filled in by the
-    /// reconciler.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub digest: Option<Digest>,
-    /// Whether `${NAME}` is replaced from the task's environment.
-    #[serde(default)]
-    pub template: bool,
-}
-
 /// A port that a task listens on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -188,6 +74,23 @@ pub struct Port {
     /// A number that was asked for; absent: the kernel picks one from the agent's range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
+    /// Where the program listens in its own network namespace; defaults to the host port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container_port: Option<u16>,
+    /// Defaults to TCP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<Protocol>,
+}
+
+/// The transport protocol of a port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Protocol {
+    /// TCP.
+    #[default]
+    Tcp,
+    /// UDP.
+    Udp,
 }
 
 /// A directory that outlives the task: each slot has one of its own, on the agent where it ran
@@ -199,7 +102,7 @@ pub struct VolumeWish {
     pub name: String,
     /// The disk that is kept for it; it grows with this, and never shrinks.
     pub size: Bytes,
-    /// Where the task finds it, relative to its directory; never outside it.
+    /// Where the task finds it: inside its directory, or anywhere in a container.
     pub path: String,
 }
 
@@ -440,6 +343,32 @@ pub fn places(pointers: &[String], spec: &serde_json::Value) -> Vec<String> {
 }
 
 impl TaskTemplate {
+    /// The programs in the order in which they run: the init steps, then the main one.
+    pub fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.init.iter().map(|step| &step.run).chain([&self.run])
+    }
+
+    /// The files of all programs.
+    pub fn files(&self) -> impl Iterator<Item = &File> {
+        self.runs().flat_map(|run| &run.files)
+    }
+
+    /// The secrets of all programs, as in [`Run::secrets`].
+    pub fn secrets(&self) -> impl Iterator<Item = (&str, Option<&Digest>)> {
+        self.runs().flat_map(Run::secrets)
+    }
+
+    /// The user of one of its programs. A process init step defaults to the main program's.
+    pub fn user_of<'a>(&'a self, run: &'a Run) -> Option<&'a str> {
+        let inherited = self.run.user.as_deref().filter(|_| run.image.is_none());
+        run.user.as_deref().or(inherited)
+    }
+
+    /// Whether its programs run in the process sandbox.
+    pub fn is_sandboxed_process(&self) -> bool {
+        self.run.image.is_none() && self.run.sandbox == Some(SandboxLevel::Isolated)
+    }
+
     /// The capabilities that its agent needs.
     pub fn capabilities(&self) -> impl Iterator<Item = Capability> {
         self.placement
@@ -461,6 +390,17 @@ impl TaskTemplate {
             .pointer(pointer)
             .ok_or_else(|| format!("the specification has nothing at '{pointer}'"))?;
         let template = Self::deserialize(part).map_err(|error| error.to_string())?;
+        let run = &template.run;
+        if run.command.is_empty() && run.image.is_none() && part.pointer("/run/command").is_none() {
+            return Err("missing field `command`".to_owned());
+        }
+        // Placement and namespace security take the driver from the main program.
+        if template
+            .runs()
+            .any(|it| it.image.is_some() != run.image.is_some())
+        {
+            return Err("a task and its init steps must all have an image, or none".to_owned());
+        }
         if template.resources.others.iter().count() > Others::MOST {
             let most = Others::MOST;
             return Err(format!(

@@ -21,11 +21,25 @@ pub const FIELDS: &[Field] = &[
     Field::v3("health.grpc"),
     Field::v3("health.http.headers"),
     Field::v3("health.http.scheme"),
+    INIT,
+    Field::v3("ports.*.containerPort"),
+    Field::v3("ports.*.protocol"),
     Field::v3("readiness.grpc"),
     Field::v3("readiness.http.headers"),
     Field::v3("readiness.http.scheme"),
+    Field::v3("run.artifacts"),
     Field::v3("run.env.*.template"),
+    Field::v3("run.image"),
+    Field::v3("run.imageDigest"),
+    Field::v3("run.mounts"),
+    Field::v3("run.network"),
+    Field::v3("run.pullSecret"),
+    Field::v3("run.rlimits"),
+    Field::v3("run.sandbox"),
+    Field::v3("run.user"),
 ];
+
+pub(crate) const INIT: Field = Field::v3("init");
 
 impl Field {
     /// A field of cluster version 3 that every agent of that version supports.

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::capability::Capability;
 use crate::framework::KindDescription;
 use crate::template::{MOST_TEMPLATES, TaskTemplate, places};
-use crate::template_fields::{FIELDS, Field};
+use crate::template_fields::{FIELDS, Field, INIT};
 
 /// The `$ref` by which a kind's schema includes the template.
 const TEMPLATE: &str = "urn:kelson:template";
@@ -44,6 +44,25 @@ impl<'a> TemplateReader<'a> {
             .unwrap_or_default()
     }
 
+    /// The JSON pointers of the init steps of the template at `place`.
+    pub fn init_steps(&self, spec: &Value, place: &str) -> Vec<String> {
+        let list = format!("{place}/{}", INIT.path);
+        let steps = spec.pointer(&list).and_then(Value::as_array);
+        let steps = steps.filter(|_| INIT.since <= self.version && !self.is_shadowed(&INIT, place));
+        (0..steps.map_or(0, Vec::len))
+            .map(|index| format!("{list}/{index}"))
+            .collect()
+    }
+
+    /// The JSON pointers of everything that has a `run`: each template, then its init steps.
+    pub fn programs(&self, spec: &Value) -> Vec<String> {
+        let with_steps = |place: String| {
+            let steps = self.init_steps(spec, &place);
+            std::iter::once(place).chain(steps)
+        };
+        self.places(spec).into_iter().flat_map(with_steps).collect()
+    }
+
     /// The versioned fields that the template at `place` sets, whatever the cluster version.
     pub fn used(&self, spec: &Value, place: &str) -> Vec<Field> {
         let template = spec.pointer(place).unwrap_or(&Value::Null);
@@ -59,32 +78,33 @@ impl<'a> TemplateReader<'a> {
     /// A template requires the capabilities of its own fields. It prefers those of the other
     /// templates, because schedulers put sidecars on the agent of their main task.
     pub fn read(&self, spec: &Value) -> Vec<Result<TaskTemplate, (String, String)>> {
-        let places = self.places(spec);
-        let needs = |place: &String| -> BTreeSet<Capability> {
-            let used = self.used(spec, place).into_iter();
-            used.filter(|it| it.since <= self.version)
-                .map(|it| it.needs)
-                .collect()
-        };
-        let all: BTreeSet<Capability> = places.iter().flat_map(needs).collect();
-        let read = |(index, place): (usize, &String)| {
+        let mut all = BTreeSet::new();
+        let mut templates = Vec::new();
+        for (index, place) in self.places(spec).into_iter().enumerate() {
             let template = match index {
-                0..MOST_TEMPLATES => self.read_one(spec, place),
+                0..MOST_TEMPLATES => self.read_one(spec, &place),
                 _ => Err(format!(
                     "a workload has {MOST_TEMPLATES} templates at the most"
                 )),
             };
-            let mut template = template.map_err(|why| (place.clone(), why))?;
-            let (own, rules) = (needs(place), &mut template.placement);
+            let used = self.used(spec, &place).into_iter();
+            let known = used.filter(|it| it.since <= self.version);
+            let driver = template.as_ref().ok().and_then(Capability::of_driver);
+            let own: BTreeSet<Capability> = known.map(|it| it.needs).chain(driver).collect();
+            all.extend(own.iter().copied());
+            templates.push(template.map(|it| (it, own)).map_err(|why| (place, why)));
+        }
+        let constrain = |(mut template, own): (TaskTemplate, BTreeSet<Capability>)| {
+            let rules = &mut template.placement;
             rules
                 .constraints
                 .extend(own.iter().map(Capability::constraint));
             for other in all.difference(&own) {
                 rules.preferences.insert(0, other.constraint());
             }
-            Ok(template)
+            template
         };
-        places.iter().enumerate().map(read).collect()
+        templates.into_iter().map(|it| it.map(constrain)).collect()
     }
 
     fn read_one(&self, spec: &Value, place: &str) -> Result<TaskTemplate, String> {

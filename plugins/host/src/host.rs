@@ -423,9 +423,8 @@ impl SchedulerHost for WasmHost {
         let own = self.judge(&loaded, Question::Validate, &asked, question::problems)?;
         let own = own.unwrap_or_default();
         let described = loaded.description.kinds.iter().find(|it| it.kind == kind);
-        let pointers = described.map_or(&[][..], |it| &it.templates);
         let (whole, mut fault) = (serde_json::from_str(spec).unwrap_or_default(), None);
-        let mut problems = template::problems(&whole, pointers, |place| {
+        let mut problems = template::problems(&whole, described, |place| {
             if fault.is_some() {
                 return None;
             }

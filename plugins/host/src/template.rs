@@ -6,35 +6,43 @@ use std::collections::BTreeSet;
 use kelson_model::framework::KindDescription;
 use kelson_model::interpolation::{Piece, Stray, pieces};
 use kelson_model::quantity::Millis;
-use kelson_model::template::places;
 use kelson_model::template_reader::TemplateReader;
 use kelson_scheduler_api::Problem;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use crate::limits;
+use crate::{limits, run_fields};
 
 /// Says whether a scheduler gives a variable to the tasks of a template.
 type IsGiven<'a> = dyn FnMut(&str) -> bool + 'a;
 
-/// What is wrong with the templates that stand at these pointers of a normalised specification.
+/// What is wrong with the templates of a normalised specification.
 /// `given` tells the variables that the scheduler gives to tasks of one, or that it may be any; it
 /// is asked once for a template at the most, and only where that matters.
 pub(crate) fn problems(
     spec: &Value,
-    pointers: &[String],
+    kind: Option<&KindDescription>,
     mut given: impl FnMut(&str) -> Option<BTreeSet<String>>,
 ) -> Vec<Problem> {
     let mut all = Vec::new();
-    for place in places(pointers, spec) {
+    let reader = TemplateReader::newest(kind);
+    for place in reader.places(spec) {
         let mut told = None;
         let mut is_given = |name: &str| {
             let names = told.get_or_insert_with(|| given(&place));
             names.as_ref().is_none_or(|names| names.contains(name))
         };
         let template = spec.pointer(&place).unwrap_or(&Value::Null);
-        let found = problems_of_one(template, &mut is_given).into_iter();
-        all.extend(found.map(|it| problem(format!("{place}{}", it.pointer), it.message)));
+        let mut found = problems_of_one(template, &mut is_given);
+        if !reader.init_steps(spec, &place).is_empty() {
+            check_init(template, &mut is_given, &mut found);
+        }
+        all.extend(
+            found
+                .into_iter()
+                .map(|it| problem(format!("{place}{}", it.pointer), it.message)),
+        );
     }
+    run_fields::check_mounted_volumes(spec, reader, &mut all);
     all
 }
 
@@ -49,7 +57,7 @@ pub(crate) fn unreadable(spec: &Value, kind: Option<&KindDescription>) -> Vec<Pr
     faults.map(told).collect()
 }
 
-fn problem(pointer: impl Into<String>, message: impl AsRef<str>) -> Problem {
+pub(crate) fn problem(pointer: impl Into<String>, message: impl AsRef<str>) -> Problem {
     Problem {
         pointer: pointer.into(),
         message: crate::text::message(message.as_ref(), limits::MESSAGE_BYTES),
@@ -70,6 +78,8 @@ fn problems_of_one(spec: &Value, is_given: &mut IsGiven<'_>) -> Vec<Problem> {
     check_memory(spec, &mut problems);
     check_paths(spec, &mut problems);
     check_volumes(spec, &mut problems);
+    run_fields::check_task(spec, &mut problems);
+    run_fields::check_run(spec, spec, &mut problems);
     check_variables(spec, &names, is_given, &mut problems);
     if text(spec, "/stop/grace")
         .and_then(duration_ms)
@@ -83,7 +93,31 @@ fn problems_of_one(spec: &Value, is_given: &mut IsGiven<'_>) -> Vec<Problem> {
     problems
 }
 
-fn list<'a>(spec: &'a Value, pointer: &str) -> impl Iterator<Item = (usize, &'a Value)> {
+/// Checks each init step as the program of a task with the same ports and resources.
+fn check_init(template: &Value, is_given: &mut IsGiven<'_>, problems: &mut Vec<Problem>) {
+    let ports = list(template, "/ports")
+        .filter_map(|(_, it)| text(it, "/name"))
+        .collect();
+    let mut names = BTreeSet::new();
+    for (index, step) in list(template, "/init") {
+        let mut found = Vec::new();
+        if let Some(name) = text(step, "/name").filter(|name| !names.insert(*name)) {
+            found.push(problem(
+                "/name",
+                format!("two init steps are named '{name}': rename one"),
+            ));
+        }
+        let task = json!({"run": step.get("run"), "resources": template.get("resources")});
+        run_fields::check_step(step, template, &mut found);
+        run_fields::check_run(step, template, &mut found);
+        check_paths(&task, &mut found);
+        check_variables(&task, &ports, is_given, &mut found);
+        let within = |it: Problem| problem(format!("/init/{index}{}", it.pointer), it.message);
+        problems.extend(found.into_iter().map(within));
+    }
+}
+
+pub(crate) fn list<'a>(spec: &'a Value, pointer: &str) -> impl Iterator<Item = (usize, &'a Value)> {
     spec.pointer(pointer)
         .and_then(Value::as_array)
         .into_iter()
@@ -91,7 +125,7 @@ fn list<'a>(spec: &'a Value, pointer: &str) -> impl Iterator<Item = (usize, &'a 
         .enumerate()
 }
 
-fn text<'a>(value: &'a Value, pointer: &str) -> Option<&'a str> {
+pub(crate) fn text<'a>(value: &'a Value, pointer: &str) -> Option<&'a str> {
     value.pointer(pointer).and_then(Value::as_str)
 }
 
@@ -179,9 +213,11 @@ fn check_memory(spec: &Value, problems: &mut Vec<Problem>) {
 }
 
 /// Says why a path would leave the task's directory, or name nothing in it.
-fn fault_of_path(path: &str) -> Option<&'static str> {
-    if path.starts_with('/') {
-        return Some("must be relative to the task's directory: drop the slash in front");
+pub(crate) fn fault_of_path(path: &str, may_be_absolute: bool) -> Option<&'static str> {
+    if path.starts_with('/') && !may_be_absolute {
+        return Some(
+            "must be relative to the task's directory: an absolute path needs `run.image`",
+        );
     }
     if path.split('/').any(|part| part == "..") {
         return Some("must stay inside the task's directory: no '..'");
@@ -192,7 +228,23 @@ fn fault_of_path(path: &str) -> Option<&'static str> {
     None
 }
 
+/// The components of a path. Those of an absolute path start with `/`.
+pub(crate) fn parts(path: &str) -> Vec<&str> {
+    let names = path.split('/').filter(|part| !matches!(*part, "" | "."));
+    path.starts_with('/')
+        .then_some("/")
+        .into_iter()
+        .chain(names)
+        .collect()
+}
+
+/// Whether a path is the task's directory or the root directory.
+pub(crate) fn is_top(path: &str) -> bool {
+    matches!(parts(path).as_slice(), [] | ["/"])
+}
+
 fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
+    let fault_of_path = |path| fault_of_path(path, run_fields::has_image(spec));
     if let Some(fault) = text(spec, "/run/workdir").and_then(fault_of_path) {
         problems.push(problem("/run/workdir", fault));
     }
@@ -201,16 +253,12 @@ fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
         let Some(path) = text(file, "/path") else {
             continue;
         };
-        let parts = || {
-            path.split('/')
-                .filter(|part| !part.is_empty() && *part != ".")
-        };
         let pointer = format!("/run/files/{place}/path");
         if let Some(fault) = fault_of_path(path) {
             problems.push(problem(pointer, fault));
-        } else if parts().next().is_none() || path.ends_with('/') {
+        } else if is_top(path) || path.ends_with('/') {
             problems.push(problem(pointer, "must name a file, not a directory"));
-        } else if !paths.insert(parts().collect::<Vec<_>>().join("/")) {
+        } else if !paths.insert(parts(path)) {
             problems.push(problem(pointer, format!("'{path}' is laid out twice")));
         }
     }
@@ -218,12 +266,8 @@ fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
 
 /// Checks that each volume has a size, and a name and a place of its own.
 fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
-    let parts = |path: &str| -> Vec<String> {
-        let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
-        parts.map(str::to_owned).collect()
-    };
     let files = list(spec, "/run/files").filter_map(|(_, file)| text(file, "/path"));
-    let mut taken: Vec<(Vec<String>, &str)> = files.map(|path| (parts(path), path)).collect();
+    let mut taken: Vec<(Vec<&str>, &str)> = files.map(|path| (parts(path), path)).collect();
     let mut names = BTreeSet::new();
     for (place, volume) in list(spec, "/volumes") {
         let (Some(name), Some(path)) = (text(volume, "/name"), text(volume, "/path")) else {
@@ -242,10 +286,12 @@ fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
             ));
         }
         let own = parts(path);
-        let meets = |other: &Vec<String>| own.starts_with(other) || other.starts_with(&own);
-        let fault = if let Some(fault) = fault_of_path(path) {
+        let meets = |other: &Vec<&str>| own.starts_with(other) || other.starts_with(&own);
+        let fault = if let Some(fault) = fault_of_path(path, run_fields::has_image(spec)) {
             Some(fault.to_owned())
-        } else if own.is_empty() {
+        } else if run_fields::has_image(spec) && !path.starts_with('/') {
+            Some("must be absolute in a container: use the directory where the image stores its data, such as /data".to_owned())
+        } else if is_top(path) {
             Some("must name a directory inside the task's: data".to_owned())
         } else {
             let other = taken.iter().find(|(other, _)| meets(other));
@@ -388,7 +434,6 @@ fn fault_of_variables(text: &str, is_there: &mut IsGiven<'_>) -> Option<String> 
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use serde_json::json;
 
     /// The pointers that are complained about, with the first message.
     fn of(spec: Value) -> Vec<(String, String)> {
@@ -556,15 +601,17 @@ mod tests {
     fn a_scheduler_is_asked_for_variables_once_and_only_of_templates_that_take_one() {
         let taking = |args: &[&str]| json!({"run": {"args": args}});
         let spec = json!({"parts": [taking(&["${HOME}"]), taking(&["${RANK}", "${TANK}"])]});
-        let (pointers, mut asked) = (["/parts/*".to_owned()], Vec::new());
-        let found = problems(&spec, &pointers, |place| {
+        let kind = json!({"kind": "Any", "schema": {}, "templates": ["/parts/*"]});
+        let kind: KindDescription = serde_json::from_value(kind).unwrap();
+        let mut asked = Vec::new();
+        let found = problems(&spec, Some(&kind), |place| {
             asked.push(place.to_owned());
             Some(["RANK".to_owned()].into())
         });
         let found: Vec<String> = found.into_iter().map(|it| it.pointer).collect();
         assert_eq!(asked, ["/parts/1"]);
         assert_eq!(found, ["/parts/1/run/args/1"]);
-        assert_eq!(problems(&spec, &pointers, |_| None), []);
+        assert_eq!(problems(&spec, Some(&kind), |_| None), []);
     }
 
     #[test]

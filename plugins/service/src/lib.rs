@@ -11,6 +11,7 @@
 //! (from turns to plans and back), `groups.rs` (sidecars), `gates.rs`, `manifest.rs`.
 
 mod actions;
+mod containers;
 mod extras;
 mod gates;
 mod groups;

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use kelson_sdk::{Agent, Offer, Span, Unmet, Work};
 use serde::{Deserialize, Serialize};
 
+use crate::containers::GROUP;
 use crate::lanes;
 use crate::manifest::Manifest;
 use crate::pace::PATIENCE;
@@ -74,6 +75,7 @@ enum Answer {
 struct Group {
     generation: u64,
     sidecars: u32,
+    has_containers: bool,
 }
 
 impl Placing {
@@ -88,6 +90,7 @@ impl Placing {
         let group = Group {
             generation,
             sidecars: spec.sidecars.count,
+            has_containers: spec.is_container_group,
         };
         let homes = work.turn.read.volumes(work.row.id, generation, 0);
         let (mut free, mut waiting, mut asked) = (Vec::new(), Vec::new(), BTreeSet::new());
@@ -187,9 +190,19 @@ impl Group {
         match u32::try_from(offers.len()) {
             Ok(0) => Answer::NotYet,
             Ok(count) if count <= self.sidecars => Answer::TooLittle,
-            _ if work.launch_together(&offers, &[(SLOT, &slot.to_string())]) => Answer::Launched,
+            _ if self.launch_from(work, slot, &offers) => Answer::Launched,
             _ => Answer::NotYet,
         }
+    }
+
+    fn launch_from(self, work: &mut Work<'_, '_>, slot: u32, offers: &[(u32, Offer)]) -> bool {
+        let slot = slot.to_string();
+        if !self.has_containers {
+            return work.launch_together(offers, &[(SLOT, &slot)]);
+        }
+        // A replacement must not join the network of a predecessor that is still stopping.
+        let group = format!("{}-{slot}-{}", self.generation, work.turn.now);
+        work.launch_together(offers, &[(SLOT, &slot), (GROUP, &group)])
     }
 
     /// Asks an agent for room for so many groups, whatever was asked of it before in this look.

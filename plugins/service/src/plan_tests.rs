@@ -30,6 +30,7 @@ fn spec(instances: u32) -> Spec {
         template: Default::default(),
         sidecars: Default::default(),
         needs: Default::default(),
+        is_container_group: false,
         is_apart: false,
         group_by: None,
         actions: Vec::new(),

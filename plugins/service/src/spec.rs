@@ -35,6 +35,8 @@ pub struct Spec {
     pub sidecars: Sidecars,
     /// What an instance takes with its sidecars; nothing without any.
     pub needs: Needs,
+    /// Whether the main task and a sidecar are containers.
+    pub is_container_group: bool,
     /// Whether its constraints limit how many tasks may be in one place.
     pub is_apart: bool,
     /// The attribute of its first `groupBy`.
@@ -138,6 +140,7 @@ impl Spec {
             ports: Ports::of(&manifest),
             sidecars: manifest.lineup,
             needs,
+            is_container_group: crate::containers::is_group(spec),
             is_apart: group_by.is_some() || constraints.contains(&Constraint::Limit),
             group_by,
             actions: Action::all(&manifest),

@@ -8,14 +8,14 @@ use kelson_sdk::{Amount, Field, Problem, Span, field};
 
 use crate::manifest::Manifest;
 use crate::spec::Ports;
-use crate::{actions, groups, placing};
+use crate::{actions, containers, groups, placing};
 
 /// The most tasks of a Service with sidecars: a look at it is to fit the fuel of a turn.
 const TASKS_OF_GROUPS: u64 = 10_000;
 
 /// Everything that is wrong with a normalised specification.
-pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
-    let spec = &match Manifest::read(spec) {
+pub(crate) fn problems(whole: &Value) -> Vec<Problem> {
+    let spec = &match Manifest::read(whole) {
         Ok(manifest) => manifest,
         Err(problem) => return vec![problem],
     };
@@ -25,6 +25,7 @@ pub(crate) fn problems(spec: &Value) -> Vec<Problem> {
     let sidecars = spec.sidecars.iter().map(|it| &it.name);
     check_named(sidecars.collect(), "sidecars", &mut problems);
     check_group(spec, &mut problems);
+    containers::check(whole, &mut problems);
     let actions = spec.actions.iter().map(|it| &it.name);
     check_named(actions.collect(), "actions", &mut problems);
     check_gates(spec, &mut problems);

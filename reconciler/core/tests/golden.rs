@@ -180,6 +180,10 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::Unsigned,
         // In tests/black_box/secrets.rs.
         Code::BadSecret,
+        // In tests/black_box/task_sandbox.rs.
+        Code::SecurityViolation,
+        // In tests/black_box/images.rs.
+        Code::DownloadFailed,
     ];
     let mut met: BTreeSet<ToldCode> = elsewhere.into_iter().map(ToldCode::from).collect();
     for path in cases() {

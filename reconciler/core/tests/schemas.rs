@@ -57,7 +57,7 @@ fn the_reference_has_every_field_with_its_default() {
         "| `spec.resources.memory` | an amount with a binary unit, such as 256Mi or 1Gi | `128Mi` |",
         "| `spec.health.http.port` |",
         "| `spec.run.files[].source` |",
-        "| `spec.run.command` | a text that is not empty | required |",
+        "| `spec.run.files[].path` | a text that is not empty | required |",
     ] {
         assert!(page.contains(expected), "{expected} is not in\n{page}");
     }
@@ -473,6 +473,7 @@ fn the_kernel_reads_all_that_the_published_template_has() {
         "placement": {"strategy": "pack"},
         "volumes": [{"name": "data", "size": "1Gi", "path": "data"}],
         "priority": 5,
+        "init": [{"name": "first", "run": {"command": "migrate"}}],
     });
     let spec = kinds.normalise("Herd", &spec).unwrap();
     let template = TaskTemplate::from_spec(&spec, "").unwrap();

@@ -17,7 +17,7 @@ use kelson_model::source::{Kept, SourceRecord};
 use kelson_model::task::is_ended_by_hand;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
-use kelson_reconciler_core::manifest::Kinds;
+use kelson_reconciler_core::manifest::{Kinds, security_rules};
 use kelson_reconciler_core::observed::{Observed, ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::is_ours;
 
@@ -451,11 +451,18 @@ impl Mirror {
             let some = policies.iter().filter(|it| is_ours(it, source) == is_own);
             some.map(|it| (it.key.clone(), it.spec.clone())).collect()
         };
+        let first = ObjectKey::new(NAMESPACE, Namespace::first(), "");
+        let namespaces = self.objects.range(first..).map(|(_, object)| object);
+        let security = namespaces
+            .take_while(|it| it.key.kind == NAMESPACE)
+            .filter(|it| !is_ours(it, source) && it.spec.text().contains("\"security\""))
+            .filter_map(|it| security_rules(&it.key, &it.spec));
         Some(Reading {
             tenancy,
             overlay: self.declaration(source).overlay,
             policies: whose(false),
             own_policies: whose(true),
+            security: security.collect(),
         })
     }
 

@@ -81,6 +81,10 @@ fn around() -> impl Strategy<Value = Event> {
         ("a/.kelsonignore", "b".to_owned()),
         ("shop.yaml", document("Namespace", "shop", "maxPriority: 1")),
         ("shop.yaml", document("Namespace", "shop", "maxPriority: 9")),
+        (
+            "shop.yaml",
+            document("Namespace", "shop", "security: {allowRoot: false}"),
+        ),
         ("policy.yaml", policy("deny")),
         ("policy.yaml", policy("warn")),
         ("birds.yaml", birds("")),

@@ -119,6 +119,14 @@ pub(super) fn explain_with(
     let Some(template) = demanded_template(state, demand) else {
         return explain_unknown(state, demand);
     };
+    if let Some(object) = state.object_of(demand.workload)
+        && !state
+            .violations(&object.key.namespace, &template)
+            .is_empty()
+        && let Some(violation) = state.explain_violation(object, demand.generation)
+    {
+        return violation;
+    }
     let wanted = &template.resources;
     let tasks = number(demand.count, "task");
     let wait = if demand.count == 1 { "waits" } else { "wait" };

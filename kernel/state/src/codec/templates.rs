@@ -5,8 +5,10 @@
 
 use kelson_model::code::Code;
 use kelson_model::declared::declares;
+use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, SetField};
+use kelson_model::task_security::SECURITY_SINCE;
 use serde_json::Value;
 
 use super::template_fields::newer_field;
@@ -52,6 +54,14 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     // An older member would let a declared source change any object.
     if declares(&key.kind) {
         require(state, SINCE, &format!("'kind' of {key}"))?;
+    }
+    if key.kind == NAMESPACE && spec.get("security").is_some() {
+        require(state, SECURITY_SINCE, &format!("'security' of {key}"))?;
+    }
+    for field in ["/component/url", "/component/pullSecret"] {
+        if key.kind == "Framework" && spec.pointer(field).is_some() {
+            require(state, 3, &format!("'{field}' of {key}"))?;
+        }
     }
     match newer_field(spec, state.template_reader(key)) {
         Some((field, since)) => require(state, since, &format!("'{field}' of {key}")),

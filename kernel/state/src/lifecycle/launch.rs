@@ -74,6 +74,9 @@ pub(crate) fn launch(
     else {
         return Err(RefusalCode::Unknown.because("the generation has no such template"));
     };
+    if let Some(violation) = state.violations(&object.key.namespace, spec).first() {
+        return Err(RefusalCode::Beyond.because(violation.to_string()));
+    }
     let spec = Arc::clone(spec);
     let is_more = |(name, amount): &(&String, &u64)| **amount > spec.resources.amount_of(name);
     if let Some((name, _)) = resources.iter().find(is_more) {

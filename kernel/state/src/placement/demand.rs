@@ -11,7 +11,11 @@ use crate::state::State;
 /// Whether a launch for this demand could count at all: only then is anything shown for it.
 pub fn may_launch(state: &State, seat: &SeatId, demand: &Demand) -> bool {
     state.object_of(demand.workload).is_some_and(|object| {
+        let generation = object.generation_of(demand.generation);
+        let template =
+            generation.and_then(|it| it.templates.get(usize::try_from(demand.template).ok()?));
         !object.is_removed
+            && template.is_none_or(|it| state.violations(&object.key.namespace, it).is_empty())
             && object.quarantined_generation() != demand.generation
             && state.is_of_seat(&object.key, seat)
     })

@@ -25,6 +25,7 @@ use crate::reply::refusal;
 /// The cluster version since which members know of blobs: entries from before it name what one
 /// member alone had.
 const KNOWN_SINCE: u32 = 1;
+const PULL_SECRETS_SINCE: u32 = 3;
 
 /// Every digest begins so in a specification.
 const MARK: &str = "sha256:";
@@ -43,7 +44,7 @@ impl State {
             return of_source(spec).filter_map(|it| pinned(&it)).collect();
         }
         let spec = spec.value();
-        let pointers = self.template_reader(key).places(&spec);
+        let pointers = self.template_reader(key).programs(&spec);
         let files = pointers.iter().filter_map(|pointer| {
             let files = spec.pointer(&format!("{pointer}/run/files"))?;
             files.as_array()
@@ -52,7 +53,11 @@ impl State {
             let variables = spec.pointer(&format!("{pointer}/run/env"))?;
             Some(variables.as_object()?.values())
         });
-        let all = files.flatten().chain(variables.flatten());
+        let logins = pointers
+            .iter()
+            .filter(|_| self.cluster_version >= PULL_SECRETS_SINCE);
+        let logins = logins.filter_map(|it| spec.pointer(&format!("{it}/run/pullSecret")));
+        let all = files.flatten().chain(variables.flatten()).chain(logins);
         all.filter_map(pinned).collect()
     }
 
@@ -61,7 +66,7 @@ impl State {
     pub fn secrets_in_use(&self) -> BTreeSet<(SecretName, Digest)> {
         let mut used = BTreeSet::new();
         for (key, object) in self.objects.iter() {
-            let has_any = |template: &Arc<TaskTemplate>| template.run.secrets().next().is_some();
+            let has_any = |template: &Arc<TaskTemplate>| template.secrets().next().is_some();
             if !(object.history.iter()).any(|it| it.templates.iter().any(has_any)) {
                 continue;
             }
@@ -73,7 +78,7 @@ impl State {
             let living = object.workload.into_iter().flat_map(|it| self.tasks_of(it));
             let living = living.filter(|task| !task.state().is_terminal());
             for template in newest.chain(living.filter_map(|task| template_of(self, task))) {
-                let secrets = template.run.secrets();
+                let secrets = template.secrets();
                 used.extend(secrets.filter_map(|(name, digest)| Some(use_of(key, name, digest?))));
             }
         }
@@ -95,8 +100,8 @@ impl State {
         let generations = self.objects.values().flat_map(|object| &object.history);
         let templates = generations.flat_map(|generation| &generation.templates);
         let digests = templates.flat_map(|template| {
-            let files = template.run.files.iter().map(|file| file.digest.as_ref());
-            files.chain(template.run.secrets().map(|(_, digest)| digest))
+            let files = template.files().map(|file| file.digest.as_ref());
+            files.chain(template.secrets().map(|(_, digest)| digest))
         });
         let mut named: BTreeSet<Digest> = digests.flatten().cloned().collect();
         named.extend(self.secrets_of_sources().map(|(_, digest)| digest));

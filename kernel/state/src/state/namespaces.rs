@@ -16,6 +16,7 @@ use kelson_model::overcommit::{Excess, excesses};
 use kelson_model::request::Refusal;
 use kelson_model::resources::Resources;
 use kelson_model::spec::Spec;
+use kelson_model::task_security::SECURITY_SINCE;
 
 use super::{Records, State};
 use crate::object::Object;
@@ -45,7 +46,7 @@ impl Spaces {
     pub(super) fn of(records: &Records) -> Self {
         let mut spaces = Self::default();
         for (key, object) in records.objects_of_kind(NAMESPACE) {
-            spaces.declare(key, Some(object));
+            spaces.declare(key, Some(object), records.cluster_version);
         }
         for (namespace, record) in &records.namespaces {
             spaces.account(namespace, |below| below.plus(&record.used));
@@ -54,11 +55,11 @@ impl Spaces {
     }
 
     /// Takes what an object says of its namespace; where it is gone, nothing is said any more.
-    fn declare(&mut self, key: &ObjectKey, object: Option<&Arc<Object>>) {
+    fn declare(&mut self, key: &ObjectKey, object: Option<&Arc<Object>>, version: u32) {
         let Some(namespace) = declared(key) else {
             return;
         };
-        let spec = object.and_then(|object| NamespaceSpec::from_spec(&object.spec).ok());
+        let spec = object.and_then(|object| read_spec(&object.spec, version).ok());
         if spec.as_ref().is_some_and(|spec| spec.enforce_limit) {
             self.enforcing.insert(namespace.clone());
         } else {
@@ -88,6 +89,14 @@ impl Spaces {
             }
         }
     }
+}
+
+/// Reads a specification as every member of this cluster version does.
+fn read_spec(spec: &Spec, version: u32) -> Result<NamespaceSpec, String> {
+    if version < SECURITY_SINCE && spec.pointer("/security").is_some() {
+        return Err(format!("security needs cluster version {SECURITY_SINCE}"));
+    }
+    NamespaceSpec::from_spec(spec)
 }
 
 /// A limit that keeps a task from starting.
@@ -235,7 +244,7 @@ impl State {
             return Ok(());
         };
         let refuse = |why: String| refusal(Code::UnsettableField, why, "nothing was changed");
-        let spec = NamespaceSpec::from_spec(spec).map_err(|wrong| {
+        let spec = read_spec(spec, self.cluster_version).map_err(|wrong| {
             refuse(format!(
                 "{key} would not declare a namespace any more: {wrong}"
             ))
@@ -263,7 +272,11 @@ impl State {
     /// room now.
     pub(super) fn note_declared(&mut self, key: &ObjectKey) {
         if key.kind == NAMESPACE {
-            self.spaces.declare(key, self.records.objects.get(key));
+            self.spaces.declare(
+                key,
+                self.records.objects.get(key),
+                self.records.cluster_version,
+            );
             if self.cluster_version >= KNOWN_SINCE {
                 self.next_room_version();
             }

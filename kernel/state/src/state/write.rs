@@ -41,6 +41,7 @@ impl State {
     /// Raises what all members know.
     pub(crate) fn raise_cluster_version(&mut self, version: u32) {
         self.records.cluster_version = self.records.cluster_version.max(version);
+        self.spaces = super::Spaces::of(&self.records);
     }
 
     /// Names the cluster; a second name is ignored.

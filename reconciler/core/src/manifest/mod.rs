@@ -27,6 +27,7 @@ pub use builtin::signatures::{PublicKey, SignedCommit, check_verify};
 pub use builtin::source::{
     check_declarations, check_rights, flaws_of_declaration, objection_to_fetching,
 };
+pub use builtin::task_security::{check_security, security_rules};
 pub use builtin::version_range::VersionRange;
 pub use diagnostics::error::{MAX_FAULTS, tidy};
 pub use diagnostics::fix::{Fixed, fix};

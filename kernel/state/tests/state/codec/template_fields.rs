@@ -20,9 +20,12 @@ fn raise(world: &mut World, version: u32) {
     world.done(Command::SetClusterVersion(SetClusterVersion { version }));
 }
 
-fn new_templates() -> [Value; 4] {
+fn new_templates() -> [Value; 7] {
     let run = json!({"command": "a"});
     [
+        json!({"run": {"command": "a", "user": "app"}}),
+        json!({"run": {"command": "a", "sandbox": "none", "mounts": []}}),
+        json!({"run": run, "ports": [{"name": "p", "protocol": "tcp"}]}),
         json!({"run": {"command": "a", "env": {"A": {"template": "${HOST}"}}}}),
         json!({"run": run, "health": {"grpc": {"port": "p"}}}),
         json!({"run": run, "health": {"http": {"port": "p", "scheme": "http"}}}),
@@ -139,5 +142,26 @@ fn a_kinds_own_field_is_not_read_as_a_new_template_field() {
         json!({"$ref": "#/$defs/task"}),
     ] {
         assert!(!is_read(&own, 3), "{own}");
+    }
+}
+
+#[test]
+fn only_an_image_at_version_3_replaces_the_command() {
+    let kind = kind("Service", &[""]);
+    for (version, run, is_read) in [
+        (2, json!({}), false),
+        (3, json!({}), false),
+        (2, json!({"image": "a"}), false),
+        (3, json!({"image": "a"}), true),
+    ] {
+        let reader = TemplateReader {
+            version,
+            ..TemplateReader::newest(Some(&kind))
+        };
+        assert_eq!(
+            reader.read(&json!({"run": run}))[0].is_ok(),
+            is_read,
+            "{run}"
+        );
     }
 }

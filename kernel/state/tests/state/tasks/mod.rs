@@ -1,4 +1,8 @@
 //! Task status, messages and stops.
 
 mod record_statuses;
+mod restart_workload;
+mod security;
 mod stop_task;
+
+pub(crate) use restart_workload::{exec, restart};

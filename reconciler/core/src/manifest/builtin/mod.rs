@@ -11,4 +11,5 @@ pub(crate) mod priority;
 pub(crate) mod resource;
 pub(crate) mod signatures;
 pub(crate) mod source;
+pub(crate) mod task_security;
 pub(crate) mod version_range;

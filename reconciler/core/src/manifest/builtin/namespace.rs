@@ -44,6 +44,7 @@ pub(crate) fn namespace_schema() -> Value {
                 "type": "array", "maxItems": ReservationWish::MOST,
                 "items": reservation(),
             },
+            "security": super::task_security::schema(),
         },
     })
 }

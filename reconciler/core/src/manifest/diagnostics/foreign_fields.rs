@@ -40,9 +40,8 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
         "strategy" | "updateconfig" | "rollingupdate" | "deploy" => Named("update"),
         "terminationgraceperiodseconds" | "stopgraceperiod" | "killtimeout" => Named("stop.grace"),
         "stopsignal" | "killsignal" => Named("stop.signal"),
-        "containerport" | "targetport" | "hostport" | "nodeport" | "published" | "expose" => {
-            Named("ports[].port")
-        }
+        "containerport" | "targetport" => Named("ports[].containerPort"),
+        "hostport" | "nodeport" | "published" | "expose" => Named("ports[].port"),
         "backofflimit" | "backofflimitperindex" | "attempts" => Named("retries"),
         "activedeadlineseconds" => Reworded("deadline", "10m"),
         "startingdeadlineseconds" | "epsilon" => Reworded("startingDeadline", "10m"),
@@ -55,19 +54,25 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
         "schedule" | "cron" => Otherwise("what runs by a schedule is a `kind: CronJob`"),
         "completionmode" => Otherwise("leave it out: each task of a Job has an index"),
         "jobtemplate" => Otherwise("write what a Job says beside spec.schedule, spec.run first"),
-        "protocol" => Otherwise("leave it out: a port is a number, whatever is spoken there"),
+        "protocol" => Named("ports[].protocol"),
         "limits" | "requests" | "reservations" => Otherwise(
             "one amount is both what is taken and what is allowed: write spec.resources.cpus, \
              memory and disk",
         ),
-        "image" | "imagepullpolicy" | "imagepullsecrets" | "build" | "dockerfile" => Otherwise(
-            "there are no images: name a program of the machine at spec.run.command, and lay its \
-             files with spec.run.files",
-        ),
-        "container" | "containers" | "template" | "initcontainers" | "sidecars" => Otherwise(
+        "image" => Named("run.image"),
+        "imagepullsecrets" => Reworded("run.pullSecret", "{secretRef: registry}"),
+        "imagepullpolicy" | "pullpolicy" => {
+            Otherwise("remove it: a tag is resolved to a digest once per generation")
+        }
+        "build" | "dockerfile" => {
+            Otherwise("build and push the image first, then set spec.run.image")
+        }
+        "initcontainers" => Reworded("init", "[{name: migrate, run: {image: IMAGE}}]"),
+        "ulimits" => Reworded("run.rlimits", "{nofile: 4096}"),
+        "container" | "containers" | "template" | "sidecars" => Otherwise(
             "an object runs one program, which spec.run says; only a Service has sidecars beside it",
         ),
-        "volume" | "volumemounts" | "mounts" | "volumeclaimtemplates" => {
+        "volume" | "volumemounts" | "volumeclaimtemplates" => {
             Reworded("volumes", "[{name: data, size: 10Gi, path: data}]")
         }
         "tmpfs" => Otherwise(
@@ -78,9 +83,8 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
             "only a Job or CronJob waits for others, by `after: [{workload: Job/NAME}]`; any other \
              program asks again until what it needs answers",
         ),
-        "networks" | "network" | "networkmode" | "hostnetwork" | "dns" => Otherwise(
-            "leave it out: tasks use the network of their machine; their ports stand at spec.ports",
-        ),
+        "networkmode" | "hostnetwork" => Reworded("run.network", "host"),
+        "networks" | "dns" => Otherwise("remove it: tasks reach each other through spec.ports"),
         "restartpolicy" | "autorestart" => Otherwise(
             "leave it out: what becomes of a task that ends is decided by the framework of its kind",
         ),
@@ -100,12 +104,12 @@ pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
              disk, is: ssd}]}",
         ),
         "tolerations" => Otherwise("leave it out: an agent takes every task that it has room for"),
-        "user" | "serviceaccount" | "serviceaccountname" | "securitycontext" | "privileged"
-        | "runasuser" => Otherwise("this is not built: tasks run as the user of their agent"),
-        "secrets" | "secret" => Otherwise(
-            "secrets are not built: let the program read them from where they are kept, and write \
-             none into a manifest",
-        ),
+        "user" | "runasuser" => Named("run.user"),
+        "securitycontext" => Otherwise("set spec.run.user and spec.run.sandbox instead"),
+        "serviceaccount" | "serviceaccountname" | "privileged" => {
+            Otherwise("remove it: it is not supported")
+        }
+        "secrets" | "secret" => Reworded("run.env", "{TOKEN: {secretRef: NAME}}"),
         "logging" | "logs" => Otherwise(
             "leave it out: what a task prints is kept within bounds, and `kelson logs` shows it",
         ),

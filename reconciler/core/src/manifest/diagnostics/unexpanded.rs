@@ -2,7 +2,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::source::Fault;
-use kelson_model::template::places;
+use kelson_model::template_reader::TemplateReader;
 use serde_json::Value;
 
 use crate::manifest::loading::commit::{LoadedObject, fault_at};
@@ -12,14 +12,14 @@ use crate::manifest::yaml::tree::cut;
 /// Most warnings about one object.
 const MAX_WARNINGS: usize = 20;
 
-/// The warnings about an object whose kind has these task templates.
-pub(super) fn unexpanded(object: &LoadedObject, templates: &[String]) -> Vec<Fault> {
+/// The warnings about an object.
+pub(super) fn unexpanded(object: &LoadedObject, reader: TemplateReader<'_>) -> Vec<Fault> {
     let mut labels = object.desired.labels.values();
     if !object.desired.spec.text().contains('$') && !labels.any(|it| it.contains('$')) {
         return Vec::new();
     }
     let (document, spec) = (object.document(), object.desired.spec.value());
-    let templates = places(templates, &spec);
+    let templates = reader.programs(&spec);
     let mut strings = Vec::new();
     strings_with_dollar(&document, String::new(), &mut strings);
     let warnings = strings.into_iter().filter_map(|(at, text)| {
@@ -115,7 +115,12 @@ fn task_variable<'a>(
             "arguments are expanded: write `command: env` and `args: [\"NAME=${OTHER}\", PROGRAM]`"
         }
         ["run", "workdir"]
-        | ["run", "files", _, "path"]
+        | [
+            "run",
+            "files" | "artifacts" | "mounts",
+            _,
+            "path" | "url" | "hostPath",
+        ]
         | ["volumes", _, "path"]
         | ["health" | "readiness", "http", "path"]
         | ["health" | "readiness", "http", "headers", _]

@@ -65,7 +65,7 @@ pub fn doubts(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
     found.extend(misspelt_references(loaded, kinds));
     for object in loaded.objects.iter() {
         if let Some(kind) = kinds.get(&object.desired.key.kind) {
-            found.extend(unexpanded(object, &kind.templates));
+            found.extend(unexpanded(object, kind.reader()));
         }
     }
     for environment in of_kind(ENVIRONMENT) {

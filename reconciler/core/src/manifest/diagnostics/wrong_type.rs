@@ -273,6 +273,7 @@ fn fields_with(schema: &Value, scalar: &Scalar) -> Option<String> {
     let required = || {
         schema
             .get("required")
+            .or(schema.pointer("/else/required"))
             .and_then(Value::as_array)
             .into_iter()
             .flatten()
@@ -290,7 +291,8 @@ fn fields_with(schema: &Value, scalar: &Scalar) -> Option<String> {
         };
         fits.then(|| field.to_owned())
     };
-    let other = || properties.keys().find_map(|field| takes(field));
+    // Unlike `containerPort`, `port` is valid for every task.
+    let other = || takes("port").or_else(|| properties.keys().find_map(|field| takes(field)));
     let taker = match required().find_map(takes) {
         Some(field) => field,
         None if scalar.meaning == Meaning::Number && required().next().is_some() => other()?,

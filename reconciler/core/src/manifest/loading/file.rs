@@ -7,7 +7,6 @@ use kelson_model::code::Code;
 use kelson_model::declared::POLICY;
 use kelson_model::object::{DesiredObject, Origin};
 use kelson_model::source::Fault;
-use kelson_model::template::places;
 
 use super::commit::{Checker, LoadedObject};
 use super::pending_kinds::Unjudged;
@@ -265,7 +264,7 @@ impl File<'_> {
         // Only after a failure, so that a value which the schema accepts is never reinterpreted.
         let mut expanded = None;
         if !checked.flaws.is_empty() {
-            let templates = places(&known.templates, &checked.value);
+            let templates = known.reader().programs(&checked.value);
             expanded = shorthands::expand(document, &templates, &mut gathered.flaws);
         }
         let document = expanded.as_ref().unwrap_or(document);
@@ -298,16 +297,12 @@ impl File<'_> {
             gathered.flaws.extend(wrong_rule(document));
         }
         let file_of = |line| self.file_of(line);
+        let programs = known.reader().programs(&checked.value);
         let (mut needs, mut bad_paths) =
-            resolve::needs(file_of, &kind, &known.templates, &checked.value, document);
+            resolve::needs(file_of, &kind, &programs, &checked.value, document);
         gathered.flaws.append(&mut bad_paths);
-        let (mut of_secrets, mut misplaced) = secrets::needs(
-            file_of,
-            &envelope.key,
-            &known.templates,
-            &checked.value,
-            document,
-        );
+        let (mut of_secrets, mut misplaced) =
+            secrets::needs(file_of, &envelope.key, &programs, &checked.value, document);
         needs.append(&mut of_secrets);
         gathered.flaws.append(&mut misplaced);
         gathered.outcome.objects.push(Arc::new(LoadedObject {

@@ -8,7 +8,6 @@ use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::secret::SecretName;
 use kelson_model::source::Fault;
-use kelson_model::template::places;
 use serde_json::Value;
 
 use super::commit::{Loaded, LoadedObject, ParseCache, fault_at};
@@ -37,7 +36,7 @@ pub struct BlobNeed {
 pub(crate) fn needs<'a>(
     file_of: impl Fn(u32) -> &'a str,
     kind: &str,
-    templates: &[String],
+    programs: &[String],
     spec: &Value,
     document: &Node,
 ) -> (Vec<BlobNeed>, Vec<Flaw>) {
@@ -46,8 +45,8 @@ pub(crate) fn needs<'a>(
         wanted.push(("/component/path".to_owned(), "/digest".to_owned()));
         wanted.push(("/certified/path".to_owned(), "/certified/digest".to_owned()));
     }
-    for template in places(templates, spec) {
-        let files = format!("{template}/run/files");
+    for program in programs {
+        let files = format!("{program}/run/files");
         let count = spec
             .pointer(&files)
             .and_then(Value::as_array)

@@ -51,6 +51,7 @@ fn allow_shorthands(schema: &mut Value) {
     if schema.pointer("/properties/command").is_some() {
         for place in [
             "/properties/args/items",
+            "/properties/user",
             "/properties/http/properties/headers/additionalProperties",
             "/properties/env/additionalProperties",
         ] {

@@ -1,23 +1,36 @@
 //! The manifest reference, written from the schemas.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::envelope::envelope_schema;
 use super::kinds::Kinds;
 use super::normalize::resolve;
+use super::template::{TEMPLATE, write_out};
 use crate::manifest::diagnostics::schema_descriptions;
 
 /// Deepest nesting that is written out.
 const MAX_DEPTH: usize = 12;
 
-/// Markdown: one table of fields for the envelope and one for each kind.
+/// The path of a field, and its other cells.
+type Row = (String, String);
+
+/// Markdown: one table of fields for the envelope, one for the task template and one for each kind.
 pub fn reference(kinds: &Kinds) -> String {
     let mut page = String::from(
         "# Manifests\n\nGenerated from the schemas; do not edit.\n\n\
          Every document in a `.yaml` or `.yml` file has these common fields. Unknown fields are rejected.\n\n",
     );
-    let envelope = envelope_schema();
-    table(&mut page, &envelope, "");
+    table(&mut page, &all_rows(&envelope_schema(), ""));
+    let mut template = json!({"$ref": TEMPLATE});
+    if write_out(&mut template).is_ok() {
+        page.push_str(
+            "\n## Task template\n\nThe fields that describe a task, in every kind that runs tasks. \
+             A kind's table repeats only those that it changes.\n\n",
+        );
+        let mut fields = all_rows(&template, "spec");
+        fields.retain(|(path, _)| !path.starts_with("spec.init[].run."));
+        table(&mut page, &fields);
+    }
     for (name, kind) in kinds.all() {
         page.push_str(&format!("\n## {name}\n\n"));
         if let Some(about) = schema_descriptions::description(&kind.schema.json) {
@@ -26,17 +39,47 @@ pub fn reference(kinds: &Kinds) -> String {
         if let Some(framework) = &kind.framework {
             page.push_str(&format!("Handled by the framework `{framework}`.\n\n"));
         }
-        table(&mut page, &kind.schema.json, "spec");
+        let mut fields = all_rows(&kind.schema.json, "spec");
+        for pointer in &kind.templates {
+            let prefix = format!("spec{}", pointer.replace("/*", "[]").replace('/', "."));
+            let shared = all_rows(&template, &prefix);
+            page.push_str(&template_note(&prefix, &shared, &fields));
+            fields.retain(|row| !shared.contains(row));
+        }
+        table(&mut page, &fields);
     }
     page
 }
 
-fn table(page: &mut String, schema: &Value, prefix: &str) {
-    page.push_str("| Field | Type | Default | Description |\n|---|---|---|---|\n");
-    rows(page, schema, schema, prefix, MAX_DEPTH);
+/// Links to the task template, and names the fields of it that a kind lacks.
+fn template_note(prefix: &str, shared: &[Row], own: &[Row]) -> String {
+    let lacking = shared
+        .iter()
+        .filter(|(path, _)| own.iter().all(|it| it.0 != *path));
+    let names = lacking.filter_map(|(path, _)| path.strip_prefix(prefix)?.strip_prefix('.'));
+    let names: Vec<&str> = names.filter(|name| !name.contains('.')).collect();
+    let except = match names.is_empty() {
+        true => String::new(),
+        false => format!(", except `{}`", names.join("`, `")),
+    };
+    format!("`{prefix}` has the fields of the [task template](#task-template){except}.\n\n")
 }
 
-fn rows(page: &mut String, root: &Value, schema: &Value, prefix: &str, depth: usize) {
+fn table(page: &mut String, rows: &[Row]) {
+    page.push_str("| Field | Type | Default | Description |\n|---|---|---|---|\n");
+    page.extend(
+        rows.iter()
+            .map(|(path, cells)| format!("| `{path}` | {cells} |\n")),
+    );
+}
+
+fn all_rows(schema: &Value, prefix: &str) -> Vec<Row> {
+    let mut found = Vec::new();
+    rows(&mut found, schema, schema, prefix, MAX_DEPTH);
+    found
+}
+
+fn rows(found: &mut Vec<Row>, root: &Value, schema: &Value, prefix: &str, depth: usize) {
     if depth == 0 {
         return;
     }
@@ -71,14 +114,15 @@ fn rows(page: &mut String, root: &Value, schema: &Value, prefix: &str, depth: us
             .or_else(|| schema_descriptions::description(below))
             .unwrap_or_default();
         let cell = |text: &str| text.replace('|', "\\|").replace('\n', " ");
-        page.push_str(&format!(
-            "| `{path}` | {} | {default} | {} |\n",
+        let cells = format!(
+            "{} | {default} | {}",
             cell(&schema_descriptions::schema(below)),
             cell(&about)
-        ));
-        rows(page, root, below, &path, depth - 1);
+        );
+        found.push((path.clone(), cells));
+        rows(found, root, below, &path, depth - 1);
         if let Some(items) = below.get("items") {
-            rows(page, root, items, &format!("{path}[]"), depth - 1);
+            rows(found, root, items, &format!("{path}[]"), depth - 1);
         }
         for choice in ["allOf", "anyOf", "oneOf"] {
             for branch in below
@@ -87,7 +131,7 @@ fn rows(page: &mut String, root: &Value, schema: &Value, prefix: &str, depth: us
                 .into_iter()
                 .flatten()
             {
-                rows(page, root, branch, &path, depth - 1);
+                rows(found, root, branch, &path, depth - 1);
             }
         }
     }

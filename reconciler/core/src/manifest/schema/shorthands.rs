@@ -1,5 +1,5 @@
 //! Rewrites the shorthands of a task template to the form that its schema describes: `env` as a
-//! list, and unquoted integers and booleans in `env` and `args`.
+//! list, and unquoted integers and booleans in `env`, `args` and `user`.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +30,7 @@ pub(crate) fn expand(document: &Node, templates: &[String], flaws: &mut Vec<Flaw
         if let Some(env) = template.at_mut("/run/env") {
             flaws.extend(env_to_mapping(env));
         }
+        template.at_mut("/run/user").into_iter().for_each(quote);
         for place in STRINGS {
             match template.at_mut(place).map(|node| &mut node.content) {
                 Some(Content::Sequence(items)) => items.iter_mut().for_each(quote),

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::kind_constraints::{self, WORD};
 
 /// What a schema says as its `$ref` where a template stands.
-const TEMPLATE: &str = "urn:kelson:template";
+pub(super) const TEMPLATE: &str = "urn:kelson:template";
 const SCHEMA: &str = include_str!("../../../../../wit/schemas/template.json");
 /// Most places of one schema that may name it: as many as a kind has templates.
 const MOST: usize = 64;
@@ -60,6 +60,7 @@ fn write_out_within(schema: &mut Value, template: &str, count: &mut usize) -> Re
     let mut whole: Map<String, Value> =
         serde_json::from_str(template).map_err(|error| error.to_string())?;
     whole.retain(|key, _| matches!(key.as_str(), "type" | "required" | "properties"));
+    whole.get_mut("properties").and_then(inline_init_run);
     if let Some(constraints) = own.get_mut(WORD) {
         kind_constraints::check(constraints, &whole)?;
     }
@@ -82,6 +83,18 @@ fn write_out_within(schema: &mut Value, template: &str, count: &mut usize) -> Re
     }
     *own = whole;
     Ok(())
+}
+
+/// Resolves the reference from an init step to `run`, which would dangle in a kind's schema.
+fn inline_init_run(fields: &mut Value) -> Option<()> {
+    let mut run = fields.get("run")?.as_object()?.clone();
+    let step = fields
+        .pointer_mut("/init/items/properties/run")?
+        .as_object_mut()?;
+    step.remove("$ref");
+    run.append(step);
+    *step = run;
+    Some(())
 }
 
 fn lay_over(below: &mut Map<String, Value>, above: Map<String, Value>) {

@@ -1,0 +1,81 @@
+//! Enforces the security rules of namespaces.
+//!
+//! *Guarantees*: no task is launched that breaks a rule, however its workload was stored.
+//! *Caveats*: a task that was launched before the rule keeps running.
+
+use kelson_model::code::Code;
+use kelson_model::object::Namespace;
+use kelson_model::request::Refusal;
+use kelson_model::task_security::{TaskSecurity, Violation};
+use kelson_model::template::TaskTemplate;
+use kelson_model::view::Explanation;
+
+use super::State;
+use crate::object::Object;
+use crate::reply::refusal;
+
+impl State {
+    fn security_rules<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+    ) -> impl Iterator<Item = (&'a str, TaskSecurity)> {
+        namespace
+            .around()
+            .filter_map(|path| Some((path, self.declared(path)?.security?)))
+    }
+
+    /// Whether the namespace or an ancestor forbids running as root.
+    pub(crate) fn forbids_root(&self, namespace: &Namespace) -> bool {
+        self.security_rules(namespace)
+            .any(|(_, rules)| rules.forbids_root())
+    }
+
+    /// The rules that a template breaks in a namespace.
+    pub fn violations(&self, namespace: &Namespace, template: &TaskTemplate) -> Vec<Violation> {
+        let rules = self.security_rules(namespace);
+        rules
+            .flat_map(|(path, rules)| rules.violations(path, template))
+            .collect()
+    }
+
+    /// Explains why tasks of a generation cannot be launched, if a rule is the reason.
+    pub fn explain_violation(&self, object: &Object, generation: u64) -> Option<Explanation> {
+        let mut templates = object.generation_of(generation)?.templates.iter();
+        let found = templates.find_map(|it| {
+            self.violations(&object.key.namespace, it)
+                .into_iter()
+                .next()
+        })?;
+        let message = format!(
+            "generation {generation} cannot start tasks: {found}; {}",
+            found.fix
+        );
+        Some(Explanation {
+            reason: "SecurityViolation".to_owned(),
+            message,
+        })
+    }
+
+    /// Rejects a manual edit that adds a violation to the template at `place`. A workload that
+    /// predates a rule can still be scaled down, or fixed one field at a time.
+    ///
+    /// # Errors
+    /// Names the rule.
+    pub(crate) fn check_security(
+        &self,
+        object: &Object,
+        place: usize,
+        edited: &TaskTemplate,
+    ) -> Result<(), Refusal> {
+        let namespace = &object.key.namespace;
+        let before = object.history.last().and_then(|it| it.templates.get(place));
+        let known = before
+            .map(|it| self.violations(namespace, it))
+            .unwrap_or_default();
+        let mut all = self.violations(namespace, edited).into_iter();
+        match all.find(|it| !known.contains(it)) {
+            Some(new) => Err(refusal(Code::SecurityViolation, new.to_string(), new.fix)),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Namespace security, and access to the files and secrets of init steps and registries.
+
+use kelson_model::capability::Capability;
+use kelson_model::code::Code;
+use kelson_model::id::{AgentId, Digest};
+use kelson_model::object::ObjectKey;
+use kelson_model::request::SetField;
+use kelson_state::assignment::{Order, assignment, needs_file, secret_of};
+use kelson_state::codec::allow;
+use kelson_state::command::{Command, RecordBlobs, SetClusterVersion};
+use serde_json::{Value, json};
+
+use crate::support::world::{
+    World, desired, install, launch, machine, ns, service, service_in, spec, through_snapshot,
+};
+
+fn world(version: u32) -> (World, AgentId) {
+    let (mut world, mut framework, mut node) = (World::new(), install("2"), machine(4, 1024));
+    world.done(Command::SetClusterVersion(SetClusterVersion { version }));
+    framework.description.kinds[0].schema = json!({"$ref": "urn:kelson:template"});
+    world.done(Command::InstallFramework(Box::new(framework)));
+    node.attributes
+        .extend(Capability::ALL.iter().map(Capability::advertised));
+    let agent = world.attach(node);
+    (world, agent)
+}
+
+fn declare(world: &mut World, parent: &str, name: &str, security: &Value) -> ObjectKey {
+    let key = ObjectKey::new("Namespace", ns(parent), name);
+    world.commit(
+        vec![desired(&key, json!({"security": security}))],
+        Vec::new(),
+    );
+    key
+}
+
+fn set(object: &ObjectKey, path: &str, value: Value) -> Command {
+    Command::SetField(SetField {
+        object: object.clone(),
+        path: path.to_owned(),
+        value,
+    })
+}
+
+#[test]
+fn a_launch_obeys_the_rules_of_every_ancestor() {
+    let (process, isolated, image) = (
+        json!({"run": {"command": "a"}}),
+        json!({"run": {"command": "a", "sandbox": "isolated"}}),
+        json!({"run": {"image": "a"}}),
+    );
+    let mount = json!({"run": {"image": "a", "mounts": [{"hostPath": "/a", "path": "/a"}]}});
+    let as_user = |user: &str| json!({"run": {"image": "a", "user": user}});
+    let step =
+        |it: &Value| json!({"run": {"image": "a"}, "init": [{"name": "a", "run": it["run"]}]});
+    let on_host = json!({"run": {"image": "a", "network": "host"}});
+    let lax = json!({"sandbox": "none", "allowRoot": true, "allowHostNetwork": true, "allowHostPaths": true});
+    for (rules, allowed, rejected) in [
+        (
+            json!({"sandbox": "isolated"}),
+            vec![&isolated, &image],
+            vec![&process, &mount, &step(&process)],
+        ),
+        (
+            json!({"sandbox": "isolated", "allowHostPaths": true}),
+            vec![&mount],
+            vec![&process],
+        ),
+        (
+            json!({"allowHostPaths": false}),
+            vec![&isolated],
+            vec![&process, &step(&mount)],
+        ),
+        (
+            json!({"allowHostNetwork": false}),
+            vec![&image],
+            vec![&isolated, &on_host],
+        ),
+        (
+            json!({"allowRoot": false}),
+            vec![&image, &isolated, &as_user("1:0")],
+            vec![&process, &as_user("00:1"), &step(&as_user("root"))],
+        ),
+    ] {
+        let (mut world, agent) = world(3);
+        declare(&mut world, "default", "shop", &rules);
+        declare(&mut world, "shop", "eu", &lax);
+        for (index, template) in rejected.into_iter().enumerate() {
+            let workload = world.serve(
+                &service_in("shop/eu", &format!("r{index}")),
+                template.clone(),
+            );
+            assert_eq!(
+                world
+                    .operate("shop/eu", vec![launch(workload, 1, 0, agent)])
+                    .len(),
+                1,
+                "{rules} {template}"
+            );
+        }
+        for (index, template) in allowed.into_iter().enumerate() {
+            let key = service_in("shop/eu", &format!("a{index}"));
+            world.serve(&key, template.clone());
+            let task = world.launch(&key, 0, agent);
+            let order = assignment(&world.state, world.seen(task)).order;
+            assert!(
+                matches!(order, Order::Run(run) if run.forbids_root == (rules["allowRoot"] == false))
+            );
+        }
+    }
+}
+
+#[test]
+fn a_manual_edit_may_remove_a_violation_but_not_add_one() {
+    let ((mut world, _), web) = (world(3), service_in("shop", "web"));
+    world.serve(&web, spec("a", 1));
+    declare(
+        &mut world,
+        "default",
+        "shop",
+        &json!({"sandbox": "isolated", "allowRoot": false}),
+    );
+    let restart = kelson_model::request::RestartWorkload {
+        object: web.clone(),
+    };
+    assert!(world.refused(Command::RestartWorkload(restart)).code == Code::RestartRefused);
+    world.done(set(&web, "/spec/instances", json!(0)));
+    world.done(set(&web, "/spec/run/user", json!("app")));
+    assert!(world.refused(set(&web, "/spec/run/user", json!("0"))).code == Code::SecurityViolation);
+}
+
+#[test]
+fn version_2_neither_accepts_nor_reads_the_rules() {
+    let (mut world, _) = world(2);
+    let shop = declare(&mut world, "default", "shop", &json!({"allowRoot": false}));
+    assert!(world.state.declared("shop").is_none());
+    let edit = set(&shop, "/spec/security", json!({}));
+    assert!(allow(&edit, &world.state).unwrap_err().code == Code::NotKnownYet);
+    world.refused(edit);
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    assert!(world.state.declared("shop").unwrap().security.is_some());
+    assert!(through_snapshot(&world.state) == world.state);
+}
+
+#[test]
+fn files_and_secrets_of_init_steps_and_registries_are_retained_and_given_only_to_their_agent() {
+    let ((mut world, agent), web) = (world(3), service("web"));
+    let blob = |name: &str| Digest::of(name.as_bytes());
+    let secret = |name| json!({"secretRef": name, "digest": blob(name)});
+    let all = ["main", "step", "variable", "file"].map(blob);
+    world.done(Command::RecordBlobs(RecordBlobs {
+        blobs: all.iter().map(|it| (it.clone(), 9)).collect(),
+    }));
+    let step = json!({"image": "a", "pullSecret": secret("step"), "env": {"A": secret("variable")},
+        "files": [{"path": "f", "source": "f", "digest": blob("file")}]});
+    let main = json!({"image": "a", "pullSecret": secret("main")});
+    world.serve(
+        &web,
+        json!({"run": main, "init": [{"name": "a", "run": step}]}),
+    );
+    let (task, other) = (world.launch(&web, 0, agent), world.agent(1, 128));
+    let state = &world.state;
+    assert_eq!(
+        state.blobs_of(&web, &world.object(&web).spec),
+        all.clone().into()
+    );
+    assert_eq!(
+        (state.named_blobs(), state.secrets_in_use().len()),
+        (all.into(), 3)
+    );
+    for (agent, is_given) in [(agent, true), (other, false)] {
+        assert_eq!(needs_file(state, agent, &blob("file")), is_given);
+        for name in ["main", "step", "variable"] {
+            assert_eq!(
+                secret_of(state, Some(agent), task, name).is_some(),
+                is_given
+            );
+        }
+    }
+}

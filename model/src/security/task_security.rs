@@ -1,0 +1,122 @@
+//! `spec.security` of a Namespace: the restrictions on its tasks.
+//!
+//! A task must satisfy the rules of its namespace and of each ancestor, so a child namespace can
+//! add restrictions but not remove any.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::template::{NetworkMode, SandboxLevel, TaskTemplate};
+
+/// The cluster version that adds the rules.
+pub const SECURITY_SINCE: u32 = 3;
+
+/// The rules of one namespace. The default allows everything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct TaskSecurity {
+    /// The minimum sandbox level.
+    pub sandbox: SandboxLevel,
+    /// Whether programs may run as user 0.
+    pub allow_root: Option<bool>,
+    /// Whether tasks may use the node's network, as every process does.
+    pub allow_host_network: Option<bool>,
+    /// Whether tasks may access paths of the node. A required sandbox turns the default off,
+    /// because a mount of the agent's directory would defeat it.
+    pub allow_host_paths: Option<bool>,
+}
+
+/// A rule that a template breaks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    /// The namespace that has the rule.
+    pub namespace: String,
+    /// The JSON pointer, within the template, of the field to change.
+    pub pointer: String,
+    /// Completes "the namespace …".
+    pub rule: &'static str,
+    /// How to comply.
+    pub fix: &'static str,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "namespace \"{}\" {}", self.namespace, self.rule)
+    }
+}
+
+impl TaskSecurity {
+    /// Whether the agent must check the user: only it can resolve a name or an image's USER.
+    pub fn forbids_root(&self) -> bool {
+        self.allow_root == Some(false)
+    }
+
+    /// Checks a template against these rules, which are those of `namespace`.
+    pub fn violations(&self, namespace: &str, template: &TaskTemplate) -> Vec<Violation> {
+        const SANDBOX: &str = "requires a sandbox (security.sandbox)";
+        const ROOT: &str = "forbids running as root (security.allowRoot)";
+        const NETWORK: &str = "forbids host networking (security.allowHostNetwork)";
+        const PATHS: &str = "forbids access to host paths (security.allowHostPaths)";
+
+        let mut found = Vec::new();
+        let mut report = |pointer: &str, rule, fix| {
+            found.push(Violation {
+                namespace: namespace.to_owned(),
+                pointer: pointer.to_owned(),
+                rule,
+                fix,
+            });
+        };
+        let is_process = template.run.image.is_none();
+        let is_unconfined = is_process && !template.is_sandboxed_process();
+        let needs_sandbox = self.sandbox == SandboxLevel::Isolated;
+        let forbids_paths = !self.allow_host_paths.unwrap_or(!needs_sandbox);
+        if is_unconfined && (needs_sandbox || forbids_paths) {
+            let rule = if needs_sandbox { SANDBOX } else { PATHS };
+            report(
+                "/run/sandbox",
+                rule,
+                "set `run.sandbox: isolated`, or use `run.image`",
+            );
+        }
+        if self.allow_host_network == Some(false) {
+            if is_process {
+                report(
+                    "/run/image",
+                    NETWORK,
+                    "use `run.image`: a process always shares the node's network",
+                );
+            } else if template.run.network == Some(NetworkMode::Host) {
+                report("/run/network", NETWORK, "remove `run.network`");
+            }
+        }
+        let steps = template.init.iter().enumerate();
+        let steps = steps.map(|(index, step)| (format!("/init/{index}/run"), &step.run));
+        for (at, run) in std::iter::once(("/run".to_owned(), &template.run)).chain(steps) {
+            // Without a user, an unconfined process has the agent's, which may be root.
+            if self.forbids_root() && template.user_of(run).map_or(is_unconfined, is_root) {
+                report(
+                    &format!("{at}/user"),
+                    ROOT,
+                    "set `run.user` to a user other than root",
+                );
+            }
+            for (index, mount) in run.mounts.iter().enumerate() {
+                if forbids_paths && mount.host_path.is_some() {
+                    report(
+                        &format!("{at}/mounts/{index}/hostPath"),
+                        PATHS,
+                        "replace the mount with `volumes`, `run.files` or `run.artifacts`",
+                    );
+                }
+            }
+        }
+        found
+    }
+}
+
+fn is_root(user: &str) -> bool {
+    let user = user.split_once(':').map_or(user, |(user, _)| user);
+    user == "root" || user.parse() == Ok(0_u32)
+}

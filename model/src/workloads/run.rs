@@ -1,0 +1,223 @@
+//! The `run` section of a task template: a program and its environment.
+
+use std::collections::BTreeMap;
+
+use serde::de::value::MapAccessDeserializer;
+use serde::{Deserialize, Serialize};
+
+use crate::id::Digest;
+use crate::secret::SecretRef;
+
+/// A program, never a shell.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Run {
+    /// A program, found on PATH or relative to `workdir`. Empty: the image's ENTRYPOINT.
+    #[serde(default)]
+    pub command: String,
+    /// Arguments; `${NAME}` is taken from the task's environment, `$$` is a dollar.
+    #[serde(default)]
+    pub args: Vec<String>,
+    /// Added to the task's environment, last.
+    #[serde(default)]
+    pub env: BTreeMap<String, Variable>,
+    /// Inside the task's directory, or anywhere in a container.
+    #[serde(default = "default_workdir")]
+    pub workdir: String,
+    /// Files laid into the task's directory before the program starts.
+    #[serde(default)]
+    pub files: Vec<File>,
+    /// An OCI image reference, which makes the task a container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// The digest that `image` resolved to; filled in by the reconciler.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_digest: Option<Digest>,
+    /// Registry credentials: a Docker `config.json`, or `REGISTRY user:password`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pull_secret: Option<SecretRef>,
+    /// `USER` or `USER:GROUP`, each a name or a number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Downloads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub artifacts: Vec<Artifact>,
+    /// The network of a container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<NetworkMode>,
+    /// The sandbox level of a process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandbox: Option<SandboxLevel>,
+    /// Soft and hard resource limits, by the lowercase name without `RLIMIT_`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rlimits: BTreeMap<String, u64>,
+    /// Bind mounts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<Mount>,
+}
+
+impl Run {
+    /// The secrets that it names, each with the blob of its file where that is pinned.
+    pub fn secrets(&self) -> impl Iterator<Item = (&str, Option<&Digest>)> {
+        let variables = self.env.values().filter_map(|variable| match variable {
+            Variable::Text(_) | Variable::Template { .. } => None,
+            Variable::Secret(secret) => Some((&*secret.secret_ref, secret.digest.as_ref())),
+        });
+        let files = self.files.iter();
+        let registry = self.pull_secret.iter();
+        variables
+            .chain(files.filter_map(|it| Some((it.secret_ref.as_deref()?, it.digest.as_ref()))))
+            .chain(registry.map(|it| (&*it.secret_ref, it.digest.as_ref())))
+    }
+}
+
+/// What a variable of a task is set to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub enum Variable {
+    /// This, as it stands.
+    Text(String),
+    /// The value of a secret.
+    Secret(SecretRef),
+    /// A string in which the agent expands `${NAME}`.
+    Template {
+        /// The string, in the syntax of `run.args`.
+        template: String,
+    },
+}
+
+/// A [`Variable`] that is written as a mapping.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct VariableFields {
+    secret_ref: Option<String>,
+    digest: Option<Digest>,
+    template: Option<String>,
+}
+
+impl<'de> Deserialize<'de> for Variable {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Either;
+        impl<'de> serde::de::Visitor<'de> for Either {
+            type Value = Variable;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("a string, a secretRef or a template")
+            }
+
+            fn visit_str<E>(self, text: &str) -> Result<Variable, E> {
+                Ok(Variable::Text(text.to_owned()))
+            }
+
+            fn visit_map<A: serde::de::MapAccess<'de>>(self, map: A) -> Result<Variable, A::Error> {
+                let fields = VariableFields::deserialize(MapAccessDeserializer::new(map))?;
+                match (fields.secret_ref, fields.digest, fields.template) {
+                    (Some(secret_ref), digest, None) => {
+                        Ok(Variable::Secret(SecretRef { secret_ref, digest }))
+                    }
+                    (None, None, Some(template)) => Ok(Variable::Template { template }),
+                    _ => Err(serde::de::Error::custom(
+                        "expected either `secretRef` or `template`",
+                    )),
+                }
+            }
+        }
+        from.deserialize_any(Either)
+    }
+}
+
+fn default_workdir() -> String {
+    ".".to_owned()
+}
+
+/// One file of a task: `content` in place, a blob of the commit named by `source` and pinned by
+/// `digest`, or the value of a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct File {
+    /// Where it goes: inside the task's directory, or anywhere in a container.
+    pub path: String,
+    /// The file of the same commit that it came from, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    /// The content, where the manifest gives it in place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content: Option<String>,
+    /// The secret whose value it holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_ref: Option<String>,
+    /// The blob that holds the content of `source`, or the file of the secret; filled in by the
+    /// reconciler.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<Digest>,
+    /// Whether `${NAME}` is replaced from the task's environment.
+    #[serde(default)]
+    pub template: bool,
+}
+
+/// A program that must succeed before the main one starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct InitStep {
+    /// Unique in its template.
+    pub name: String,
+    /// The program. It has the network and the sandbox level of its task.
+    pub run: Run,
+}
+
+/// A file that the agent downloads before the program starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Artifact {
+    /// An HTTP or HTTPS URL.
+    pub url: String,
+    /// The SHA-256 of the download, in hexadecimal.
+    pub sha256: String,
+    /// The destination: a file, or a directory with `extract`.
+    pub path: String,
+    /// Whether the download is an archive to unpack.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub extract: bool,
+    /// Whether the file is made executable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub executable: bool,
+}
+
+/// A bind mount of either `host_path` or `volume`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Mount {
+    /// An absolute path on the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_path: Option<String>,
+    /// A volume of the group's main task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<String>,
+    /// The mount point.
+    pub path: String,
+    /// Whether writes are rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+}
+
+/// The network of a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum NetworkMode {
+    /// Its own network namespace, with port mapping.
+    #[default]
+    Private,
+    /// The node's network.
+    Host,
+}
+
+/// How a task is separated from its node and from other tasks, weakest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum SandboxLevel {
+    /// Only by cgroup limits and file permissions.
+    #[default]
+    None,
+    /// By its own file system view and process tree. Every container has this level.
+    Isolated,
+}

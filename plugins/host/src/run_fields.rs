@@ -1,0 +1,262 @@
+//! Validates the template fields for containers, the process sandbox, artifacts and init steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kelson_model::id::Digest;
+use kelson_model::template_reader::TemplateReader;
+use kelson_scheduler_api::Problem;
+use serde_json::Value;
+
+use crate::image_reference::syntax_error;
+use crate::template::{fault_of_path, is_top, list, parts, problem, text};
+
+const NEEDS_IMAGE: &str = "applies only to containers: set `run.image`, or remove it";
+
+/// Whether a template or an init step runs in a container.
+pub(crate) fn has_image(program: &Value) -> bool {
+    program.pointer("/run/image").is_some()
+}
+
+/// Checks the settings that a task's programs share.
+pub(crate) fn check_task(template: &Value, problems: &mut Vec<Problem>) {
+    let (is_container, network) = (has_image(template), text(template, "/run/network"));
+    if !is_container && network == Some("private") {
+        problems.push(problem("/run/network", NEEDS_IMAGE));
+    }
+    if is_container && text(template, "/run/sandbox") == Some("none") {
+        problems.push(problem(
+            "/run/sandbox",
+            "a container is always isolated: remove it",
+        ));
+    }
+    for (index, port) in list(template, "/ports") {
+        if port.get("containerPort").is_some() && (!is_container || network == Some("host")) {
+            let message = "needs a container with a private network; for a fixed port on the node, set `port` instead";
+            problems.push(problem(format!("/ports/{index}/containerPort"), message));
+        }
+        let Some(name) = text(port, "/name").filter(|_| text(port, "/protocol") == Some("udp"))
+        else {
+            continue;
+        };
+        for check in ["health", "readiness"] {
+            let probes = ["http", "tcp", "grpc"].map(|probe| format!("/{check}/{probe}/port"));
+            for at in probes
+                .into_iter()
+                .filter(|at| text(template, at) == Some(name))
+            {
+                problems.push(problem(
+                    at,
+                    format!("port '{name}' is UDP: probe a TCP port, or use a command check"),
+                ));
+            }
+        }
+    }
+}
+
+/// Checks that an init step fits its task.
+pub(crate) fn check_step(step: &Value, template: &Value, problems: &mut Vec<Problem>) {
+    match (has_image(step), has_image(template)) {
+        (true, false) => problems.push(problem(
+            "/run/image",
+            "the init steps of a process are processes: remove it, or give the task an image",
+        )),
+        (false, true) => problems.push(problem(
+            "/run",
+            "the init steps of a container need an image: add `image`",
+        )),
+        _ => {}
+    }
+    let programs = list(template, "/init").map(|(_, it)| it).chain([template]);
+    let shared = programs
+        .filter(|_| !has_image(template))
+        .flat_map(|it| list(it, "/run/files"));
+    let shared: BTreeMap<_, _> = shared
+        .filter_map(|(_, file)| Some((parts(text(file, "/path")?), file)))
+        .collect();
+    let volumes = paths(template, "/volumes");
+    for (index, file) in list(step, "/run/files") {
+        let path = parts(text(file, "/path").unwrap_or_default());
+        let message = if volumes
+            .iter()
+            .any(|it| path.starts_with(it) || it.starts_with(&path))
+        {
+            "overlaps a volume: choose another path"
+        } else if shared.get(&path).is_some_and(|other| *other != file) {
+            "another program of the task has a different file here, and they share one directory: choose another path"
+        } else {
+            continue;
+        };
+        problems.push(problem(format!("/run/files/{index}/path"), message));
+    }
+    for at in ["/run/network", "/run/sandbox"] {
+        if step.pointer(at).is_some() {
+            problems.push(problem(
+                at,
+                "an init step shares this setting with its task: set it in the task's `run`",
+            ));
+        }
+    }
+}
+
+/// Checks the `run` of a program, which is `template` itself or one of its init steps.
+pub(crate) fn check_run(program: &Value, template: &Value, problems: &mut Vec<Problem>) {
+    if let Some(why) = text(program, "/run/image").and_then(syntax_error) {
+        problems.push(problem(
+            "/run/image",
+            format!("is not an image reference: {why}"),
+        ));
+    }
+    for at in ["/run/imageDigest", "/run/pullSecret"] {
+        if program.pointer(at).is_some() && !has_image(program) {
+            problems.push(problem(at, NEEDS_IMAGE));
+        }
+    }
+    if text(program, "/run/user").is_some_and(|user| !user.splitn(2, ':').all(is_account)) {
+        problems.push(problem("/run/user", "must be USER or USER:GROUP, each a name or a number below 2147483648, such as \"1000:1000\""));
+    }
+    check_artifacts(program, template, problems);
+    check_mounts(program, template, problems);
+}
+
+fn is_account(name: &str) -> bool {
+    if name.chars().all(|c| c.is_ascii_digit()) {
+        return name.parse::<i32>().is_ok();
+    }
+    !name.starts_with('-')
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.-@".contains(c))
+}
+
+fn paths<'a>(value: &'a Value, pointer: &str) -> Vec<Vec<&'a str>> {
+    list(value, pointer)
+        .filter_map(|(_, it)| text(it, "/path"))
+        .map(parts)
+        .collect()
+}
+
+fn check_artifacts(program: &Value, template: &Value, problems: &mut Vec<Problem>) {
+    let (mut files, volumes) = (paths(program, "/run/files"), paths(template, "/volumes"));
+    for (index, artifact) in list(program, "/run/artifacts") {
+        let mut report = |field: &str, message: &str| {
+            problems.push(problem(format!("/run/artifacts/{index}/{field}"), message));
+        };
+        let string = |field| text(artifact, field).unwrap_or_default();
+        let is_on = |field: &str| artifact.get(field) == Some(&Value::Bool(true));
+        if let Some(message) = url_error(string("/url")) {
+            report("url", message);
+        }
+        if format!("sha256:{}", string("/sha256"))
+            .parse::<Digest>()
+            .is_err()
+        {
+            report(
+                "sha256",
+                "must be 64 lowercase hexadecimal digits, as `sha256sum` prints them",
+            );
+        }
+        if is_on("extract") && is_on("executable") {
+            report(
+                "executable",
+                "an archive keeps the modes of its files: remove it",
+            );
+        }
+        let path = string("/path");
+        let own = parts(path);
+        if let Some(message) = fault_of_path(path, has_image(program)) {
+            report("path", message);
+        } else if volumes.iter().any(|it| own.starts_with(it)) {
+            report(
+                "path",
+                "is inside a volume, which would hide it: choose another path",
+            );
+        } else if files.contains(&own) {
+            report(
+                "path",
+                "is also the path of a file or another artifact: choose another",
+            );
+        } else if !is_on("extract") {
+            if is_top(path) || path.ends_with('/') {
+                report(
+                    "path",
+                    "must name a file; to unpack an archive into a directory, set `extract: true`",
+                );
+            }
+            files.push(own);
+        }
+    }
+}
+
+fn url_error(url: &str) -> Option<&'static str> {
+    let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"));
+    let authority = rest
+        .and_then(|it| it.split(['/', '?', '#']).next())
+        .unwrap_or_default();
+    if authority.is_empty() || url.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        return Some("must be an http:// or https:// URL without spaces");
+    }
+    authority
+        .contains('@')
+        .then_some("must not contain credentials, which every reader of the object would see")
+}
+
+fn check_mounts(program: &Value, template: &Value, problems: &mut Vec<Problem>) {
+    let is_isolated = has_image(program) || text(template, "/run/sandbox") == Some("isolated");
+    let mut taken = [paths(template, "/volumes"), paths(program, "/run/files")].concat();
+    for (index, mount) in list(program, "/run/mounts") {
+        let mut report = |field: &str, message: &str| {
+            problems.push(problem(format!("/run/mounts/{index}{field}"), message));
+        };
+        if mount.get("volume").is_some() && !has_image(program) {
+            report("/volume", NEEDS_IMAGE);
+        } else if !is_isolated {
+            report(
+                "",
+                "needs `run.image` or `run.sandbox: isolated`; other processes already see the node's files",
+            );
+        }
+        let is_invalid = |path: &str| !path.starts_with('/') || fault_of_path(path, true).is_some();
+        if text(mount, "/hostPath").is_some_and(is_invalid) {
+            report("/hostPath", "must be an absolute path without '..'");
+        }
+        let path = text(mount, "/path").unwrap_or_default();
+        if let Some(message) = fault_of_path(path, true) {
+            report("/path", message);
+        } else if is_top(path) {
+            report(
+                "/path",
+                "must be below the root or the task's directory, such as /data",
+            );
+        } else if taken.contains(&parts(path)) {
+            report(
+                "/path",
+                "is also the path of a file, a volume or another mount: choose another",
+            );
+        }
+        taken.push(parts(path));
+    }
+}
+
+/// Checks that each mounted volume is one that the workload declares.
+pub(crate) fn check_mounted_volumes(
+    spec: &Value,
+    reader: TemplateReader<'_>,
+    problems: &mut Vec<Problem>,
+) {
+    let mut declared = BTreeSet::new();
+    for place in reader.places(spec) {
+        declared.extend(
+            list(spec, &format!("{place}/volumes")).filter_map(|(_, it)| text(it, "/name")),
+        );
+    }
+    for program in reader.programs(spec) {
+        let mounts = format!("{program}/run/mounts");
+        for (index, mount) in list(spec, &mounts) {
+            if let Some(name) = text(mount, "/volume").filter(|it| !declared.contains(it)) {
+                let message =
+                    format!("no volume is named '{name}': declare it in the main task's `volumes`");
+                problems.push(problem(format!("{mounts}/{index}/volume"), message));
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! `spec.security` of a Namespace: its schema, and the check of workloads against it.
+
+use std::collections::BTreeMap;
+
+use kelson_model::code::Code;
+use kelson_model::namespace::{NamespaceSpec, declared};
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::spec::Spec;
+use kelson_model::task_security::TaskSecurity;
+use serde_json::{Value, json};
+
+use crate::manifest::loading::commit::{Loaded, fault_at};
+use crate::manifest::schema::kinds::Kinds;
+
+pub(super) fn schema() -> Value {
+    let flag = |description: &str| json!({"description": description, "type": "boolean"});
+    json!({
+        "description": "Restrictions on tasks in the namespace and its descendants, which cannot relax them.",
+        "type": "object",
+        "additionalProperties": false,
+        "properties": {
+            "sandbox": {
+                "description": "With isolated, each task must be a container or set `run.sandbox: isolated`. Default: none.",
+                "type": "string", "enum": ["none", "isolated"],
+            },
+            "allowRoot": flag("If false, no program runs as user 0, and processes without a sandbox must set `run.user`. Default: true."),
+            "allowHostNetwork": flag("If false, only containers with a private network can run. Default: true."),
+            "allowHostPaths": flag("If false, `hostPath` mounts and processes without a sandbox are rejected. Default: false if `sandbox` is isolated, otherwise true."),
+        },
+    })
+}
+
+/// The security rules that an object declares, with their namespace.
+pub fn security_rules(key: &ObjectKey, spec: &Spec) -> Option<(Namespace, TaskSecurity)> {
+    Some((
+        declared(key)?,
+        NamespaceSpec::from_spec(spec).ok()?.security?,
+    ))
+}
+
+/// Rejects the workloads that break a rule of the commit or of another source.
+pub fn check_security(
+    mut loaded: Loaded,
+    kinds: &Kinds,
+    of_others: &[(Namespace, TaskSecurity)],
+) -> Loaded {
+    let own = loaded
+        .objects
+        .iter()
+        .filter_map(|it| security_rules(&it.desired.key, &it.desired.spec));
+    let all: BTreeMap<_, _> = own.chain(of_others.iter().cloned()).collect();
+    let mut faults = Vec::new();
+    for object in loaded.objects.iter() {
+        let key = &object.desired.key;
+        let rules: Vec<_> = key
+            .namespace
+            .around()
+            .filter_map(|path| Some((path, all.get(path)?)))
+            .collect();
+        let Some(kind) = kinds.get(&key.kind).filter(|_| !rules.is_empty()) else {
+            continue;
+        };
+        let (reader, spec) = (kind.reader(), object.desired.spec.value());
+        for (place, template) in reader.places(&spec).iter().zip(reader.read(&spec)) {
+            // Its framework's validation reports an unreadable template.
+            let Ok(template) = template else { continue };
+            for found in rules
+                .iter()
+                .flat_map(|(path, it)| it.violations(path, &template))
+            {
+                let at = format!("/spec{place}{}", found.pointer);
+                faults.push(fault_at(
+                    object,
+                    &at,
+                    Code::SecurityViolation,
+                    found.to_string(),
+                    found.fix.to_owned(),
+                ));
+            }
+        }
+    }
+    loaded.refuse(faults);
+    loaded
+}
