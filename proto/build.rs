@@ -8,11 +8,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "kelson/v1/kernel.proto",
             "kelson/v1/members.proto",
             "kelson/v1/relay.proto",
+            "kelson/v1/streams.proto",
         ],
         ["."],
     )?;
     tonic_prost_build::configure()
         .bytes(".")
+        .skip_debug([".kelson.v1.PrefetchRequest"])
         .compile_fds(files)?;
     Ok(())
 }

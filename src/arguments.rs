@@ -132,12 +132,20 @@ pub(crate) enum Verb {
     Events(commands::inspect::events::Events),
     /// Show task logs
     Logs(commands::inspect::logs::Logs),
+    /// Show the CPU and memory usage of tasks
+    Top(commands::inspect::top::Top),
+    /// Run a command inside a task
+    Exec(commands::debug::exec::Exec),
+    /// Forward local ports to a task
+    PortForward(commands::debug::port_forward::PortForward),
     /// Wait for objects to reach a condition
     Wait(commands::inspect::wait::Wait),
     /// Change fields of a live object, causing drift from git
     Set(commands::workloads::set::Set),
     /// Stop a task
     Stop(commands::workloads::stop::Stop),
+    /// Replace the tasks of a workload with a rolling update
+    Restart(commands::workloads::restart::Restart),
     /// Move tasks to improve placement
     Rebalance(commands::workloads::rebalance::Rebalance),
     /// Release a held revision
@@ -245,9 +253,13 @@ mod tests {
                 "why",
                 "events",
                 "logs",
+                "top",
+                "exec",
+                "port-forward",
                 "wait",
                 "set",
                 "stop",
+                "restart",
                 "rebalance",
                 "confirm",
                 "source",

@@ -23,6 +23,8 @@ pub(crate) enum Exit {
     Refused,
     /// A signal ended it.
     Interrupted,
+    /// The status of the command that `exec` ran.
+    OfCommand(u8),
 }
 
 impl Exit {
@@ -36,6 +38,7 @@ impl Exit {
             Self::TimedOut => 4,
             Self::Refused => 5,
             Self::Interrupted => 130,
+            Self::OfCommand(status) => status,
         }
     }
 }

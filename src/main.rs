@@ -113,6 +113,14 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Why(why) => runtime::of_verb(commands::inspect::why::run(&why, context)),
         Verb::Events(events) => runtime::of_verb(commands::inspect::events::run(&events, context)),
         Verb::Logs(logs) => runtime::of_verb(commands::inspect::logs::run(&logs, context)),
+        Verb::Top(top) => runtime::of_verb(commands::inspect::top::run(&top, context)),
+        Verb::Exec(exec) => runtime::of_verb(commands::debug::exec::run(&exec, context)),
+        Verb::PortForward(forward) => {
+            runtime::of_verb(commands::debug::port_forward::run(&forward, context))
+        }
+        Verb::Restart(restart) => {
+            runtime::of_verb(commands::workloads::restart::run(&restart, context))
+        }
         Verb::Wait(wait) => runtime::of_verb(commands::inspect::wait::run(&wait, context)),
         Verb::Set(set) => runtime::of_verb(commands::workloads::set::run(&set, context)),
         Verb::Stop(stop) => runtime::of_verb(commands::workloads::stop::run(&stop, context)),

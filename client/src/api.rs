@@ -305,7 +305,7 @@ impl Client {
     }
 }
 
-fn target(path: &str, query: &[(&str, &str)]) -> String {
+pub(crate) fn target(path: &str, query: &[(&str, &str)]) -> String {
     let mut target = path.to_owned();
     for (at, (name, value)) in query.iter().enumerate() {
         target.push(if at == 0 { '?' } else { '&' });

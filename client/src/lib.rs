@@ -6,7 +6,8 @@
 //! [`Address`].
 //!
 //! Read `api.rs` first, then `transport.rs` (one request), `stream.rs` (streamed responses) and
-//! `task_output.rs` (logs that resume on another member).
+//! `task_output.rs` (logs that resume on another member). `tunnel.rs` is the WebSocket of exec and
+//! port-forward.
 
 mod address;
 mod api;
@@ -15,10 +16,12 @@ mod retry;
 mod stream;
 mod task_output;
 mod transport;
+mod tunnel;
 
 pub use address::{Address, DEFAULT_ADDRESS, Supervisor, parse_addresses};
 pub use api::{Client, Done, WatchBatch, WatchRow, user};
 pub use error::{ClientError, ErrorKind};
 pub use retry::{RETRY_PAUSE, RetryWindow};
 pub use stream::ByteStream;
-pub use task_output::TaskOutput;
+pub use task_output::{LogFilter, TaskOutput};
+pub use tunnel::{TunnelReceiver, TunnelSender};

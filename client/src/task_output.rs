@@ -17,6 +17,20 @@ const WHOLE: Duration = Duration::from_secs(1);
 /// How many bytes of what was given are looked for.
 const KNOWN: usize = 4 << 10;
 
+/// The length of a line's timestamp: `2026-01-02T03:04:05.678Z`.
+const TIMESTAMP: usize = 24;
+
+/// Selects and annotates lines.
+#[derive(Debug, Clone, Default)]
+pub struct LogFilter {
+    /// Starts with the last so many lines.
+    pub lines: Option<u64>,
+    /// Starts at this RFC 3339 time.
+    pub since: Option<String>,
+    /// Prefixes each line with its time.
+    pub timestamps: bool,
+}
+
 /// One stream of a task.
 ///
 /// *Guarantees*: one that is followed goes on with another member, and nothing comes twice.
@@ -27,6 +41,7 @@ pub struct TaskOutput<'a> {
     task: &'a str,
     stream: &'a str,
     tail: Option<String>,
+    filter: LogFilter,
     is_followed: bool,
     reading: Option<ByteStream>,
     /// Whether a member has handed it on before.
@@ -50,12 +65,18 @@ impl<'a> TaskOutput<'a> {
             task,
             stream,
             tail: tail.map(|tail| tail.to_string()),
+            filter: LogFilter::default(),
             is_followed,
             reading: None,
             was_open: false,
             retries: RetryWindow::default(),
             known: Vec::new(),
         }
+    }
+
+    /// Applies a filter.
+    pub fn with_filter(self, filter: LogFilter) -> Self {
+        Self { filter, ..self }
     }
 
     /// Whether log rotation has deleted the start of the requested output; known after the first
@@ -84,9 +105,23 @@ impl<'a> TaskOutput<'a> {
             sleep(RETRY_PAUSE).await;
             self.reading = None;
             if !self.known.is_empty() {
-                self.tail = Some(AGAIN.to_string());
+                self.rewind();
             }
         }
+    }
+
+    /// Makes the next request overlap with the end of what was delivered.
+    fn rewind(&mut self) {
+        // `tail` does not count timestamps, so stamped output resumes at its last line's time.
+        let last = self
+            .filter
+            .timestamps
+            .then(|| last_timestamp(&self.known))
+            .flatten();
+        let (position, since) = last.unzip();
+        self.known.drain(..position.unwrap_or(0));
+        self.tail = since.is_none().then(|| AGAIN.to_string());
+        (self.filter.lines, self.filter.since) = (None, since);
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, ClientError> {
@@ -111,6 +146,15 @@ impl<'a> TaskOutput<'a> {
     async fn open(&self) -> Result<ByteStream, ClientError> {
         let mut query = vec![("task", self.task), ("stream", self.stream)];
         query.extend(self.tail.as_deref().map(|tail| ("tail", tail)));
+        let lines = self.filter.lines.map(|lines| lines.to_string());
+        query.extend(lines.as_deref().map(|lines| ("lines", lines)));
+        query.extend(
+            self.filter
+                .since
+                .as_deref()
+                .map(|since| ("since_time", since)),
+        );
+        query.extend(self.filter.timestamps.then_some(("timestamps", "true")));
         if self.is_followed {
             query.push(("follow", "true"));
         }
@@ -155,6 +199,23 @@ impl<'a> TaskOutput<'a> {
         let old = self.known.len().saturating_sub(KNOWN);
         self.known.drain(..old);
     }
+}
+
+/// The position and the timestamp of the last line that has a complete one.
+fn last_timestamp(output: &[u8]) -> Option<(usize, String)> {
+    let mut position = output.len();
+    output
+        .split_inclusive(|byte| *byte == b'\n')
+        .rev()
+        .find_map(|line| {
+            position -= line.len();
+            // A full buffer may start inside a line.
+            let is_whole = position > 0 || output.len() < KNOWN;
+            let stamp = line
+                .get(..TIMESTAMP)
+                .filter(|it| is_whole && it.ends_with(b"Z"))?;
+            Some((position, String::from_utf8_lossy(stamp).into_owned()))
+        })
 }
 
 #[cfg(test)]

@@ -67,10 +67,30 @@ pub(crate) async fn send_bytes(
     body: Option<(&str, Bytes)>,
     patience: Duration,
 ) -> Result<Response<Incoming>, ClientError> {
+    send_request(
+        address,
+        Request::builder().method(method),
+        target,
+        body,
+        patience,
+    )
+    .await
+}
+
+/// The same, for a request that has its method and headers of its own.
+///
+/// # Errors
+/// As [`send`].
+pub(crate) async fn send_request(
+    address: &Address,
+    request: hyper::http::request::Builder,
+    target: &str,
+    body: Option<(&str, Bytes)>,
+    patience: Duration,
+) -> Result<Response<Incoming>, ClientError> {
     let client = HttpClient::over(connect(address).await?);
     let member = address.authority();
-    let mut request = Request::builder()
-        .method(method)
+    let mut request = request
         .uri(target)
         .header(header::HOST, address.authority())
         .header(header::ACCEPT, "application/json")

@@ -199,6 +199,7 @@ impl Pretender {
     fn attach(&self) -> v1::Attach {
         v1::Attach {
             reads_kin: true,
+            serves_streams: false,
             agent: self.agent.0,
             incarnation: self.incarnation,
             description: Some(self.description.clone()),
@@ -345,7 +346,11 @@ impl Pretender {
                 // It has no volumes either, its tasks say nothing, and a newer kernel says what it
                 // does not know.
                 Some(
-                    Down::Log(_) | Down::Window(_) | Down::DeleteVolumes(_) | Down::WordAcks(_),
+                    Down::Log(_)
+                    | Down::Window(_)
+                    | Down::DeleteVolumes(_)
+                    | Down::WordAcks(_)
+                    | Down::Stream(_),
                 )
                 | None => {}
                 Some(Down::Attached(_)) => return Err(End::Member),

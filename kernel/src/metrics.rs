@@ -5,6 +5,7 @@
 //! with each start of the process.
 
 mod sources;
+mod tasks;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -12,6 +13,7 @@ use std::time::Instant;
 
 use kelson_model::agent::AgentState;
 use kelson_model::report::LoopState;
+use kelson_model::usage::UsageRow;
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -317,11 +319,12 @@ impl Metrics {
     }
 
     /// Everything as text, in the OpenMetrics form that Prometheus reads.
-    pub(crate) fn scrape(&self, kernel: &Kernel) -> String {
+    pub(crate) fn scrape(&self, kernel: &Kernel, usage: &[UsageRow]) -> String {
         self.inner.gauges.read(kernel);
         let mut page = String::new();
         // Writing to a text does not fail.
         let written = text::encode_registry(&mut page, &self.inner.registry)
+            .and_then(|()| text::encode_registry(&mut page, &tasks::read(usage)))
             .and_then(|()| text::encode(&mut page, &sources::read(kernel, self.fetches())));
         if let Err(error) = written {
             tracing::error!(%error, "what is measured cannot be written");

@@ -23,6 +23,7 @@ mod removal;
 mod restart;
 mod sessions;
 mod strangers;
+mod streams;
 mod support;
 mod versions;
 mod watch;

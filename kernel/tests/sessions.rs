@@ -176,6 +176,7 @@ impl Listener {
         cluster: &str,
     ) -> Self {
         let attach = v1::Attach {
+            serves_streams: false,
             reads_kin: true,
             session,
             index,

@@ -4,11 +4,14 @@
 //! This room decides how things look between processes. It never decides what they mean. Read
 //! `kelson/v1/agents.proto` (the session of an agent), `kelson/v1/kernel.proto` (clients of the
 //! kernel), `kelson/v1/members.proto` (the members among themselves) and `kelson/v1/relay.proto`
-//! (what followers hand to the leader), then `convert.rs`.
+//! (what followers hand to the leader), then `convert.rs`. `streams.rs` multiplexes request
+//! streams over a session.
 
 mod convert;
+mod streams;
 
 pub use convert::{ConvertError, session_end};
+pub use streams::{Frames, STREAM_MESSAGE, STREAM_WINDOW, Stream, StreamError, Streams};
 
 /// Largest message that either side accepts, in bytes.
 pub const MAX_MESSAGE: usize = 4 << 20;

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod completions;
+pub(crate) mod debug;
 pub(crate) mod framework;
 pub(crate) mod gitops;
 pub(crate) mod inspect;

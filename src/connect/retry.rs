@@ -22,7 +22,9 @@ impl Patience {
             Exit::NothingListens => ErrorKind::Unavailable,
             Exit::TimedOut => ErrorKind::TimedOut,
             Exit::Refused => ErrorKind::Refused,
-            Exit::Done | Exit::No | Exit::Usage | Exit::Interrupted => ErrorKind::Invalid,
+            Exit::Done | Exit::No | Exit::Usage | Exit::Interrupted | Exit::OfCommand(_) => {
+                ErrorKind::Invalid
+            }
         };
         let code = failure_of(error).and_then(|failure| failure.code);
         self.0.allows(kind, code.as_ref())

@@ -62,7 +62,14 @@ pub(crate) fn failure(error: &anyhow::Error, palette: Palette) -> String {
     let label = match failure.as_ref().map(|failure| failure.exit) {
         Some(Exit::TimedOut) => "timed out:",
         Some(Exit::Refused) => "refused:",
-        Some(Exit::Done | Exit::No | Exit::Usage | Exit::NothingListens | Exit::Interrupted)
+        Some(
+            Exit::Done
+            | Exit::No
+            | Exit::Usage
+            | Exit::OfCommand(_)
+            | Exit::NothingListens
+            | Exit::Interrupted,
+        )
         | None => "error:",
     };
     let mut text = format!("{} {}\n", palette.paint(Tint::Bad, label), words.join(": "));

@@ -92,6 +92,13 @@ fn slow_upgrade_from_release_replaces_three_members_and_two_agents_without_resta
     })
     .unwrap();
     scale_up();
+    let current = members.cli();
+    let exec = ["exec", "tsk_1", "--", "true"];
+    let timestamps = ["logs", "tsk_1", "--timestamps"];
+    for command in [&exec[..], &timestamps, &["top"]] {
+        let refused = current.run(command).unwrap();
+        assert!(refused.stderr.contains("older version"), "{refused}");
+    }
     for agent in agents {
         members.kill_agent(agent).unwrap();
         members.run_agent(agent).unwrap();
@@ -107,6 +114,8 @@ fn slow_upgrade_from_release_replaces_three_members_and_two_agents_without_resta
         .unwrap();
         scale_up();
     }
+    // The task still has the released shim.
+    current.ok(&exec).unwrap();
     cli.ok(&["wait", "Job/new", "--timeout", "60s"]).unwrap();
     assert_eq!(cli.ok(&["logs", "new.0"]).unwrap().trim(), "127.0.0.1");
     members.settle().unwrap();

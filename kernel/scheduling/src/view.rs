@@ -52,7 +52,13 @@ impl SeatView for StateView {
         let object = self.own(workload);
         let object = object.filter(|it| it.is_removed || !self.hidden.contains(&workload));
         let object = object.filter(|object| !self.state.is_skipped(&self.seat, object))?;
-        Some(object.generation_of(generation)?.spec.text().to_owned())
+        Some(
+            object
+                .generation_of(generation)?
+                .effective_spec()
+                .text()
+                .to_owned(),
+        )
     }
 
     fn name(&self, workload: WorkloadId) -> Option<String> {

@@ -57,7 +57,7 @@ impl Permit {
     }
 
     /// Waits until it holds no more, and says why.
-    async fn lost(self) -> Refusal {
+    pub(super) async fn lost(self) -> Refusal {
         let mut rules = self.kernel.watch_rules();
         loop {
             rules.borrow_and_update();

@@ -11,6 +11,7 @@ use http_body::{Body, Frame};
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::request::Refusal;
+use kelson_model::time::{WallTime, rfc3339};
 use kelson_proto::v1;
 use kelson_proto::v1::kernel_message::Message as Down;
 use serde_json::json;
@@ -26,6 +27,11 @@ const ANSWER: Duration = Duration::from_secs(10);
 /// After this many chunks the agent is told that they were taken.
 const TAKEN: u32 = WINDOW / 2;
 
+/// An RFC 3339 time in a query.
+#[derive(Debug, Clone, Copy, serde::Deserialize)]
+#[serde(transparent)]
+pub(crate) struct SinceTime(#[serde(with = "rfc3339")] pub(crate) WallTime);
+
 /// What a client asks for.
 #[derive(Debug, Clone)]
 pub(crate) struct LogQuery {
@@ -37,6 +43,8 @@ pub(crate) struct LogQuery {
     pub(crate) tail: Option<u64>,
     /// Whether to go on.
     pub(crate) follow: bool,
+    /// Further limits on the start, and whether lines get timestamps.
+    pub(crate) filter: v1::LogFilter,
 }
 
 /// Why there is no output, or nothing more of it.
@@ -44,6 +52,8 @@ pub(crate) struct LogQuery {
 pub(crate) enum LogError {
     /// There is no such task.
     NoTask(TaskId),
+    /// Its agent would ignore the filter.
+    Unsupported(AgentId),
     /// Its agent says why.
     Failed(Fault, String),
 }
@@ -60,6 +70,16 @@ impl LogError {
                 Code::NoSuchTask,
                 format!("there is no task {task}"),
                 "see `kelson tasks -A`",
+            ),
+            Self::Unsupported(agent) => (
+                Code::AgentUnsupported,
+                crate::relay::too_old(*agent).message,
+                "upgrade the agent, or leave out --lines, --since and --timestamps",
+            ),
+            Self::Failed(Fault::NoTimes, message) => (
+                Code::AgentUnsupported,
+                message.clone(),
+                "leave out --since and --timestamps, or replace the task with `kelson restart`",
             ),
             Self::Failed(Fault::NotKept, message) => (
                 Code::OutputGone,
@@ -143,6 +163,14 @@ pub(crate) async fn open_log(
     let task = state.tasks.get(id).ok_or_else(gone)?;
     let agent = task.agent();
     let is_ended = task.state().is_terminal();
+    let filter = Some(query.filter).filter(|it| *it != v1::LogFilter::default());
+    let is_old = kernel
+        .sessions()
+        .find(agent)
+        .is_some_and(|it| it.streams.get().is_none());
+    if filter.is_some() && is_old {
+        return Err(LogError::Unsupported(agent));
+    }
     let (request, mut pieces) = kernel.sessions().outputs.begin(agent);
     let reading = Reading {
         kernel: kernel.clone(),
@@ -158,6 +186,7 @@ pub(crate) async fn open_log(
         follow: query.follow,
         cancel: false,
         window: WINDOW,
+        filter,
     }));
     if !asked {
         let message = format!("{agent} cannot be reached now; the output is kept there");

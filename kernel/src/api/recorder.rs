@@ -86,7 +86,7 @@ impl Recorder {
     /// rest, and that of statuses, which come by the thousand, is the smallest.
     async fn carry(&self, up: Up) -> Result<(), Ending> {
         match up {
-            Up::Heartbeat(_) | Up::Log(_) => Ok(()),
+            Up::Heartbeat(_) | Up::Log(_) | Up::Stream(_) => Ok(()),
             Up::Attach(_) => Err(Ending::new(
                 SessionEnd::Misspoken,
                 "a session attaches once",

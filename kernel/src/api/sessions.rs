@@ -9,9 +9,9 @@ use std::sync::{Arc, Weak};
 
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use kelson_proto::v1;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_message::Message as Down;
+use kelson_proto::{Streams, v1};
 use kelson_state::access::Who;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -118,7 +118,7 @@ async fn read(
 
 /// Begins a session; gives it, unless it may not begin, and what goes down to its agent.
 pub(super) async fn open(kernel: Kernel, attach: v1::Attach) -> (Weak<Session>, Messages) {
-    let incarnation = attach.incarnation;
+    let (incarnation, serves_streams) = (attach.incarnation, attach.serves_streams);
     let attached = match attach_agent(&kernel, attach).await {
         Ok(attached) => attached,
         Err(ending) => {
@@ -138,6 +138,11 @@ pub(super) async fn open(kernel: Kernel, attach: v1::Attach) -> (Weak<Session>, 
     let (bulk, pages) = mpsc::channel(BULK);
     let session = Session::new(agent, incarnation, id, short, control.clone());
     let session = Arc::new(session);
+    let frames = serves_streams.then(|| {
+        let (streams, frames) = Streams::new();
+        session.streams.get_or_init(|| streams);
+        frames.map(|frame| Ok(say(Down::Stream(frame))))
+    });
     kernel.sessions().begin(&session);
     // What the log said before it began, nobody has told it.
     let state = kernel.state();
@@ -182,7 +187,7 @@ pub(super) async fn open(kernel: Kernel, attach: v1::Attach) -> (Weak<Session>, 
     let messages = first
         .chain(stream::select(
             ReceiverStream::new(controls),
-            ReceiverStream::new(pages),
+            stream::select(ReceiverStream::new(pages), stream::iter(frames).flatten()),
         ))
         .chain(last);
     (Arc::downgrade(&session), messages.boxed())

@@ -11,7 +11,7 @@ use kelson_state::command::{ChangeUpgrade, Command};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{CLUSTER, UNDER_WAY};
+use super::{CLUSTER, UNDER_WAY, tunnel};
 use crate::codec;
 use crate::comparison::{hashes_of, rows_of};
 use crate::kernel::Kernel;
@@ -46,6 +46,15 @@ type Outcomes = Pin<Box<dyn Stream<Item = Result<v1::RelayedOutcome, Status>> + 
 impl v1::relay_server::Relay for RelayService {
     type ProposeStream = Outcomes;
     type RowsStream = ReceiverStream<Result<v1::RowHashes, Status>>;
+    type TunnelStream = tunnel::Replies;
+
+    async fn tunnel(
+        &self,
+        request: Request<Streaming<v1::StreamFrame>>,
+    ) -> Result<Response<tunnel::Replies>, Status> {
+        self.check(&request)?;
+        tunnel::serve(self.kernel.clone(), request).map(Response::new)
+    }
 
     async fn propose(
         &self,
@@ -169,6 +178,8 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::SetLossLimit(_)
         | Command::MoveTasks(_)
         | Command::SkipWorkload(_)
+        | Command::RestartWorkload(_)
+        | Command::RecordTaskAccess(_)
         | Command::SetOverride(_)
         | Command::RecordFate(_)
         | Command::AskFetch(_)

@@ -171,13 +171,13 @@ impl Relays {
     }
 }
 
-fn client(channel: Channel) -> RelayClient<Channel> {
+pub(super) fn client(channel: Channel) -> RelayClient<Channel> {
     RelayClient::new(channel)
         .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
         .max_encoding_message_size(kelson_proto::MAX_MESSAGE)
 }
 
-fn meant_for<T>(cluster: &str, message: T) -> Result<Request<T>, Status> {
+pub(super) fn meant_for<T>(cluster: &str, message: T) -> Result<Request<T>, Status> {
     let mut request = Request::new(message);
     let cluster: MetadataValue<_> = cluster
         .parse()

@@ -133,7 +133,12 @@ fn bytes_of(up: &Up) -> usize {
         Up::Strangers(it) => size_of_val(it.tasks.as_slice()),
         Up::Volumes(it) => size_of_val(it.volumes.as_slice()),
         Up::Words(it) => it.tasks.iter().map(of_task).sum(),
-        Up::Attach(_) | Up::Heartbeat(_) | Up::Log(_) | Up::Drift(_) | Up::Leaving(_) => 0,
+        Up::Attach(_)
+        | Up::Heartbeat(_)
+        | Up::Log(_)
+        | Up::Stream(_)
+        | Up::Drift(_)
+        | Up::Leaving(_) => 0,
     };
     size_of::<Up>() + rows + up.encoded_len()
 }

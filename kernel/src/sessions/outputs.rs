@@ -24,6 +24,8 @@ pub(crate) enum Fault {
     NotNow,
     /// A task has no such stream.
     NoStream,
+    /// The log has no timestamps.
+    NoTimes,
 }
 
 /// What comes of an output.
@@ -55,6 +57,7 @@ impl From<v1::LogChunk> for Piece {
             v1::LogFault::NotKept => Fault::NotKept,
             v1::LogFault::Unreadable => Fault::NotNow,
             v1::LogFault::NoStream => Fault::NoStream,
+            v1::LogFault::NoTimes => Fault::NoTimes,
         };
         Self::Failed(fault, chunk.message)
     }

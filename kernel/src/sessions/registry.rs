@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use kelson_model::agent::AgentState;
 use kelson_model::cluster::Machine;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::session::SessionEnd;
-use kelson_proto::v1;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_message::Message as Down;
+use kelson_proto::{Streams, v1};
 use kelson_state::record::Agent;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -121,6 +121,8 @@ pub(crate) struct Session {
     pub(crate) unsaid: Unsaid,
     /// What it has said and is not recorded.
     pub(crate) inbox: Inbox,
+    /// Its request streams; unset if the agent serves none.
+    pub(crate) streams: OnceLock<Streams>,
     /// The cluster's version when it began, where that does not know all that the agent has.
     short: Option<u32>,
     control: Outbox,
@@ -150,6 +152,7 @@ impl Session {
             id,
             unsaid,
             inbox: Inbox::new(),
+            streams: OnceLock::new(),
             short,
             control,
             ending: watch::Sender::new(None),
@@ -351,6 +354,13 @@ impl Sessions {
             None => {}
             Some(Up::Heartbeat(beat)) => self.hear(session, beat.number),
             Some(Up::Log(chunk)) => self.outputs.take(session.agent, chunk),
+            Some(Up::Stream(frame)) => {
+                // Only the kernel opens streams.
+                let is_open = matches!(frame.frame, Some(v1::stream_frame::Frame::Open(_)));
+                if let Some(streams) = session.streams.get().filter(|_| !is_open) {
+                    streams.receive(frame);
+                }
+            }
             Some(other) => {
                 session.inbox.put(other);
                 tokio::select! {

@@ -527,6 +527,8 @@ impl Command {
                 (Role::Operator, Place::In(namespace))
             }
             Self::SkipWorkload(skip) => (Role::Operator, Place::In(skip.object.namespace.clone())),
+            Self::RestartWorkload(it) => (Role::Operator, Place::In(it.object.namespace.clone())),
+            Self::RecordTaskAccess(it) => (Role::Operator, Place::In(it.object.namespace.clone())),
             Self::StopTask(stop) => (Role::Operator, Place::of_task(state, Some(stop.task))),
             Self::DeleteVolume(delete) => {
                 let volume = state.volumes.get(&delete.volume);

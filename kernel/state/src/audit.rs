@@ -48,6 +48,9 @@ impl Command {
         if let Self::RecordDeed(deed) = self {
             return deed.name();
         }
+        if let Self::RecordTaskAccess(access) = self {
+            return access.tool.name();
+        }
         self.name()
     }
 
@@ -66,6 +69,8 @@ impl Command {
             }
             Self::DeclareSource(declare) => declare.object.key.to_string(),
             Self::RemoveObject(remove) => remove.object.to_string(),
+            Self::RestartWorkload(restart) => restart.object.to_string(),
+            Self::RecordTaskAccess(it) => format!("{} of {}: {:?}", it.task, it.object, it.target),
             Self::StopTask(stop) => stop.task.to_string(),
             Self::SkipWorkload(skip) => format!("{} skips={}", skip.object, skip.skips),
             Self::CallFramework(call) => {

@@ -15,6 +15,7 @@ use kelson_model::template_reader::TemplateReader;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::{KEPT_GENERATIONS, WorkloadRow};
 use serde::Deserialize;
+use serde_json::{Map, Value};
 
 /// One object.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -80,6 +81,43 @@ pub struct Generation {
     pub templates: Vec<Arc<TaskTemplate>>,
     /// Their content ids.
     pub template_ids: Vec<u64>,
+    /// Present once the workload has been restarted.
+    #[serde(skip)]
+    pub restart: Option<Restart>,
+}
+
+impl Generation {
+    /// The specification that schedulers read and that the templates come from.
+    pub fn effective_spec(&self) -> &Spec {
+        self.restart.as_ref().map_or(&self.spec, |it| &it.spec)
+    }
+}
+
+/// Marks the templates of a restarted workload. Every scheduler sees an ordinary change of the
+/// environment, while the specification that is compared with git stays the same.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restart {
+    /// How often the workload has been restarted.
+    pub count: u64,
+    /// The generation's specification, with `count` as `KELSON_RESTART` in every template.
+    pub spec: Spec,
+}
+
+impl Restart {
+    fn new(count: u64, spec: &Spec, reader: TemplateReader<'_>) -> Self {
+        let mut spec = spec.value();
+        for place in reader.places(&spec) {
+            if let Some(Value::Object(run)) = spec.pointer_mut(&format!("{place}/run"))
+                && let Value::Object(env) = run.entry("env").or_insert(Value::Object(Map::new()))
+            {
+                env.insert("KELSON_RESTART".to_owned(), count.to_string().into());
+            }
+        }
+        Self {
+            count,
+            spec: spec.into(),
+        }
+    }
 }
 
 /// A specification that was given up.
@@ -281,8 +319,25 @@ impl Object {
     /// Reads the templates of the newest generation anew; called when the generation or the kind's
     /// description changes.
     pub(crate) fn bind_templates(&mut self, reader: TemplateReader<'_>) {
+        self.bind_restarted(reader, self.restarts());
+    }
+
+    /// Starts a generation with the same specification and different templates.
+    pub(crate) fn restart(&mut self, reader: TemplateReader<'_>, now: ClusterTime) {
+        self.generation += 1;
+        self.generation_since = now;
+        self.bind_restarted(reader, self.restarts() + 1);
+    }
+
+    fn restarts(&self) -> u64 {
+        let restart = self.history.last().and_then(|it| it.restart.as_ref());
+        restart.map_or(0, |it| it.count)
+    }
+
+    fn bind_restarted(&mut self, reader: TemplateReader<'_>, restarts: u64) {
+        let restart = (restarts > 0).then(|| Restart::new(restarts, &self.spec, reader));
         // A template is named by its place: where one cannot be read, none is known.
-        let spec = self.spec.value();
+        let spec = restart.as_ref().map_or(&self.spec, |it| &it.spec).value();
         let templates: Vec<Arc<TaskTemplate>> = reader
             .read(&spec)
             .into_iter()
@@ -301,6 +356,7 @@ impl Object {
             spec: self.spec.clone(),
             templates,
             template_ids,
+            restart,
         }));
         let good = self.good_generation;
         let mut surplus = self.history.len().saturating_sub(KEPT_GENERATIONS);

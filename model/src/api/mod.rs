@@ -4,4 +4,6 @@ pub mod event;
 pub mod preview;
 pub mod report;
 pub mod request;
+pub mod tunnel;
+pub mod usage;
 pub mod view;

@@ -84,6 +84,8 @@ pub enum Request {
     CallFramework(CallFramework),
     /// Keeps a workload's specification from its scheduler, or shows it again.
     SkipWorkload(SkipWorkload),
+    /// Replaces the tasks of a workload without changing its specification.
+    RestartWorkload(RestartWorkload),
     /// Suspends, pins, promotes or approves; or ends that.
     SetOverride(SetOverride),
     /// Says how a revision has turned out.
@@ -124,6 +126,14 @@ pub struct AskFetch {
 pub struct DeclareSource {
     /// A Source, normalised.
     pub object: DesiredObject,
+}
+
+/// Replaces the tasks of a workload, following its update policy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RestartWorkload {
+    /// The workload.
+    pub object: ObjectKey,
 }
 
 /// Removes an orphan, or a source that was declared by hand.

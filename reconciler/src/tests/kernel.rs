@@ -87,7 +87,7 @@ fn name_of(request: &Request) -> &'static str {
         Request::ReportSource(_) => "report",
         Request::RecordDrift(_) => "drift",
         Request::SetField(_) => "set",
-        Request::StopTask(_) => "stop",
+        Request::StopTask(_) | Request::RestartWorkload(_) => "stop",
         Request::Confirm(_) => "confirm",
         Request::SetNamespace(_) => "namespace",
         Request::DrainAgent(_)
@@ -463,6 +463,7 @@ impl State {
             | Request::SetLossLimit(_)
             | Request::MoveTasks(_)
             | Request::DeleteVolume(_)
+            | Request::RestartWorkload(_)
             | Request::SkipWorkload(_)
             | Request::SetOverride(_)
             | Request::DeclareSource(_)

@@ -1,6 +1,7 @@
 //! `kelson logs`: what tasks write.
 
 use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,14 +9,16 @@ use clap::{Args, ValueEnum};
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
-use kelson_client::{Client, TaskOutput, WatchBatch};
+use kelson_client::{Client, LogFilter, TaskOutput, WatchBatch};
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_model::report::TaskRow;
 use kelson_model::task::TaskState;
+use kelson_model::time::WallTime;
 use serde_json::json;
 
+use super::log_selection::{parse_since, previous_tasks};
 use super::tasks::{exit_words, state_word};
 use crate::commands::options::target::{Target, in_order, keys, newest_task, status, task, tasks};
 use crate::connect::Patience;
@@ -35,9 +38,48 @@ pub(crate) struct Logs {
     /// Only this stream
     #[arg(long, value_enum)]
     stream: Option<Stream>,
-    /// Number of bytes to show from the end of each stream
-    #[arg(long, value_name = "BYTES", default_value_t = 64 << 10)]
-    tail: u64,
+    /// Number of bytes to show from the end of each stream [default: 65536, or all with --lines or
+    /// --since]
+    #[arg(long, value_name = "BYTES")]
+    tail: Option<u64>,
+    /// Number of lines to show from the end of each stream
+    #[arg(long, value_name = "N")]
+    lines: Option<u64>,
+    /// Only lines newer than a duration (5m) or an RFC 3339 time
+    #[arg(long, value_name = "DURATION|TIME", value_parser = parse_since)]
+    since: Option<WallTime>,
+    /// Show the last exited task of each slot instead
+    #[arg(short, long, conflicts_with = "follow")]
+    previous: bool,
+    /// Prefix each line with the time it was written
+    #[arg(long)]
+    timestamps: bool,
+}
+
+/// Where the output of a task starts; by default, with all that is retained.
+#[derive(Debug, Clone, Copy, Default)]
+struct Start {
+    tail: Option<u64>,
+    lines: Option<u64>,
+    since: Option<WallTime>,
+}
+
+impl Start {
+    fn of(
+        &Logs {
+            tail, lines, since, ..
+        }: &Logs,
+    ) -> Self {
+        let mut start = Self { tail, lines, since };
+        if !start.selects_lines() {
+            start.tail.get_or_insert(DEFAULT_TAIL);
+        }
+        start
+    }
+
+    fn selects_lines(self) -> bool {
+        self.lines.is_some() || self.since.is_some()
+    }
 }
 
 /// One of a task's two streams.
@@ -62,12 +104,25 @@ impl Stream {
 const ROWS: &str = "task,object";
 /// Between two looks at a task whose agent has nothing of it yet.
 const UNSTARTED: Duration = Duration::from_millis(200);
+/// Bytes of each stream that are shown by default.
+const DEFAULT_TAIL: u64 = 64 << 10;
 /// Longest line that is kept together.
 const LINE_BYTES: usize = 64 << 10;
 
 pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let what = &arguments.what;
+    if matches!(arguments.tail, Some(1..DEFAULT_TAIL)) && std::io::stderr().is_terminal() {
+        say("--tail counts bytes; use --lines to count lines");
+    }
+    if arguments.previous {
+        let rows = previous_tasks(&client, context, what).await?;
+        let reading = Reading::new(&client, arguments, context, rows.len() != 1);
+        for row in rows {
+            reading.read(row, Start::of(arguments)).await?;
+        }
+        return Ok(Exit::Done);
+    }
     if what.starts_with("tsk_") || what.contains('.') {
         let found = newest_task(&client, context, what).await;
         if found.is_err() && what.parse::<TaskId>().is_ok() {
@@ -85,7 +140,7 @@ pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
             unstarted(&row).iter().for_each(|words| say(words));
         }
         let reading = Reading::new(&client, arguments, context, false);
-        reading.read(row, Some(arguments.tail)).await?;
+        reading.read(row, Start::of(arguments)).await?;
         return Ok(Exit::Done);
     }
     let target: Target = what.parse().map_err(Failure::usage)?;
@@ -101,7 +156,7 @@ pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
         follow_object(&client, &reading, &key, rows).await?;
     } else {
         for row in rows {
-            reading.read(row, Some(arguments.tail)).await?;
+            reading.read(row, Start::of(arguments)).await?;
         }
     }
     Ok(Exit::Done)
@@ -122,7 +177,7 @@ async fn follow_object(
     for row in first {
         unstarted(&row).iter().for_each(|words| say(words));
         begun.insert(row.id.clone());
-        reads.push(reading.follow(row, Some(reading.arguments.tail)));
+        reads.push(reading.follow(row, Start::of(reading.arguments)));
     }
     loop {
         tokio::select! {
@@ -138,7 +193,7 @@ async fn follow_object(
                     for row in new_tasks(batch, key, &mut begun) {
                         say(&format!("{} ({}) is new", row.name, row.id));
                         // Nothing of it has been shown.
-                        reads.push(reading.follow(row, None));
+                        reads.push(reading.follow(row, Start::default()));
                     }
                 }
                 Ok(None) => broken = Some(client.ended()),
@@ -210,10 +265,10 @@ impl<'c> Reading<'c> {
     }
 
     /// Prints what a task writes that may not have begun, as soon as its agent has it.
-    async fn follow(&self, mut row: TaskRow, tail: Option<u64>) -> Result<()> {
+    async fn follow(&self, mut row: TaskRow, start: Start) -> Result<()> {
         loop {
             let id = row.id.clone();
-            let Err(error) = self.read(row, tail).await else {
+            let Err(error) = self.read(row, start).await else {
                 return Ok(());
             };
             row = task(self.client, self.context, &id).await?;
@@ -228,7 +283,7 @@ impl<'c> Reading<'c> {
 
     /// Prints what a task writes, the end of what it has written first; says so where there is
     /// nothing.
-    async fn read(&self, row: TaskRow, tail: Option<u64>) -> Result<()> {
+    async fn read(&self, row: TaskRow, start: Start) -> Result<()> {
         let one = self.arguments.stream;
         let streams = one.map_or_else(|| vec![Stream::Stdout, Stream::Stderr], |one| vec![one]);
         let reads = streams.into_iter().map(|stream| {
@@ -238,10 +293,11 @@ impl<'c> Reading<'c> {
                 is_prefixed: self.is_prefixed,
                 format: self.format,
                 rest: Vec::new(),
+                has_timestamps: self.arguments.timestamps,
                 is_silent: true,
             };
             async move {
-                self.print(&mut printer, tail).await?;
+                self.print(&mut printer, start).await?;
                 Ok::<_, anyhow::Error>(printer.is_silent)
             }
         });
@@ -262,18 +318,25 @@ impl<'c> Reading<'c> {
             Err(error) => never_ran(&row, error),
             Ok(silent) => {
                 // Whoever wants nothing of the past is not told that there was nothing.
-                if silent.iter().all(|is_silent| *is_silent) && tail != Some(0) {
-                    say(&unstarted(&row).unwrap_or_else(|| silence(&row, one)));
+                let wants_past = start.tail != Some(0) && start.lines != Some(0);
+                if silent.iter().all(|is_silent| *is_silent) && wants_past {
+                    say(&unstarted(&row).unwrap_or_else(|| match start.since {
+                        Some(time) => {
+                            format!("{} ({}) has no output since {time}", row.name, row.id)
+                        }
+                        None => silence(&row, one),
+                    }));
                 }
                 Ok(())
             }
         }
     }
 
-    async fn print(&self, printer: &mut Printer<'_>, tail: Option<u64>) -> Result<()> {
+    async fn print(&self, printer: &mut Printer<'_>, start: Start) -> Result<()> {
         let (row, stream, follow) = (printer.row, printer.stream.name(), self.arguments.follow);
-        let mut tail = tail;
-        if let Some(limit @ 1..) = tail {
+        let (mut tail, timestamps) = (start.tail, self.arguments.timestamps);
+        let byte_limit = tail.filter(|_| !start.selects_lines());
+        if let Some(limit @ 1..) = byte_limit {
             let end = match self.end_of(row, stream, limit.saturating_add(1)).await {
                 // Following retries, and reports the error if it persists.
                 Err(_) if follow => Vec::new(),
@@ -287,16 +350,22 @@ impl<'c> Reading<'c> {
                 ));
                 tail = u64::try_from(shown.len()).ok();
             }
-            if !follow {
+            if !follow && !timestamps {
                 shown
                     .chunks(LINE_BYTES)
                     .try_for_each(|chunk| printer.take(chunk))?;
                 return printer.finish();
             }
         }
-        let mut output = TaskOutput::new(self.client, &row.id, stream, tail, follow);
+        let filter = LogFilter {
+            lines: start.lines,
+            since: start.since.map(|time| time.to_string()),
+            timestamps,
+        };
+        let mut output =
+            TaskOutput::new(self.client, &row.id, stream, tail, follow).with_filter(filter);
         // With a tail, `end_of` has reported it.
-        let mut is_reported = tail.is_some();
+        let mut is_reported = byte_limit.is_some();
         while let Some(chunk) = output.chunk().await? {
             if !std::mem::replace(&mut is_reported, true) {
                 report_rotation(&output, row, stream);
@@ -412,6 +481,7 @@ struct Printer<'r> {
     is_prefixed: bool,
     format: Format,
     rest: Vec<u8>,
+    has_timestamps: bool,
     /// Whether nothing has come yet.
     is_silent: bool,
 }
@@ -446,7 +516,14 @@ impl Printer<'_> {
     fn shown(&self, line: &str) -> String {
         match self.format {
             Format::Json | Format::Yaml => {
-                let shown = json!({"task": self.row.id, "name": self.row.name, "stream": self.stream.name(), "line": line});
+                let is_time =
+                    |text: &str| self.has_timestamps && text.parse::<jiff::Timestamp>().is_ok();
+                let (time, rest) = line.split_once(' ').filter(|it| is_time(it.0)).unzip();
+                let line = rest.unwrap_or(line);
+                let mut shown = json!({"task": self.row.id, "name": self.row.name, "stream": self.stream.name(), "line": line});
+                if let Some((fields, time)) = shown.as_object_mut().zip(time) {
+                    fields.insert("time".to_owned(), time.into());
+                }
                 format!("{shown}\n")
             }
             Format::Wide => format!(

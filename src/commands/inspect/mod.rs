@@ -3,10 +3,12 @@
 pub(crate) mod describe;
 pub(crate) mod events;
 pub(crate) mod get;
+mod log_selection;
 pub(crate) mod logs;
 pub(crate) mod probe;
 pub(crate) mod rollup;
 pub(crate) mod status;
 pub(crate) mod tasks;
+pub(crate) mod top;
 pub(crate) mod wait;
 pub(crate) mod why;

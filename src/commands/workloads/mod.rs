@@ -2,6 +2,7 @@
 
 pub(crate) mod jobs;
 pub(crate) mod rebalance;
+pub(crate) mod restart;
 pub(crate) mod rollout;
 pub(crate) mod run;
 pub(crate) mod set;

@@ -11,8 +11,8 @@ use super::reader::Reader;
 use super::schema::Form;
 use super::writer::Writer;
 use crate::command::{
-    CreateToken, FollowAuthorities, GrantRole, LetIn, LockOut, RecordDeed, ReplaceAuthority,
-    RevokeRole, RevokeToken, SetProvider, UseToken,
+    CreateToken, FollowAuthorities, GrantRole, LetIn, LockOut, RecordDeed, RecordTaskAccess,
+    ReplaceAuthority, RevokeRole, RevokeToken, SetProvider, TaskTool, UseToken,
 };
 use crate::entry::Asked;
 use crate::record::{
@@ -61,6 +61,13 @@ form!(RevokeRole { who, namespace });
 form!(GrantKey { who, namespace });
 form!(Grant { role, by, made });
 form!(LockOut { who });
+form!(RecordTaskAccess {
+    task,
+    object,
+    tool,
+    target
+});
+numbers!(TaskTool, "task tool" { 0 = Exec, 1 = PortForward });
 form!(SecretName { namespace, name });
 form!(LetIn { who });
 form!(Lockout { by, made, until });

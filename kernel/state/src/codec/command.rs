@@ -105,6 +105,7 @@ commands! {
     65 ReplaceAuthority "replaceAuthority" FIRST;
     66 FollowAuthorities "followAuthorities" FIRST;
     67 RecordDeed "recordDeed" SECOND;
+    68 RecordTaskAccess "recordTaskAccess" &[3];
     70 DeleteVolume "deleteVolume" SECOND;
     71 RecordVolumes "recordVolumes" SECOND;
     80 CallFramework "callFramework" SECOND;
@@ -116,6 +117,7 @@ commands! {
     90 Preempt "preempt" SECOND;
     91 MoveTasks "moveTasks" SECOND;
     92 EnforceLimit "enforceLimit" SECOND;
+    93 RestartWorkload "restartWorkload" &[3];
     100 SetOverride "setOverride" SECOND;
     101 RecordFate "recordFate" SECOND;
     102 DeclareSource "declareSource" SECOND;

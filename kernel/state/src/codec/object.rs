@@ -9,12 +9,13 @@ use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, MovedFrom};
 use kelson_model::object::{
     DesiredObject, DriftPolicy, Health, Lifecycle, Origin, PrunePolicy, RolloutState, Sync,
 };
+use kelson_model::request::RestartWorkload;
 
 use super::error::FormError;
 use super::reader::Reader;
 use super::schema::{Form, NewestFirst, Way};
 use super::writer::Writer;
-use crate::object::{Generation, Object, Quarantine, Status};
+use crate::object::{Generation, Object, Quarantine, Restart, Status};
 
 form!(Origin { file as Name, line, column });
 form!(Lifecycle { prune, drift, wave since 2, depends_on since 2, hook since 2, ignore since 2, moved_from since 2 });
@@ -70,8 +71,11 @@ form!(Generation {
     number,
     spec,
     templates,
-    template_ids
+    template_ids,
+    restart since 3
 });
+form!(Restart { count, spec });
+form!(RestartWorkload { object });
 
 /// The newest generation, which is mostly the specification in force, stands beside that one.
 impl Way<Vector<Arc<Generation>>> for NewestFirst {

@@ -80,7 +80,7 @@ tables! {
     /// What there is once: the cluster's name, counters, the floors of the journal.
     1 Head "the state" &[0, 2, 3];
     /// Objects.
-    2 Objects "objects" &[0, 2];
+    2 Objects "objects" &[0, 2, 3];
     /// The object of each workload.
     3 Workloads "workloads" FIRST;
     /// Tasks.

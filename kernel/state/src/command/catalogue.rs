@@ -28,7 +28,8 @@ use crate::command::sources::{
 };
 use crate::command::storage::{delete_volume, forget_blobs, record_blobs, record_volumes};
 use crate::command::tasks::{
-    enforce_limit, move_tasks, preempt, record_statuses, record_task_messages, stop_task,
+    enforce_limit, move_tasks, preempt, record_statuses, record_task_messages, restart_workload,
+    stop_task,
 };
 use crate::context::Context;
 use crate::reply::Reply;
@@ -178,6 +179,12 @@ pub enum Command {
     /// Keeps a workload's specification from its scheduler.
     #[serde(skip)]
     SkipWorkload(request::SkipWorkload),
+    /// Replaces the tasks of a workload.
+    #[serde(skip)]
+    RestartWorkload(request::RestartWorkload),
+    /// Audits an exec or a port-forward.
+    #[serde(skip)]
+    RecordTaskAccess(RecordTaskAccess),
     /// Keeps a program, or hears what a machine has made of one.
     #[serde(skip)]
     ChangeUpgrade(Box<ChangeUpgrade>),
@@ -226,6 +233,7 @@ impl From<Request> for Command {
             Request::MoveTasks(moving) => Self::MoveTasks(moving),
             Request::DeleteVolume(delete) => Self::DeleteVolume(delete),
             Request::CallFramework(call) => Self::CallFramework(call.into()),
+            Request::RestartWorkload(restart) => Self::RestartWorkload(restart),
             Request::SkipWorkload(skip) => Self::SkipWorkload(skip),
             Request::SetOverride(set) => Self::SetOverride(set),
             Request::AskFetch(ask) => Self::AskFetch(ask),
@@ -281,7 +289,7 @@ impl Command {
             Self::LockOut(command) => lock_out::apply(state, context, command),
             Self::LetIn(command) => unlock::apply(state, context, command),
             Self::SetProvider(command) => set_provider::apply(state, context, command),
-            Self::RecordDeed(_) => Ok(context.done(None)),
+            Self::RecordDeed(_) | Self::RecordTaskAccess(_) => Ok(context.done(None)),
             Self::ReplaceAuthority(command) => replace_authority::apply(state, context, command),
             Self::FollowAuthorities(command) => follow_authorities::apply(state, context, command),
             Self::DeleteVolume(command) => delete_volume::apply(state, context, command),
@@ -294,6 +302,7 @@ impl Command {
             Self::UpgradeFramework(command) => upgrade_framework::apply(state, context, command),
             Self::EndProbation(command) => end_probation::apply(state, context, command),
             Self::IsolateWorkload(command) => isolate_workload::apply(state, context, command),
+            Self::RestartWorkload(command) => restart_workload::apply(state, context, command),
             Self::SkipWorkload(command) => skip_workload::apply(state, context, command),
             Self::ChangeUpgrade(command) => change_upgrade::apply(state, context, command),
             Self::AdvanceUpgrade(command) => Ok(advance_upgrade::apply(state, context, command)),

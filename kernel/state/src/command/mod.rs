@@ -15,6 +15,7 @@ pub use self::access::follow_authorities::FollowAuthorities;
 pub use self::access::grant_role::GrantRole;
 pub use self::access::lock_out::LockOut;
 pub use self::access::record_audit::RecordDeed;
+pub use self::access::record_task_access::{RecordTaskAccess, TaskTool};
 pub use self::access::replace_authority::ReplaceAuthority;
 pub use self::access::revoke_role::RevokeRole;
 pub use self::access::revoke_token::RevokeToken;

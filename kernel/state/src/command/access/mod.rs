@@ -5,6 +5,7 @@ pub(super) mod follow_authorities;
 pub(super) mod grant_role;
 pub(super) mod lock_out;
 pub(super) mod record_audit;
+pub(super) mod record_task_access;
 pub(super) mod replace_authority;
 pub(super) mod revoke_role;
 pub(super) mod revoke_token;

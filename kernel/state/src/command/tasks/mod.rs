@@ -5,4 +5,5 @@ pub(super) mod move_tasks;
 pub(super) mod preempt;
 pub(super) mod record_statuses;
 pub(super) mod record_task_messages;
+pub(super) mod restart_workload;
 pub(super) mod stop_task;

@@ -473,6 +473,8 @@ pub(crate) fn commands() -> Vec<Command> {
         }),
         skip(),
         isolate(WorkloadId(1), 2, digest()),
+        crate::tasks::restart("web"),
+        crate::tasks::exec(),
     ]
     .into_iter()
     .chain(super::sources::commands())

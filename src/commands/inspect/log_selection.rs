@@ -1,0 +1,61 @@
+//! Resolves `--since` and `--previous` of `kelson logs`.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use jiff::Timestamp;
+use kelson_client::Client;
+use kelson_model::code::Code;
+use kelson_model::id::TaskId;
+use kelson_model::quantity::Millis;
+use kelson_model::report::TaskRow;
+use kelson_model::time::WallTime;
+
+use crate::commands::options::target::{Target, in_order, newest_task, tasks};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::now;
+
+/// Parses a time, or a duration before now.
+pub(super) fn parse_since(text: &str) -> Result<WallTime, &'static str> {
+    let (time, before) = match (text.parse::<Timestamp>(), text.parse::<Millis>()) {
+        (Ok(time), _) => (time, Millis(0)),
+        (_, Ok(duration)) => (now(), duration),
+        _ => return Err("expected a duration (5m) or an RFC 3339 time (2026-01-02T15:04:05Z)"),
+    };
+    let unix_ms = u64::try_from(time.as_millisecond()).unwrap_or(0);
+    Ok(WallTime(unix_ms.saturating_sub(before.0)))
+}
+
+/// The last exited task of a slot, or of each slot of an object. For a task ID, its predecessor.
+pub(super) async fn previous_tasks(
+    client: &Client,
+    context: &Context,
+    what: &str,
+) -> Result<Vec<TaskRow>> {
+    let (key, slot) = if what.starts_with("tsk_") || what.contains('.') {
+        let (row, _) = newest_task(client, context, what).await?;
+        (row.workload, Some(row.name))
+    } else {
+        let target: Target = what.parse().map_err(Failure::usage)?;
+        (target.find(client, context).await?, None)
+    };
+    let successor = what.parse::<TaskId>().ok();
+    let mut rows = in_order(tasks(client, Some(&key.namespace)).await?.items);
+    rows.retain(|row| {
+        row.workload == key
+            && row.state.is_terminal()
+            && slot.as_ref().is_none_or(|slot| *slot == row.name)
+            && (successor.is_none() || row.id.parse::<TaskId>().ok() < successor)
+    });
+    let last: BTreeMap<String, TaskRow> = rows
+        .into_iter()
+        .map(|row| (row.name.clone(), row))
+        .collect();
+    if last.is_empty() {
+        let failure = Failure::new(Exit::Refused, format!("{what} has no previous task"));
+        let hint = "`kelson tasks` lists the exited tasks that are retained";
+        return Err(failure.with_code(Code::NoSuchTask).with_hint(hint).into());
+    }
+    Ok(last.into_values().collect())
+}

@@ -1,0 +1,114 @@
+//! `kelson top`: the usage of running tasks beside their requests.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+use kelson_model::quantity::Bytes;
+use kelson_model::usage::UsageRow;
+use kelson_model::view::List;
+
+use crate::commands::options::target::{Target, query_of, scope};
+use crate::context::Context;
+use crate::exit::Exit;
+use crate::output::{Cell, Palette, Table, plain, print, say};
+
+/// The most errors that are printed below the table.
+const MAX_ERRORS: usize = 5;
+
+/// The arguments of `top`.
+#[derive(Debug, Args)]
+pub(crate) struct Top {
+    /// Only the tasks of this object
+    #[arg(value_name = "[KIND/]NAME")]
+    object: Option<Target>,
+    /// Column to sort by, highest first
+    #[arg(long, value_enum, default_value = "cpu")]
+    sort: Column,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Column {
+    Cpu,
+    Memory,
+}
+
+pub(crate) async fn run(arguments: &Top, context: &Context) -> Result<Exit> {
+    let (client, limit) = (context.client().await?, context.limit()?);
+    let mut list: List<UsageRow> = match &arguments.object {
+        Some(target) => {
+            let key = target.find(&client, context).await?;
+            client.get_as("/v1/usage", &query_of(&key)).await?
+        }
+        None => client.get_as("/v1/usage", &scope(limit.as_ref())).await?,
+    };
+    list.items.sort_by_key(|row| {
+        Reverse(row.usage.map(|usage| match arguments.sort {
+            Column::Cpu => usage.milli_cpus,
+            Column::Memory => usage.memory_bytes,
+        }))
+    });
+    print(context.format(), &list, |_| {
+        table(&list.items, context.palette())
+    })?;
+    if list.items.is_empty() {
+        match limit.filter(|_| arguments.object.is_none()) {
+            Some(namespace) => say(&format!(
+                "no running tasks in namespace {namespace}; -A shows all namespaces"
+            )),
+            None => say("no running tasks"),
+        }
+    }
+    let errors: BTreeSet<&String> = list
+        .items
+        .iter()
+        .filter_map(|row| row.error.as_ref())
+        .collect();
+    for error in errors.iter().take(MAX_ERRORS) {
+        say(&format!("not measured: {}", plain(error)));
+    }
+    if errors.len() > MAX_ERRORS {
+        say(&format!("-o json lists all {} errors", errors.len()));
+    }
+    Ok(Exit::Done)
+}
+
+fn table(rows: &[UsageRow], palette: Palette) -> String {
+    let mut table = Table::new([
+        "ID",
+        "NAME",
+        "NAMESPACE",
+        "AGENT",
+        "CPU",
+        "CPU-REQUEST",
+        "CPU%",
+        "MEMORY",
+        "MEMORY-REQUEST",
+        "MEMORY%",
+        "PROCESSES",
+    ]);
+    let percent = |used: Option<u64>, requested| {
+        Some(format!(
+            "{}%",
+            used?.saturating_mul(100).checked_div(requested)?
+        ))
+    };
+    for row in rows {
+        let (cpu, memory) = row.usage.map(|it| (it.milli_cpus, it.memory_bytes)).unzip();
+        table.push([
+            Cell::plain(&row.id),
+            Cell::plain(&row.name),
+            Cell::plain(row.workload.namespace.as_str()),
+            Cell::plain(&row.agent),
+            Cell::maybe(cpu.map(|it| format!("{it}m"))),
+            Cell::plain(format!("{}m", row.requested_milli_cpus)),
+            Cell::maybe(percent(cpu, row.requested_milli_cpus)),
+            Cell::maybe(memory.map(|it| Bytes(it).for_people())),
+            Cell::plain(Bytes(row.requested_memory_bytes).for_people()),
+            Cell::maybe(percent(memory, row.requested_memory_bytes)),
+            Cell::maybe(row.usage.map(|it| it.processes.to_string())),
+        ]);
+    }
+    table.render(palette)
+}
