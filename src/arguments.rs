@@ -80,6 +80,7 @@ pub(crate) struct Common {
 
 /// What to do.
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "there is one value per process")]
 pub(crate) enum Verb {
     /// Create a repository with an example Service
     Init(commands::manifests::init::Init),

@@ -34,6 +34,7 @@ fn the_oci_driver_conforms() {
 fn the_rootless_oci_driver_conforms() {
     if containers::enter() {
         crate::containers::provide_tun();
+        containers::share_checkout().unwrap();
         oci_conforms(Some(NOBODY), 5);
     }
 }

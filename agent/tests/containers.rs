@@ -81,6 +81,7 @@ fn slow_containers_have_several_users_without_root_given_subordinate_ids() {
         return;
     }
     provide_tun();
+    containers::share_checkout().unwrap();
     sh("echo nobody:200000:65536 > /dev/net/ids
         mount --bind /dev/net/ids /etc/subuid; mount --bind /dev/net/ids /etc/subgid");
     let registry = Registry::start().unwrap();

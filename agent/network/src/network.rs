@@ -155,7 +155,10 @@ impl Network {
         if is_intact {
             return Ok(());
         }
-        tracing::warn!(table = self.table.name, "restoring a missing nftables table");
+        tracing::warn!(
+            table = self.table.name,
+            "restoring a missing nftables table"
+        );
         *applied = None;
         drop(applied);
         self.sync()

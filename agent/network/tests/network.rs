@@ -98,7 +98,10 @@ fn another_host_keeps_its_source_address_and_sees_the_agents() {
     assert_eq!(near.accept().unwrap().1.ip(), IpAddr::from(remote.address));
     assert!(inside(&container, || is_open(remote.address, 80)));
     assert_eq!(far.accept().unwrap().1.ip(), IpAddr::from(HOST));
-    assert!(inside(&container, || is_open(Subnet::default().gateway(), 8080)));
+    assert!(inside(&container, || is_open(
+        Subnet::default().gateway(),
+        8080
+    )));
     let direct = SocketAddr::from((container.address, 80));
     assert!(
         inside(&remote, || TcpStream::connect_timeout(

@@ -12,8 +12,12 @@ fn items(list: &Value) -> impl Iterator<Item = (usize, &Value)> {
     list.as_array().into_iter().flatten().enumerate()
 }
 
+fn run_field<'a>(template: &'a Value, name: &str) -> &'a Value {
+    template["run"].get(name).unwrap_or(&Value::Null)
+}
+
 fn has_image(template: &Value) -> bool {
-    template["run"]["image"].is_string()
+    run_field(template, "image").is_string()
 }
 
 /// Whether an instance is a container with at least one container sidecar.
@@ -23,7 +27,7 @@ pub(crate) fn is_group(spec: &Value) -> bool {
 
 /// Checks what the containers of a group share.
 pub(crate) fn check(spec: &Value, problems: &mut Vec<Problem>) {
-    let is_on_host = |template: &Value| template["run"]["network"] == "host";
+    let is_on_host = |template: &Value| run_field(template, "network") == "host";
     let mut bound: BTreeSet<_> = items(&spec["ports"])
         .filter_map(|(_, it)| listener(it))
         .collect();
@@ -77,7 +81,7 @@ fn volume_mounts(template: &Value, message: &str) -> Vec<Problem> {
     let mut found = Vec::new();
     let mut add = |at: Field, program: &Value| {
         for (index, _) in
-            items(&program["run"]["mounts"]).filter(|(_, it)| it["volume"].is_string())
+            items(run_field(program, "mounts")).filter(|(_, it)| it["volume"].is_string())
         {
             found.push(Problem::new(field!(run.mounts[index].volume), message).within(&at));
         }

@@ -188,7 +188,9 @@ pub(crate) fn how_it_ended(task: &Task, view: &View<'_>) -> String {
         (TaskState::Killed, _) => "was ended".to_owned(),
         (TaskState::Finished, _) => "finished instead of going on".to_owned(),
         (_, Some(code)) => format!("exited with status {code}"),
-        (_, None) => "failed".to_owned(),
+        (_, None) => (view.end_of)(task.id)
+            .filter(|end| end.starts_with("could not be"))
+            .unwrap_or_else(|| "failed".to_owned()),
     }
 }
 

@@ -111,6 +111,17 @@ const SERVERS: &[Server] = &[
 
 /// Unpacks what is not there yet. What cannot be had is said; in CI it is an error.
 pub(crate) fn ensure_all(root: &Path) -> Result<()> {
+    ensure_those(root, |_| true)
+}
+
+/// The same, for the tools that build, serve and run images.
+pub(crate) fn ensure_container_tools(root: &Path) -> Result<()> {
+    ensure_those(root, |name| {
+        kelson_testkit::containers::PACKAGES.contains(&name)
+    })
+}
+
+fn ensure_those(root: &Path, is_wanted: fn(&str) -> bool) -> Result<()> {
     let folder = root.join("target/test-packages");
     std::fs::create_dir_all(&folder)
         .with_context(|| format!("cannot make {}", folder.display()))?;
@@ -119,7 +130,7 @@ pub(crate) fn ensure_all(root: &Path) -> Result<()> {
     let mut ensure = |name: &'static str, held: &[String], fill: &dyn Fn(&Path) -> Result<()>| {
         let (own, reason_file) = (folder.join(name), folder.join(format!("{name}.reason")));
         let (mark, held) = (own.join("unpacked"), held.join("\n"));
-        if std::fs::read_to_string(&mark).is_ok_and(|there| there == held) {
+        if !is_wanted(name) || std::fs::read_to_string(&mark).is_ok_and(|there| there == held) {
             return Ok(());
         }
         if own.exists() {

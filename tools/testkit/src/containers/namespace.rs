@@ -1,5 +1,8 @@
 //! Runs a test in its own network and mount namespaces.
 
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
 use anyhow::{Context, Result, ensure};
 
 use super::tools::{PACKAGES, output, path, tool};
@@ -67,4 +70,29 @@ fn try_enter() -> Result<bool> {
         }
     }
     Ok(false)
+}
+
+/// Lets other users reach `target` below a private directory, such as `/root`, by covering
+/// that directory in the test's own mount namespace.
+///
+/// # Errors
+/// When called outside [`enter`], or when mounting fails.
+pub fn share_checkout() -> Result<()> {
+    ensure!(std::env::var_os(INSIDE).is_some(), "call `enter` first");
+    let checkout = crate::programs::workspace()?.canonicalize()?;
+    let is_private = |it: &&Path| it.metadata().is_ok_and(|it| it.mode() & 0o001 == 0);
+    let Some(private) = checkout.ancestors().filter(is_private).last() else {
+        return Ok(());
+    };
+    // The working directory keeps the covered checkout reachable.
+    let script = r#"umask 022; mount -t tmpfs none "$0"; mkdir -p "$1/target" "${TMPDIR:-/tmp}"
+        mount --no-canonicalize --bind target "$1/target""#;
+    let mut shell = command("sh");
+    output(
+        shell
+            .current_dir(&checkout)
+            .args(["-ec", script])
+            .args([private, &checkout]),
+    )
+    .map(drop)
 }

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::programs;
 
-pub(super) const PACKAGES: [&str; 7] = [
+/// The names of their folders.
+pub const PACKAGES: [&str; 7] = [
     "busybox",
     "docker-registry",
     "nft",
