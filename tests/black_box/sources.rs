@@ -188,8 +188,8 @@ fn an_object_goes_from_one_source_to_another_without_a_restart_and_a_duplicate_f
     two.until("it is wanted", |it| {
         it["kept"][0]["reason"] == "OtherSource"
     });
-    two.cluster.commit("web", &service("web").text("two"));
-    two.ok("wait web");
+    let revision = two.cluster.commit("web", &service("web").text("two"));
+    two.ok(&format!("wait web --source dev --revision {revision}"));
     let pids = two.cluster.pids("Service/web");
     two.ok("suspend --source shop --reason night");
     two.held("Suspended");
