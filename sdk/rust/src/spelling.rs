@@ -83,7 +83,12 @@ fn steps(path: &str) -> Vec<String> {
 /// A schema, and the others that speak of the same value.
 fn sides(schema: &Value) -> Vec<&Value> {
     let choices = ["oneOf", "anyOf", "allOf"].map(|keyword| list(&schema[keyword]));
-    let template = (schema["$ref"] == crate::schema::TEMPLATE).then(|| &*TEMPLATE);
+    let template = match schema["$ref"].as_str() {
+        Some(crate::schema::TEMPLATE) => Some(&*TEMPLATE),
+        // Init steps refer to the template's own `run`.
+        Some("#/properties/run") => TEMPLATE.pointer("/properties/run"),
+        _ => None,
+    };
     let others = choices.into_iter().flatten().chain(template);
     others.flat_map(sides).chain([schema]).collect()
 }
