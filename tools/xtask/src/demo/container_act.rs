@@ -9,7 +9,8 @@ use super::stage::Stage;
 const FILE: &str = "kelson/boxed.yaml";
 const TEXT: &str = "hello from a container";
 
-/// Builds an image, pushes it to a registry on loopback, and deploys it.
+/// Builds an image, pushes it to a registry on loopback, and deploys it. The Service stays, and
+/// restarts from the image cache.
 pub(crate) fn container(stage: &mut Stage) -> Result<()> {
     let (_registry, image) = match prepare(stage) {
         Ok(prepared) => prepared,
@@ -42,10 +43,7 @@ spec:
         .ok(&["exec", "boxed", "--", "cat", "/proc/1/comm"])?;
     ensure!(first.trim() == "server", "PID 1 is {first}");
     stage.saw("the server is PID 1 of its own namespace");
-    stage.repo.remove(FILE)?;
-    stage
-        .settle(&stage.commit("remove the container")?)
-        .map(drop)
+    Ok(())
 }
 
 /// Returns the registry and the image's reference, or what this machine lacks.
