@@ -60,6 +60,8 @@ pub struct Cluster {
     pub now: ClusterTime,
     /// When the next round is due though nothing changes, as the last one has said.
     pub wake_at: Option<ClusterTime>,
+    /// Whether an exhausted budget isolates its largest consumer, as it does in a real cluster.
+    pub isolates_overuse: bool,
     host: Arc<dyn SchedulerHost>,
     /// What a new leader remembers.
     blank: fn() -> RoundMemory,
@@ -123,6 +125,7 @@ impl Cluster {
             state: State::default(),
             now: ClusterTime(1000),
             wake_at: None,
+            isolates_overuse: true,
             host,
             blank: RoundMemory::default,
             memory: RoundMemory::default(),
@@ -327,7 +330,8 @@ impl Cluster {
         let count = round.turns.len();
         for turn in round.turns {
             let result = self.host.turn(&turn.request);
-            let symptom = Symptom::of(&turn, &result, &self.memory);
+            let symptom = Symptom::of(&turn, &result, &self.memory)
+                .filter(|it| self.isolates_overuse || !matches!(it, Symptom::Budget(_)));
             if let Some(command) = symptom.and_then(|it| diagnose(self.host.as_ref(), &turn, it)) {
                 self.apply(Command::IsolateWorkload(command));
                 self.host.drop_instance(&turn.request.seat);

@@ -4,7 +4,7 @@
 
 use kelson_model::id::TaskId;
 use kelson_model::object::{Health, Namespace, ObjectKey};
-use kelson_model::quantity::Millis;
+use kelson_model::quantity::{Bytes, Millis};
 use kelson_scheduler_api::TurnOutcome;
 use kelson_scheduling::round::{RoundMemory, plan_round};
 use kelson_sim::{Cluster, framework_key, object};
@@ -12,6 +12,7 @@ use kelson_sim_components::{Components, guest};
 use kelson_state::Reply;
 use kelson_state::command::{Command, IsolateWorkload, RecordWords, SetClusterVersion, TaskWords};
 use kelson_state::record::Seat;
+use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
 fn key(name: &str) -> ObjectKey {
@@ -20,6 +21,7 @@ fn key(name: &str) -> ObjectKey {
 
 struct World {
     cluster: Cluster,
+    state_limit: Option<Bytes>,
     _components: Components,
 }
 
@@ -29,12 +31,15 @@ impl World {
         let mut cluster = Cluster::new(components.host.clone());
         let version = IsolateWorkload::SINCE;
         cluster.apply(Command::SetClusterVersion(SetClusterVersion { version }));
-        cluster
-            .install("careless", &guest("kelson-test-careless").unwrap())
-            .unwrap();
+        let mut component = guest("kelson-test-careless").unwrap();
+        let switch = b"number of kinds: ";
+        let at = component.windows(switch.len()).position(|it| it == switch);
+        component[at.unwrap() + switch.len()] = b'2';
+        cluster.install("careless", &component).unwrap();
         cluster.attach("a", 256).unwrap();
         let mut world = Self {
             cluster,
+            state_limit: None,
             _components: components,
         };
         world.configure(fails);
@@ -45,11 +50,13 @@ impl World {
 
     fn configure(&mut self, fails: &str) {
         let known = self.cluster.state.frameworks[&framework_key("careless")].clone();
+        let mut limits = known.limits.clone();
+        limits.state = self.state_limit.unwrap_or(limits.state);
         self.cluster.put_in_force(
             "careless",
             known.component.clone().unwrap(),
             known.description.as_deref().unwrap().clone(),
-            known.limits.clone(),
+            limits,
             &json!({"fails": fails}),
         );
     }
@@ -78,11 +85,16 @@ impl World {
 
     /// Has the oldest task of a workload send a message.
     fn send(&mut self, name: &str, body: &str) -> TaskId {
+        self.send_from(name, 0, body)
+    }
+
+    fn send_from(&mut self, name: &str, nth: usize, body: &str) -> TaskId {
         let state = &self.cluster.state;
         let task = state
             .tasks
             .iter()
-            .find(|it| it.object().name == name)
+            .filter(|it| it.object().name == name)
+            .nth(nth)
             .unwrap();
         let (task, agent) = (task.id(), task.agent());
         let tasks = vec![TaskWords {
@@ -98,6 +110,18 @@ impl World {
             tasks,
         }));
         task
+    }
+
+    fn limit_state(&mut self, bytes: u64) {
+        self.state_limit = Some(Bytes(bytes));
+        self.configure("nothing");
+    }
+
+    fn repeat(&mut self, times: usize, name: &str, body: &str) {
+        for _ in 0..times {
+            self.send(name, body);
+            self.run(1);
+        }
     }
 
     fn seat(&self) -> &Seat {
@@ -209,4 +233,106 @@ fn a_turn_in_flight_cannot_consume_the_messages_of_a_released_workload() {
     let commit = round.turns[0].commit(TurnOutcome::default(), &memory);
     assert!(matches!(world.cluster.apply(commit), Reply::Void { .. }));
     assert_eq!(world.seat().messages.len(), 2);
+}
+
+#[test]
+fn the_largest_consumer_of_state_is_isolated_whoever_reaches_the_limit() {
+    for (body, times) in [("hoard", 4), ("hoard", 6), ("withhold", 4), ("withhold", 6)] {
+        let mut world = World::new("nothing", &["a", "big", "z"]);
+        world.limit_state(45_000);
+        world.repeat(times, "big", body);
+        world.repeat(2, "a", body);
+        assert_eq!(world.degraded(), ["big"], "{body} {times}");
+        assert!(world.message("big").contains("limits.state ("));
+        world.cluster.restart();
+        world.run(100);
+        assert_eq!(world.degraded(), ["big"], "{body} {times}");
+        assert_eq!(world.heard("a"), json!([1, 2]));
+        world.limit_state(200_000);
+        world.run(5);
+        assert_eq!(world.degraded(), [""; 0]);
+        assert_eq!(world.heard("big"), json!(Vec::from_iter(1..=times)));
+    }
+}
+
+#[test]
+fn removing_the_largest_consumer_frees_its_state_and_loses_no_write() {
+    let mut world = World::new("nothing", &["a", "big"]);
+    world.limit_state(45_000);
+    world.repeat(5, "big", "hoard");
+    world.cluster.accept(Vec::new(), vec![key("big")]).unwrap();
+    world.repeat(3, "a", "hoard");
+    assert_eq!(world.heard("a"), json!([1, 2, 3]));
+    assert_eq!(world.degraded(), [""; 0]);
+    assert!(world.seat().pairs_size < 31_000);
+}
+
+#[test]
+fn exempt_state_is_bounded() {
+    let names = ["a", "b", "c", "d", "e"];
+    let mut world = World::new("nothing", &names);
+    world.limit_state(45_000);
+    for name in names {
+        world.repeat(5, name, "hoard");
+    }
+    assert!((120_000..=135_000).contains(&world.seat().pairs_size));
+}
+
+#[test]
+fn a_workload_that_reads_no_messages_does_not_block_those_of_others() {
+    let mut world = World::new("nothing", &["a", "big"]);
+    let mut flooded = Vec::new();
+    for nth in 0..9 {
+        flooded.push(world.send_from("big", nth, "flood"));
+        world.run(1);
+    }
+    assert_eq!(world.seat().waiting_size, 1 << 20);
+    assert_eq!(world.degraded(), [""; 0]);
+    let task = world.send("a", "flood");
+    world.run(30);
+    assert_eq!(world.seat().talks[&task].waiting.len(), 32);
+    assert_eq!(world.degraded(), ["big"]);
+    assert!(world.message("big").contains("messages to tasks"));
+    for task in flooded {
+        world.cluster.exit(task, 1);
+    }
+    world.run(100);
+    assert!(world.seat().isolated.is_empty());
+}
+
+#[test]
+fn a_failing_removal_is_isolated_and_resumes_when_fixed_or_reverted() {
+    for is_reverted in [false, true] {
+        let mut world = World::new("nothing", &["a"]);
+        let spec = json!({"run": {"command": "work"}});
+        let db = object("Ordered", "default", "db", spec).unwrap();
+        world.cluster.accept(vec![db.clone()], Vec::new()).unwrap();
+        world.run(5);
+        world
+            .cluster
+            .accept(Vec::new(), vec![db.key.clone()])
+            .unwrap();
+        world.repeat(1, "a", "1");
+        assert_eq!(world.heard("a"), json!([1]));
+        world.cluster.restart();
+        world.run(60);
+        let state = &world.cluster.state;
+        let status = object_status(state, &state.objects[&db.key]);
+        assert_eq!((status.health, status.tasks.running), (Health::Degraded, 2));
+        assert!(status.message.unwrap().contains("trapped"));
+        let has_state = |it: &World| it.seat().pairs.keys().any(|key| key.ends_with("/seen"));
+        assert!(has_state(&world));
+        if is_reverted {
+            world.cluster.accept(vec![db.clone()], Vec::new()).unwrap();
+        } else {
+            world.configure("fixed");
+        }
+        world.run(10);
+        assert!(world.seat().isolated.is_empty());
+        assert_eq!(
+            world.cluster.state.objects.contains_key(&db.key),
+            is_reverted
+        );
+        assert_eq!(has_state(&world), is_reverted);
+    }
 }

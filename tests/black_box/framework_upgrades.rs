@@ -170,6 +170,10 @@ fn a_trap_is_recorded_and_replayed_and_its_workload_is_skipped() {
         it == "WorkloadsIsolated"
     });
     assert!(why.contains("poison"), "{why}");
+    until(&cluster, FRAMEWORK, "/health", |it| it == "Degraded");
+    prints(&cluster, &["why", FRAMEWORK], "poison");
+    let wait = ["wait", FRAMEWORK, "--for", "healthy"];
+    cluster.dev.ok(&wait).unwrap();
     // Another scheduler, and no kernel.
     cluster
         .repo

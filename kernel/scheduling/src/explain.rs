@@ -12,6 +12,7 @@ mod sources;
 mod starts;
 mod volumes;
 
+use kelson_model::code::Code;
 use kelson_model::declared::is_for_reconciler;
 use kelson_model::framework::FaultCause;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
@@ -20,7 +21,7 @@ use kelson_model::object::{Health, Namespace, ObjectKey, Sync};
 use kelson_model::overrides::Order;
 use kelson_model::pool::AGENT_POOL;
 use kelson_model::reason::KeptReason;
-use kelson_model::source::{Fault, SourceRecord};
+use kelson_model::source::{Fault, Kept, SourceRecord};
 use kelson_model::task::StopReason;
 use kelson_model::text::number;
 use kelson_model::time::ClusterTime;
@@ -100,6 +101,11 @@ pub fn explain_glanced(
                 .origin
                 .as_ref()
                 .is_some_and(|origin| origin.file == fault.file)
+                && (fault.code != Code::DownloadFailed
+                    || record
+                        .kept
+                        .iter()
+                        .any(|it| it.object == *key && is_cause(fault, it)))
         }) {
             lines.push(explain_fault(fault));
         }
@@ -185,6 +191,11 @@ pub fn explain_glanced(
         None => {
             let fault = framework_fault(state, key, |_, _| true);
             lines.extend(fault.map(|(cause, reason)| line(cause.reason(), reason)));
+            let status = object_status(state, object);
+            if status.gating_health() != status.health {
+                let said = status.reason.zip(status.message);
+                lines.extend(said.map(|(reason, message)| line(&reason, message)));
+            }
         }
         Some(seat) => {
             if state.is_skipped(&seat, object) {
@@ -234,7 +245,7 @@ pub fn explain_glanced(
             let violation = state.explain_violation(object, object.generation);
             lines.extend(violation.filter(|it| !lines.contains(it)));
             lines.extend(starts::explain_unsupported(state, object));
-            lines.extend(starts::explain_start_hold(state, object));
+            lines.extend(state.explain_start_hold(object));
             lines.extend(explain_volumes(state, object));
             let workload = object.workload;
             lines.extend(
@@ -435,7 +446,17 @@ pub fn explain_absent(
         };
         lines.extend(explain_holds(record));
         let faults = || record.errors.iter().filter(|fault| fault.keeps_back());
-        if let count @ 1.. = faults().count() {
+        let kept = record.kept.iter().find(|it| is_meant(&it.object));
+        let causes: Vec<&Fault> = match kept {
+            Some(kept) => causes_of(kept, faults().collect()),
+            None if is_named => continue,
+            // It may be in a file that cannot be parsed.
+            None => faults()
+                .filter(|it| it.code != Code::DownloadFailed)
+                .collect(),
+        };
+        if causes.iter().any(|it| it.code != Code::DownloadFailed) {
+            let count = faults().count();
             let noun = if count == 1 { "error" } else { "errors" };
             lines.push(line(
                 "NotAccepted",
@@ -444,13 +465,13 @@ pub fn explain_absent(
                     observed.short()
                 ),
             ));
-            lines.extend(faults().take(MAX_FAULTS).map(explain_fault));
         } else if record.applied.as_ref() != Some(observed) && record.held.is_none() {
             lines.push(line(
                 "NotAccepted",
                 format!("revision {} is not applied yet", observed.short()),
             ));
         }
+        lines.extend(causes.into_iter().take(MAX_FAULTS).map(explain_fault));
     }
     if let Some((row, change)) = removal {
         key = change.object.clone();
@@ -460,6 +481,27 @@ pub fn explain_absent(
         lines.insert(0, line("NotKnown", message));
     }
     (!lines.is_empty()).then_some(Absent { key, lines })
+}
+
+/// Whether the reason for keeping an object back refers to this error. A failed download, unlike
+/// other errors, does not affect the rest of its file.
+fn is_cause(fault: &Fault, kept: &Kept) -> bool {
+    if fault.code == Code::DownloadFailed {
+        return kept.message.contains(&fault.message);
+    }
+    let mut words = kept.message.split([' ', ',', ';', ':']);
+    fault.file.is_empty() || words.any(|it| it == fault.file)
+}
+
+/// The errors that keep a new object back.
+fn causes_of<'a>(kept: &Kept, mut faults: Vec<&'a Fault>) -> Vec<&'a Fault> {
+    // The error may be in an overlay, or in the manifest of its framework.
+    let is_elsewhere = matches!(
+        kept.reason,
+        KeptReason::BadFile | KeptReason::WaitsForFramework
+    ) && !faults.iter().any(|it| is_cause(it, kept));
+    faults.retain(|it| is_elsewhere || is_cause(it, kept));
+    faults
 }
 
 /// The last that the history has of an object, where that is its removal.

@@ -7,6 +7,7 @@
 //! of them hidden, or only on a call. *Caveats:* during a probation the new component is blamed
 //! instead, and rolled back.
 
+mod budgets;
 mod retries;
 
 use std::sync::Arc;
@@ -17,9 +18,11 @@ use kelson_scheduler_api::{Op, SchedulerHost, TurnFault, TurnOutcome, TurnReques
 use kelson_state::command::IsolateWorkload;
 use kelson_state::record::WorkloadFailure;
 
+use self::budgets::{may_withhold_writes, with_ample_state};
 use crate::round::{PlannedTurn, RoundMemory, changes_state, is_stalled};
 use crate::view::{StateView, objects_of};
 
+pub use self::budgets::Overuse;
 pub use self::retries::{Retries, Retry, outdated};
 
 type TurnResult = Result<TurnOutcome, TurnFault>;
@@ -31,6 +34,8 @@ pub enum Symptom {
     Failure,
     /// It is one of many in a row that achieved nothing.
     Stall,
+    /// It exhausts a shared budget. `None`: it may have withheld the writes that would.
+    Budget(Option<Overuse>),
 }
 
 impl Symptom {
@@ -48,7 +53,17 @@ impl Symptom {
         let can_isolate = state.cluster_version >= IsolateWorkload::SINCE
             && turn.view.hidden.len() < IsolateWorkload::MOST
             && !is_rolled_back;
-        (can_isolate && symptom.shows(&turn.request, result)).then_some(symptom)
+        if !can_isolate {
+            return None;
+        }
+        let outcome = result.as_ref().ok();
+        if let Some(overuse) = outcome.and_then(|it| Overuse::of(turn, it)) {
+            return Some(Self::Budget(Some(overuse)));
+        }
+        if symptom.shows(&turn.request, result) {
+            return Some(symptom);
+        }
+        may_withhold_writes(turn, outcome?).then_some(Self::Budget(None))
     }
 
     fn shows(self, request: &TurnRequest, result: &TurnResult) -> bool {
@@ -66,8 +81,12 @@ pub fn diagnose(
     symptom: Symptom,
 ) -> Option<IsolateWorkload> {
     let (state, request) = (&turn.view.state, &turn.request);
-    let objects = objects_of(state, &request.seat).filter(|(_, it)| !it.is_removed);
-    let workloads = objects.filter_map(|(_, it)| it.workload);
+    if let Symptom::Budget(known) = symptom {
+        let probed = || Overuse::of(turn, &host.turn(&with_ample_state(request)).ok()?);
+        let overuse = known.or_else(probed)?;
+        return command(turn, overuse.workload, overuse.error(), true);
+    }
+    let workloads = objects_of(state, &request.seat).filter_map(|(_, it)| it.workload);
     let mut all: Vec<_> = workloads
         .filter(|it| !turn.view.hidden.contains(it))
         .collect();
@@ -104,13 +123,24 @@ pub fn diagnose(
         }
         result = whole;
     }
+    let error = error_of(request, &result, workload)?;
+    // A scheduler may discard the backlog of a hidden workload. A retry would then succeed, and the
+    // workload would complete without those messages.
+    command(turn, workload, error, !result.is_ok_and(|it| !it.is_full))
+}
+
+fn command(
+    turn: &PlannedTurn,
+    workload: WorkloadId,
+    error: String,
+    is_retried: bool,
+) -> Option<IsolateWorkload> {
+    let (state, request) = (&turn.view.state, &turn.request);
     let failure = WorkloadFailure {
         generation: state.object_of(workload)?.generation,
         component: request.component.clone(),
-        error: error_of(request, &result, workload)?,
-        // A scheduler may discard the backlog of a hidden workload. A retry would then succeed,
-        // and the workload would complete without those messages.
-        is_retried: !result.is_ok_and(|it| !it.is_full),
+        error,
+        is_retried,
     };
     Some(IsolateWorkload {
         seat: request.seat.clone(),
@@ -133,6 +163,8 @@ fn probe(
         task.is_none_or(|it| !view.hidden.contains(&it.workload()))
     });
     request.calls.clear();
+    request.changed = view.visible_rows(std::mem::take(&mut request.changed));
+    view.fill_state(&mut request);
     request.view = Arc::new(view);
     request.is_throw_away = true;
     host.turn(&request)

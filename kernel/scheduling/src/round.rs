@@ -345,7 +345,7 @@ fn plan_turn(
     view.unheard.extend(held.map(|(_, message)| message.task));
     let view = Arc::new(view);
     let offered: Vec<AgentId> = offers.iter().map(|(offer, _)| offer.agent).collect();
-    let changed = view.without_unheard_ends(rows_of(state, seat, &changes, &offered));
+    let changed = view.visible_rows(rows_of(state, seat, &changes, &offered));
     let rooms = offered
         .iter()
         .filter_map(|id| state.agents.get(id))
@@ -357,7 +357,7 @@ fn plan_turn(
     let messages = record.messages.range(..=heard).filter(|_| hears_tasks);
     let messages = messages.flat_map(|(_, said)| said.iter().cloned());
     let turn_no = record.turn_no + 1;
-    let request = TurnRequest {
+    let mut request = TurnRequest {
         seat: seat.clone(),
         component,
         limits: framework.limits.clone(),
@@ -375,6 +375,7 @@ fn plan_turn(
         view: view.clone(),
         is_throw_away: false,
     };
+    view.fill_state(&mut request);
     let rest = rest_of(&record.demand, &request.offers);
     memory.begin_flight(&request, held_of(&record.demand, &offers), rest);
     if !changes.objects.is_empty() {
@@ -429,7 +430,8 @@ pub fn plan_query(state: &State, seat: &SeatId, now: ClusterTime) -> Option<Turn
     }
     let record = state.seats.get(seat);
     let turn_no = record.map_or(0, |record| record.turn_no);
-    Some(TurnRequest {
+    let view = Arc::new(StateView::new(state, seat));
+    let mut request = TurnRequest {
         seat: seat.clone(),
         component: framework.component.clone()?,
         limits: framework.limits.clone(),
@@ -446,9 +448,11 @@ pub fn plan_query(state: &State, seat: &SeatId, now: ClusterTime) -> Option<Turn
         pairs: record
             .map(|record| record.pairs.clone())
             .unwrap_or_default(),
-        view: Arc::new(StateView::new(state, seat)),
+        view: view.clone(),
         is_throw_away: true,
-    })
+    };
+    view.fill_state(&mut request);
+    Some(request)
 }
 
 /// A hash of cluster, seat and turn number, below 2^53.

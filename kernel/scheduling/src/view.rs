@@ -12,11 +12,11 @@ use kelson_model::resources::Amount;
 use kelson_model::task::{ExitCause, StopReason, TaskState};
 use kelson_scheduler_api::{
     AgentRow, Availability, Demand, Endpoint, Op, SeatId, SeatRows, SeatView, Suitable, TaskRow,
-    WorkloadRow,
+    TurnRequest, WorkloadRow,
 };
 use kelson_state::object::{Object, row_of};
 use kelson_state::placement::{FreeDevices, attribute, homes_after};
-use kelson_state::record::{Agent, Drain};
+use kelson_state::record::{Agent, Drain, Seat};
 use kelson_state::{Farewell, State, TaskRef};
 
 use crate::per_agent::suitable_agents;
@@ -37,7 +37,7 @@ pub struct StateView {
 
 impl SeatView for StateView {
     fn all_rows(&self) -> SeatRows {
-        self.without_unheard_ends(all_rows(&self.state, &self.seat))
+        self.visible_rows(all_rows(&self.state, &self.seat))
     }
 
     fn row_count(&self) -> usize {
@@ -50,7 +50,7 @@ impl SeatView for StateView {
 
     fn spec(&self, workload: WorkloadId, generation: u64) -> Option<String> {
         let object = self.own(workload);
-        let object = object.filter(|it| it.is_removed || !self.hidden.contains(&workload));
+        let object = object.filter(|_| !self.hidden.contains(&workload));
         let object = object.filter(|object| !self.state.is_skipped(&self.seat, object))?;
         Some(
             object
@@ -178,9 +178,40 @@ impl StateView {
         }
     }
 
+    /// Whether even the rows and state of a workload are hidden, since they trigger its removal.
+    fn hides_entirely(&self, workload: WorkloadId) -> bool {
+        self.hidden.contains(&workload)
+            && self
+                .state
+                .object_of(workload)
+                .is_none_or(|it| it.is_removed)
+    }
+
+    /// Gives a request the state that is visible in this view, and the limit that applies to it.
+    pub(crate) fn fill_state(&self, request: &mut TurnRequest) {
+        let Some(seat) = self.state.seats.get(&self.seat) else {
+            return;
+        };
+        let mut visible = Seat::clone(seat);
+        for workload in self.hidden.iter().filter(|it| self.hides_entirely(**it)) {
+            visible.delete_state_of(*workload);
+        }
+        request.limits.state.0 = self.state.state_limit(&visible);
+        request.pairs = visible.pairs;
+    }
+
+    /// The rows as the scheduler sees them.
+    pub(crate) fn visible_rows(&self, mut rows: SeatRows) -> SeatRows {
+        if !self.hidden.is_empty() {
+            rows.workloads.retain(|it| !self.hides_entirely(it.id));
+            rows.tasks.retain(|it| !self.hides_entirely(it.workload));
+        }
+        self.without_unheard_ends(rows)
+    }
+
     /// Shows a task as stopping whose last words are not heard yet: what follows from its end may
     /// depend on them.
-    pub(crate) fn without_unheard_ends(&self, mut rows: SeatRows) -> SeatRows {
+    fn without_unheard_ends(&self, mut rows: SeatRows) -> SeatRows {
         for task in &self.unheard {
             let place = rows.tasks.binary_search_by_key(task, |row| row.id);
             let row = place.ok().and_then(|place| rows.tasks.get_mut(place));

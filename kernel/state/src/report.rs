@@ -21,6 +21,7 @@ use kelson_model::reason::HoldReason;
 use kelson_model::report::{
     API_VERSION, DriftReport, DriftRow, DriftSummary, ExitRow, LossReport, ObjectStatus, Rollout,
     SourceStatus, Standing, StatusReport, StopRow, TaskCounts, TaskList, TaskRow,
+    WORKLOADS_ISOLATED,
 };
 use kelson_model::resources::Resources;
 use kelson_model::source::SourceRecord;
@@ -192,6 +193,7 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
                     task.agent()
                 ),
             ),
+            None if is_isolated(state, object) => (Health::Degraded, object.status.message.clone()),
             None => (Health::Progressing, "its tasks are ending".to_owned()),
         };
         (health, Some("Removed".to_owned()), Some(message), None)
@@ -208,6 +210,18 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         (Health::Suspended, said.0, said.1, None)
     } else if let Some(it) = state.explain_violation(object, object.generation) {
         (Health::Degraded, Some(it.reason), Some(it.message), None)
+    } else if let Some(it) = state.explain_start_hold(object) {
+        let health = if object.status.health == Health::Degraded {
+            Health::Degraded
+        } else {
+            Health::Progressing
+        };
+        (
+            health,
+            Some(it.reason),
+            Some(it.message),
+            Some(RolloutState::Progressing),
+        )
     } else if object.status.generation != object.generation {
         let message = "its scheduler has not looked at it yet".to_owned();
         (
@@ -256,6 +270,11 @@ pub const SKIPPED: &str = "Skipped";
 /// The message that accompanies [`SKIPPED`].
 pub const WHY_SKIPPED: &str = "its scheduler is to skip it, so no task of it is replaced, \
     until it changes or `kelson frameworks skip --undo`";
+
+fn is_isolated(state: &State, object: &Object) -> bool {
+    let both = state.seat_of(&object.key).zip(object.workload);
+    both.is_some_and(|(seat, workload)| state.is_isolated(&seat, workload))
+}
 
 fn is_skipped(state: &State, object: &Object) -> bool {
     let seat = state.seat_of(&object.key);
@@ -334,9 +353,8 @@ fn framework_health(
                 0 => format!("it fails on {first}, which is isolated"),
                 more => format!("it fails on {first} and {more} more, which are isolated"),
             };
-            // It serves its other workloads, so nothing that depends on it is blocked.
-            let reason = "WorkloadsIsolated".to_owned();
-            return (Health::Healthy, Some(reason), Some(message), None);
+            let reason = WORKLOADS_ISOLATED.to_owned();
+            return (Health::Degraded, Some(reason), Some(message), None);
         }
         let probation = state.probations.get(&object.key).map(|it| {
             let until = state.wall_at(it.until);

@@ -16,6 +16,7 @@ mod audit_log;
 mod authorities;
 mod blob_references;
 mod blobs;
+mod budgets;
 mod claims;
 mod clients;
 mod clock;
@@ -39,6 +40,7 @@ mod task_index;
 mod task_messages;
 mod task_security;
 mod tokens;
+mod unaccounted;
 mod unknown_tasks;
 mod upgrade;
 mod volumes;
@@ -82,6 +84,7 @@ use crate::record::{
 use crate::tasks::{Shape, TaskRef, Tasks};
 
 pub use self::agent_loss::{LEASE, Losses};
+pub use self::budgets::BudgetUsage;
 pub use self::claims::NOTICE;
 pub(crate) use self::claims::{KEPT, MOVING};
 pub(crate) use self::clients::Standing;
@@ -176,6 +179,10 @@ pub struct Records {
     /// Tasks that agents run and nobody here has launched.
     #[serde(skip)]
     pub strangers: OrdMap<AgentId, OrdMap<TaskId, Stranger>>,
+    /// After a restore: the workloads that may run on an unknown agent, each with the tasks and
+    /// slots that no agent has accounted for.
+    #[serde(skip)]
+    pub unaccounted: OrdMap<WorkloadId, OrdMap<TaskId, u32>>,
     /// Disk that outlives tasks.
     #[serde(skip)]
     pub volumes: OrdMap<VolumeId, Arc<Volume>>,

@@ -13,6 +13,18 @@ use crate::source::{Fault, Held, Kept};
 /// `apiVersion` of every manifest and every report.
 pub const API_VERSION: &str = "kelson/v1";
 
+/// The reason of a Framework that is degraded only because it has isolated workloads.
+pub const WORKLOADS_ISOLATED: &str = "WorkloadsIsolated";
+
+/// The health that syncs, waves, rollbacks and waits act on. A Framework with isolated workloads
+/// still serves all others, so one tenant's failure must not block the rest through it.
+pub fn gating_health(kind: &str, health: Health, reason: Option<&str>) -> Health {
+    match (kind, reason) {
+        ("Framework", Some(WORKLOADS_ISOLATED)) => Health::Healthy,
+        _ => health,
+    }
+}
+
 /// `kelson status -o json`, GET /v1/status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -207,6 +219,11 @@ pub struct ObjectStatus {
 }
 
 impl ObjectStatus {
+    /// Its [`gating_health`].
+    pub fn gating_health(&self) -> Health {
+        gating_health(&self.kind, self.health, self.reason.as_deref())
+    }
+
     /// Whether it has done its work: its scheduler is content, and the tasks that it asks for
     /// have finished. Where it asks for no number, its scheduler says so by the reason `Complete`.
     pub fn is_done(&self) -> bool {

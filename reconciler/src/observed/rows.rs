@@ -4,7 +4,7 @@
 
 use kelson_model::id::{AgentId, ParseIdError, TaskId};
 use kelson_model::object::{Health, RolloutState, Sync};
-use kelson_model::report::TaskRow;
+use kelson_model::report::{TaskRow, gating_health};
 use kelson_model::task::Exit;
 use kelson_model::view::ObjectRow;
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
@@ -33,7 +33,7 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
     let is_asked = || row.spec.pointer("/suspend").is_some_and(|it| it == true);
     let health = match row.health {
         Health::Suspended if !is_complete && !is_asked() => Health::Progressing,
-        health => health,
+        health => gating_health(&row.key.kind, health, row.reason.as_deref()),
     };
     let object = ObservedObject {
         key: row.key,
@@ -120,6 +120,14 @@ mod tests {
         assert_eq!(read.accepted_spec().text(), r#"{"instances":2}"#);
         assert_eq!(read.health, Health::Degraded);
         assert_eq!(read.changed_by.unwrap().actor, "alice");
+        let isolated = json.replace(r#""isNew":"whatever""#, r#""reason":"WorkloadsIsolated""#);
+        for (kind, health) in [
+            ("Service", Health::Degraded),
+            ("Framework", Health::Healthy),
+        ] {
+            let (read, _) = object(&isolated.replace("Service", kind)).unwrap();
+            assert_eq!(read.health, health);
+        }
         let going = json.replace(r#""isRemoved":false"#, r#""isRemoved":true"#);
         assert!(object(&going).unwrap().1);
     }

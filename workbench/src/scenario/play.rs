@@ -95,6 +95,8 @@ impl<'a> Play<'a> {
     pub(crate) fn new(subject: &'a Subject, scenario: &'a Scenario, way: Way) -> Self {
         let witness = Arc::new(Witness::new(Arc::clone(&subject.host)));
         let mut cluster = Cluster::new(witness.clone()).unpaced();
+        // Scenarios test how a scheduler handles rejected writes and messages.
+        cluster.isolates_overuse = false;
         let version = CLUSTER_VERSION;
         cluster.apply(Command::SetClusterVersion(SetClusterVersion { version }));
         let epoch = WallTime(scenario.begins.saturating_sub(cluster.now.0));

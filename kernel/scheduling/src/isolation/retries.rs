@@ -14,6 +14,7 @@ use kelson_state::State;
 use kelson_state::command::IsolateWorkload;
 use kelson_state::record::{Framework, Isolation, Seat, WorkloadFailure};
 
+use super::budgets::{Overuse, with_ample_state};
 use super::error_of;
 use crate::round::plan_query;
 use crate::view::{StateView, objects_of};
@@ -70,7 +71,8 @@ impl Retries {
                 continue;
             };
             // A skipped workload stays hidden, so its retry would prove nothing.
-            if seat.skipped.get(&workload) == Some(&isolation.failure.generation) {
+            let object = state.object_of(workload);
+            if object.is_some_and(|it| state.is_skipped(&seat.id, it)) {
                 continue;
             }
             let failure = &isolation.failure;
@@ -101,6 +103,9 @@ pub struct Retry {
     pub request: TurnRequest,
     /// The same with all other workloads hidden. A busy one could postpone the failure.
     alone: TurnRequest,
+    state: State,
+    /// The seat as after the release.
+    released: Seat,
     workload: WorkloadId,
     failure: WorkloadFailure,
 }
@@ -118,6 +123,7 @@ impl Retry {
         view.hidden.remove(&workload);
         // It gets as many messages as the first turn after a release would.
         let mut released = seat.clone();
+        released.isolated.remove(&workload);
         released.messages.clear();
         released.requeue(isolation);
         let last = released.told_until().unwrap_or(state.index);
@@ -128,12 +134,16 @@ impl Retry {
                 view.unheard.insert(message.task);
             }
         }
+        view.fill_state(&mut request);
         request.view = Arc::new(view.clone());
         let all = objects_of(state, &seat.id).filter_map(|(_, it)| it.workload);
         view.hidden.extend(all.filter(|it| *it != workload));
         let mut alone = request.clone();
+        view.fill_state(&mut alone);
         alone.view = Arc::new(view);
         Some(Self {
+            state: state.clone(),
+            released,
             alone,
             request,
             workload,
@@ -147,12 +157,20 @@ impl Retry {
     /// The error of the same component, which still fails.
     pub fn run(self, host: &dyn SchedulerHost) -> Result<IsolateWorkload, String> {
         let Self {
+            state,
+            released,
             alone,
             request,
             workload,
             failure,
         } = self;
-        let error = |request: &TurnRequest| error_of(request, &host.turn(request), workload);
+        let error = |request: &TurnRequest| {
+            let result = host.turn(&with_ample_state(request));
+            error_of(request, &result, workload).or_else(|| {
+                let outcome = result.as_ref().ok()?;
+                Overuse::after_release(&state, &released, outcome, workload).map(Overuse::error)
+            })
+        };
         let failure = match error(&alone).or_else(|| error(&request)) {
             Some(error) if request.component == failure.component => return Err(error),
             Some(error) => Some(WorkloadFailure {

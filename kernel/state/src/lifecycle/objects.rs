@@ -202,6 +202,7 @@ pub(crate) fn remove_object(
     object.is_removed = true;
     object.desired = None;
     state.put_object(object);
+    state.end_isolation_of(key);
     if is_framework {
         end_unordered(state, context, &kinds_of(state, key));
     } else if !goes_in_order(state, key) {

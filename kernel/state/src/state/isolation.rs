@@ -37,7 +37,7 @@ impl State {
         failure: &WorkloadFailure,
     ) -> Option<&Arc<Object>> {
         let object = self.own_object(seat, workload).ok();
-        object.filter(|it| !it.is_removed && it.generation == failure.generation)
+        object.filter(|it| it.generation == failure.generation)
     }
 
     /// The isolated workloads of a seat, each with its error.
@@ -88,6 +88,22 @@ impl State {
         seat.isolated.insert(workload, Arc::new(isolation));
         self.put_seat(seat);
         self.put_object(object);
+        self.touch_framework_status(id);
+    }
+
+    /// Notifies the watchers of a Framework, whose health depends on its isolated workloads.
+    fn touch_framework_status(&mut self, id: &SeatId) {
+        if self.objects.contains_key(&id.framework) {
+            self.journal.touch_object(self.records.index, &id.framework);
+        }
+    }
+
+    /// Releases a workload whose removal begins: its scheduler runs other code now.
+    pub(crate) fn end_isolation_of(&mut self, key: &ObjectKey) {
+        let workload = self.objects.get(key).and_then(|it| it.workload);
+        if let Some((seat, workload)) = self.seat_of(key).zip(workload) {
+            self.end_isolation(&seat, workload);
+        }
     }
 
     /// Releases a workload and queues its messages again. Returns whether it was isolated.
@@ -99,6 +115,11 @@ impl State {
             return false;
         };
         seat.requeue(&isolation);
+        // The scheduler might fail on this state again, with no workload left to isolate.
+        if self.object_of(workload).is_none() {
+            seat.delete_state_of(workload);
+        }
+        self.touch_framework_status(id);
         // Aborts a turn in flight, which would consume these messages without having seen them.
         // Skipping two numbers also makes the next turn start with a restore.
         seat.turn_no = seat.turn_no.saturating_add(2);

@@ -30,6 +30,11 @@ fn size(body: &str) -> u64 {
 }
 
 impl Talk {
+    /// What a message counts towards the budget of its seat.
+    pub fn message_bytes(body: &str) -> u64 {
+        size(body)
+    }
+
     /// What waits for the task, in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.waiting.iter().map(|body| size(body)).sum()
@@ -188,6 +193,7 @@ impl State {
         seat: &SeatId,
         task: TaskId,
         body: &str,
+        limit: u64,
     ) -> Result<(), Objection> {
         let known = self.tasks.get(task).filter(|known| known.seat() == seat);
         let unknown = || RefusalCode::Unknown.because("no task of this seat");
@@ -200,7 +206,7 @@ impl State {
             return Err(RefusalCode::Beyond.because(reason));
         }
         let waiting = self.seats.get(seat).map_or(0, |seat| seat.waiting_size);
-        if waiting.saturating_add(size(body)) > MOST_WAITING_BYTES {
+        if waiting.saturating_add(size(body)) > limit {
             let reason = "too much waits for the tasks of this seat";
             return Err(RefusalCode::Beyond.because(reason));
         }

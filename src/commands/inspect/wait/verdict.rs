@@ -62,6 +62,13 @@ pub(super) struct Question<'a> {
     pub(super) is_in: &'a dyn Fn(&str) -> bool,
 }
 
+impl Question<'_> {
+    fn covers(&self, key: &ObjectKey) -> bool {
+        self.limit.as_ref().is_none_or(|it| key.namespace == *it)
+            && self.target.is_none_or(|it| it.is(&key.kind, &key.name))
+    }
+}
+
 pub(super) fn judge(report: &StatusReport, question: &Question<'_>) -> Result<Verdict> {
     let is_meant = |object: &&ObjectStatus| {
         let is_here = question
@@ -240,8 +247,12 @@ fn of_revision(
                 )))
             }
             Wanted::Healthy | Wanted::Synced if concerns(source, objects, question) => {
+                let outcome = match source.applied.as_deref() == Some(seen) {
+                    true => "only partly applied",
+                    false => "refused",
+                };
                 Some(Verdict::No(format!(
-                    "revision {} is refused: it has {errors}",
+                    "revision {} is {outcome}: it has {errors}",
                     short(seen)
                 )))
             }
@@ -249,6 +260,16 @@ fn of_revision(
                 waits_for_framework(source, objects, question)
             }
         };
+    }
+    if is_applied
+        && seen.is_some()
+        && let Some(kept) = unpruned(source, question)
+    {
+        return Some(Verdict::No(format!(
+            "revision {} is only partly applied: {}",
+            short(wanted),
+            kept.message
+        )));
     }
     if is_applied && is_overtaken(source) {
         return None;
@@ -262,6 +283,14 @@ fn of_revision(
         short(wanted),
         source.applied.as_deref().map_or("none", short)
     )))
+}
+
+/// An object in question that is not pruned although its revision has no error, for example because
+/// of a symbolic link.
+fn unpruned<'a>(source: &'a SourceStatus, question: &Question<'_>) -> Option<&'a Kept> {
+    // While it is unknown, errors may still be reported.
+    let mut kept = source.kept.iter().filter(|_| source.sync != Sync::Unknown);
+    kept.find(|it| it.reason == KeptReason::FaultsElsewhere && question.covers(&it.object))
 }
 
 /// What has failed for good of a release, so that what waits behind it need not be waited for. One
@@ -294,15 +323,6 @@ fn waits_for_framework(
     if question.what == Wanted::Gone {
         return None;
     }
-    let is_meant = |kept: &&Kept| {
-        let object = &kept.object;
-        let is_here = question
-            .limit
-            .as_ref()
-            .is_none_or(|limit| object.namespace == *limit);
-        let target = question.target;
-        is_here && target.is_none_or(|target| target.is(&object.kind, &object.name))
-    };
     let mut holds = source.holds.iter();
     let window = holds.find(|held| held.reason == HoldReason::Window);
     // Otherwise it is the hold of a newer revision.
@@ -312,7 +332,7 @@ fn waits_for_framework(
         None => Verdict::NotYet(why),
     };
     let mut waiting = source.kept.iter().filter(|kept| kept.reason.waits());
-    if let Some(kept) = waiting.find(is_meant) {
+    if let Some(kept) = waiting.find(|it| question.covers(&it.object)) {
         let why = format!("{}: {}", kept.object, kept.message);
         return Some(match kept.reason {
             KeptReason::FrameworkHeld => Verdict::FrameworkHeld(why, UNHOLD.to_owned()),
@@ -334,7 +354,13 @@ fn concerns(source: &SourceStatus, objects: &[&ObjectStatus], question: &Questio
     let is_whole = |error: &Fault| {
         error.file.is_empty() && error.code != Code::TooManyFaults && error.keeps_back()
     };
-    let is_in = |file: &str| source.errors.iter().any(|error| error.file == file);
+    // A failed download does not affect the other objects of its file.
+    let may_wait =
+        source.waiting_more > 0 || source.kept.iter().any(|it| question.covers(&it.object));
+    let is_in = |file: &str| {
+        let mut errors = source.errors.iter();
+        errors.any(|it| it.file == file && (may_wait || it.code != Code::DownloadFailed))
+    };
     question.target.is_none()
         || objects.is_empty()
         || source.errors.iter().any(is_whole)
@@ -371,7 +397,7 @@ fn of_object(object: &ObjectStatus, what: Wanted, is_awaited: bool) -> Verdict {
         // What is suspended and waits for nobody is as it was asked for.
         Wanted::Healthy => match object.rollout.map(|rollout| rollout.state) {
             Some(RolloutState::Complete) if object.health == Health::Suspended => true,
-            _ => object.health == Health::Healthy,
+            _ => object.gating_health() == Health::Healthy,
         },
         Wanted::Synced => object.sync == Sync::Synced,
         Wanted::Gone => false,

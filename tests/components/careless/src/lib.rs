@@ -12,6 +12,8 @@ use serde::Deserialize;
 
 /// Whether this instance has looked at a workload.
 static HAS_LOOKED: AtomicBool = AtomicBool::new(false);
+/// Whether a write was withheld for lack of space.
+static IS_WITHHOLDING: AtomicBool = AtomicBool::new(false);
 /// How many manifests it has refused.
 static REFUSED: AtomicU32 = AtomicU32::new(0);
 
@@ -61,6 +63,19 @@ impl Spec for Careless {
                     std::hint::black_box(());
                 },
                 Some("large") => turn.keep(workload, "large", &"x".repeat(300_000)),
+                Some(body @ ("hoard" | "withhold")) => {
+                    // As the Python and JavaScript SDKs do, it can check for space first.
+                    if body == "withhold" && turn.read.state_left() < 10_100 {
+                        IS_WITHHOLDING.store(true, Ordering::Relaxed);
+                        return;
+                    }
+                    turn.keep(workload, &message.number.to_string(), &"x".repeat(10_000));
+                    heard.push(message.number);
+                }
+                Some("flood") => {
+                    let body = Value::from("x".repeat(3838));
+                    (0..32).for_each(|_| turn.send(message.task, &body));
+                }
                 _ => heard.push(message.number),
             }
         }
@@ -68,6 +83,9 @@ impl Spec for Careless {
     }
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        if IS_WITHHOLDING.swap(false, Ordering::Relaxed) {
+            return Err("the state is full".into());
+        }
         let is_first = !HAS_LOOKED.swap(true, Ordering::Relaxed);
         let (id, tasks, cluster) = (work.row.id, work.tasks.clone(), work.cluster);
         let is_crowded = cluster.workloads().nth(100).is_some();
@@ -175,8 +193,35 @@ impl Spec for Careless {
     }
 }
 
-kelson_sdk::export_framework!(
-    Carelessness = Framework::new("careless", "1")
-        .kind::<Careless>()
-        .config::<Config>()
-);
+/// A kind whose ordered removal traps until it is `fixed`.
+#[derive(Deserialize, JsonSchema)]
+struct Ordered {}
+
+impl Spec for Ordered {
+    const REMOVAL: Option<fn(&mut Work<'_, '_>)> = Some(|work| {
+        let config = work.turn.read.config();
+        if config.get("fails").is_none_or(|it| it != "fixed") {
+            std::process::abort();
+        }
+        for task in work.tasks.clone().iter().filter(|it| it.is_live()) {
+            work.kill(task.id, KillReason::Removed);
+        }
+    });
+
+    fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
+        work.keep("seen", &true);
+        Slots::count(2).keep(work);
+        Ok(())
+    }
+}
+
+/// A test replaces the string in the component, to get a version with the second kind.
+fn careless() -> Framework {
+    let framework = Framework::new("careless", "1").kind::<Careless>();
+    match std::hint::black_box("number of kinds: 1").ends_with('2') {
+        true => framework.kind::<Ordered>(),
+        false => framework,
+    }
+}
+
+kelson_sdk::export_framework!(Carelessness = careless().config::<Config>());

@@ -90,12 +90,16 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
     if let Err(fault) = state.check_foretold(&command.seat, &command.operations) {
         return void(&fault.to_string());
     }
+    let size_limit = state.state_limit(seat);
+    let is_send = |it: &Operation| matches!(it.op, Op::Send { .. });
+    let sends = command.operations.iter().any(is_send);
+    let message_limit = if sends {
+        state.message_usage(seat).limit()
+    } else {
+        0
+    };
     state.see_term(context.term);
     state.raise_common_cursor(command.common_cursor);
-    let size_limit = state
-        .frameworks
-        .get(&command.seat.framework)
-        .map_or(0, |framework| framework.limits.state.0);
     let mut refusals = Vec::new();
     let mut launched = Vec::new();
     let mut has_changed = false;
@@ -106,7 +110,8 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
         let (refused_before, launched_before) = (refusals.len(), launched.len());
         let mut changes = false;
         for operation in operations {
-            match carry_out(state, context, &command.seat, &operation.op, &mut launched) {
+            let (seat, op) = (&command.seat, &operation.op);
+            match carry_out(state, context, seat, op, message_limit, &mut launched) {
                 // What people are told changes nothing.
                 Ok(_) => changes |= !matches!(operation.op, Op::Note { .. }),
                 Err(objection) => refusals.push(objection.refuse(group, &operation.op)),
@@ -206,6 +211,7 @@ fn carry_out(
     context: &Context,
     seat: &SeatId,
     op: &Op,
+    message_limit: u64,
     launched: &mut Vec<TaskId>,
 ) -> Result<(), Objection> {
     match op {
@@ -338,7 +344,7 @@ fn carry_out(
             Ok(())
         }
         Op::Reply { call, answer } => call_framework::answer(state, context, seat, *call, answer),
-        Op::Send { task, body } => state.tell_task(seat, *task, body),
+        Op::Send { task, body } => state.tell_task(seat, *task, body, message_limit),
     }
 }
 

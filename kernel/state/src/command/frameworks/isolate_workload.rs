@@ -1,7 +1,8 @@
 //! IsolateWorkload: hides a workload that makes its scheduler fail, so that the others proceed.
 //!
 //! The scheduler still sees the workload's rows, so its tasks and state remain. It does not see the
-//! specification or the task messages, and cannot set the status.
+//! specification or the task messages, and cannot set the status. A workload that is being removed
+//! is hidden entirely, since its row alone triggers the removal.
 
 use kelson_model::code::Code;
 use kelson_model::id::WorkloadId;
