@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, DEADLINE};
 
 const FILE: &str = "kelson/app.yaml";
 
-fn manifest(kind: &str, name: &str, spec: &str) -> String {
+pub(crate) fn manifest(kind: &str, name: &str, spec: &str) -> String {
     format!(
         "---\napiVersion: kelson/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n"
     )
@@ -35,6 +35,29 @@ fn prints(dev: &Dev, command: &str, expected: &str) {
         })
     })
     .unwrap();
+}
+
+fn encrypt(dev: &Dev, value: &str) {
+    let mut child = dev
+        .command(&["secret", "encrypt", "registry"])
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    child
+        .stdin
+        .take()
+        .unwrap()
+        .write_all(value.as_bytes())
+        .unwrap();
+    assert!(child.wait().unwrap().success());
+}
+
+pub(crate) fn fails(dev: &Dev, command: &[&str], code: i32, expected: &str) {
+    let run = dev.run(command).unwrap();
+    assert!(
+        run.code == Some(code) && run.to_string().contains(expected),
+        "{run}"
+    );
 }
 
 #[test]
@@ -64,24 +87,14 @@ fn a_digest_outlasts_a_moved_tag_an_outage_a_restart_and_a_rollback() {
         manifest("Service", "app", &format!("instances: 0, run: {{{run}}}")) + &other,
     )
     .unwrap();
-    let mut encrypt = dev
-        .command(&["secret", "encrypt", "registry"])
-        .stdin(Stdio::piped())
-        .spawn()
-        .unwrap();
-    encrypt
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(registry.pull_secret().as_bytes())
-        .unwrap();
-    assert!(encrypt.wait().unwrap().success());
+    encrypt(dev, &registry.pull_secret());
     let plan = dev.ok(&["plan"]).unwrap();
     assert!(plan.contains(&first.digest), "{plan}");
     dev.settle(&repo.commit("deploy").unwrap()).unwrap();
 
     let second = push("2");
     prints(dev, "drift", &second.digest);
+    prints(dev, "drift", &first.digest);
     dev.ok(&["plan", "--exit-code"]).unwrap();
     assert_eq!(digest(dev, "app"), first.digest);
     dev.settle(&edit("[one]", "[two]")).unwrap();
@@ -109,6 +122,11 @@ fn a_digest_outlasts_a_moved_tag_an_outage_a_restart_and_a_rollback() {
     dev.settle(&revision).unwrap();
     assert_eq!(digest(dev, "app"), second.digest);
 
+    encrypt(dev, &format!("{} user:wrong", registry.address()));
+    fails(dev, &["plan"], 1, Code::DownloadFailed.id());
+    encrypt(dev, &registry.pull_secret());
+    dev.ok(&["plan"]).unwrap();
+
     repo.edit(FILE, "app:v1", "app:typo").unwrap();
     let plan = dev.run(&["plan"]).unwrap();
     assert!(
@@ -117,12 +135,23 @@ fn a_digest_outlasts_a_moved_tag_an_outage_a_restart_and_a_rollback() {
     );
     dev.ok(&["suspend", "Service/app", "--reason", "test"])
         .unwrap();
-    dev.ok(&[
-        "set",
-        "app",
-        &format!("spec.run.image={}/app:v2", registry.address()),
-    ])
-    .unwrap();
+    fails(
+        dev,
+        &["set", "app", "spec.run.imageDigest=null"],
+        5,
+        "would have no digest",
+    );
+    let change = format!("spec.run.image={}/app:v2", registry.address());
+    fails(dev, &["set", "app", &change], 5, Code::DownloadFailed.id());
+    let third = ImageBuilder::scratch()
+        .unwrap()
+        .push(&registry, "app:v2")
+        .unwrap();
+    dev.ok(&["set", "app", &change]).unwrap();
+    assert_eq!(
+        dev.json(&["get", "app"]).unwrap()["spec"]["run"]["image"],
+        format!("{}@{}", third.reference, third.digest)
+    );
     assert_eq!(digest(dev, "app"), Value::Null);
 }
 
@@ -152,6 +181,10 @@ fn no_task_is_stopped_before_its_agent_has_the_new_image_and_artifacts() {
         .unwrap();
     let task = || dev.running("Service/app").unwrap()[0]["id"].clone();
     let old = task();
+
+    let change = format!("spec.run.image={}/app:foreign", registry.address());
+    fails(dev, &["set", "app", &change], 5, "linux/s390x");
+    assert_eq!(task(), old);
 
     repo.commit_edit(FILE, ":good", ":foreign", "update")
         .unwrap();
@@ -226,4 +259,104 @@ fn a_framework_from_a_url_is_verified_and_its_kind_gets_digests() {
     dev.settle(&repo.commit_edit(FILE, &wrong, &right, "fix").unwrap())
         .unwrap();
     assert_eq!(digest(dev, "Flock/app"), Digest::of(b"{}").to_string());
+}
+
+#[test]
+fn hooks_run_the_images_of_their_release() {
+    if !containers::enter() {
+        return;
+    }
+    let (mut registry, cluster) = (Registry::start().unwrap(), Cluster::empty());
+    let (repo, dev) = (&cluster.repo, &cluster.dev);
+    let push = |content| {
+        let image = ImageBuilder::busybox()
+            .unwrap()
+            .file("a", content, 0o644)
+            .unwrap();
+        ["app:v1", "tool:v1"].map(|it| image.push(&registry, it).unwrap().digest)
+    };
+    let ([first, first_tool], host) = (push("1"), registry.address());
+    let hook = |name, when, image| {
+        let spec = format!("run: {{image: '{host}/{image}:v1', args: ['true']}}");
+        manifest(
+            "Job",
+            &format!("{name}, lifecycle: {{hook: {when}}}"),
+            &spec,
+        )
+    };
+    let service = |name, argument| {
+        let spec = format!("instances: 0, run: {{image: '{host}/app:v1', args: [{argument}]}}");
+        manifest("Service", name, &spec)
+    };
+    let all = [
+        hook("migrate", "before", "app"),
+        hook("verify", "after", "app"),
+        hook("announce", "after", "tool"),
+        service("web", "one"),
+        service("idle", "idle"),
+    ];
+    dev.settle(&repo.commit_file(FILE, all.concat(), "deploy").unwrap())
+        .unwrap();
+    let release = |from, to, app: &str, tool: &str| {
+        let generation = || {
+            dev.json(&["get", "migrate"]).unwrap()["status"]["generation"]
+                .as_u64()
+                .unwrap()
+        };
+        let before = generation();
+        dev.settle(&repo.commit_edit(FILE, from, to, "edit").unwrap())
+            .unwrap();
+        let digests = ["migrate", "web", "verify", "announce", "idle"].map(|it| digest(dev, it));
+        assert_eq!(digests, [app, app, app, tool, &first], "{to}");
+        assert_eq!(generation(), before + 1, "{to}");
+        dev.ok(&["plan", "--exit-code"]).unwrap();
+    };
+    let [second, second_tool] = push("2");
+    release(
+        "name: web",
+        "name: web, labels: {a: b}",
+        &first,
+        &first_tool,
+    );
+    release("[one]", "[two]", &second, &second_tool);
+    registry.stop();
+    release("[two]", "[one]", &first, &second_tool);
+}
+
+#[test]
+fn an_unknown_tag_starts_nothing_and_concerns_only_its_object() {
+    if !containers::enter() {
+        return;
+    }
+    let (registry, cluster) = (Registry::start().unwrap(), Cluster::empty());
+    let (repo, dev) = (&cluster.repo, &cluster.dev);
+    let unknown = |name| {
+        manifest(
+            "Service",
+            name,
+            &format!("run: {{image: '{}/{name}:1'}}", registry.address()),
+        )
+    };
+    let good = manifest("Service", "good", "instances: 0, run: {command: a}");
+    repo.write(FILE, [unknown("first"), unknown("second"), good].concat())
+        .unwrap();
+    let plan = dev.run(&["plan", "-o", "json"]).unwrap();
+    let plan: Value = serde_json::from_str(&plan.stdout).unwrap();
+    assert!(
+        plan["preview"].is_object() && !plan["preview"].to_string().contains("first"),
+        "{plan}"
+    );
+
+    repo.commit("deploy").unwrap();
+    fails(
+        dev,
+        &["wait", "--revision", "HEAD"],
+        1,
+        "only partly applied",
+    );
+    dev.ok(&["wait", "good", "--revision", "HEAD"]).unwrap();
+    for (name, is_own) in [("good", false), ("first", false), ("second", true)] {
+        let why = dev.ok(&["why", name]).unwrap();
+        assert_eq!(why.contains("second:1"), is_own, "{why}");
+    }
 }

@@ -51,3 +51,4 @@ mod unattended;
 mod unavailable;
 mod upgrade;
 mod volumes;
+mod wait;

@@ -113,6 +113,7 @@ const ROUTES: &[Route] = &[
     // What is asked for decides.
     route("/v1/requests", READER, Scope::Nowhere),
     route("/v1/images/resolve", READER, Scope::Object),
+    route("/v1/images/prefetch", OPERATOR, Scope::Object),
     route("/v1/plan", READER, Scope::Namespace),
     route("/v1/logs", READER, Scope::Task),
     route("/v1/exec", OPERATOR, Scope::Task),

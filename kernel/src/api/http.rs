@@ -28,6 +28,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::api::forward::{hand_on, may_go_on, to_leader};
 use crate::api::guard::refuse_foreign;
 use crate::api::logs::{LogError, LogQuery, SinceTime, TRAILER, open_log};
+use crate::api::read_audit::{Read, ReadAudit};
 use crate::api::reads::{self, Freshness};
 use crate::api::{
     archive, audit, authorities, clients, cluster, enrolment, frameworks, grants, members, secrets,
@@ -59,6 +60,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/v1/why", get(why))
         .route("/v1/fetch", get(last_fetch))
         .route("/v1/images/resolve", post(super::images::resolve))
+        .route("/v1/images/prefetch", post(super::images::prefetch))
         .route("/v1/plan", post(super::previews::plan))
         .route("/v1/secrets/keys", get(secrets::keys).post(secrets::change))
         .route("/v1/members", get(members::list).post(members::change))
@@ -123,6 +125,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
     #[cfg(feature = "faults")]
     let routes = crate::api::next::with_notes(routes);
     routes
+        .layer(Extension(ReadAudit::default()))
         .layer(DefaultBodyLimit::max(MAX_BODY))
         .layer(axum::middleware::from_fn(refuse_foreign))
         .with_state(kernel)
@@ -575,7 +578,13 @@ async fn requests(
     }
 }
 
-async fn logs(Shared(kernel): Shared<Kernel>, asked: Asked, request: Request) -> Answered {
+async fn logs(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    Extension(audit): Extension<ReadAudit>,
+    asked: Asked,
+    request: Request,
+) -> Answered {
     let stream = asked.stream.clone().unwrap_or_else(|| "stdout".to_owned());
     if !matches!(stream.as_str(), "stdout" | "stderr") {
         return Err(Failure::bad(format!(
@@ -592,6 +601,9 @@ async fn logs(Shared(kernel): Shared<Kernel>, asked: Asked, request: Request) ->
         && may_go_on(&request)
     {
         return hand_on(&kernel, member, &address, request).await;
+    }
+    if let Some(object) = state.tasks.get(task).map(|it| it.object().clone()) {
+        audit.record(&kernel, &who, Read::Logs(object)).await;
     }
     let headers = request.headers();
     let query = LogQuery {

@@ -1,14 +1,22 @@
-//! `POST /v1/images/resolve`: the digest of a tag, as the reconciler would find it.
+//! The tag lookups and downloads of the reconciler, for `kelson plan` and `kelson set`.
+
+use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State as Shared;
+use axum::http::StatusCode;
 use kelson_images::Registries;
 use kelson_model::access::Role;
-use kelson_model::image_pins::{Delay, ImageQuery, Resolution, ResolveRequest};
+use kelson_model::code::Code;
+use kelson_model::image_pins::{
+    Delay, ImageQuery, PrefetchStatus, Resolution, ResolveRequest, SecretFiles,
+};
 use kelson_model::object::Namespace;
+use kelson_model::spec::Spec;
 use kelson_state::State;
 use kelson_state::access::{Place, Who};
+use tokio::time::timeout;
 
 use super::http::{Answered, Asked, Failure, reply};
 use crate::images::tags_of;
@@ -16,6 +24,48 @@ use crate::kernel::Kernel;
 use crate::tenant_limit::TenantLimit;
 
 static LOOKUPS: TenantLimit = TenantLimit::new(8);
+static PREFETCHES: TenantLimit = TenantLimit::new(8);
+
+/// How long a request waits for downloads; below the client's timeout.
+const LONG_POLL: Duration = Duration::from_secs(60);
+const PREFETCH_DEADLINE: Duration = Duration::from_secs(1800);
+
+/// Has the agents of a workload download what the specification in the body needs.
+pub(super) async fn prefetch(
+    Shared(kernel): Shared<Kernel>,
+    asked: Asked,
+    body: Bytes,
+) -> Answered {
+    let key = asked.object(&asked.state(&kernel).await?)?.key.clone();
+    if key.kind == "Framework" {
+        return Err(Failure::bad("a Framework has no images or artifacts"));
+    }
+    let spec: serde_json::Value =
+        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
+    let downloading = async move {
+        let turn = PREFETCHES.of(&key.namespace).acquire_owned().await;
+        // It outlives the request, so that the next poll does not restart a large layer.
+        let job = tokio::spawn(timeout(PREFETCH_DEADLINE, async move {
+            let (_turn, spec) = (turn, Spec::from(spec));
+            kernel
+                .prefetch(&key, &spec, &SecretFiles::new(), &|_| ())
+                .await
+        }));
+        job.await
+            .map_err(Delay::transient)?
+            .map_err(Delay::transient)?
+    };
+    match timeout(LONG_POLL, downloading).await {
+        Ok(Ok(())) => reply(PrefetchStatus { done: true }),
+        Ok(Err(delay)) => Err(Failure::new(
+            StatusCode::CONFLICT,
+            Code::DownloadFailed,
+            delay.message,
+            "nothing was changed; `kelson set --no-pull` skips the download",
+        )),
+        Err(_) => reply(PrefetchStatus { done: false }),
+    }
+}
 
 pub(super) async fn resolve(
     Shared(kernel): Shared<Kernel>,

@@ -39,6 +39,7 @@ mod members;
 mod next;
 mod previews;
 mod racks;
+mod read_audit;
 mod reads;
 mod recorder;
 mod secrets;

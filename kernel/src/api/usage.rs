@@ -1,8 +1,9 @@
-//! Measures tasks on demand, for `kelson top` and `/metrics`. Nothing is stored or replicated.
+//! Measures tasks on demand, for `kelson top` and `/metrics`. No measurement is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State as Shared;
 use axum::http::Uri;
 use futures_util::{StreamExt, stream};
@@ -11,11 +12,13 @@ use kelson_model::task::TaskState;
 use kelson_model::usage::{Usage, UsageRow};
 use kelson_proto::StreamError;
 use kelson_proto::v1::{self, stream_request::Request};
+use kelson_state::access::Who;
 use kelson_state::{State, TaskRef};
 use prost::Message as _;
 use tokio::time::{Instant, timeout_at};
 
 use super::http::{Answered, Asked, list};
+use super::read_audit::{Read, ReadAudit};
 use crate::kernel::Kernel;
 
 /// Agents that are asked concurrently; well below the streams of a connection between members.
@@ -29,7 +32,12 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The rows of one agent, by task ID.
 type Rows = BTreeMap<u64, UsageRow>;
 
-pub(super) async fn list_usage(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
+pub(super) async fn list_usage(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    Extension(audit): Extension<ReadAudit>,
+    asked: Asked,
+) -> Answered {
     let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
     let object = asked
         .name
@@ -42,6 +50,11 @@ pub(super) async fn list_usage(Shared(kernel): Shared<Kernel>, asked: Asked) -> 
                 .as_ref()
                 .is_none_or(|it| *it == task.object().namespace)
     });
+    // A namespace that does not exist must not get a share of the audit log.
+    if !tasks.is_empty() {
+        let scope = object.map(|it| it.key.namespace.clone()).or(namespace);
+        audit.record(&kernel, &who, Read::Usage(scope)).await;
+    }
     list(
         "UsageList",
         measure(&kernel, tasks, INTERVAL_MS, LIST_TIMEOUT).await,

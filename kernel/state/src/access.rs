@@ -540,10 +540,18 @@ impl Command {
             | Self::ResumeAgent(_)
             | Self::DeclareGone(_)
             | Self::MoveTasks(_) => (Role::Operator, Place::Everywhere),
-            Self::SetLossLimit(_) | Self::AdmitMember(_) | Self::DismissMember(_) => {
-                (Role::Admin, Place::Everywhere)
-            }
+            Self::SetLossLimit(_)
+            | Self::FinishRestore(_)
+            | Self::AdmitMember(_)
+            | Self::DismissMember(_) => (Role::Admin, Place::Everywhere),
             Self::RecordDeed(RecordDeed::Reset { .. }) => (Role::Operator, Place::Everywhere),
+            Self::RecordDeed(RecordDeed::ReadLogs(object)) => {
+                (Role::Reader, Place::In(object.namespace.clone()))
+            }
+            Self::RecordDeed(RecordDeed::ReadUsage(namespace)) => (
+                Role::Reader,
+                namespace.clone().map_or(Place::Everywhere, Place::In),
+            ),
             Self::RecordDeed(RecordDeed::ShowSecret(secret)) => {
                 (Role::Admin, Place::In(secret.namespace.clone()))
             }

@@ -37,10 +37,15 @@ impl Command {
             let token = state.tokens.get(&joining.token);
             return format!("join:{}", top(token.and_then(|it| it.namespace.as_ref())));
         }
-        match self.wants(state) {
+        let tenant = match self.wants(state) {
             Some((_, Place::In(namespace))) => top(Some(&namespace)),
             Some((_, Place::Nowhere | Place::Everywhere)) | None => String::new(),
+        };
+        // Otherwise a reader could evict the changes of their own tenant.
+        if matches!(self, Self::RecordDeed(deed) if deed.is_read()) {
+            return format!("read:{tenant}");
         }
+        tenant
     }
 
     /// What it is called in the audit.
@@ -81,6 +86,10 @@ impl Command {
             Self::DrainAgent(drain) => drain.agent.to_string(),
             Self::ResumeAgent(resume) => resume.agent.to_string(),
             Self::DeclareGone(gone) => gone.agent.to_string(),
+            Self::FinishRestore(it) => it
+                .object
+                .as_ref()
+                .map_or_else(|| "all workloads".to_owned(), ToString::to_string),
             Self::SetLossLimit(limit) => format!("{} %", limit.percent),
             Self::MoveTasks(moving) => {
                 let tasks = moving.tasks.iter().map(ToString::to_string);
@@ -114,6 +123,8 @@ impl Command {
                 RecordDeed::Save => "the whole cluster".to_owned(),
                 RecordDeed::ShowSecret(secret) => secret.to_string(),
                 RecordDeed::MakeKey(key) | RecordDeed::DropKey(key) => key.clone(),
+                RecordDeed::ReadLogs(object) => object.to_string(),
+                RecordDeed::ReadUsage(namespace) => format!("tasks{}", there(namespace)),
             },
             #[cfg(feature = "next")]
             Self::Note(note) => note.text.clone(),

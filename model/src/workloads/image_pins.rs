@@ -32,6 +32,18 @@ pub struct ImageQuery {
     pub secret_digest: Option<Digest>,
 }
 
+impl ImageQuery {
+    /// That of a `run` field, if it has an image.
+    pub fn of(run: &Value) -> Option<Self> {
+        let text = |pointer: &str| run.pointer(pointer).and_then(Value::as_str);
+        Some(Self {
+            image: text("/image")?.to_owned(),
+            secret: text(&format!("/pullSecret/{SECRET_REF}")).map(str::to_owned),
+            secret_digest: text("/pullSecret/digest").and_then(|it| it.parse().ok()),
+        })
+    }
+}
+
 /// The body of `POST /v1/images/resolve`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -51,6 +63,13 @@ pub enum Resolution {
     Digest(Digest),
     /// Why that is unknown.
     Unresolved(Delay),
+}
+
+/// The response of `POST /v1/images/prefetch`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrefetchStatus {
+    /// False while the agents are still downloading.
+    pub done: bool,
 }
 
 /// Why an image, an artifact or a component is not available.
@@ -100,17 +119,13 @@ impl TagUse {
         let mut groups: BTreeMap<_, (Vec<String>, Digester)> = BTreeMap::new();
         for pointer in programs.iter().map(|it| format!("{it}/run")) {
             let run = spec.pointer(&pointer).unwrap_or(&Value::Null);
-            let text = |field: &str| run.pointer(&format!("/{field}")).and_then(Value::as_str);
-            let digest = |field: &str| text(field).and_then(|it| it.parse::<Digest>().ok());
-            let Some(image) = text("image").filter(|it| !it.contains('@')) else {
+            let Some(query) = ImageQuery::of(run).filter(|it| !it.image.contains('@')) else {
                 continue;
             };
-            let query = ImageQuery {
-                image: image.to_owned(),
-                secret: text(&format!("pullSecret/{SECRET_REF}")).map(str::to_owned),
-                secret_digest: digest("pullSecret/digest"),
-            };
-            let (runs, content) = groups.entry((query, digest(IMAGE_DIGEST))).or_default();
+            let digest = run
+                .get(IMAGE_DIGEST)
+                .and_then(|it| it.as_str()?.parse::<Digest>().ok());
+            let (runs, content) = groups.entry((query, digest)).or_default();
             content.update(as_written(run.clone()).to_string().as_bytes());
             runs.push(pointer);
         }

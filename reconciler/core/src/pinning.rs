@@ -1,8 +1,11 @@
 //! Pins image tags to digests, and finds the objects that must wait for a download.
 //!
 //! *Guarantees*: pins live only in the kernel's generations, so they survive restarts and leader
-//! changes. A tag is looked up only if no retained generation has the same `run`. An update costs
-//! what has changed, plus the objects that still wait.
+//! changes. A workload's tag is looked up only if no retained generation has the same `run`. An
+//! update costs what has changed, plus the objects that still wait; if a hook has an image, it also
+//! scans all pins.
+
+mod hooks;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,14 +14,17 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_model::image_pins::{Delay, IMAGE_DIGEST, ImageQuery, TagUse};
+use kelson_model::lifecycle::Hook;
 use kelson_model::object::{Lifecycle, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use serde_json::{Value, json};
 
+use self::hooks::{Pin, Release};
 use crate::diff::as_kept;
 use crate::manifest::{FRAMEWORK, Kinds, Loaded, LoadedObject, Objects, changed_keys, fault_at};
 use crate::observed::{Observed, ObservedObject};
+use crate::stamp;
 
 /// What is known of registries and caches. No method waits.
 pub trait Downloads {
@@ -44,8 +50,12 @@ pub struct Pinning {
     pinned: Objects,
     /// The objects with anything to download.
     relevant: BTreeSet<ObjectKey>,
-    /// Those of them that differ from the kernel's.
+    /// Those of them that differ from the kernel's, and the hooks.
     open: BTreeSet<ObjectKey>,
+    /// The tags of those that are not hooks.
+    pins: BTreeMap<ObjectKey, Vec<Pin>>,
+    /// The hooks for which no release has looked up a tag since they last ran.
+    current_hooks: BTreeSet<ObjectKey>,
 }
 
 impl Pinning {
@@ -64,14 +74,48 @@ impl Pinning {
         }
         let (mut delayed, mut faults) = (BTreeMap::new(), Vec::new());
         let renamed = LazyCell::new(|| renamed_back(observed, loaded));
-        for original in dirty.iter().filter_map(|key| loaded.object(key)) {
-            let (key, mut object) = (&original.desired.key, original.clone());
-            let live = observed
+        let live_of = |object: &LoadedObject| {
+            let key = &object.desired.key;
+            observed
                 .get(key)
-                .or_else(|| observed.get(&former(key, &original.desired.lifecycle)?))
-                .or_else(|| renamed.get(key).copied());
-            let result = pin(&mut object, live, kinds, downloads)
-                .and_then(|()| prefetch(&object, live, kinds, downloads));
+                .or_else(|| observed.get(&former(key, &object.desired.lifecycle)?))
+                .or_else(|| renamed.get(key).copied())
+        };
+        let objects = dirty.iter().filter_map(|key| loaded.object(key)).cloned();
+        let (hooks, workloads): (Vec<LoadedObject>, Vec<LoadedObject>) =
+            objects.partition(|it| it.desired.lifecycle.hook.is_some());
+        let mut results = Vec::new();
+        for mut object in workloads {
+            let live = live_of(&object);
+            let (pins, result) = pin(&mut object, live, kinds, |object, query, known| {
+                known.map_or_else(|| downloads.digest(object, query), Ok)
+            });
+            self.pins.insert(object.desired.key.clone(), pins);
+            results.push((object, live, result));
+        }
+        let is_partial = !loaded.faults.is_empty() || !loaded.waiting.is_empty();
+        let pins = &self.pins;
+        let release = LazyCell::new(|| Release::of(pins, is_partial));
+        let were_current = std::mem::take(&mut self.current_hooks);
+        for mut hook in hooks {
+            let (key, live) = (hook.desired.key.clone(), live_of(&hook));
+            // A failure hook is always due, and should not depend on the registry.
+            let is_current = hook.desired.lifecycle.hook == Some(Hook::OnFailure)
+                || !release.resolves_tags
+                    && (were_current.contains(&key) || !live.is_some_and(stamp::is_voided));
+            let (_, result) = pin(&mut hook, live, kinds, |hook, query, known| {
+                let own = known.filter(|_| is_current);
+                release.digest((&key.namespace, query.image.as_str()), own, || {
+                    downloads.digest(hook, query)
+                })
+            });
+            self.current_hooks.extend(is_current.then(|| key.clone()));
+            self.open.insert(key);
+            results.push((hook, live, result));
+        }
+        for (object, live, result) in results {
+            let key = &object.desired.key;
+            let result = result.and_then(|()| prefetch(&object, live, kinds, downloads));
             let is_settled = |it: &ObservedObject| {
                 it.key == *key && *it.accepted_spec() == effective(&object, live)
             };
@@ -110,6 +154,7 @@ impl Pinning {
         }
         for key in wanted.changed_since(&self.wanted) {
             let object = wanted.get(key);
+            self.pins.remove(key);
             if object.is_some_and(|it| may_download(it)) {
                 self.relevant.insert(key.clone());
                 dirty.insert(key.clone());
@@ -171,43 +216,82 @@ pub fn tags(kind: &str, spec: &Spec, kinds: &Kinds) -> Vec<TagUse> {
 /// A delay, and the pointer of its field.
 type Blocked = (String, Delay);
 
+/// Writes the digests that `choose` returns. It receives that of a retained generation, if any.
 fn pin(
     object: &mut LoadedObject,
     live: Option<&ObservedObject>,
     kinds: &Kinds,
-    downloads: &mut dyn Downloads,
-) -> Result<(), Blocked> {
+    mut choose: impl FnMut(&LoadedObject, &ImageQuery, Option<Digest>) -> Result<Digest, Delay>,
+) -> (Vec<Pin>, Result<(), Blocked>) {
     let kind = &object.desired.key.kind;
     let mut known = live.map(|it| it.image_pins.clone()).unwrap_or_default();
     let accepted = live
-        .into_iter()
-        .flat_map(|it| tags(kind, it.accepted_spec(), kinds));
-    known.extend(accepted.filter_map(|it| Some((it.fingerprint, it.digest?))));
-    let (mut spec, mut blocked) = (object.desired.spec.value(), Vec::new());
+        .map(|it| tags(kind, it.accepted_spec(), kinds))
+        .unwrap_or_default();
+    known.extend(
+        accepted
+            .iter()
+            .filter_map(|it| Some((it.fingerprint.clone(), it.digest.clone()?))),
+    );
+    let (mut spec, mut pins, mut blocked) = (object.desired.spec.value(), Vec::new(), Vec::new());
     for tag in tags(kind, &effective(object, live), kinds) {
-        if tag.digest.is_some() {
-            continue;
-        }
-        let digest = known
-            .get(&tag.fingerprint)
-            .cloned()
-            .map_or_else(|| downloads.digest(object, &tag.query), Ok);
-        for run in &tag.runs {
-            match (
-                &digest,
-                spec.pointer_mut(run).and_then(Value::as_object_mut),
-            ) {
-                (Ok(digest), Some(run)) => drop(run.insert(IMAGE_DIGEST.to_owned(), json!(digest))),
-                (Ok(_), None) => {}
-                (Err(delay), _) => blocked.push((format!("{run}/image"), delay.clone())),
+        let known = known.get(&tag.fingerprint);
+        let digest = tag
+            .digest
+            .clone()
+            .map_or_else(|| choose(object, &tag.query, known.cloned()), Ok);
+        for run in tag.runs.iter().filter(|_| tag.digest.is_none()) {
+            // A hook that waits keeps its digest: losing it would count as a change.
+            if let Some(digest) = digest.as_ref().ok().or(known)
+                && let Some(Value::Object(run)) = spec.pointer_mut(run)
+            {
+                run.insert(IMAGE_DIGEST.to_owned(), json!(digest));
+            }
+            if let Err(delay) = &digest {
+                blocked.push((format!("{run}/image"), delay.clone()));
             }
         }
+        pins.push(Pin {
+            is_pending: !accepted
+                .iter()
+                .any(|it| it.digest.as_ref() == digest.as_ref().ok()),
+            is_new: known.is_none(),
+            image: tag.query.image,
+            digest,
+        });
     }
     object.desired.spec = spec.into();
-    blocked
-        .into_iter()
-        .min_by_key(|(_, it)| !it.is_failure)
-        .map_or(Ok(()), Err)
+    let gravest = blocked.into_iter().min_by_key(|(_, it)| !it.is_failure);
+    (pins, gravest.map_or(Ok(()), Err))
+}
+
+/// Whether `after` has an image or an artifact that `before` lacks.
+pub fn needs_pull(kind: &str, before: &Spec, after: &Spec, kinds: &Kinds) -> bool {
+    let present = needs(kind, before, kinds);
+    kind != FRAMEWORK
+        && needs(kind, after, kinds)
+            .iter()
+            .any(|it| !present.contains(it))
+}
+
+/// The images of a specification, by digest where they are pinned.
+pub fn pinned_images(kind: &str, spec: &Spec, kinds: &Kinds) -> Vec<ImageQuery> {
+    let spec = spec.value();
+    let image = |program: &String| {
+        let run = spec.pointer(&format!("{program}/run"))?;
+        let mut query = ImageQuery::of(run)?;
+        if let Some(Value::String(digest)) = run.get(IMAGE_DIGEST)
+            && !query.image.contains('@')
+        {
+            query.image = format!("{}@{digest}", query.image);
+        }
+        Some(query)
+    };
+    kinds
+        .programs(kind, &spec)
+        .iter()
+        .filter_map(image)
+        .collect()
 }
 
 fn prefetch(

@@ -22,6 +22,11 @@ pub(crate) fn is_for(live: &ObservedObject, content: &Digest) -> bool {
     live.labels.get(RAN_FOR).map(String::as_str) == Some(content.hex())
 }
 
+/// Whether a hook is marked as due, and waits for its turn.
+pub(crate) fn is_voided(live: &ObservedObject) -> bool {
+    !live.labels.contains_key(RAN_FOR)
+}
+
 /// Gives a hook the stamp that it has in the kernel: accepted so, it does not run again.
 pub(crate) fn keep(hook: &mut DesiredObject, live: &ObservedObject) {
     match live.labels.get(RAN_FOR) {

@@ -7,7 +7,7 @@ use kelson_model::image_pins::{Delay, ImageQuery, Resolution, ResolveRequest};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject};
-use kelson_reconciler_core::pinning::{Downloads, Pinning};
+use kelson_reconciler_core::pinning::{Downloads, Pinning, pinned_images};
 
 use super::planner::Draft;
 use crate::load::desired::Desired;
@@ -19,6 +19,8 @@ pub type Lookup = (Namespace, ImageQuery);
 pub type Resolutions = BTreeMap<Lookup, Resolution>;
 
 struct Answers<'a> {
+    mirror: &'a Mirror,
+    kinds: &'a Kinds,
     known: Option<&'a Resolutions>,
     missing: BTreeSet<Lookup>,
 }
@@ -39,8 +41,29 @@ impl Downloads for Answers<'_> {
         }
     }
 
-    /// A dry run downloads nothing.
-    fn prefetched(&mut self, _: &LoadedObject, _: &ObjectKey, _: Spec) -> Result<(), Delay> {
+    /// A dry run downloads nothing, but tests changed credentials. An outage is not an error.
+    fn prefetched(
+        &mut self,
+        object: &LoadedObject,
+        live: &ObjectKey,
+        spec: Spec,
+    ) -> Result<(), Delay> {
+        let accepted = self.mirror.objects().get(live);
+        let before = accepted
+            .map(|it| pinned_images(&live.kind, it.accepted_spec(), self.kinds))
+            .unwrap_or_default();
+        for (index, query) in pinned_images(&live.kind, &spec, self.kinds)
+            .iter()
+            .enumerate()
+        {
+            let secret = before.get(index).and_then(|it| it.secret_digest.as_ref());
+            if secret != query.secret_digest.as_ref()
+                && let Err(delay) = self.digest(object, query)
+                && delay.is_failure
+            {
+                return Err(delay);
+            }
+        }
         Ok(())
     }
 }
@@ -53,6 +76,8 @@ pub(super) fn pin(
     known: Option<&Resolutions>,
 ) -> BTreeSet<Lookup> {
     let mut answers = Answers {
+        mirror,
+        kinds,
         known,
         missing: BTreeSet::new(),
     };

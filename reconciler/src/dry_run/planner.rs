@@ -27,6 +27,7 @@ use crate::planning::Lineage;
 use crate::reservations::{Deletions, Inventory, Selection};
 use crate::source::{
     Artifact, GitSource, ManifestLocation, ManifestSource, SourceError, Tip, open_repository,
+    skipped_files,
 };
 
 /// The inputs of a dry run. Its methods block on git and on the sandbox.
@@ -141,7 +142,7 @@ impl Planner<'_> {
         } else {
             let plan = plan_by(&mirror);
             let rows = with_claims(&plan, &record, &mirror, &place, self);
-            let reserved = reservations(&plan, &record, &desired, &mirror, &place, self);
+            let reserved = reservations(&plan, &record, &desired, &mirror, &place, &*files, self);
             if rows.is_none() && reserved.is_empty() {
                 plan
             } else {
@@ -171,10 +172,14 @@ impl Planner<'_> {
         let asker = self.asker(&draft.record.name, draft.declared.as_ref());
         let asker = asker.filter(|_| plan.has_changes() && is_coming)?;
         let namespace = self.scope.map(NamespaceScope::namespace);
-        let coming = plan.later.iter();
-        let coming = coming.filter_map(|step| desired.loaded.object(&step.object));
+        // The steps that wait may never run if an image cannot be pulled.
+        let has_failed = desired.loaded.delayed.values().any(|it| it.is_failure);
+        let later = plan.later.iter().filter(|_| !has_failed);
+        let coming = later
+            .clone()
+            .filter_map(|step| desired.loaded.object(&step.object));
         // What goes over to another source runs on.
-        let going = plan.all_steps();
+        let going = plan.steps.iter().chain(later);
         let going = going.filter(|it| it.kind == StepKind::Delete && it.held.is_none());
         let objects = plan
             .to_stage(&desired.loaded)
@@ -285,13 +290,14 @@ fn reservations(
     desired: &Desired,
     mirror: &Mirror,
     place: &ManifestLocation,
+    files: &dyn ManifestSource,
     planner: &Planner<'_>,
 ) -> Vec<Reservation> {
     let Some(deletions) = Deletions::of(plan, &record.name, desired, mirror) else {
         return Vec::new();
     };
     let git = open_repository(&place.repo, None).ok();
-    let mut reserved = deletions.reserve(git.as_ref(), &mut |selection: &Selection, limits| {
+    let findings = deletions.reserve(git.as_ref(), &mut |selection: &Selection, limits| {
         let mut theirs = place.clone();
         if selection.folder != mirror.folder(&record.name) {
             theirs.path.clone_from(&selection.folder);
@@ -307,6 +313,7 @@ fn reservations(
                 .unwrap_or_default(),
         )
     });
+    let mut reserved = deletions.with_skipped(findings, |it| skipped_files(files, it).into());
     reserved.retain(|it| it.cause.is_certain());
     reserved.into_iter().collect()
 }

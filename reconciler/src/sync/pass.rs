@@ -571,7 +571,10 @@ impl Reconciler {
         let missing = execute::missing_files(plan, desired, &self.submitter).await?;
         let (kept, waiting_more) = size_limits::kept(plan);
         let is_news = |it: &Kept| {
-            (it.reason.waits() || it.reason == KeptReason::OtherSource) && !record.kept.contains(it)
+            let is_unpruned =
+                it.reason == KeptReason::FaultsElsewhere && desired.loaded.faults.is_empty();
+            (it.reason.waits() || it.reason == KeptReason::OtherSource || is_unpruned)
+                && !record.kept.contains(it)
         };
         let has_news = kept.iter().any(is_news) || waiting_more > record.waiting_more;
         let previous = record.applied.as_ref();

@@ -279,7 +279,10 @@ pub(crate) fn fields(fields: &[FieldDrift]) -> String {
                 "added" => format!("{path} + {}", short(&field.live)),
                 "removed" => format!("{path} - {}", short(&field.desired)),
                 "changed" => format!("{path} {} → {}", short(&field.desired), short(&field.live)),
-                TAG_MOVED => format!("{path}: the tag moved to {}", field.desired),
+                TAG_MOVED => format!(
+                    "{path}: the tag moved from {} to {}",
+                    field.live, field.desired
+                ),
                 other => format!("{path} {other}"),
             }
         })

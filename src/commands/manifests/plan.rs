@@ -66,8 +66,10 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         images: None,
     };
     let mut draft = planner.draft(options).map_err(failure)?;
-    if !draft.unresolved.is_empty() {
-        let resolved = resolve_images(&client, &draft).await?;
+    let mut resolved = Resolutions::new();
+    // An object's credentials are tested once its tags are resolved, which can take a second round.
+    while !draft.unresolved.is_empty() {
+        resolved.extend(resolve_images(&client, &draft).await?);
         let images = Some(&resolved);
         draft = planner
             .draft(PlanOptions { images, ..options })

@@ -6,5 +6,6 @@ pub(crate) mod restart;
 pub(crate) mod rollout;
 pub(crate) mod run;
 pub(crate) mod set;
+mod set_images;
 pub(crate) mod stop;
 pub(crate) mod volumes;

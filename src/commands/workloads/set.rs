@@ -12,6 +12,7 @@ use kelson_model::view::{FrameworkView, KindView, List, ObjectView, SetAnswer, S
 use kelson_reconciler_core::manifest::{Kinds, Unfit};
 use serde_json::Value;
 
+use super::set_images::Images;
 use crate::commands::gitops::drift::{field_path, short};
 use crate::commands::options::target::{Target, query_of};
 use crate::context::Context;
@@ -27,6 +28,9 @@ pub(crate) struct Set {
     /// Assignments, such as spec.instances=5; `null` removes a field
     #[arg(required = true, value_name = "PATH=VALUE")]
     changes: Vec<Change>,
+    /// Do not wait for the agents to download new images and artifacts first
+    #[arg(long)]
+    no_pull: bool,
 }
 
 /// One field and what it is to be.
@@ -91,6 +95,12 @@ pub(crate) async fn run(arguments: &Set, context: &Context) -> Result<Exit> {
     let key = arguments.object.find(&client, context).await?;
     let kinds = kinds(&client).await?;
     let mut spec = spec_of(&client, &key).await?;
+    let original = spec.clone();
+    let images = Images {
+        client: &client,
+        key: &key,
+        kinds: &kinds,
+    };
     let mut told = Vec::new();
     let mut generation = None;
     // All are judged before the first is sent: either all make sense or none is carried out.
@@ -102,8 +112,12 @@ pub(crate) async fn run(arguments: &Set, context: &Context) -> Result<Exit> {
             is_unfit_told = true;
             say(&plain(&no_place(&client, &key, &unfit).await?));
         }
-        let (value, after) = outcome?;
+        let (mut value, mut after) = outcome?;
         let own = change.pointer.strip_prefix("/spec").unwrap_or_default();
+        if !value.is_null() {
+            images.pin(&spec, &mut after, own).await?;
+            value = after.pointer(own).cloned().unwrap_or(value);
+        }
         let before = spec.pointer(own).cloned().unwrap_or_default();
         told.push(SetChange {
             path: change.pointer.clone(),
@@ -116,6 +130,9 @@ pub(crate) async fn run(arguments: &Set, context: &Context) -> Result<Exit> {
             value,
         });
         spec = after;
+    }
+    if !arguments.no_pull {
+        images.pull(original, spec).await?;
     }
     for request in requests {
         let done = client.submit(Request::SetField(request)).await?;

@@ -52,6 +52,7 @@ fn processes_are_reached_through_any_member_with_authorization_and_audit() {
     port_forward::supports_half_close_and_reports_a_closed_port(&cli);
     port_forward::reaches_a_named_port_across_a_restart(&cli);
     only_operators_of_the_namespace_get_in(&members, farthest);
+    repeated_reads_share_an_audit_row(&members, farthest);
 
     let mut session = Terminal::run(
         &cli,
@@ -61,6 +62,27 @@ fn processes_are_reached_through_any_member_with_authorization_and_audit() {
     members.kill_agent(0).unwrap();
     session.shows("the connection to the agent was lost");
     assert_eq!(session.exit_code(), Some(5));
+}
+
+fn repeated_reads_share_an_audit_row(members: &Members, member: usize) {
+    let cli = members.cli_of(member).unwrap();
+    let token = members
+        .token(&["--name", "rob", "--role", "reader", "-n", "default"])
+        .unwrap();
+    let reader = cli.clone().with_credentials(cli.folder().join("rob"));
+    reader
+        .ok(&["login", members.address(member).unwrap(), "--token", &token])
+        .unwrap();
+    for command in ["logs", "top", "logs", "top"] {
+        reader.ok(&[command, "web", "-n", "default"]).unwrap();
+    }
+    let audit = cli.json(&["audit"]).unwrap();
+    let rows = audit["items"].as_array().unwrap().iter();
+    let rows = rows.filter(|it| it["actor"] == "rob" && it["what"] != "useToken");
+    assert_eq!(
+        Vec::from_iter(rows.map(|it| (text(it, "/what"), text(it, "/about")))),
+        [("logs", "Service default/web"), ("top", "tasks in default")]
+    );
 }
 
 fn only_operators_of_the_namespace_get_in(members: &Members, member: usize) {

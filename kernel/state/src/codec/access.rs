@@ -179,6 +179,14 @@ impl Form for RecordDeed {
                 to.number(6);
                 key.put(to);
             }
+            Self::ReadLogs(object) => {
+                to.number(7);
+                object.put(to);
+            }
+            Self::ReadUsage(namespace) => {
+                to.number(8);
+                namespace.put(to);
+            }
         }
     }
     fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
@@ -193,6 +201,8 @@ impl Form for RecordDeed {
             4 => Self::ShowSecret(Form::take(from)?),
             5 => Self::MakeKey(Form::take(from)?),
             6 => Self::DropKey(Form::take(from)?),
+            7 => Self::ReadLogs(Form::take(from)?),
+            8 => Self::ReadUsage(Form::take(from)?),
             number => {
                 let what = "deed";
                 return Err(FormError::Unknown { what, number });

@@ -32,6 +32,11 @@ pub(super) fn allow_templates(command: &Command, state: &State) -> Result<(), Re
     {
         return require(state, SINCE, deed.name());
     }
+    if let Command::RecordDeed(deed) = command
+        && deed.is_read()
+    {
+        return require(state, RecordDeed::READS_SINCE, deed.name());
+    }
     if matches!(command, Command::SetField(set) if set.is_revert()) {
         return require(state, SINCE, "'drift revert'");
     }

@@ -2,7 +2,7 @@
 //! had a member do beside the state.
 
 use kelson_model::id::MemberId;
-use kelson_model::object::Namespace;
+use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::secret::SecretName;
 
 /// Says what somebody has had done.
@@ -27,9 +27,16 @@ pub enum RecordDeed {
     MakeKey(String),
     /// One was destroyed.
     DropKey(String),
+    /// The logs of an object's tasks were read.
+    ReadLogs(ObjectKey),
+    /// The resource usage of tasks was read, in one namespace or in all.
+    ReadUsage(Option<Namespace>),
 }
 
 impl RecordDeed {
+    /// The cluster version from which reads of logs and usage are recorded.
+    pub const READS_SINCE: u32 = 3;
+
     /// What it is called in the audit.
     pub fn name(&self) -> &'static str {
         match self {
@@ -40,6 +47,12 @@ impl RecordDeed {
             Self::ShowSecret(_) => "showSecret",
             Self::MakeKey(_) => "makeSecretKey",
             Self::DropKey(_) => "dropSecretKey",
+            Self::ReadLogs(_) => "logs",
+            Self::ReadUsage(_) => "top",
         }
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self, Self::ReadLogs(_) | Self::ReadUsage(_))
     }
 }

@@ -3,7 +3,7 @@
 use kelson_model::code::Code;
 use kelson_model::drift::HandField;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
-use kelson_model::image_pins::unpin_changed;
+use kelson_model::image_pins::{TagUse, unpin_changed};
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{Refusal, SetField};
 use kelson_model::spec::{Spec, list_place, plain_numbers};
@@ -79,6 +79,7 @@ pub(crate) fn apply(
         state.check_priority(&object, place, template.priority)?;
         state.check_security(&object, place, &template)?;
     }
+    check_pinned(&before, &spec, &programs)?;
     let spec = Spec::from(spec);
     let size = spec.text().len();
     if size > DesiredObject::MAX_BYTES {
@@ -154,6 +155,23 @@ pub(crate) fn apply(
     grow_volumes(state, context, &command.object);
     settle_reservations(state, context, &command.object);
     Ok(context.done(Some(generation)))
+}
+
+/// Rejects a change that leaves a tag without a digest, which each agent would resolve by itself.
+fn check_pinned(before: &Value, after: &Value, programs: &[String]) -> Result<(), Refusal> {
+    let unpinned = |spec| {
+        let tags = TagUse::all(spec, programs).into_iter();
+        tags.filter(|it| it.digest.is_none())
+            .map(|it| it.query.image)
+    };
+    match unpinned(after).find(|image| !unpinned(before).any(|it| it == *image)) {
+        Some(image) => Err(refusal(
+            Code::UnsettableField,
+            format!("image {} would have no digest", shown(&image.into())),
+            "set `image` to NAME:TAG@sha256:DIGEST; `kelson set` adds the digest to a new tag",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Puts back all that was set by hand in one generation: one field alone may make no sense.

@@ -5,7 +5,7 @@ use kelson_model::id::{Index, TaskId};
 use kelson_model::principal::Principal;
 use kelson_model::request::{SetField, SetNamespace, StopTask};
 use kelson_state::codec::encode_entry;
-use kelson_state::command::{Command, SetClusterVersion};
+use kelson_state::command::{Command, RecordDeed, SetClusterVersion};
 use kelson_state::record::Deed;
 use kelson_state::{Asked, Entry, Reply, apply};
 use serde_json::json;
@@ -127,4 +127,18 @@ fn from_version_3_a_tenant_evicts_only_its_own_rows_whatever_names_it_uses() {
         assert_eq!(state.hashed_from(&hashed).hash(), state.hash());
         assert!(through_snapshot(state) == *state);
     }
+}
+
+#[test]
+fn reads_do_not_evict_the_changes_of_their_tenant() {
+    let mut world = World::new();
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    world.apply_entry(&asked(&world, weigh(2)));
+    let read = asked(&world, Command::RecordDeed(RecordDeed::ReadUsage(None)));
+    for _ in 0..=Deed::KEPT {
+        let index = Index(world.state.index.0 + 1);
+        apply(&mut world.state, index, &read);
+    }
+    assert!(world.state.audit_floor > Index(0));
+    assert_eq!(world.state.audit.front().unwrap().what, "setNamespace");
 }

@@ -229,7 +229,7 @@ impl Kinds {
     }
 
     /// The JSON pointers of the templates and init steps in a specification.
-    pub(crate) fn programs(&self, kind: &str, spec: &Value) -> Vec<String> {
+    pub fn programs(&self, kind: &str, spec: &Value) -> Vec<String> {
         self.get(kind)
             .map(|it| it.reader().programs(spec))
             .unwrap_or_default()
