@@ -103,6 +103,7 @@ pub(super) async fn follow(
                 .rev()
                 .take_while(|row| row.number > told);
             let rows: Vec<_> = rows.cloned().collect();
+            let sources = state.sources.clone();
             drop(state);
             let of_local = match rows.iter().any(|row| row.source == LOCAL) {
                 true => notifier.recipients_of(LOCAL).await,
@@ -119,6 +120,7 @@ pub(super) async fn follow(
                     begun.extend(notifier.tell(&of_local, row));
                 }
             }
+            notifier.cancel_withdrawn(|source| sources.get(source)?.observed.as_ref());
             if !begun.is_empty() {
                 // Who takes them ends only with this.
                 let _ = under_way.send((told, begun));

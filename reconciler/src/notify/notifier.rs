@@ -24,7 +24,7 @@ use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
 use super::forge::{Dialect, Session};
-use super::pending::Pending;
+use super::pending::{Audience, Pending, Update};
 use super::receiver::{Folder, Receiver};
 use super::undelivered::Undelivered::{self, Away, Unfit};
 use super::{command, webhook};
@@ -110,11 +110,16 @@ impl Notifier {
         self.record(recipients, happening);
     }
 
-    fn record<'a>(
-        &self,
-        recipients: &'a [Recipient],
-        happening: &Happening,
-    ) -> Vec<(&'a Recipient, Vec<Revision>)> {
+    /// Cancels the held commits that are no longer the tip of their source. No event reports a
+    /// branch that was reset to the applied commit.
+    pub fn cancel_withdrawn<'a>(&self, tip_of: impl Fn(&str) -> Option<&'a Revision>) {
+        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        for (update, event) in pending.withdraw(tip_of) {
+            self.send(vec![update], &event);
+        }
+    }
+
+    fn record(&self, recipients: &[Recipient], happening: &Happening) -> Vec<Update> {
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
         pending.record(recipients, happening)
     }
@@ -122,14 +127,18 @@ impl Notifier {
     /// Tells those of the recipients who want to hear of this outcome. It never waits or fails.
     /// `None`: nobody wants to.
     pub fn tell(&self, recipients: &[Recipient], happening: &Happening) -> Option<Telling> {
-        let interested = self.record(recipients, happening);
+        self.send(self.record(recipients, happening), happening)
+    }
+
+    fn send(&self, updates: Vec<Update>, happening: &Happening) -> Option<Telling> {
         let mut shared = None;
         let (under_way, telling) = mpsc::unbounded_channel();
-        for (at, (recipient, superseded)) in interested.into_iter().enumerate() {
+        for (at, update) in updates.into_iter().enumerate() {
             let notice = Notice {
-                recipient: recipient.clone(),
+                recipient: update.recipient,
+                audience: update.audience,
                 happening: Arc::clone(shared.get_or_insert_with(|| Arc::new(happening.clone()))),
-                superseded,
+                superseded: update.superseded,
                 told: Instant::now(),
                 is_settled: false,
                 under_way: under_way.clone(),
@@ -168,6 +177,7 @@ impl Drop for Notifier {
 #[derive(Debug)]
 struct Notice {
     recipient: Recipient,
+    audience: Audience,
     happening: Arc<Happening>,
     /// The pending commits that will get no result because of it.
     superseded: Vec<Revision>,
@@ -325,7 +335,12 @@ impl Courier {
         let receiver = reading(move || folder.receiver()).await?;
         let can_cancel =
             matches!(&receiver, Receiver::Forge(it, _) if it.dialect == Dialect::Gitlab);
-        if superseded.is_some() && !can_cancel {
+        let is_wanted = match (superseded, notice.audience) {
+            (Some(_), _) | (None, Audience::Gitlab) => can_cancel,
+            (None, Audience::Any) => true,
+            (None, Audience::Nobody) => false,
+        };
+        if !is_wanted {
             return Ok(());
         }
         match receiver {

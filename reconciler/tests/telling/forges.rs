@@ -198,3 +198,49 @@ async fn gitlab_cancels_a_commit_that_an_earlier_leader_left_pending() {
         }
     }
 }
+
+#[tokio::test]
+async fn gitlab_cancels_a_held_commit_that_leaves_the_branch() {
+    for (tip, last) in [(COMMIT.to_owned(), "success"), ("b".repeat(40), "canceled")] {
+        let (member, server) = told("gitlab", &[], &[Held]).await;
+        let tip = tip.parse().unwrap();
+        member
+            .notifier
+            .as_ref()
+            .unwrap()
+            .cancel_withdrawn(|_| Some(&tip));
+        member.tell(&[to("forge")], &happening(2, Healthy));
+        let line = format!("POST /projects/acme%2Fshop/statuses/{COMMIT}");
+        for state in ["pending", last] {
+            assert_eq!(server.serve(&line, 201, json!({})).await["state"], state);
+        }
+    }
+}
+
+#[tokio::test]
+async fn gitlab_ends_a_held_status_without_a_subscription_to_its_result() {
+    let (member, server) = told("gitlab", &[], &[]).await;
+    let mut recipients = [to("forge")];
+    recipients[0].on = vec![Held];
+    for (commit, outcome) in [
+        ("a", Held),
+        ("b", Applied),
+        ("b", Healthy),
+        ("c", Held),
+        ("c", Applied),
+        ("c", Healthy),
+    ] {
+        let mut event = happening(1, outcome);
+        event.revision = commit.repeat(40).parse().ok();
+        member.tell(&recipients, &event);
+    }
+    for (commit, state) in [
+        ("a", "pending"),
+        ("a", "canceled"),
+        ("c", "pending"),
+        ("c", "success"),
+    ] {
+        let line = format!("POST /projects/acme%2Fshop/statuses/{}", commit.repeat(40));
+        assert_eq!(server.serve(&line, 201, json!({})).await["state"], state);
+    }
+}
