@@ -22,6 +22,7 @@ use kelson_agent_core::{
     UpdateQueue, Which,
 };
 use kelson_model::id::TaskId;
+use kelson_model::task::TaskState;
 use kelson_model::volume::VolumeLabel;
 use kelson_proto::v1::{self, AgentMessage, agent_message};
 use tokio::sync::{Notify, mpsc};
@@ -636,7 +637,13 @@ impl Supervisor {
             return Some(agent_message::Message::Drift(drift));
         }
         let strangers = self.strangers.take_news()?;
-        let tasks = strangers.into_iter().map(|task| self.stranger(task));
+        // The old cluster may have replaced these, so they do not show where a workload runs.
+        let was_ended = |task: &TaskId| {
+            let state = self.tasks.get(task).map(|it| it.machine.state());
+            matches!(state, Some(TaskState::Lost | TaskState::Killed))
+        };
+        let tasks = strangers.into_iter().filter(|task| !was_ended(task));
+        let tasks = tasks.map(|task| self.stranger(task));
         Some(agent_message::Message::Strangers(v1::Strangers {
             tasks: tasks.collect(),
         }))

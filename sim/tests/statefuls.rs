@@ -59,3 +59,31 @@ fn the_freshest_follower_is_not_waited_for_once_its_volume_is_missing() {
     world.go();
     assert_eq!(world.variable(DB, 2, "ROLE"), "primary");
 }
+
+#[test]
+fn the_status_and_the_task_list_count_the_same_failures() {
+    // The first failure may follow a steady run, and the slot has a newer task of another name.
+    for uptime in [1, 70] {
+        let mut world = World::new(Way::Warm, 1);
+        let task = |name| json!({"name": name, "group": "db", "run": {"command": name}});
+        let spec = json!({"groups": [{"name": "db", "count": 1}], "tasks": [task("a"), task("b")],
+            "restart": {"backoff": {"initial": "100ms"}}});
+        world.commit(&[(DB, &spec)]);
+        for seconds in [6, 6, uptime] {
+            world.wait(seconds);
+        }
+        let mut failing = world.tasks(DB).first().unwrap().1;
+        for _ in 0..4 {
+            world.cluster.exit(failing, 1);
+            world.go();
+            world.wait(2);
+            failing = world.tasks(DB).last().unwrap().1;
+        }
+        let restarts = world.cluster.state.tasks.get(failing).unwrap().attempts() - 1;
+        let status = world.status(DB);
+        assert!(
+            status.contains(&format!("failed {restarts} times")),
+            "{restarts}: {status}"
+        );
+    }
+}

@@ -37,6 +37,17 @@ fn agent(cli: &Cli, is_so: impl Fn(&Value) -> bool) -> Value {
     .unwrap()
 }
 
+fn until(cli: &Cli, command: &[&str], is_so: &dyn Fn(&str) -> bool) {
+    wait_for(&command.join(" "), DEADLINE, || {
+        let seen = cli.ok(command)?;
+        Ok(match is_so(&seen) {
+            true => Look::Found(()),
+            false => Look::NotYet(seen),
+        })
+    })
+    .unwrap();
+}
+
 fn inspect(cli: &Cli, file: &Path) -> Value {
     cli.json(&["snapshot", "inspect", file.to_str().unwrap()])
         .unwrap()
@@ -171,6 +182,15 @@ fn what_a_lost_cluster_held_and_ran_lives_on_in_a_new_one() {
 
 #[test]
 fn a_singleton_that_moved_after_the_backup_does_not_run_twice() {
+    restore_a_moved_singleton(true);
+}
+
+#[test]
+fn a_singleton_on_an_agent_that_the_backup_lacks_does_not_run_twice() {
+    restore_a_moved_singleton(false);
+}
+
+fn restore_a_moved_singleton(is_agent_known: bool) {
     let (repo, folder) = (TestRepo::init().unwrap(), tempfile::tempdir().unwrap());
     let starts = folder.path().join("starts");
     let script = format!(
@@ -184,23 +204,19 @@ fn a_singleton_that_moved_after_the_backup_does_not_run_twice() {
     let old = members.cli();
     let original = only(&old, "Service/web");
     let home = agent(&old, |agent| agent["state"] == "ready");
+    let saved = folder.path().join("saved");
+    let save = ["snapshot", "save", saved.to_str().unwrap()];
+    old.ok(&save).unwrap();
     let second = members.join_agent(&[]).unwrap();
-    let until = |cli: &Cli, command: &[&str], is_so: &dyn Fn(&str) -> bool| {
-        wait_for(&command.join(" "), DEADLINE, || {
-            let seen = cli.ok(command)?;
-            Ok(match is_so(&seen) {
-                true => Look::Found(()),
-                false => Look::NotYet(seen),
-            })
-        })
-        .unwrap();
-    };
     until(&old, &["agents"], &|seen| {
         seen.matches("ready").count() == 2
     });
-    let saved = folder.path().join("saved");
-    old.ok(&["snapshot", "save", saved.to_str().unwrap()])
-        .unwrap();
+    let remedy = if is_agent_known {
+        old.ok(&save).unwrap();
+        "may still run it"
+    } else {
+        "kelson snapshot finish"
+    };
     old.ok(&["agents", "drain", text(&home, "/id")]).unwrap();
     // An agent that still has the task's exit status would not start it anyway.
     let record = members
@@ -215,7 +231,7 @@ fn a_singleton_that_moved_after_the_backup_does_not_run_twice() {
     members.restore(&saved).unwrap();
     let new = members.cli();
     let stop = format!("kelson stop {}", text(&moved, "/id"));
-    for (machine, why) in [(first, "may still run it"), (second, &stop)] {
+    for (machine, why) in [(first, remedy), (second, &stop)] {
         members.kill_agent(machine).unwrap();
         members.take_over(machine).unwrap();
         until(&new, &["why", "-n", "shop", "Service/web"], &|seen| {
@@ -226,4 +242,100 @@ fn a_singleton_that_moved_after_the_backup_does_not_run_twice() {
     assert_eq!(fs::read_to_string(&starts).unwrap().lines().count(), 2);
     new.ok(&["stop", text(&moved, "/id")]).unwrap();
     assert!(is_alive(pid(&only(&new, "Service/web"))) && !is_alive(pid(&moved)));
+}
+
+const DATABASE: &str = "
+apiVersion: kelson/v1
+kind: Stateful
+metadata: {name: NAME, namespace: shop}
+spec:
+  groups: [{name: db, count: 2, primary: {}}]
+  minHealthyTime: 100ms
+  tasks:
+    - name: server
+      group: db
+      run: {command: sh, args: [-c, 'echo ${MEMBER} ${ROLE} ${PRIMARY_EPOCH} >>LOG; exec sleep 1000']}
+      ports: [{name: sql}]
+      health: {command: {command: 'true'}, interval: 200ms}
+      readiness: {command: {command: 'true'}, interval: 200ms}
+      volumes: [{name: data, size: 1Mi, path: data}]
+";
+
+#[test]
+fn a_primary_that_was_replaced_after_the_backup_does_not_return() {
+    let (repo, folder) = (TestRepo::init().unwrap(), tempfile::tempdir().unwrap());
+    for name in ["same", "changed"] {
+        let log = folder.path().join(name);
+        let manifest = DATABASE
+            .replace("NAME", name)
+            .replace("LOG", log.to_str().unwrap());
+        repo.commit_file(&file(name), manifest, name).unwrap();
+    }
+    let starts = |name| fs::read_to_string(folder.path().join(name)).unwrap();
+    let says = |cli: &Cli, name: &str, text: &str| {
+        wait_for(text, DEADLINE, || {
+            let seen = cli
+                .run(&["status", "-n", "shop", "-o", "json", name])?
+                .stdout;
+            Ok(if seen.contains(text) {
+                Look::Found(())
+            } else {
+                Look::NotYet(seen)
+            })
+        })
+        .unwrap();
+    };
+    let promote = |cli: &Cli, member: &str, force: bool| {
+        let arguments =
+            serde_json::json!({"name": "changed", "member": member, "force": force}).to_string();
+        cli.ok(&[
+            "framework",
+            "call",
+            "-n",
+            "shop",
+            "stateful",
+            "promote",
+            &arguments,
+        ])
+    };
+    let mut members = Members::following(repo.path(), 1).unwrap();
+    let machine = members.join_agent(&[]).unwrap();
+    let old = members.cli();
+    says(&old, "same", "db-0 is the primary");
+    says(&old, "changed", "db-0 is the primary");
+    let saved = folder.path().join("saved");
+    old.ok(&["snapshot", "save", saved.to_str().unwrap()])
+        .unwrap();
+    promote(&old, "db-1", false).unwrap();
+    says(&old, "changed", "db-1 is the primary");
+    let (unmanaged, before) = (old.running("Stateful/changed").unwrap(), starts("changed"));
+
+    members.restore(&saved).unwrap();
+    let new = members.cli();
+    says(&new, "same", "PrimaryUnverified");
+    members.kill_agent(machine).unwrap();
+    members.take_over(machine).unwrap();
+    agent(&new, |agent| !agent["strangers"].is_null());
+    for task in &unmanaged {
+        new.ok(&["stop", text(task, "/id")]).unwrap();
+    }
+    agent(&new, |agent| agent["strangers"].is_null());
+    new.ok(&["snapshot", "finish"]).unwrap();
+    says(&new, "same", "db-0 is the primary");
+    assert_eq!(starts("same").lines().count(), 2);
+    says(&new, "changed", "PrimaryUnverified");
+    assert!(promote(&new, "db-0", false).is_err());
+    promote(&new, "db-1", true).unwrap();
+    says(&new, "changed", "db-1 is the primary");
+    let after = starts("changed").replace(&before, "");
+    assert!(
+        after.starts_with("db-1 primary") && !after.contains("db-0 primary"),
+        "{after}"
+    );
+    assert!(
+        after
+            .lines()
+            .all(|line| before.lines().all(|old| old != line)),
+        "an epoch is reused: {after}"
+    );
 }

@@ -176,6 +176,7 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::ResumeAgent(_)
         | Command::DeclareGone(_)
         | Command::SetLossLimit(_)
+        | Command::FinishRestore(_)
         | Command::MoveTasks(_)
         | Command::SkipWorkload(_)
         | Command::RestartWorkload(_)

@@ -76,6 +76,8 @@ pub enum Request {
     DeclareGone(DeclareGone),
     /// Sets how many agents may be lost at once.
     SetLossLimit(SetLossLimit),
+    /// Ends the wait for agents that a restored cluster does not know.
+    FinishRestore(FinishRestore),
     /// Lets tasks go elsewhere that might stay.
     MoveTasks(MoveTasks),
     /// Gives a volume up, with all that is in it.
@@ -345,6 +347,15 @@ pub struct ResumeAgent {
 pub struct DeclareGone {
     /// The agent, which cannot be reached.
     pub agent: AgentId,
+}
+
+/// Declares that every agent added after the restored snapshot has rejoined or is down.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct FinishRestore {
+    /// The workload to release, or all of them if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<ObjectKey>,
 }
 
 /// Sets how large a share of all agents may be lost at once before nothing there is replaced by

@@ -126,7 +126,7 @@ impl Waiting {
 
     /// The pause after a failed task.
     pub(crate) fn after(ended: &Task, view: &View<'_>) -> Self {
-        Self::ToTryAgain(ended.slot, ended.attempts, how_it_ended(ended, view))
+        Self::ToTryAgain(ended.slot, failures(ended), how_it_ended(ended, view))
     }
 
     /// As a clause: `waiting for web.1 to become ready`.
@@ -157,6 +157,15 @@ impl Waiting {
             ),
             Self::ForItsTurn(slot) => format!("{name}.{slot} waits for its turn"),
         }
+    }
+}
+
+/// The consecutive failures up to an ended task, which its successor shows as restarts.
+fn failures(ended: &Task) -> u32 {
+    if ended.had_proved(Backoff::STEADY) {
+        0
+    } else {
+        ended.attempts
     }
 }
 
@@ -360,7 +369,7 @@ fn on_the_way(
         None => seat
             .slot
             .last_try
-            .is_some_and(|task| !task.is_refused() && task.attempts >= Backoff::LOOP),
+            .is_some_and(|task| !task.is_refused() && failures(task) >= Backoff::LOOP),
     });
     let last_tries = open().filter(|seat| seat.is_open());
     let refused = last_tries

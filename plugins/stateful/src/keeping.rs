@@ -14,6 +14,9 @@ impl<'l> Look<'l, '_, '_> {
         let (spec, leaving) = (self.spec, self.leaving());
         let mut due = Vec::new();
         for group in &spec.groups {
+            if self.is_in_doubt(&group.name) {
+                continue;
+            }
             self.move_off(group);
             let server = self.ledger.primary_server(spec, &group.name);
             let primary = server.filter(|it| it.works()).map(address);

@@ -35,6 +35,12 @@ pub(crate) struct Ledger {
     /// By group, while members of it look for a machine.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) searches: BTreeMap<String, Search>,
+    /// The last restore from backup that was seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) restored: Option<u64>,
+    /// The groups whose primary is unverified since then, with each member's server at the time.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) unverified: BTreeMap<String, Vec<Option<u64>>>,
     /// The last call that was carried out.
     pub(crate) call: u64,
 }
@@ -166,6 +172,7 @@ pub(crate) struct Seen {
     /// Absent: it has ended, or was launched in this look.
     pub(crate) agent: Option<u32>,
     pub(crate) is_live: bool,
+    pub(crate) is_staging: bool,
     /// Healthy and ready on an agent that can be reached; and so for `minHealthyTime`.
     pub(crate) is_working: bool,
     pub(crate) is_proved: bool,
@@ -200,6 +207,9 @@ pub(crate) struct Lead {
     pub(crate) primary: Option<u32>,
     /// Grows with each new primary.
     pub(crate) epoch: u32,
+    /// The epochs that the next promotion skips, because data may carry them from before a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) epoch_gap: Option<u32>,
     /// Cluster time at which its server ended, where none has worked since.
     pub(crate) down_since: Option<u64>,
     /// Cluster time since which its server is there, can be reached, and does not work.

@@ -20,6 +20,7 @@ mod once;
 mod plans;
 mod primary;
 mod removal;
+mod restore;
 mod room;
 mod rows;
 mod spec;

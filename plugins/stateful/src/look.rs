@@ -83,6 +83,7 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
     if is_new {
         look.accept(generation);
     }
+    let confirmed = look.read_restore()?;
     look.read_rows();
     if is_new {
         look.renew_promoted();
@@ -92,6 +93,7 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
     }
     look.restore_primaries();
     look.tend_members();
+    look.verify_primaries(&confirmed);
     look.tend_primaries();
     look.tend_plans();
     let mut due = look.keep_tasks();

@@ -23,9 +23,14 @@ impl<'l> Look<'l, '_, '_> {
             return;
         };
         for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
-            self.note_followers(group);
+            if !self.ledger.unverified.contains_key(&group.name) {
+                self.note_followers(group);
+            }
             self.pass_on(group);
             self.drop_unfit_heir(group);
+            if self.is_in_doubt(&group.name) {
+                continue;
+            }
             let (is_vacant, is_stuck) = (self.is_vacant(group), self.is_stuck(group));
             if !is_vacant && !is_stuck {
                 continue;
@@ -268,6 +273,10 @@ impl<'l> Look<'l, '_, '_> {
         run.phases.remove(&phase.name);
         run.skipped.remove(&slot);
         let old = lead.primary.replace(slot);
+        self.ledger.unverified.remove(&group.name);
+        lead.epoch = lead
+            .epoch
+            .saturating_add(lead.epoch_gap.take().unwrap_or(0));
         (lead.epoch, lead.asked, lead.down_since) = (lead.epoch.saturating_add(1), None, None);
         let members = &mut self.ledger.members;
         for (other, member) in members.range_mut(self.spec.all_slots(&group.name)) {

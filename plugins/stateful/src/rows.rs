@@ -112,6 +112,7 @@ fn see(launched: &mut Launched, row: &Task, min_healthy_time: Span, work: &mut W
     launched.seen = Seen {
         agent: Some(row.agent),
         is_live: row.is_live(),
+        is_staging: row.state == TaskState::Staging,
         is_working,
         is_proved: is_working && work.has_proved(row, min_healthy_time),
         is_unreachable: !is_reachable,
@@ -135,7 +136,7 @@ pub(crate) fn has_fence_closed(launched: &Launched, row: &Task, work: &mut Work<
 }
 
 /// Counts the end of a task; returns whether that has reached its goal by it. The kernel's count of
-/// attempts will not do: it is of a slot, which has several tasks here.
+/// attempts will not do: it retains only the last few tasks of a slot.
 fn count(
     record: &mut Record,
     row: &Task,
@@ -161,7 +162,10 @@ fn count(
         let before = before.filter(|it| it.content == content && !was_steady);
         let how = work.turn.read.end_of(row.id).unwrap_or_default();
         record.failed = Some(Failed {
-            times: before.map_or(0, |it| it.times).saturating_add(1),
+            // As in the kernel, a failure after a steady run resets the count and is not in it.
+            times: before
+                .map_or(0, |it| it.times)
+                .saturating_add(u32::from(!was_steady)),
             late: is_kept && row.had_proved(min_healthy.0),
             at: row.state_since,
             content,

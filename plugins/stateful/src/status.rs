@@ -49,6 +49,18 @@ impl Look<'_, '_, '_> {
     }
 
     fn of_primaries(&self) -> Option<Finding> {
+        if let Some(group) = self
+            .ledger
+            .unverified
+            .keys()
+            .find(|it| self.is_in_doubt(it))
+        {
+            let what = format!(
+                "the primary of {group} may have changed after the backup: rejoin every agent; if \
+                 this remains, promote the member with the newest data, with force"
+            );
+            return Some((Health::Degraded, "PrimaryUnverified", what));
+        }
         if let Some(slot) = self.barred.first() {
             let what = format!(
                 "{} is next to be the primary, but its machine takes no task of it: if that is \

@@ -238,8 +238,15 @@ impl<'a> Asked<'a> {
         let lead = group.and_then(|group| self.ledger.leads.get_mut(&group.name));
         let both = lead.zip(self.ledger.members.get(&slot));
         let (lead, member) = both.ok_or_else(|| format!("the group of {name} has no primary"))?;
+        let group = group.map_or("", |it| &it.name);
+        if self.ledger.unverified.contains_key(group) && !self.arguments.force {
+            return Err(format!(
+                r#"the primary may have changed after the backup: check that {name} has the newest data, then add "force": true"#
+            ));
+        }
         if lead.primary == Some(slot) {
             lead.asked = None;
+            self.ledger.unverified.remove(group);
             return Ok(format!("{name} stays the primary"));
         }
         if member.hold.is_some() {

@@ -21,11 +21,12 @@ fn marked_slots(work: &Work<'_, '_>) -> Vec<u32> {
         .collect()
 }
 
-/// The primaries that have data and are not held, with their groups and slots.
+/// The verified primaries that have data and are not held, with their groups and slots.
 fn primaries(ledger: &Ledger) -> impl Iterator<Item = (&String, u32, &Member)> {
     ledger.leads.iter().filter_map(|(group, lead)| {
         let (slot, member) = ledger.members.get_key_value(&lead.primary?)?;
-        (member.has_data && member.hold.is_none()).then_some((group, *slot, member))
+        (member.has_data && member.hold.is_none() && !ledger.unverified.contains_key(group))
+            .then_some((group, *slot, member))
     })
 }
 

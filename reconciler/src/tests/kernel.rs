@@ -94,6 +94,7 @@ fn name_of(request: &Request) -> &'static str {
         | Request::ResumeAgent(_)
         | Request::DeclareGone(_)
         | Request::SetLossLimit(_)
+        | Request::FinishRestore(_)
         | Request::MoveTasks(_) => "agents",
         Request::DeleteVolume(_) => "volumes",
         Request::CallFramework(_) | Request::SkipWorkload(_) => "call",
@@ -453,23 +454,7 @@ impl State {
                 self.tell(RowKind::Drift, "", Some(json));
                 None
             }
-            Request::SetField(_)
-            | Request::StopTask(_)
-            | Request::Confirm(_)
-            | Request::SetNamespace(_)
-            | Request::DrainAgent(_)
-            | Request::ResumeAgent(_)
-            | Request::DeclareGone(_)
-            | Request::SetLossLimit(_)
-            | Request::MoveTasks(_)
-            | Request::DeleteVolume(_)
-            | Request::RestartWorkload(_)
-            | Request::SkipWorkload(_)
-            | Request::SetOverride(_)
-            | Request::DeclareSource(_)
-            | Request::RemoveObject(_)
-            | Request::AskFetch(_)
-            | Request::CallFramework(_) => Some(refused(Code::UnreadableRequest)),
+            _ => Some(refused(Code::UnreadableRequest)),
         };
         answer.unwrap_or(Answer::Done {
             index: Index(self.index),

@@ -12,6 +12,7 @@ use kelson_kernel::archive::{
 };
 use kelson_model::archive::{ArchiveReport, ArchiveRestored, ArchiveSaved};
 use kelson_model::report::API_VERSION;
+use kelson_model::request::{FinishRestore, Request};
 use kelson_model::text::number;
 use kelson_node::renewal::now as wall;
 use kelson_trust::PinnedSigner;
@@ -60,6 +61,8 @@ enum SnapshotVerb {
         #[arg(long, value_name = "SIGNER")]
         signer: Option<PinnedSigner>,
     },
+    /// Start the tasks that a restore still holds; run it once every agent has rejoined or is down
+    Finish,
 }
 
 pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit> {
@@ -93,6 +96,16 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                     saved.head.cluster,
                     saved.head.index
                 )
+            })?;
+        }
+        SnapshotVerb::Finish => {
+            let finish = FinishRestore { object: None };
+            let client = context.client().await?;
+            client
+                .submit(Request::FinishRestore(finish.clone()))
+                .await?;
+            print(context.format(), &finish, |_| {
+                "tasks no longer wait for agents that joined after the backup\n".to_owned()
             })?;
         }
         SnapshotVerb::Inspect { file } => {

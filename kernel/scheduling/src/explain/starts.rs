@@ -1,13 +1,12 @@
-//! Explains tasks that wait although no demand is unmet: for a capability, or after a restore.
+//! Explains tasks that wait for a capability although no demand is unmet.
 
 use kelson_model::capability::Capability;
 use kelson_model::id::AgentId;
-use kelson_model::task::TaskState;
 use kelson_model::view::Explanation;
+use kelson_state::State;
 use kelson_state::object::Object;
 use kelson_state::placement::missing_capability;
 use kelson_state::report::{few, line};
-use kelson_state::{StartHold, State};
 
 use crate::per_agent::suitable_agents;
 
@@ -32,20 +31,4 @@ pub(super) fn explain_unsupported(state: &State, object: &Object) -> Option<Expl
         );
         Some(line("AgentUnsupported", message))
     })
-}
-
-/// Explains the first task that a restored cluster does not start yet.
-pub(super) fn explain_start_hold(state: &State, object: &Object) -> Option<Explanation> {
-    let tasks = state.live_tasks_of(object.workload?);
-    let mut waiting = tasks.filter(|it| it.state() == TaskState::Staging);
-    let (hold, name) = waiting.find_map(|it| Some((state.start_hold(it)?, it.name())))?;
-    let why = match hold {
-        StartHold::Unmanaged(agent, task) => format!(
-            "unmanaged task {task} runs in its place on {agent}; `kelson stop {task}` lets it start"
-        ),
-        StartHold::Awaited(agent) => format!(
-            "{agent} may still run it for the old cluster; rejoin that agent with --take-over, or run `kelson agents gone {agent}`"
-        ),
-    };
-    Some(line("PossibleDuplicate", format!("{name} waits: {why}")))
 }

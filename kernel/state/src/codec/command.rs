@@ -97,6 +97,7 @@ commands! {
     50 RecordBlobs "recordBlobs" FIRST;
     51 ForgetBlobs "forgetBlobs" FIRST;
     52 RecordStrangers "recordStrangers" FIRST;
+    53 FinishRestore "finishRestore" &[3];
     60 GrantRole "grantRole" FIRST;
     61 RevokeRole "revokeRole" FIRST;
     62 LockOut "lockOut" FIRST;

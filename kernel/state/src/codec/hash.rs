@@ -245,6 +245,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         provider,
         authorities,
         followers,
+        unaccounted,
         upgrade,
         volumes,
     } = after;
@@ -273,6 +274,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         of_row(Table::Upgrade, &"upgrade", old, new, see);
     }
     of_map(Table::Lockouts, &before.lockouts, lockouts, see);
+    of_map(Table::Unaccounted, &before.unaccounted, unaccounted, see);
     of_map(Table::Followers, &before.followers, followers, see);
     each(&before.volumes, volumes, &mut |id, old, new| {
         of_row(Table::Volumes, id, old, new, see);

@@ -6,7 +6,9 @@ use kelson_model::agent::{AgentDescription, AgentState, PortRange};
 use kelson_model::framework::{Ceiling, Description, FaultCause, KindDescription, Limits};
 use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::namespace::Reservation;
-use kelson_model::request::{DeclareGone, DrainAgent, MoveTasks, ResumeAgent, SetLossLimit};
+use kelson_model::request::{
+    DeclareGone, DrainAgent, FinishRestore, MoveTasks, ResumeAgent, SetLossLimit,
+};
 use kelson_model::session::SessionEnd;
 
 use super::error::FormError;
@@ -160,6 +162,7 @@ form!(DrainAgent { agent, reason as Name, deadline });
 form!(ResumeAgent { agent });
 form!(DeclareGone { agent });
 form!(SetLossLimit { percent });
+form!(FinishRestore { object });
 form!(SettleAgents { agents });
 form!(Preempt { seat, key, agents });
 form!(MoveTasks { tasks });

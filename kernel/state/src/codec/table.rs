@@ -121,6 +121,8 @@ tables! {
     50 Blobs "blobs" FIRST;
     /// Tasks that nobody here has launched.
     51 Strangers "strangers" FIRST;
+    /// Tasks of a restored snapshot that no agent has accounted for.
+    52 Unaccounted "unaccounted tasks" &[3];
     /// Roles that were granted.
     60 Grants "granted roles" FIRST;
     /// Who is locked out.
@@ -261,6 +263,10 @@ impl Table {
             Self::Upgrade => each(state, &state.upgrade, |row, to| row.put(to)),
             Self::Provider => each(state, &state.provider, |row, to| row.put(to)),
             Self::Authorities => each(state, &state.authorities, |row, to| row.put(to)),
+            Self::Unaccounted => each(state, &state.unaccounted, |(workload, tasks), to| {
+                workload.put(to);
+                tasks.put(to);
+            }),
             Self::Followers => each(state, &state.followers, |(machine, since), to| {
                 machine.put(to);
                 since.put(to);
@@ -431,11 +437,8 @@ impl Table {
                 let row: Authorities = Form::take(from)?;
                 records.authorities.replace(row.into()).is_none()
             }
-            Self::Followers => {
-                let machine = Form::take(from)?;
-                let before = records.followers.insert(machine, Form::take(from)?);
-                before.is_none()
-            }
+            Self::Unaccounted => take_into(&mut records.unaccounted, from)?,
+            Self::Followers => take_into(&mut records.followers, from)?,
             Self::Volumes => {
                 let row: Volume = Form::take(from)?;
                 records.volumes.insert(row.id, row.into()).is_none()

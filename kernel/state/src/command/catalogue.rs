@@ -15,8 +15,8 @@ use crate::command::agents::{
     register_agent, set_loss_limit, settle_agents,
 };
 use crate::command::cluster::{
-    admit_member, advance_upgrade, bootstrap, change_upgrade, dismiss_member, record_member,
-    set_clock, set_cluster_version,
+    admit_member, advance_upgrade, bootstrap, change_upgrade, dismiss_member, finish_restore,
+    record_member, set_clock, set_cluster_version,
 };
 use crate::command::frameworks::{
     call_framework, commit_turn, end_probation, install_framework, isolate_workload, skip_workload,
@@ -122,6 +122,9 @@ pub enum Command {
     /// Says which tasks an agent runs that are none of this cluster.
     #[serde(skip)]
     RecordStrangers(RecordStrangers),
+    /// Ends the wait for agents that a restored cluster does not know.
+    #[serde(skip)]
+    FinishRestore(request::FinishRestore),
     /// Gives somebody a role.
     #[serde(skip)]
     GrantRole(GrantRole),
@@ -229,6 +232,7 @@ impl From<Request> for Command {
             Request::DrainAgent(drain) => Self::DrainAgent(drain),
             Request::ResumeAgent(resume) => Self::ResumeAgent(resume),
             Request::DeclareGone(gone) => Self::DeclareGone(gone),
+            Request::FinishRestore(finish) => Self::FinishRestore(finish),
             Request::SetLossLimit(set) => Self::SetLossLimit(set),
             Request::MoveTasks(moving) => Self::MoveTasks(moving),
             Request::DeleteVolume(delete) => Self::DeleteVolume(delete),
@@ -282,6 +286,7 @@ impl Command {
             Self::DrainAgent(command) => drain_agent::apply(state, context, command),
             Self::ResumeAgent(command) => drain_agent::apply_resume(state, context, command),
             Self::DeclareGone(command) => declare_gone::apply(state, context, command),
+            Self::FinishRestore(command) => finish_restore::apply(state, context, command),
             Self::SetLossLimit(command) => set_loss_limit::apply(state, context, command),
             Self::RecordStrangers(command) => record_unknown_tasks::apply(state, context, command),
             Self::GrantRole(command) => grant_role::apply(state, context, command),

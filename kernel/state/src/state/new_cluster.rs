@@ -81,6 +81,8 @@ impl State {
             task.pass_assignments(skipped);
             records.tasks.put(task);
         }
-        Self::from(records)
+        let mut state = Self::from(records);
+        state.track_unaccounted(&Self::default());
+        state
     }
 }

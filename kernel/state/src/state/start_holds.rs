@@ -2,21 +2,24 @@
 //!
 //! *Flow*: sessions withhold the run order of a held task. The entry that ends the hold assigns the
 //! task again, so that its agent gets the order from whichever member it is attached to.
-//! *Assumes*: an agent reports its unmanaged tasks before its volumes, which end the wait for it.
-//! *Caveats*: an agent that joined after the snapshot is unknown, so nothing waits for it.
+//! Agents that joined after the snapshot are covered by `unaccounted.rs`.
 
 use std::collections::BTreeSet;
 
 use imbl::ordmap::DiffItem;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::object::ObjectKey;
+use kelson_model::task::TaskState;
+use kelson_model::view::Explanation;
 
 use super::{State, desired_count};
+use crate::object::Object;
 use crate::record::Stranger;
+use crate::report::line;
 use crate::tasks::{Draft, TaskRef};
 
 /// The cluster version that adds holds.
-const HOLDS_SINCE: u32 = 3;
+pub(super) const HOLDS_SINCE: u32 = 3;
 
 /// Why a task must not be started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,10 +28,12 @@ pub enum StartHold {
     Unmanaged(AgentId, TaskId),
     /// This agent has not reported its tasks yet.
     Awaited(AgentId),
+    /// No agent has accounted for its predecessor, which may have moved to an unknown agent.
+    Unaccounted,
 }
 
 /// Parses the name that agents report: `web.2 of Service shop/web`.
-fn place_of(task: &Stranger) -> Option<(ObjectKey, u32)> {
+pub(super) fn place_of(task: &Stranger) -> Option<(ObjectKey, u32)> {
     let (name, object) = task.name.split_once(" of ")?;
     let (kind, path) = object.split_once(' ')?;
     let (namespace, workload) = path.rsplit_once('/')?;
@@ -38,7 +43,9 @@ fn place_of(task: &Stranger) -> Option<(ObjectKey, u32)> {
 
 impl State {
     fn may_hold_starts(&self) -> bool {
-        let is_recovering = !self.strangers.is_empty() || !self.directory.awaited().is_empty();
+        let is_recovering = !self.strangers.is_empty()
+            || !self.unaccounted.is_empty()
+            || !self.directory.awaited().is_empty();
         is_recovering && self.cluster_version >= HOLDS_SINCE
     }
 
@@ -58,9 +65,7 @@ impl State {
         }
         let count = desired_count(self, object);
         // Roles may have changed after the snapshot, so any member could start as a second primary.
-        let generation = object.generation_of(object.generation);
-        let has_roles = count.is_none()
-            && generation.is_some_and(|it| it.templates.iter().any(|it| !it.volumes.is_empty()));
+        let has_roles = self.has_roles(object);
         let is_duplicate = |other: &Stranger| {
             other.name.ends_with(&object.key.name)
                 && place_of(other).is_some_and(|(key, slot)| {
@@ -72,12 +77,38 @@ impl State {
             Some(StartHold::Unmanaged(*agent, *id))
         });
         // A replicated workload is better off with a surplus task than with none.
-        let awaited = self
-            .directory
-            .awaited()
-            .get_min()
-            .filter(|_| count.is_none_or(|it| it <= 1));
-        unmanaged.or(awaited.copied().map(StartHold::Awaited))
+        if count.is_some_and(|it| it > 1) {
+            return unmanaged;
+        }
+        let awaited = self.directory.awaited().get_min().copied();
+        let is_unaccounted = self.unaccounted.contains_key(&task.workload());
+        unmanaged
+            .or(awaited.map(StartHold::Awaited))
+            .or(is_unaccounted.then_some(StartHold::Unaccounted))
+    }
+
+    /// Whether the slots of a workload have their own data and are not interchangeable.
+    pub(super) fn has_roles(&self, object: &Object) -> bool {
+        let generation = object.generation_of(object.generation);
+        desired_count(self, object).is_none()
+            && generation.is_some_and(|it| it.templates.iter().any(|it| !it.volumes.is_empty()))
+    }
+
+    /// Explains the first task that a restored cluster does not start yet.
+    pub fn explain_start_hold(&self, object: &Object) -> Option<Explanation> {
+        let tasks = self.live_tasks_of(object.workload.filter(|_| self.may_hold_starts())?);
+        let mut waiting = tasks.filter(|it| it.state() == TaskState::Staging);
+        let (hold, name) = waiting.find_map(|it| Some((self.start_hold(it)?, it.name())))?;
+        let why = match hold {
+            StartHold::Unmanaged(agent, task) => format!(
+                "unmanaged task {task} runs in its place on {agent}; `kelson stop {task}` lets it start"
+            ),
+            StartHold::Awaited(agent) => format!(
+                "{agent} may still run it for the old cluster; rejoin every agent with --take-over, then run `kelson agents gone {agent}` if that node is down"
+            ),
+            StartHold::Unaccounted => "it may still run on an agent that joined after the backup; rejoin every agent with --take-over, then run `kelson snapshot finish`".to_owned(),
+        };
+        Some(line("PossibleDuplicate", format!("{name} waits: {why}")))
     }
 
     /// Assigns the tasks again that were held in `before` and no longer are.
@@ -109,6 +140,11 @@ impl State {
             return self.workloads.keys().copied().collect();
         }
         let mut changed = BTreeSet::new();
+        for item in before.unaccounted.diff(&self.unaccounted) {
+            if let DiffItem::Remove(workload, _) = item {
+                changed.insert(*workload);
+            }
+        }
         for item in before.objects.diff(&self.objects) {
             changed.extend(match item {
                 DiffItem::Update { old, new } if old.1.generation == new.1.generation => None,

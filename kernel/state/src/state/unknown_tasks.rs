@@ -22,6 +22,7 @@ impl State {
             self.records.strangers.remove(&agent);
         } else {
             self.records.strangers.insert(agent, told);
+            self.account_for_unmanaged(agent);
         }
         self.touch_agent(agent);
     }

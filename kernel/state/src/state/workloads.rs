@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::id::WorkloadId;
-use kelson_model::task::{ExitCause, StopReason};
+use kelson_model::task::{ExitCause, StopReason, TaskState};
 use kelson_model::template::TaskTemplate;
 
 use super::State;
@@ -42,7 +42,30 @@ pub(crate) fn template_among<'a>(
     same.templates.get(place)
 }
 
-/// The attempt that a new task of a slot is: one more than that of the slot's youngest task, unless
+/// The task that a new one follows. A slot may run several templates at once, and the failures of
+/// each are counted separately.
+fn predecessor(
+    state: &State,
+    workload: WorkloadId,
+    slot: u32,
+    template_id: u64,
+) -> Option<TaskRef<'_>> {
+    let newest = state.newest_of_slot(workload, slot)?;
+    if newest.template_id() == template_id || state.cluster_version < 3 {
+        return Some(newest);
+    }
+    let tasks = || state.known(state.task_index.in_slot(workload, slot));
+    let template = tasks()
+        .find(|it| it.template_id() == template_id)?
+        .template();
+    let last = tasks()
+        .filter(|it| it.template() == template)
+        .max_by_key(|it| it.id());
+    // Steps that succeed one after another are not retries.
+    last.filter(|it| it.state() != TaskState::Finished)
+}
+
+/// The attempt that a new task of a slot is: one more than that of its predecessor, unless
 /// that one stayed healthy or was asked to end. A signal from outside asks for nothing: a program
 /// that is killed again and again is no better off than one that fails. One that was refused its
 /// ports, or by its machine, was no attempt; how often that happened in a row is counted beside it.
@@ -55,7 +78,7 @@ pub(crate) fn next_try(
     let fails_on = |task: &TaskRef<'_>| {
         task.template_id() == template_id && task.state().is_terminal() && !is_blameless(*task)
     };
-    let Some(task) = state.newest_of_slot(workload, slot).filter(fails_on) else {
+    let Some(task) = predecessor(state, workload, slot, template_id).filter(fails_on) else {
         return (1, 0);
     };
     if task.is_refused() {

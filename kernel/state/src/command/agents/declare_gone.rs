@@ -38,6 +38,10 @@ pub(crate) fn apply(
         AgentState::Gone => Ok(context.done(None)),
         AgentState::Unreachable => {
             ensure_fenced_off(state, context, &agent)?;
+            // The operator has asked for these tasks to be replaced.
+            for task in live_on(state, command.agent) {
+                state.account_for(task);
+            }
             give_up(state, context, command.agent);
             Ok(context.done(None))
         }

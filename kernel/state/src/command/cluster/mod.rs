@@ -5,6 +5,7 @@ pub(super) mod advance_upgrade;
 pub(super) mod bootstrap;
 pub(super) mod change_upgrade;
 pub(super) mod dismiss_member;
+pub(super) mod finish_restore;
 pub(super) mod member;
 #[cfg(feature = "next")]
 pub(super) mod note;

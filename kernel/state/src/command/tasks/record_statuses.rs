@@ -57,6 +57,7 @@ pub(crate) fn record(
         return over;
     }
     for status in &command.statuses {
+        state.account_for_status(command.agent, status);
         if record_one(state, context, command.agent, status) {
             running.push(status.task);
         }

@@ -1,10 +1,15 @@
 //! A restored cluster holds tasks that may already run elsewhere.
 
 use kelson_model::id::{AgentId, TaskId};
+use kelson_model::request::{DeclareGone, FinishRestore};
+use kelson_model::task::TaskState;
 use kelson_state::StartHold;
 use kelson_state::command::{Command, RecordStrangers, RecordVolumes, SetClusterVersion};
+use kelson_state::report::object_status;
 
-use crate::support::world::{World, keeper, service, spec, template, with_volume};
+use crate::support::world::{
+    World, keeper, service, spec, template, through_snapshot, with_volume,
+};
 
 /// Restores a Service whose tasks are all on the first of two agents.
 fn restored(instances: u32) -> (World, [AgentId; 2], Vec<TaskId>) {
@@ -37,6 +42,10 @@ fn report(world: &mut World, agent: AgentId, unmanaged: Option<&str>) {
     }));
 }
 
+fn finish(world: &mut World) {
+    world.done(Command::FinishRestore(FinishRestore { object: None }));
+}
+
 fn hold(world: &World, task: TaskId) -> Option<StartHold> {
     world.state.start_hold(world.seen(task))
 }
@@ -44,7 +53,11 @@ fn hold(world: &World, task: TaskId) -> Option<StartHold> {
 #[test]
 fn a_singleton_is_assigned_again_whatever_ends_its_hold() {
     let endings: [fn(&mut World, AgentId); 3] = [
-        |world, agent| report(world, agent, Some("web.0 of Service other/web")),
+        |world, agent| {
+            report(world, agent, Some("web.0 of Service other/web"));
+            assert_eq!(hold(world, TaskId(1)), Some(StartHold::Unaccounted));
+            finish(world);
+        },
         |world, agent| {
             report(world, agent, Some("web.1 of Service default/web"));
             assert_eq!(
@@ -93,5 +106,73 @@ fn no_member_with_a_volume_starts_beside_an_unmanaged_one() {
         Some(StartHold::Unmanaged(agent, TaskId(99)))
     );
     report(&mut world, agent, None);
+    finish(&mut world);
     assert_eq!(hold(&world, primary), None);
+}
+
+#[test]
+fn a_missing_singleton_waits_for_a_late_report() {
+    // Either an agent that the snapshot lacks, or a released one, which reports its volumes first.
+    for is_known in [false, true] {
+        let (mut world, [own, other], tasks) = restored(1);
+        report(&mut world, own, None);
+        report(&mut world, other, None);
+        world.say(tasks[0], TaskState::Lost);
+        let fresh = world.agent(4, 1024);
+        let next = world.launch(&service("web"), 0, fresh);
+        world.state = through_snapshot(&world.state);
+        assert_eq!(hold(&world, next), Some(StartHold::Unaccounted));
+        let status = object_status(&world.state, &world.object(&service("web")));
+        assert!(status.message.unwrap().contains("kelson snapshot finish"));
+        let late = if is_known {
+            other
+        } else {
+            world.agent(4, 1024)
+        };
+        report(&mut world, late, Some("web.0 of Service default/web"));
+        assert_eq!(
+            hold(&world, next),
+            Some(StartHold::Unmanaged(late, TaskId(99)))
+        );
+        report(&mut world, late, None);
+        assert_eq!(hold(&world, next), None);
+    }
+}
+
+#[test]
+fn a_singleton_that_is_found_or_declared_gone_needs_no_release() {
+    for state in [Some(TaskState::Running), Some(TaskState::Failed), None] {
+        let (mut world, [agent, _], tasks) = restored(1);
+        assert_eq!(world.state.unaccounted.len(), 1);
+        match state {
+            Some(state) => world.say(tasks[0], state),
+            None => world.done(Command::DeclareGone(DeclareGone { agent })),
+        }
+        assert!(world.state.unaccounted.is_empty());
+    }
+}
+
+#[test]
+fn a_singleton_from_git_is_held_only_if_it_precedes_the_last_known_agent() {
+    let (mut world, [own, other], _) = restored(2);
+    let early = world.serve(&service("early"), spec("a", 1));
+    report(&mut world, own, None);
+    report(&mut world, other, None);
+    world.serve(&service("late"), spec("a", 1));
+    assert!(world.state.unaccounted.keys().eq([&early]));
+    world.commit(Vec::new(), vec![service("early")]);
+    assert!(world.state.unaccounted.is_empty());
+}
+
+#[test]
+fn a_snapshot_of_an_older_version_is_held_once_the_version_rises() {
+    let mut world = World::new();
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
+    let agent = world.agent(4, 1024);
+    world.serve(&service("web"), spec("a", 1));
+    let task = world.launch(&service("web"), 0, agent);
+    world.state = through_snapshot(&world.state.founded_anew("another", 1000, &[]));
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    report(&mut world, agent, None);
+    assert_eq!(hold(&world, task), Some(StartHold::Unaccounted));
 }

@@ -475,6 +475,7 @@ pub(crate) fn commands() -> Vec<Command> {
         isolate(WorkloadId(1), 2, digest()),
         crate::tasks::restart("web"),
         crate::tasks::exec(),
+        Command::FinishRestore(kelson_model::request::FinishRestore { object: None }),
     ]
     .into_iter()
     .chain(super::sources::commands())
@@ -523,6 +524,10 @@ fn member() -> MemberDescription {
 /// A state that has rows in every table.
 pub(crate) fn state() -> State {
     let mut world = World::new();
+    let mut records = kelson_state::Records::clone(&world.state);
+    let tasks = [(TaskId(98), 1_u32)].into_iter().collect();
+    records.unaccounted.insert(WorkloadId(99), tasks);
+    world.state = records.into();
     let raise = |version| Command::SetClusterVersion(SetClusterVersion { version });
     world.done(raise(1));
     // Members of the version before this one.

@@ -1,0 +1,31 @@
+//! FinishRestore: releases the workloads that an agent unknown to the snapshot might have run.
+
+use kelson_model::code::Code;
+use kelson_model::request::{FinishRestore, Refusal};
+
+use crate::context::Context;
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &FinishRestore,
+) -> Result<Reply, Refusal> {
+    let workload_of = |key| {
+        state
+            .objects
+            .get(key)
+            .and_then(|it| it.workload)
+            .ok_or_else(|| {
+                refusal(
+                    Code::NoSuchObject,
+                    format!("there is no workload {key}"),
+                    "see `kelson status`",
+                )
+            })
+    };
+    let workload = command.object.as_ref().map(workload_of).transpose()?;
+    state.release_unaccounted(workload);
+    Ok(context.done(None))
+}

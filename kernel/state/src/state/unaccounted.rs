@@ -1,0 +1,197 @@
+//! Tracks the singletons that may run on an agent which joined after the restored snapshot.
+//!
+//! The kernel cannot wait for an agent that it does not know, so it waits for evidence instead.
+//!
+//! *Flow*: a restore lists the tasks of each singleton. A task leaves the list when its agent still
+//! has it, when its successor is reported as unmanaged, or when an operator releases it. Schedulers
+//! of workloads with roles find the first of these cases under `of/WORKLOAD/kelson.restored`.
+//! *Guarantees*: neither the order nor the timing of agents' reports matters.
+//! *Caveats*: workloads that were idle in the snapshot, or are created after the last known agent
+//! has rejoined, are not listed. Otherwise nothing new could start without an operator.
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use kelson_model::id::{AgentId, TaskId, WorkloadId};
+use kelson_model::object::Health;
+use kelson_model::task::{ExitCause, TaskState, TaskStatus};
+use serde::{Deserialize, Serialize};
+
+use super::start_holds::{HOLDS_SINCE, place_of};
+use super::{State, desired_count};
+use crate::object::Object;
+use crate::record::Seat;
+
+/// What a scheduler is told about a restore.
+#[derive(Serialize, Deserialize)]
+struct RestoreNote {
+    /// Identifies the restore.
+    index: u64,
+    /// The tasks of the snapshot that the old cluster never stopped.
+    confirmed: Vec<u64>,
+}
+
+/// Whether a status shows that the old cluster did not stop the task. An agent drops a task once
+/// the kernel has seen it exit, but keeps one that was replaced while its node was down.
+fn confirms(status: &TaskStatus) -> bool {
+    match status.exit.as_ref().and_then(|it| it.cause) {
+        // A successor has lost its lease too.
+        Some(cause) => cause == ExitCause::Fenced,
+        None => matches!(
+            status.state,
+            TaskState::Starting | TaskState::Running | TaskState::Finished | TaskState::Failed
+        ),
+    }
+}
+
+impl State {
+    /// Lists the singletons that did not exist in `before`, while known agents are awaited.
+    pub(crate) fn track_unaccounted(&mut self, before: &Self) {
+        let is_restoring = !self.directory.awaited().is_empty();
+        if self.cluster_version < HOLDS_SINCE || !is_restoring && self.unaccounted.is_empty() {
+            return;
+        }
+        // The snapshot of an older version could not store the list.
+        let empty = OrdMap::new();
+        let known = if before.cluster_version < HOLDS_SINCE {
+            &empty
+        } else {
+            &before.objects
+        };
+        let objects = self.objects.clone();
+        for item in known.diff(&objects) {
+            let (old, new) = match item {
+                DiffItem::Add(_, new) => (None, Some(new)),
+                DiffItem::Update { old, new } => (Some(old.1), Some(new.1)),
+                DiffItem::Remove(_, old) => (Some(old), None),
+            };
+            if let Some(workload) = old.and_then(|it| it.workload)
+                && !self.workloads.contains_key(&workload)
+            {
+                self.release_unaccounted(Some(workload));
+            }
+            if let Some(new) = new.filter(|it| is_restoring && self.is_singleton(it))
+                && !old.is_some_and(|it| before.is_singleton(it))
+            {
+                self.list_unaccounted(new);
+            }
+        }
+    }
+
+    fn is_singleton(&self, object: &Object) -> bool {
+        let kind = self.template_reader(&object.key).kind;
+        object.workload.is_some()
+            && !kind.is_some_and(|it| it.is_per_agent())
+            && desired_count(self, object).is_none_or(|it| it == 1)
+    }
+
+    fn list_unaccounted(&mut self, object: &Object) {
+        let Some(workload) = object.workload else {
+            return;
+        };
+        let tasks = self.live_tasks_of(workload);
+        let tasks = tasks.filter(|it| self.directory.awaited().contains(&it.agent()));
+        let tasks: OrdMap<TaskId, u32> = tasks.map(|it| (it.id(), it.slot())).collect();
+        let is_idle =
+            desired_count(self, object).is_none() && object.status.health == Health::Healthy;
+        if tasks.is_empty() && (is_idle || self.live_tasks_of(workload).next().is_some()) {
+            return;
+        }
+        self.records.unaccounted.insert(workload, tasks);
+        if self.has_roles(object) {
+            let (index, confirmed) = (self.index.0, Vec::new());
+            self.update_restore_note(workload, |_| Some(RestoreNote { index, confirmed }));
+        }
+    }
+
+    fn update_restore_note(
+        &mut self,
+        workload: WorkloadId,
+        update: impl FnOnce(Option<RestoreNote>) -> Option<RestoreNote>,
+    ) {
+        let id = self
+            .workloads
+            .get(&workload)
+            .and_then(|key| self.seat_of(key));
+        let Some(seat) = id.and_then(|id| self.seats.get(&id)) else {
+            return;
+        };
+        let key = format!("of/{}/kelson.restored", workload.0);
+        let old = seat.pairs.get(&key);
+        let note = update(old.and_then(|it| serde_json::from_slice(it).ok()));
+        let Some(value) = note.and_then(|it| serde_json::to_vec(&it).ok()) else {
+            return;
+        };
+        let size = |value: &[u8]| u64::try_from(key.len() + value.len()).unwrap_or(u64::MAX);
+        let mut seat = Seat::clone(seat);
+        let others = seat.pairs_size.saturating_sub(old.map_or(0, |it| size(it)));
+        seat.pairs_size = others.saturating_add(size(&value));
+        seat.pairs.insert(key, value.into());
+        self.put_seat(seat);
+    }
+
+    /// Removes a task from the list, and its workload with the last one. Returns the workload if
+    /// the task was listed.
+    pub(crate) fn account_for(&mut self, task: TaskId) -> Option<WorkloadId> {
+        let workload = self.tasks.get(task)?.workload();
+        let (_, rest) = self.unaccounted.get(&workload)?.extract(&task)?;
+        self.keep_unaccounted(workload, rest);
+        Some(workload)
+    }
+
+    fn keep_unaccounted(&mut self, workload: WorkloadId, rest: OrdMap<TaskId, u32>) {
+        if rest.is_empty() {
+            self.records.unaccounted.remove(&workload);
+        } else {
+            self.records.unaccounted.insert(workload, rest);
+        }
+    }
+
+    /// Accounts for a task that its agent still has.
+    pub(crate) fn account_for_status(&mut self, agent: AgentId, status: &TaskStatus) {
+        if !self.unaccounted.is_empty()
+            && confirms(status)
+            && self
+                .tasks
+                .get(status.task)
+                .is_some_and(|it| it.agent() == agent)
+            && let Some(workload) = self.account_for(status.task)
+        {
+            self.update_restore_note(workload, |mut note| {
+                note.as_mut()?.confirmed.push(status.task.0);
+                note
+            });
+        }
+    }
+
+    /// Accounts for the tasks whose successors are unmanaged on an agent.
+    pub(super) fn account_for_unmanaged(&mut self, agent: AgentId) {
+        let places: Vec<_> = self
+            .strangers_on(agent)
+            .filter_map(|(_, it)| place_of(it))
+            .collect();
+        for (key, slot) in places {
+            if let Some(object) = self.objects.get(&key)
+                && let Some(workload) = object.workload
+                && let Some(tasks) = self.unaccounted.get(&workload)
+            {
+                let is_single = desired_count(self, object) == Some(1);
+                // Without a task in the snapshot, it is unknown how many there are to find.
+                if is_single || !tasks.is_empty() {
+                    let rest = tasks
+                        .clone()
+                        .into_iter()
+                        .filter(|it| !is_single && it.1 != slot);
+                    self.keep_unaccounted(workload, rest.collect());
+                }
+            }
+        }
+    }
+
+    /// Removes one workload from the list, or all.
+    pub(crate) fn release_unaccounted(&mut self, workload: Option<WorkloadId>) {
+        match workload {
+            Some(workload) => self.keep_unaccounted(workload, OrdMap::new()),
+            None => self.records.unaccounted.clear(),
+        }
+    }
+}
