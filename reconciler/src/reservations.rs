@@ -1,4 +1,4 @@
-//! Finds the deletions of a plan that are really moves to another source.
+//! Finds the deletions of a plan that are really moves to another source or to a skipped file.
 //!
 //! The deleting source reads the other sources' manifests in its own copy of the repository. The
 //! answer therefore does not depend on whether they are pinned, suspended, slow or not yet created.
@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use kelson_model::declared::{self, MAX_SOURCES, declares};
+use kelson_model::declared::{self, MAX_SOURCES, Tenancy, declares};
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::spec::Spec;
-use kelson_reconciler_core::manifest::Link;
+use kelson_reconciler_core::manifest::{SkippedPath, is_within};
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause, StepKind, branch};
 
@@ -41,7 +41,9 @@ pub(crate) struct Inventory {
     sources: Vec<(ObjectKey, Spec)>,
     /// The objects with `movedFrom`, by their former key.
     successors: BTreeMap<ObjectKey, ObjectKey>,
-    links: Vec<Link>,
+    invalid_moves: BTreeSet<ObjectKey>,
+    links: Vec<SkippedPath>,
+    directories: BTreeSet<String>,
     is_complete: bool,
 }
 
@@ -56,27 +58,28 @@ impl Inventory {
             keys: keys.chain(loaded.in_bad_files.keys()).cloned().collect(),
             sources: sources_in(desired),
             successors: renames.collect(),
+            invalid_moves: loaded.invalid_moves.clone(),
             links: loaded.links.clone(),
+            directories: desired.directories.clone(),
             is_complete: loaded.faults.is_empty(),
         }
     }
 
-    fn claim(&self, key: &ObjectKey, rows: &Mirror) -> Option<ReservationCause> {
-        let is_pending = |new: &ObjectKey| {
-            rows.objects()
-                .get(new)
-                .is_none_or(|it| it.health != Health::Healthy)
-        };
+    fn claim(&self, key: &ObjectKey) -> Option<ReservationCause> {
         if self.keys.contains(key) {
-            Some(ReservationCause::Declared)
-        } else if self.successors.get(key).is_some_and(is_pending) {
-            Some(ReservationCause::Renamed)
-        } else {
-            self.links
-                .iter()
-                .any(|it| it.declares(key))
-                .then_some(ReservationCause::Linked)
+            return Some(ReservationCause::Declared);
         }
+        let is_linked = self.links.iter().any(|it| it.declares(key));
+        is_linked.then_some(ReservationCause::Linked)
+    }
+
+    /// Whether an object has a successor here that the source may own and that is not healthy yet.
+    fn has_pending_successor(&self, key: &ObjectKey, rights: &Tenancy, rows: &Mirror) -> bool {
+        self.successors.get(key).is_some_and(|new| {
+            let live = rows.objects().get(new);
+            rights.objection_to_key(new).is_none()
+                && live.is_none_or(|it| it.health != Health::Healthy)
+        })
     }
 }
 
@@ -93,6 +96,13 @@ fn sources_in(desired: &Desired) -> Vec<(ObjectKey, Spec)> {
 /// Reads a selection of one commit.
 pub(crate) type Reader<'a> = dyn FnMut(&Selection, Limits) -> Arc<Inventory> + 'a;
 
+/// What the sources of one commit say about a plan's deletions.
+pub(crate) struct Findings {
+    pub(crate) reserved: BTreeSet<Reservation>,
+    /// The manifest directories, each with whether one of its sources may own a deleted object.
+    directories: BTreeMap<String, bool>,
+}
+
 /// The objects that a plan deletes.
 pub(crate) struct Deletions {
     keys: Vec<ObjectKey>,
@@ -100,8 +110,9 @@ pub(crate) struct Deletions {
     mirror: Mirror,
     /// The Sources and Environments in the planned manifests.
     sources: Vec<(ObjectKey, Spec)>,
-    /// The overlays with a literal namespace, which need not be read for any other namespace.
+    /// The overlays with a literal namespace, whose errors concern no other namespace.
     overlays: Vec<(String, Namespace)>,
+    directories: BTreeSet<String>,
 }
 
 impl Deletions {
@@ -120,37 +131,44 @@ impl Deletions {
             mirror: mirror.clone(),
             sources: sources_in(desired),
             overlays: desired.overlays.clone(),
+            directories: desired.directories.clone(),
         })
     }
 
     /// Checks every source, both as the cluster declares it and as the commit does.
     ///
     /// With `git`, a source with another URL is read too if it may be a clone of that repository.
-    pub(crate) fn reserve(
-        &self,
-        git: Option<&GitSource>,
-        read: &mut Reader<'_>,
-    ) -> BTreeSet<Reservation> {
+    pub(crate) fn reserve(&self, git: Option<&GitSource>, read: &mut Reader<'_>) -> Findings {
+        let mut directories: BTreeMap<_, _> = self
+            .directories
+            .iter()
+            .map(|it| (it.clone(), true))
+            .collect();
         let own = Selection::of(&self.source, &self.mirror);
         let own_branch = branch(&self.source, self.mirror.objects());
         let mut states = VecDeque::from([self.mirror.clone()]);
         states.extend(declaring(&self.mirror, &self.source, &self.sources));
-        let (mut seen, mut reserved) = (BTreeSet::new(), BTreeSet::new());
+        let (mut seen, mut reserved) = (BTreeMap::new(), BTreeSet::new());
         // Declarations can nest without end, but a cluster accepts only this many.
         for _ in 0..=MAX_SOURCES {
             let Some(rows) = states.pop_front() else {
                 break;
             };
             for name in source_names(&rows) {
+                let Some(rights) = rows.tenancy(&name) else {
+                    continue;
+                };
                 let selection = Selection::of(&name, &rows);
                 let is_sibling = branch(&name, rows.objects()) == own_branch;
                 let overlay = selection.overlay.as_ref();
                 let overlay = overlay.filter(|_| is_sibling && selection.folder == own.folder);
-                let keys = self.candidates(&name, &rows, overlay);
-                let visit = (name.clone(), selection.clone(), is_sibling, keys.clone());
-                if keys.is_empty() || is_sibling && selection == own || !seen.insert(visit) {
+                let keys = self.candidates(&rights, overlay);
+                let visit = (selection.clone(), is_sibling, rights.clone());
+                let visits: &mut Vec<_> = seen.entry(name.clone()).or_default();
+                if is_sibling && selection == own || visits.contains(&visit) {
                     continue;
                 }
+                visits.push(visit);
                 let is_readable = is_sibling
                     || selection != own
                         && git.is_some_and(|it| self.is_clone(&name, &rows, it, read));
@@ -167,10 +185,22 @@ impl Deletions {
                     self.is_starting(&name)
                         .then_some(ReservationCause::Starting)
                 };
-                for key in keys {
-                    // A broken source must not block its own removal.
-                    let doubt = doubt.filter(|_| !declares(&key.kind));
-                    let cause = found.claim(key, &self.mirror).or(doubt);
+                for directory in &found.directories {
+                    *directories.entry(directory.clone()).or_default() |= !keys.is_empty();
+                }
+                for key in &self.keys {
+                    let cause = if found.has_pending_successor(key, &rights, &self.mirror) {
+                        Some(ReservationCause::Renamed)
+                    } else if found.invalid_moves.contains(key) && !declares(&key.kind) {
+                        Some(ReservationCause::Unreadable)
+                    } else if keys.contains(key) {
+                        // A broken source must not block its own removal.
+                        found
+                            .claim(key)
+                            .or_else(|| doubt.clone().filter(|_| !declares(&key.kind)))
+                    } else {
+                        None
+                    };
                     reserved.extend(cause.map(|cause| Reservation {
                         object: key.clone(),
                         cause,
@@ -179,14 +209,44 @@ impl Deletions {
                 }
             }
         }
+        Findings {
+            reserved,
+            directories,
+        }
+    }
+
+    /// Adds the objects that skipped files declare; `search` finds those below a directory.
+    pub(crate) fn with_skipped(
+        &self,
+        findings: Findings,
+        mut search: impl FnMut(&str) -> Arc<[SkippedPath]>,
+    ) -> BTreeSet<Reservation> {
+        let Findings {
+            mut reserved,
+            directories,
+        } = findings;
+        for (directory, _) in directories.iter().filter(|(_, may_own)| **may_own) {
+            let files = search(directory);
+            // The innermost manifest directory decides: it can itself be a dot directory.
+            let owner = |path: &str| directories.keys().rfind(|it| is_within(path, it));
+            let files: Vec<_> = files
+                .iter()
+                .filter(|it| owner(&it.path) == Some(directory))
+                .collect();
+            reserved.extend(self.keys.iter().filter_map(|key| {
+                let file = files.iter().find(|it| it.declares(key))?;
+                Some(Reservation {
+                    object: key.clone(),
+                    cause: ReservationCause::Skipped(file.path.clone()),
+                    source: self.source.clone(),
+                })
+            }));
+        }
         reserved
     }
 
     /// The deleted objects that a source is permitted to own and that its overlay can produce.
-    fn candidates(&self, source: &str, rows: &Mirror, overlay: Option<&String>) -> Vec<&ObjectKey> {
-        let Some(rights) = rows.tenancy(source) else {
-            return Vec::new();
-        };
+    fn candidates(&self, rights: &Tenancy, overlay: Option<&String>) -> BTreeSet<&ObjectKey> {
         let only = self.overlays.iter().find(|(it, _)| Some(it) == overlay);
         let keys = self.keys.iter();
         keys.filter(|key| only.is_none_or(|(_, namespace)| key.namespace == *namespace))

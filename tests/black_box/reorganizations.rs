@@ -2,7 +2,8 @@
 //!
 //! Each seed makes a history of moves between plain manifests, Environments and Sources, while
 //! these are created, renamed, dissolved, suspended and promoted. Half of the commits do not wait
-//! for the previous one. `KELSON_REORGANIZATION_SEED` selects another history.
+//! for the previous one. `KELSON_REORGANIZATION_SEED` selects another history. It ends with
+//! a move to another namespace and source, and with moves to files that are not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +31,8 @@ struct Home {
     kind: Kind,
     name: usize,
     folder: usize,
+    /// The only namespace that it may use.
+    namespace: Option<&'static str>,
 }
 
 impl Home {
@@ -59,6 +62,10 @@ struct Layout {
     /// The home of each object. An anchor keeps its home from becoming empty.
     objects: BTreeMap<String, usize>,
     deleted: BTreeSet<String>,
+    /// File names other than `NAME.yaml`.
+    file_names: BTreeMap<String, String>,
+    /// Manifests other than the default Service.
+    manifests: BTreeMap<String, String>,
 }
 
 impl Layout {
@@ -70,7 +77,15 @@ impl Layout {
 
     fn add_home(&mut self, id: usize, kind: Kind) {
         let (name, folder) = (id, id);
-        self.homes.insert(id, Home { kind, name, folder });
+        self.homes.insert(
+            id,
+            Home {
+                kind,
+                name,
+                folder,
+                namespace: None,
+            },
+        );
         self.objects.insert(format!("anchor{id}"), id);
     }
 
@@ -114,12 +129,17 @@ impl Layout {
         };
         for home in self.homes.values() {
             let (name, folder) = (format!("s{}", home.name), home.folder);
+            let may = home
+                .namespace
+                .map(|it| format!(", may: {{namespaces: [{it}]}}"));
+            let only = home.namespace.map(|it| format!(", namespace: {it}"));
+            let (may, only) = (may.unwrap_or_default(), only.unwrap_or_default());
             if home.kind == Kind::Source {
                 let (url, path) = (repo.path().display(), home.path());
                 declare(
                     "Source",
                     name,
-                    format!("git: {{url: 'file://{url}', path: {path}, interval: 1s}}"),
+                    format!("git: {{url: 'file://{url}', path: {path}, interval: 1s}}{may}"),
                 );
             } else if home.kind != Kind::Plain {
                 let after = if home.kind == Kind::Promoted {
@@ -130,7 +150,7 @@ impl Layout {
                 declare(
                     "Overlay",
                     format!("o{folder}"),
-                    format!("bases: [f{folder}]"),
+                    format!("bases: [f{folder}]{only}"),
                 );
                 declare("Environment", name, format!("overlay: o{folder}{after}"));
             }
@@ -140,7 +160,13 @@ impl Layout {
                 "once" => job.to_owned(),
                 _ => service(name).text(name).instances(0).yaml(),
             };
-            repo.write(&format!("{}/{name}.yaml", self.homes[home].path()), yaml)
+            let yaml = self.manifests.get(name).cloned().unwrap_or(yaml);
+            let file = self
+                .file_names
+                .get(name)
+                .cloned()
+                .unwrap_or_else(|| format!("{name}.yaml"));
+            repo.write(&format!("{}/{file}", self.homes[home].path()), yaml)
                 .unwrap();
         }
         repo.commit_file("README", self.draws.to_string(), "reorganize")
@@ -196,6 +222,78 @@ impl Layout {
     }
 }
 
+/// Waits until a field of a source's status contains a string.
+fn await_source(cluster: &Cluster, source: &str, field: &str, wanted: &str) {
+    let look = |cli: &Cli| {
+        let status = cli.status()?;
+        let mut sources = status["sources"].as_array().into_iter().flatten();
+        Ok(
+            match sources.any(|it| it["name"] == source && it[field].to_string().contains(wanted)) {
+                true => Look::Found(()),
+                false => Look::NotYet(status["sources"].to_string()),
+            },
+        )
+    };
+    cluster.dev.wait_for(wanted, DEADLINE, look).unwrap();
+}
+
+/// Moves `b` to a new source that cannot own its old namespace. It stays until `moved` is healthy.
+fn move_across_namespaces(layout: &mut Layout, cluster: &Cluster, job: &str) {
+    let from = layout.homes[&layout.objects.remove("b").unwrap()].source();
+    let kind = match layout.seed % 2 {
+        0 => Kind::Environment,
+        _ => Kind::Source,
+    };
+    let id = layout.draws + 1;
+    let home = Home {
+        kind,
+        name: id,
+        folder: id,
+        namespace: Some("bank"),
+    };
+    layout.homes.insert(id, home);
+    layout.objects.insert("moved".to_owned(), id);
+    let moved = || {
+        service("moved")
+            .namespace("bank")
+            .lifecycle("movedFrom: {name: b, namespace: shop}")
+    };
+    let invalid = moved().spec_line("unknown: 1");
+    layout.manifests.insert("moved".to_owned(), invalid.yaml());
+    layout.commit(cluster, job);
+    await_source(cluster, &from, "kept", "an invalid file");
+    let unplaceable = moved().spec_line("placement: {constraints: [{attribute: zone, is: none}]}");
+    layout
+        .manifests
+        .insert("moved".to_owned(), unplaceable.yaml());
+    layout.commit(cluster, job);
+    await_source(cluster, &from, "kept", "movedFrom");
+    layout
+        .manifests
+        .insert("moved".to_owned(), moved().instances(1).yaml());
+    layout.deleted.insert("b".to_owned());
+    layout.settle(cluster, &layout.commit(cluster, job));
+}
+
+/// Moves `c` to files that are not read, in any home. Only a confirmation deletes it.
+fn move_to_skipped_files(layout: &mut Layout, cluster: &Cluster, job: &str) {
+    let name = || "c".to_owned();
+    layout.objects.insert(name(), PLAIN);
+    layout.settle(cluster, &layout.commit(cluster, job));
+    let mut head = String::new();
+    for file in ["c.YAML", "renamed", ".old/c.yaml", "c.yaml.disabled"] {
+        let homes = layout.homes.iter().filter(|(_, it)| it.namespace.is_none());
+        let to = layout.pick(homes.map(|(id, _)| *id).collect());
+        layout.objects.insert(name(), to);
+        layout.file_names.insert(name(), file.to_owned());
+        head = layout.commit(cluster, job);
+        await_source(cluster, "dev", "held", &format!("{file} is not read"));
+    }
+    layout.objects.remove("c");
+    layout.deleted.insert(name());
+    layout.settle(cluster, &head);
+}
+
 fn check(seed: u64) {
     let cluster = Cluster::empty();
     let (cli, runs) = (cluster.dev.cli(), tempfile::NamedTempFile::new().unwrap());
@@ -228,6 +326,8 @@ fn check(seed: u64) {
         }
         layout.settle(&cluster, &head);
     }
+    move_across_namespaces(&mut layout, &cluster, &job);
+    move_to_skipped_files(&mut layout, &cluster, &job);
     layout.objects.remove("a");
     layout.deleted.insert("a".to_owned());
     layout.settle(&cluster, &layout.commit(&cluster, &job));

@@ -1,6 +1,6 @@
 //! A linked directory stops pruning only if it hides the manifest of a live object.
 
-use kelson_reconciler_core::manifest::Link;
+use kelson_reconciler_core::manifest::SkippedPath;
 
 use crate::support::plans::{deletions, plan_in, services};
 use crate::support::{accepted_all, load_commit, service};
@@ -13,9 +13,9 @@ fn an_object_that_moved_behind_a_link_is_kept() {
         ("apps/web.yaml", web.as_bytes()),
     ]));
     for (link, is_kept) in [
-        (Link::new("apps", []), true),
-        (Link::new("shared", [web]), true),
-        (Link::new("app", [service("other")]), false),
+        (SkippedPath::new("apps", []), true),
+        (SkippedPath::new("shared", [web]), true),
+        (SkippedPath::new("app", [service("other")]), false),
     ] {
         let mut loaded = services(&["a"]);
         loaded.links.push(link);

@@ -170,6 +170,7 @@ impl<'a> Checking<'a> {
         desired.warnings.extend(doubts(&desired.loaded, &kinds));
         let templates = template_warnings(&desired.loaded, source, asked.as_ref());
         desired.warnings.extend(templates);
+        desired.warnings.extend(loader.empty_file_warnings());
         desired.components = hearing.faults;
         desired.components.extend(unusable);
         Ok((Foretold { desired, kinds }, hearing.rows))

@@ -1,6 +1,6 @@
 //! A source as overlays see it: all files of the commit, wherever its manifests are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_reconciler_core::manifest::{
@@ -18,6 +18,8 @@ pub(crate) struct Bases<'a> {
     outside: BTreeMap<Arc<str>, TreeFile>,
     /// The linked directories in the listing and in bases outside it, by path.
     pub(crate) links: BTreeMap<Arc<str>, TreeFault>,
+    /// The directories that were listed.
+    pub(crate) directories: BTreeSet<String>,
     /// What the source has refused.
     pub(crate) errors: Vec<SourceError>,
 }
@@ -29,6 +31,7 @@ impl<'a> Bases<'a> {
             listing,
             outside: BTreeMap::new(),
             links: links_of(listing).collect(),
+            directories: BTreeSet::from([listing.folder.to_string()]),
             errors: Vec::new(),
         }
     }
@@ -48,6 +51,7 @@ impl<'a> Bases<'a> {
             let files = listing.files.iter().cloned();
             let files = files.map(|file| (Arc::clone(&file.path), file));
             self.outside.extend(files);
+            self.directories.insert(listing.folder.to_string());
             self.links.extend(links_of(&listing));
             let errors = listing.faults.iter().filter(|it| !it.is_linked_directory());
             return Ok(Folder {

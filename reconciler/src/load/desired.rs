@@ -35,6 +35,8 @@ pub struct Desired {
     pub loaded: Loaded,
     /// Its overlays whose objects are all of one namespace, each with that.
     pub overlays: Vec<(String, Namespace)>,
+    /// The manifest directory, and the base directories that were listed separately.
+    pub directories: BTreeSet<String>,
     /// Whether something could not be read that may be readable the next time.
     pub is_unsure: bool,
     /// What is wrong with components that its frameworks name, where they were asked here. Their
@@ -79,6 +81,7 @@ struct Checked {
     loaded: Loaded,
     warnings: Vec<Fault>,
     links: Vec<TreeFault>,
+    directories: BTreeSet<String>,
     /// The digests of the files that they name, by path.
     pinned: BTreeMap<String, Digest>,
     terms: Terms,
@@ -167,6 +170,18 @@ impl Loader {
         &self.listing.folder
     }
 
+    /// Warns of the manifests of the last load that are empty or have only comments.
+    pub(crate) fn empty_file_warnings(&self) -> Vec<Fault> {
+        let message = "this manifest is empty: any object that it used to declare is pruned";
+        let hint = "restore its content, delete it, or list it in .kelsonignore";
+        let paths = self.shelf.empty_files().into_iter();
+        tidy(
+            paths
+                .map(|path| Fault::of_file(Code::Unlikely, path, message, hint))
+                .collect(),
+        )
+    }
+
     /// How many files were parsed so far.
     pub fn parsed(&self) -> u64 {
         self.shelf.cache.parsed()
@@ -222,6 +237,7 @@ impl Loader {
             revision: source.revision(),
             loaded,
             overlays,
+            directories: checked.directories,
             is_unsure: self.is_unsure,
             components: Vec::new(),
             warnings: checked.warnings,
@@ -282,7 +298,9 @@ impl Loader {
                 None if listing.faults.iter().any(|it| *it.path == *path) => continue,
                 None => source.read_at(&path).map(|it| decode_lossy(&it.bytes)),
             };
-            loaded.find_invalid_hooks(&text.unwrap_or_default());
+            let text = text.unwrap_or_default();
+            loaded.find_invalid_hooks(&text);
+            loaded.find_invalid_moves(&text);
         }
         let as_read = of_own_kinds(&loaded, kinds);
         let pinned = self.pin(source, &mut loaded)?;
@@ -308,6 +326,7 @@ impl Loader {
             loaded,
             warnings,
             links: bases.links.into_values().collect(),
+            directories: bases.directories,
             pinned,
             terms,
         })

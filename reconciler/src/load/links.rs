@@ -1,6 +1,6 @@
 //! Reads which objects are declared behind symbolic links to directories.
 
-use kelson_reconciler_core::manifest::{Link, decode_lossy};
+use kelson_reconciler_core::manifest::{SkippedPath, decode_lossy};
 
 use crate::source::{FaultCause, ManifestSource, TreeFault};
 
@@ -9,7 +9,7 @@ use crate::source::{FaultCause, ManifestSource, TreeFault};
 const MAX_TARGETS: usize = 16;
 const MAX_BYTES: u64 = 4 << 20;
 
-pub(super) fn read_links(source: &dyn ManifestSource, faults: &[TreeFault]) -> Vec<Link> {
+pub(super) fn read_links(source: &dyn ManifestSource, faults: &[TreeFault]) -> Vec<SkippedPath> {
     let mut left = MAX_BYTES;
     let links = faults.iter().enumerate().map(|(index, fault)| {
         let listing = if let FaultCause::LinkedDirectory {
@@ -25,7 +25,7 @@ pub(super) fn read_links(source: &dyn ManifestSource, faults: &[TreeFault]) -> V
             left = left.checked_sub(file.size)?;
             Some(decode_lossy(&source.read(file).ok()?))
         });
-        Link::new(&fault.path, manifests)
+        SkippedPath::new(&fault.path, manifests)
     });
     links.collect()
 }

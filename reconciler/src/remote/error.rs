@@ -60,6 +60,9 @@ pub enum RemoteError {
     /// What the repository gives is not a commit with all of its history.
     #[error("the repository cannot be followed: {0}")]
     Unusable(&'static str),
+    /// It has the SHA-256 object format.
+    #[error("the repository uses SHA-256 object IDs, and only SHA-1 is supported")]
+    Sha256,
     /// It has no branch, and the mirror has never seen one.
     #[error("the repository has no commit yet")]
     Unborn,
@@ -90,6 +93,7 @@ impl RemoteError {
             | Self::Slow { .. }
             | Self::TooLarge { .. }
             | Self::Unusable(_)
+            | Self::Sha256
             | Self::NoProgram(_)
             | Self::Local(_) => HoldReason::Unreachable,
         }
@@ -118,6 +122,11 @@ impl RemoteError {
             }
             Self::Unusable(_) => {
                 "follow a commit of a whole SHA-1 repository that git itself serves".to_owned()
+            }
+            Self::Sha256 => {
+                "in a clone, run `git init --object-format=sha1 NEW` and `git fast-export --all | \
+                 git -C NEW fast-import`, push NEW to a SHA-1 repository, and set git.url to it"
+                    .to_owned()
             }
             Self::Unborn => "push a first commit".to_owned(),
             Self::NoSuchRef(_) | Self::NoSuchCommit(_) => {

@@ -441,6 +441,9 @@ impl Listed {
                 }
                 continue;
             }
+            if value.len() == 64 {
+                return Err(RemoteError::Sha256);
+            }
             let id = value.parse();
             let id = id.map_err(|_| RemoteError::Unusable("its ids are not those of SHA-1"))?;
             ids.insert(name.to_owned(), id);

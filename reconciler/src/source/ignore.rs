@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use kelson_reconciler_core::manifest::Utf16;
 
 use super::ignore_syntax::{is_pattern, translate};
 use super::limits::IGNORE_PATTERNS;
@@ -77,6 +78,10 @@ impl BadIgnore {
 impl IgnoreFile {
     /// Reads a file; the error says why and where it cannot be used.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, BadIgnore> {
+        let decoded = Utf16::detect(bytes).map(|it| it.decode(bytes)).transpose();
+        let decoded =
+            decoded.map_err(|good| BadIgnore::after("it is not valid UTF-16", good.as_bytes()))?;
+        let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
         let text = std::str::from_utf8(bytes).map_err(|error| {
             let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
             BadIgnore::after("it is not UTF-8", good)

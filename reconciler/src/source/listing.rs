@@ -175,7 +175,7 @@ impl FaultCause {
                 "keep manifests in a folder of their own: kelson/, or the one that --path names"
             }
             Self::TooDeep { .. } => "move it up, or name a folder above it in .kelsonignore",
-            Self::BadIgnoreFile { .. } => "it has the syntax of .gitignore, as UTF-8 text",
+            Self::BadIgnoreFile { .. } => "it has the syntax of .gitignore, in UTF-8 or UTF-16",
             Self::Unreadable { .. } => "mend its permissions, or name it in .kelsonignore",
             Self::TooManyFaults { .. } => "mend the listed ones first",
         }

@@ -1,12 +1,13 @@
-//! Finds manifests that are skipped because of their file extension.
+//! Finds manifests that are skipped because of their file extension or a dot directory.
 //!
 //! They are reported instead of read: a repository may rely on their not being deployed.
 
 use std::sync::Arc;
 
 use kelson_model::code::Code;
+use kelson_model::report::API_VERSION;
 use kelson_model::source::Fault;
-use kelson_reconciler_core::manifest::has_manifest;
+use kelson_reconciler_core::manifest::{MAX_FILE_BYTES, SkippedPath, decode_lossy, has_manifest};
 
 use super::ignore::{FILE_NAME, IgnoreFile, IgnoreStack};
 use super::listing::ManifestSource;
@@ -15,6 +16,9 @@ use super::selection::{is_manifest_name, is_skipped_folder};
 
 /// Most files and directories that are searched.
 const MAX_ENTRIES: usize = 200_000;
+/// Most files, and bytes, that [`skipped_files`] examines in one directory tree.
+const MAX_FILES: usize = 10_000;
+const MAX_BYTES: usize = 32 << 20;
 
 /// The extensions of files that are read to see whether they are manifests, in lower case.
 const SUSPECT: [&str; 9] = [
@@ -23,9 +27,7 @@ const SUSPECT: [&str; 9] = [
 
 /// One warning for each such file in the manifest directory.
 pub(crate) fn skipped_manifests(source: &dyn ManifestSource, folder: &str) -> Vec<Fault> {
-    let paths = source.paths_below(folder, MAX_ENTRIES);
-    let paths = paths.map_err(|error| error.to_string());
-    let paths = match paths.and_then(|it| it.ok_or_else(|| "too many files".to_owned())) {
+    let paths = match list(source, folder) {
         Ok(paths) => paths,
         Err(why) => {
             let message = format!("cannot search for manifests with other extensions: {why}");
@@ -41,6 +43,7 @@ pub(crate) fn skipped_manifests(source: &dyn ManifestSource, folder: &str) -> Ve
         };
         is_suspect
             && !is_manifest_name(name.as_bytes())
+            && !is_in_dot_directory(folder, path)
             && source.read_at(path).is_ok_and(|it| has_manifest(&it.bytes))
             && !is_ignored(source, folder, path)
     });
@@ -51,12 +54,62 @@ pub(crate) fn skipped_manifests(source: &dyn ManifestSource, folder: &str) -> Ve
         .collect()
 }
 
+/// The manifests below a directory, of any extension, that are neither loaded nor ignored.
+///
+/// This reads unrelated files too, so it is called only for a plan that deletes something.
+pub(crate) fn skipped_files(source: &dyn ManifestSource, folder: &str) -> Vec<SkippedPath> {
+    let mut paths = list(source, folder).unwrap_or_else(|error| {
+        tracing::warn!(%error, folder, "cannot search for skipped manifests");
+        Vec::new()
+    });
+    paths.retain(|path| {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        !is_manifest_name(name.as_bytes()) || is_in_dot_directory(folder, path)
+    });
+    // The most likely files come first, in case a limit is reached.
+    paths.sort_by_cached_key(|path| {
+        let path = path.to_ascii_lowercase();
+        let rank = SUSPECT.iter().position(|it| path.contains(it));
+        rank.unwrap_or(SUSPECT.len())
+    });
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    for (count, path) in paths.iter().enumerate() {
+        if count == MAX_FILES || bytes > MAX_BYTES {
+            tracing::warn!(
+                folder,
+                count,
+                "the search for skipped manifests reached its limit"
+            );
+            break;
+        }
+        // Links, submodules and oversized files cannot have been manifests.
+        let Ok(file) = source.read_at(path) else {
+            continue;
+        };
+        bytes += file.bytes.len().min(MAX_FILE_BYTES);
+        let text = (file.bytes.len() <= MAX_FILE_BYTES).then(|| decode_lossy(&file.bytes));
+        let text = text.filter(|it| it.contains(API_VERSION) && !is_ignored(source, folder, path));
+        found.extend(text.map(|it| SkippedPath::new(path, [it])));
+    }
+    found
+}
+
+fn list(source: &dyn ManifestSource, folder: &str) -> Result<Vec<String>, String> {
+    let paths = source.paths_below(folder, MAX_ENTRIES);
+    let paths = paths.map_err(|error| error.to_string())?;
+    paths.ok_or_else(|| "too many files".to_owned())
+}
+
+fn is_in_dot_directory(folder: &str, path: &str) -> bool {
+    let mut parents = below(path, folder).unwrap_or(path).rsplit('/').skip(1);
+    parents.any(|it| is_skipped_folder(it.as_bytes()))
+}
+
 fn is_ignored(source: &dyn ManifestSource, folder: &str, path: &str) -> bool {
     let mut stack = IgnoreStack::default();
     for parent in folders_down_to(path).filter(|it| *it != path) {
-        let name = parent.rsplit('/').next().unwrap_or_default();
         let is_inside = parent != folder && below(parent, folder).is_some();
-        if is_inside && (is_skipped_folder(name.as_bytes()) || stack.ignores(parent, true)) {
+        if is_inside && stack.ignores(parent, true) {
             return true;
         }
         // The listing reports an ignore file that cannot be used.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::id::Revision;
-use kelson_reconciler_core::manifest::Kinds;
+use kelson_reconciler_core::manifest::{Kinds, SkippedPath};
 use kelson_reconciler_core::plan::{Plan, Reservation};
 
 use super::retry::{Trouble, blocking};
@@ -12,9 +12,14 @@ use crate::load::desired::{Desired, Loader};
 use crate::load::validator::SchemaOnly;
 use crate::observed::mirror::Mirror;
 use crate::reservations::{Deletions, Inventory, Selection};
-use crate::source::{GitSource, Limits, SourceError, Tip};
+use crate::source::{GitSource, Limits, SourceError, Tip, skipped_files};
 
-type Cache = BTreeMap<(Revision, Selection), Arc<Inventory>>;
+#[derive(Default)]
+struct Cache {
+    inventories: BTreeMap<(Revision, Selection), Arc<Inventory>>,
+    /// By directory.
+    skipped: BTreeMap<(Revision, String), Arc<[SkippedPath]>>,
+}
 
 /// Finds the reservations for the plans of one sync loop.
 pub(crate) struct SiblingManifests {
@@ -57,19 +62,21 @@ impl SiblingManifests {
             kinds: Arc::clone(mirror.kinds()),
             loader: None,
             previous: cache.map(|(_, cache)| cache).unwrap_or_default(),
-            used: Cache::new(),
+            used: Cache::default(),
         };
         let (reserved, cache) = blocking(move || {
-            let mut reserved = deletions.reserve(Some(&git), &mut |it, limits| {
+            let findings = deletions.reserve(Some(&git), &mut |it, limits| {
                 reader.read(&revision, it, limits)
             });
+            let mut reserved = deletions.with_skipped(findings, |it| reader.skipped(&revision, it));
             if reads_tip
                 && let Ok(Tip::Commit(tip)) = git.tip()
                 && tip != revision
                 && git.is_ancestor(&revision, &tip).unwrap_or(false)
             {
-                let at_tip =
-                    deletions.reserve(None, &mut |it, limits| reader.read(&tip, it, limits));
+                let at_tip = deletions
+                    .reserve(None, &mut |it, limits| reader.read(&tip, it, limits))
+                    .reserved;
                 let is_declared = |it: &Reservation| it.cause.is_certain();
                 reserved.retain(|it| is_declared(it) || at_tip.contains(it));
                 reserved.extend(at_tip.into_iter().filter(is_declared));
@@ -101,7 +108,12 @@ impl CachingReader {
         limits: Limits,
     ) -> Arc<Inventory> {
         let key = (revision.clone(), selection.clone());
-        let known = self.used.get(&key).or(self.previous.get(&key)).cloned();
+        let known = self
+            .used
+            .inventories
+            .get(&key)
+            .or(self.previous.inventories.get(&key))
+            .cloned();
         let (found, is_transient) = match known {
             Some(known) => (known, false),
             None => match self.load(revision, selection, limits) {
@@ -113,8 +125,17 @@ impl CachingReader {
             },
         };
         if !is_transient {
-            self.used.insert(key, Arc::clone(&found));
+            self.used.inventories.insert(key, Arc::clone(&found));
         }
+        found
+    }
+
+    fn skipped(&mut self, revision: &Revision, directory: &str) -> Arc<[SkippedPath]> {
+        let key = (revision.clone(), directory.to_owned());
+        let known = self.previous.skipped.remove(&key);
+        let found = known
+            .unwrap_or_else(|| skipped_files(&self.git.at(revision.clone()), directory).into());
+        self.used.skipped.insert(key, Arc::clone(&found));
         found
     }
 

@@ -20,6 +20,8 @@ fn units_of_other_tools_are_converted() {
     for (group, field, written, canonical) in [
         ("resources", "cpus", "500m", "0.5"),
         ("resources", "memory", "1.5Gi", "1536Mi"),
+        ("resources", "memory", ".5Gi", "512Mi"),
+        ("stop", "grace", ".5h", "30m"),
         ("resources", "memory", "512MB", "500000Ki"),
         ("resources", "memory", "1G", "976563Ki"),
         ("resources", "disk", "0.1 GiB", "104858Ki"),
@@ -44,6 +46,8 @@ fn ambiguous_and_unrepresentable_quantities_are_rejected() {
         ("resources: {memory: 2Gb}", "2Gi (binary) or 2G (decimal)"),
         ("resources: {memory: 99999999999TB}", "up to"),
         ("resources: {cpus: 0.5m}", "3 decimals"),
+        ("stop: {grace: .h}", "duration"),
+        ("stop: {grace: h}", "duration"),
         ("stop: {grace: 0.5ms}", "duration"),
         ("stop: {grace: 1h1d}", "duration"),
     ] {
@@ -123,6 +127,54 @@ fn utf16_is_read_and_keeps_its_encoding_when_fixed() {
             assert_eq!(manifest(&repo.load(None))["spec"]["run"]["command"], "é𝄞");
             let typo = encode(&text.replace("instances", "instnaces"));
             assert_eq!(fix("web.yaml", &typo, &kinds).unwrap().bytes, encode(&text));
+        }
+    }
+}
+
+#[test]
+fn a_patch_removes_a_variable_or_changes_its_kind_in_any_form() {
+    for base in [
+        "{A: a, B: {template: b}}",
+        "[A=a, {name: B, template: b}]",
+        "[{name: A, value: a}, {name: B, template: b}]",
+    ] {
+        let patched = |patch: &str| {
+            let base = document(
+                "Service",
+                "web",
+                &format!("run: {{command: a, env: {base}}}"),
+            );
+            let spec = "bases: [web.yaml]\npatches: [{target: {}, merge: {spec: {run: {env: E}}}}]";
+            let overlay = overlay("o", &spec.replace('E', patch));
+            Repo::with(&[("web.yaml", &base), ("o.yaml", &overlay)]).load(Some("o"))
+        };
+        for patch in [
+            "{A: null, B: x}",
+            "[{name: A, $remove: true}, B=x]",
+            "[{name: A, $remove: true}, {name: B, value: x}]",
+        ] {
+            assert_eq!(
+                manifest(&patched(patch))["spec"]["run"]["env"],
+                json!({"B": "x"})
+            );
+        }
+        only_fault(&patched("[{name: C, $remove: true}]"), Code::BadOverlay);
+    }
+}
+
+#[test]
+fn an_ignore_file_can_be_utf16() {
+    let mut repo = Repo::with(&[("web.yaml", &service("web")), ("dé.yaml", &service("old"))]);
+    let path = repo.path().join(".kelsonignore");
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        for text in ["dé.yaml\r\n", "\u{feff}dé.yaml\r\n"] {
+            let mut bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
+            std::fs::write(&path, &bytes).unwrap();
+            assert_eq!(good(&repo.load(None)), ["default/web"]);
+            assert_eq!(good(&repo.commit(None)), ["default/web"]);
+            bytes.push(b'x');
+            std::fs::write(&path, &bytes).unwrap();
+            assert_eq!(only_fault(&repo.load(None), Code::UnreadableFile).line, 2);
         }
     }
 }

@@ -86,6 +86,11 @@ fn variables_that_nothing_expands_are_reported() {
         ("env: {A: '${HOST}:1'}", &["env.A is taken literally"][..]),
         ("env: {A: a, B: $(A), C: $PATH}", &["$(A)", "$PATH"]),
         ("env: {A: $(vars.a)}", &["only overlays"]),
+        (
+            "env: {A: $(PORT), B: $(DB_HOST), C: $(date)}",
+            &["$(PORT)", "$(DB_HOST)"],
+        ),
+        ("files: [{path: a, content: $(PORT)}]", &["${NAME}"]),
         ("workdir: '${HOME}'", &["workdir"]),
         (
             "files: [{path: a, content: '${PORT}'}]",
@@ -198,4 +203,18 @@ fn a_typo_in_the_dependencies_of_a_job_is_reported() {
         let load = document("Job", "load", &format!("after: [{{workload: {parent}}}]"));
         assert_warns(&[("a.yaml", &extract), ("b.yaml", &load)], warnings);
     }
+}
+
+#[test]
+fn an_empty_manifest_is_reported_once() {
+    let (web, overlay) = (service("web"), overlay("o", "bases: [base]"));
+    let files = [
+        ("a.yaml", ""),
+        ("base/b.yaml", "---\n# kind: Service\n"),
+        ("base/web.yaml", &web),
+        ("o.yaml", &overlay),
+        ("ignored.yaml", ""),
+        (".kelsonignore", "ignored.yaml"),
+    ];
+    assert_warns(&files, &["a.yaml this manifest is empty", "base/b.yaml"]);
 }

@@ -334,3 +334,15 @@ async fn a_local_repository_is_fetched_by_any_spelling_and_a_mirror_by_none() {
         ));
     }
 }
+
+#[tokio::test]
+async fn a_sha256_remote_is_rejected_with_the_commands_that_convert_it() {
+    let origin = Origin::new();
+    std::fs::remove_dir_all(origin.path("shop/.git")).unwrap();
+    origin.git("init --object-format=sha256 -b main");
+    origin.git("commit --allow-empty -m first");
+    let remote = origin.open(&origin.by_file()).await;
+    let error = remote.fetch().await.unwrap_err();
+    assert_eq!(error, RemoteError::Sha256);
+    assert!(error.hint().contains("git fast-export"));
+}

@@ -40,7 +40,7 @@ pub use loading::commit::{
 pub use loading::directories::Directory;
 pub use loading::file::Outcome;
 pub use loading::file_cache::Shelf;
-pub use loading::links::Link;
+pub use loading::links::SkippedPath;
 pub use loading::objects::Objects;
 pub(crate) use loading::objects::changed_keys;
 pub use loading::pending_kinds::Waiting;
@@ -54,6 +54,7 @@ pub use schema::editor::editor_schema;
 pub use schema::kinds::{Kinds, KindsError, Standing};
 pub use schema::reference::reference;
 pub use schema::validate::{Changed, Unfit};
+pub use yaml::encoding::Utf16;
 pub use yaml::parse::{
     MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, decode_lossy, has_manifest, read_document, read_value,
 };

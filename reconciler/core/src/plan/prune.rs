@@ -11,7 +11,7 @@ use super::comparison::Comparison;
 use super::holds::Holds;
 use super::moves::{doubts, follow_moves, put_off};
 use super::shape::{Context, Plan, Step, StepKind, Why, line};
-use super::transfer::hand_over;
+use super::transfer::{ReservationCause, hand_over};
 use crate::manifest::{FRAMEWORK, Kinds, Loaded};
 use crate::observed::{Observed, ObservedObject};
 use kelson_model::guard::{self, Toll};
@@ -135,7 +135,11 @@ pub(super) fn prune(
     let too_much = (empties || guard::holds(toll)).then(|| takes_away(toll, is_for_nothing));
     let doubt = doubts(lost, loaded, observed, plan).into_values().next();
     let ended = (going.iter().chain(&asking)).find_map(|live| ends_override(&live.key, context));
-    let reasons: Vec<String> = [too_much, doubt, ended].into_iter().flatten().collect();
+    let skipped = in_skipped_file(going.iter().filter(is_lost).copied(), context);
+    let reasons: Vec<String> = [too_much, doubt, ended, skipped]
+        .into_iter()
+        .flatten()
+        .collect();
     let is_guarded = !reasons.is_empty() && {
         let reasons = reasons.join("; ");
         let message = format!("{reasons}; nothing of it is applied before a person confirms");
@@ -181,6 +185,22 @@ fn is_handled_by(object: &ObjectKey, framework: &ObjectKey, kinds: Option<&Kinds
         (!is_built_in).then_some(name)
     });
     handles == Some(framework.name.as_str())
+}
+
+/// Why a revision is held, if it deletes an object whose manifest is in a file that is not loaded.
+fn in_skipped_file<'a>(
+    deleted: impl Iterator<Item = &'a ObservedObject>,
+    context: Context<'_>,
+) -> Option<String> {
+    let deleted: BTreeSet<&ObjectKey> = deleted.map(|it| &it.key).collect();
+    context.terms.reservations.iter().find_map(|it| {
+        let (key, ReservationCause::Skipped(path)) = (&it.object, &it.cause) else {
+            return None;
+        };
+        deleted.contains(key).then(|| format!(
+            "{key} would be deleted because {path} is not read: to keep it, use a .yaml file outside dot directories; to delete it, confirm or list the file in .kelsonignore"
+        ))
+    })
 }
 
 /// Why nothing is pruned, if a symbolic link hides the manifest of an object.

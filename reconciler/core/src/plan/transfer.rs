@@ -24,6 +24,8 @@ const CUT_OFF: [HoldReason; 4] = [
     HoldReason::BranchMissing,
 ];
 
+const UNTIL_APPLIED: &str = "has applied a revision that wants it";
+
 /// Keeps an object from deletion because another source declares it, or might.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reservation {
@@ -36,7 +38,7 @@ pub struct Reservation {
 }
 
 /// What is known about the source of a [`Reservation`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReservationCause {
     /// Its manifests declare the object.
     Declared,
@@ -48,22 +50,29 @@ pub enum ReservationCause {
     Linked,
     /// It has not finished its first fetch.
     Starting,
+    /// This file declares the object and is not loaded. A confirmation permits the deletion.
+    Skipped(String),
 }
 
 impl ReservationCause {
     /// Whether a manifest that wants the object was found.
-    pub fn is_certain(self) -> bool {
-        matches!(self, Self::Declared | Self::Renamed | Self::Linked)
+    pub fn is_certain(&self) -> bool {
+        matches!(
+            self,
+            Self::Declared | Self::Renamed | Self::Linked | Self::Skipped(_)
+        )
     }
 
-    fn until(self) -> &'static str {
-        match self {
-            Self::Declared => "has applied a revision that wants it",
+    /// What the source has to do; `None` if the prune guard decides.
+    fn until(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Declared => UNTIL_APPLIED,
             Self::Renamed => "runs the workload that names it in `movedFrom`",
             Self::Unreadable => "has no errors: an invalid file may declare it",
             Self::Linked => "reads it: it is behind a symbolic link, which is not followed",
             Self::Starting => "has read its repository, which may declare it",
-        }
+            Self::Skipped(_) => return None,
+        })
     }
 }
 
@@ -203,13 +212,13 @@ pub(super) fn hand_over(
     for other in &others {
         let wishes = other.record.kept.iter();
         let wishes = wishes.filter(|it| it.reason.wants() && other.may_have(&it.object));
-        let wait = (&other.record.name, ReservationCause::Declared.until());
+        let wait = (&other.record.name, UNTIL_APPLIED);
         reserved.extend(wishes.map(|it| (&it.object, wait)));
     }
     for it in context.terms.reservations {
-        reserved
-            .entry(&it.object)
-            .or_insert((&it.source, it.cause.until()));
+        if let Some(until) = it.cause.until() {
+            reserved.entry(&it.object).or_insert((&it.source, until));
+        }
     }
     let going: BTreeSet<&ObjectKey> = unwanted.iter().map(|live| &live.key).collect();
     let mut undecided: Vec<(&Other<'_>, &str)> = Vec::new();

@@ -107,8 +107,8 @@ fn task_variable<'a>(
                 return None;
             }
             let (written, _) =
-                references(text).find(|(it, name)| it.starts_with('{') && is_set(name))?;
-            return Some((written, "add `template: true` to expand it"));
+                references(text).find(|(it, name)| it.starts_with(['{', '(']) && is_set(name))?;
+            return Some((written, "add `template: true`, which expands ${NAME}"));
         }
         ["run", "env", _] => "to expand it, write the value as {template: \"${NAME}\"}",
         ["run", "command"] | ["health" | "readiness", "command", "command"] => {
@@ -129,6 +129,15 @@ fn task_variable<'a>(
         }
         _ => return None,
     };
-    let (written, _) = references(text).find(|(it, name)| it.starts_with('{') || is_set(name))?;
+    // Upper case distinguishes a Kubernetes reference from a shell's `$(command)`.
+    let is_variable = |name: &str| {
+        name.starts_with(|c: char| c.is_ascii_uppercase())
+            && name
+                .chars()
+                .all(|c| matches!(c, 'A'..='Z' | '0'..='9' | '_'))
+    };
+    let (written, _) = references(text).find(|(it, name)| {
+        it.starts_with('{') || is_set(name) || it.starts_with('(') && is_variable(name)
+    })?;
     Some((written, hint))
 }

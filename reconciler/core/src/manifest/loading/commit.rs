@@ -113,13 +113,15 @@ pub struct Loaded {
     pub in_bad_files: BTreeMap<ObjectKey, String>,
     /// The `before` hooks in `bad_files`, each with its wave.
     pub(crate) invalid_hooks: BTreeMap<ObjectKey, i32>,
+    /// The objects that `bad_files` name with `movedFrom.namespace`.
+    pub invalid_moves: BTreeSet<ObjectKey>,
     /// Everything that is wrong, ordered by file and place; at most
     /// [`crate::manifest::MAX_FAULTS`].
     pub faults: Vec<Fault>,
     /// Files with a fault: none of their objects is in `objects`.
     pub bad_files: BTreeSet<String>,
     /// The symbolic links to directories that were not followed.
-    pub links: Vec<super::links::Link>,
+    pub links: Vec<super::links::SkippedPath>,
     /// How many files were looked at.
     pub files: usize,
     /// All frameworks of the commit as they were read, those of bad files among them.

@@ -63,6 +63,18 @@ impl Shelf {
         self.shelved.is_empty()
     }
 
+    /// The paths of the files that have no document.
+    pub fn empty_files(&self) -> BTreeSet<&str> {
+        let desk = self
+            .desk
+            .iter()
+            .filter_map(|it| Some((it, self.cache.outcomes.get(it)?)));
+        let all = desk.chain(self.shelved.values().map(|it| (&it.file, &it.outcome)));
+        all.filter(|(_, it)| it.is_plain() && it.objects.is_empty())
+            .map(|(file, _)| &*file.path)
+            .collect()
+    }
+
     pub(crate) fn desk(&self) -> impl Iterator<Item = &ManifestFile> {
         self.desk.iter()
     }

@@ -1,5 +1,5 @@
-//! Symbolic links to directories. They are not followed, but an object that has moved behind one
-//! is still wanted by its author and must not be pruned.
+//! Linked directories and other paths that are not loaded. An object that has moved to one is
+//! probably still wanted, and must not be pruned silently.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,17 @@ use crate::manifest::is_within;
 use crate::manifest::yaml::parse::read;
 use crate::observed::ObservedObject;
 
-/// A link that may have manifests behind it.
+/// A link or file that is not loaded and may contain manifests.
 #[derive(Debug, Clone)]
-pub struct Link {
-    pub(crate) path: String,
+pub struct SkippedPath {
+    /// From the repository root.
+    pub path: String,
     /// Kinds and names. An overlay could set the namespaces.
     declared: BTreeSet<(String, String)>,
 }
 
-impl Link {
-    /// The link at a path from the repository root, given the manifests behind it.
+impl SkippedPath {
+    /// Indexes the manifests that were found at a path.
     pub fn new(path: &str, manifests: impl IntoIterator<Item = String>) -> Self {
         let documents = manifests.into_iter().flat_map(|text| read(&text).documents);
         let declared = documents.filter_map(|document| {
@@ -39,7 +40,7 @@ impl Link {
             || self.declares(&live.key)
     }
 
-    /// Whether an object of this kind and name is declared behind the link.
+    /// Whether an object of this kind and name is declared there.
     pub fn declares(&self, key: &ObjectKey) -> bool {
         self.declared
             .contains(&(key.kind.clone(), key.name.clone()))

@@ -5,6 +5,7 @@ pub(crate) mod directories;
 pub(crate) mod file;
 pub(crate) mod file_cache;
 mod invalid_hooks;
+mod invalid_moves;
 pub(crate) mod links;
 pub(crate) mod objects;
 pub(crate) mod pending_kinds;

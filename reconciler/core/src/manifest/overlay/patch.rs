@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
+use kelson_model::secret::SECRET_REF;
 
 use super::declaration::items;
 use super::lay::{Budget, wrong};
@@ -135,13 +136,77 @@ fn align_env(run: &mut Entry, patch: &Node, budget: &mut Budget) -> Result<Optio
         (Content::Sequence(_), Content::Mapping(_)) => true,
         (Content::Scalar(_), _) | (_, Content::Scalar(_) | Content::Mapping(_)) => false,
     };
+    let size = |it: &Node| {
+        it.as_mapping()
+            .map_or(items(Some(it)).len(), <[Entry]>::len)
+    };
+    budget.pay(size(own) * size(changes) / 16, patch)?;
     if !is_needed {
+        clear_replaced_values(own, changes);
         return Ok(None);
     }
     budget.pay_for(own, patch)?;
     let (mut patch, mut flaws) = (patch.clone(), env_to_mapping(own));
-    flaws.extend(patch.at_mut("/env").into_iter().flat_map(env_to_mapping));
+    if let Some(changes) = patch.at_mut("/env") {
+        flaws.extend(remove_variables(own, changes).err());
+        flaws.extend(env_to_mapping(changes));
+        clear_replaced_values(own, changes);
+    }
     flaws.into_iter().next().map_or(Ok(Some(patch)), Err)
+}
+
+/// Takes the `$remove` items out of an `env` list and applies them to an `env` mapping.
+fn remove_variables(own: &mut Node, changes: &mut Node) -> Result<(), Flaw> {
+    if let (Content::Mapping(own), Content::Sequence(changes)) =
+        (&mut own.content, &mut changes.content)
+    {
+        let is_removal = |it: &mut Node| {
+            it.get(REMOVE)
+                .is_some_and(|it| means(&it.value, Meaning::Bool(true)))
+        };
+        for removal in changes.extract_if(.., is_removal) {
+            let variable = name(&removal, "name").unwrap_or_default();
+            if own.extract_if(.., |it| it.key == variable).count() == 0 {
+                let message = format!("there is no variable `{}` to remove", cut(variable));
+                return Err(wrong(
+                    &removal,
+                    message,
+                    "correct the name or delete the item",
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A variable has one kind of value, so a patch that sets one kind replaces the others.
+fn clear_replaced_values(own: &mut Node, changes: &Node) {
+    const KINDS: [&str; 3] = ["value", "template", SECRET_REF];
+    let clear = |variable: &mut Node, change: Option<&Node>| {
+        if let (Content::Mapping(fields), Some(change)) = (&mut variable.content, change)
+            && KINDS
+                .iter()
+                .filter_map(|it| change.get(it))
+                .any(|it| !means(&it.value, Meaning::Null))
+        {
+            fields.retain(|it| !KINDS.contains(&it.key.as_str()) || change.get(&it.key).is_some());
+        }
+    };
+    match &mut own.content {
+        Content::Mapping(variables) => {
+            for it in variables {
+                clear(&mut it.value, changes.get(&it.key).map(|it| &it.value));
+            }
+        }
+        Content::Sequence(variables) => {
+            for variable in variables {
+                let mut changes = items(Some(changes)).iter();
+                let change = changes.find(|it| name(it, "name") == name(variable, "name"));
+                clear(variable, change);
+            }
+        }
+        Content::Scalar(_) => {}
+    }
 }
 
 /// Warns of keys without a value. They are null, and usually left over from commenting lines out.

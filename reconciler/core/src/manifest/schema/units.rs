@@ -23,7 +23,7 @@ fn number(text: &str) -> Option<(u128, &str)> {
     let rest = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
     let digits = text.strip_suffix(rest)?;
     let (whole, decimals) = digits.split_once('.').unwrap_or((digits, "0"));
-    if whole.is_empty() || !(1..=9).contains(&decimals.len()) {
+    if digits.is_empty() || !(1..=9).contains(&decimals.len()) {
         return None;
     }
     Some((format!("{whole}{decimals:0<9}").parse().ok()?, rest))

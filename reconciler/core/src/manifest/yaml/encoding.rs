@@ -2,14 +2,16 @@
 
 /// The byte order of a UTF-16 file.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Utf16 {
+pub enum Utf16 {
+    /// Low byte first.
     LittleEndian,
+    /// High byte first.
     BigEndian,
 }
 
 impl Utf16 {
     /// Detects it by a byte order mark or a leading ASCII character, as YAML specifies.
-    pub(crate) fn detect(bytes: &[u8]) -> Option<Self> {
+    pub fn detect(bytes: &[u8]) -> Option<Self> {
         match bytes {
             // UTF-32.
             [_, _, 0, 0, ..] => None,
@@ -19,8 +21,11 @@ impl Utf16 {
         }
     }
 
-    /// Decodes without the byte order mark. The error holds the text before the invalid unit.
-    pub(crate) fn decode(self, bytes: &[u8]) -> Result<String, String> {
+    /// Decodes without the byte order mark.
+    ///
+    /// # Errors
+    /// The text before the first invalid unit.
+    pub fn decode(self, bytes: &[u8]) -> Result<String, String> {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let units = pairs.iter().map(|pair| match self {
             Self::LittleEndian => u16::from_le_bytes(*pair),
