@@ -52,10 +52,10 @@ fn slow_containers_and_processes_leak_nothing_in_500_cycles() {
 #[ignore = "slow: cargo xtask test --suite vm"]
 fn in_a_vm_both_drivers_conform_under_systemd_with_runc_and_crun() {
     if is_guest() {
-        block_on(conforms(None, None, 50));
+        block_on(conforms(None, None, 500));
         oci_conforms(None, 20);
         sh("rm /usr/sbin/runc; rm -f /usr/bin/runc");
-        return oci_conforms(None, 50);
+        return oci_conforms(None, 500);
     }
     let packages = [
         "runc",
@@ -68,7 +68,7 @@ fn in_a_vm_both_drivers_conform_under_systemd_with_runc_and_crun() {
     ];
     let vm = Vm::builder()
         .packages(&packages)
-        .timeout(Duration::from_mins(30));
+        .timeout(Duration::from_mins(90));
     let vm = vm.file(std::env::current_exe().unwrap(), "/tests");
     let mut vm = vm.file(shim_exe(), shim_exe()).boot().unwrap();
     let command =

@@ -95,8 +95,15 @@ impl Host {
 
     /// A template for a script, which can write to `$SHARED` and wait with `await FILE`.
     pub(crate) fn script(&self, text: &str) -> Value {
-        let prelude =
-            "await() { until [ -e $SHARED/$1 ]; do sleep 0.05; done; }; trap 'exit 9' TERM";
+        // Frequent polling would take all of an emulated CPU.
+        let pause = if kelson_testkit::vm::is_guest() {
+            0.5
+        } else {
+            0.05
+        };
+        let prelude = format!(
+            "await() {{ until [ -e $SHARED/$1 ]; do sleep {pause}; done; }}; trap 'exit 9' TERM"
+        );
         let (mut template, shared) = (script(&format!("{prelude}\n{text}")), self.path("shared"));
         template["run"]["env"]["SHARED"] = shared.to_str().into();
         if let Some(image) = &self.image {

@@ -22,8 +22,9 @@ pub(super) const IN_GUEST: &str = "KELSON_TEST_GUEST";
 const QEMU_ARGUMENTS: &str = "-accel tcg -m 2048 -nodefaults -nic none -display none -no-reboot \
     -drive file=disk,format=raw,if=none,id=disk,cache=unsafe -device nvme,drive=disk,serial=disk \
     -serial file:console -serial stdio";
+/// Without `norandmaps`, QEMU translates a program again each time it starts.
 const LINUX_ARGUMENTS: &str = "root=/dev/nvme0n1 rootwait rw rootflags=noinit_itable console=ttyS0 \
-    quiet panic=-1 mitigations=off no_timer_check init=/lib/systemd/systemd \
+    quiet panic=-1 mitigations=off norandmaps no_timer_check init=/lib/systemd/systemd \
     systemd.unit=serve.service systemd.condition-needs-update=0 systemd.mask=tmp.mount";
 
 /// Whether this process runs in a guest, so that a test can run its own binary there.
