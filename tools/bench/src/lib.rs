@@ -30,6 +30,7 @@ mod options;
 mod packers;
 mod placed;
 mod plot;
+mod podman;
 mod puts;
 mod reader;
 mod report;

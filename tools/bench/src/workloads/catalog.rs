@@ -20,6 +20,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("hostile", super::hostile::main),
     ("idle-round", super::idle_round::main),
     ("languages", super::languages::main),
+    ("launch", super::launch::main),
     ("log", super::log::main),
     ("memory", super::memory::main),
     ("mixed", super::mixed::main),

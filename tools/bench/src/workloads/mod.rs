@@ -16,6 +16,7 @@ mod footprint;
 mod hostile;
 mod idle_round;
 mod languages;
+mod launch;
 mod log;
 mod memory;
 mod mixed;

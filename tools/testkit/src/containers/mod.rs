@@ -8,6 +8,6 @@ mod tools;
 
 pub use image::{ImageBuilder, Pushed};
 pub use mock_server::{MockServer, Request, Response};
-pub use namespace::{enter, share_checkout};
+pub use namespace::{enter, isolate_process, share_checkout};
 pub use registry::Registry;
 pub use tools::{PACKAGES, path, tool};

@@ -1,7 +1,9 @@
 //! Runs a test in its own network and mount namespaces.
 
 use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -23,18 +25,38 @@ pub fn enter() -> bool {
     entered.unwrap_or(false)
 }
 
+/// Like [`enter`], for a program that is not a test: executes it again in the new namespaces, and
+/// returns only there.
+///
+/// # Errors
+/// When `unshare` or the container tools are missing.
+pub fn isolate_process() -> Result<()> {
+    if std::env::var_os(INSIDE).is_some() {
+        return output(command(tool("busybox")?).args(["ip", "link", "set", "lo", "up"])).map(drop);
+    }
+    let error = unshare()?
+        .arg(std::env::current_exe()?)
+        .args(std::env::args_os().skip(1))
+        .exec();
+    Err(error).context("cannot run unshare")
+}
+
+fn unshare() -> Result<Command> {
+    let mut unshare = command("unshare");
+    unshare
+        .args(["--net", "--mount"])
+        .env(INSIDE, "1")
+        .env("NO_PROXY", "*,0.0.0.0/0")
+        .env("PATH", path()?);
+    Ok(unshare)
+}
+
 fn try_enter() -> Result<bool> {
     if std::env::var_os(INSIDE).is_some() {
-        output(command(tool("busybox")?).args(["ip", "link", "set", "lo", "up"]))?;
-        return Ok(true);
+        return isolate_process().map(|()| true);
     }
-    let unshare = || {
-        let mut unshare = command("unshare");
-        unshare.args(["--net", "--mount"]);
-        unshare
-    };
     let tools = PACKAGES.iter().try_for_each(|name| tool(name).map(drop));
-    if let Err(error) = tools.and_then(|()| output(unshare().arg("true"))) {
+    if let Err(error) = tools.and_then(|()| output(unshare()?.arg("true"))) {
         skip(format!(
             "container tests need root and their tools: {error}"
         ));
@@ -46,12 +68,9 @@ fn try_enter() -> Result<bool> {
         .context("call this on the test's own thread")?;
     // Not a pipe, which a leaked process would keep open.
     let log = tempfile::NamedTempFile::new()?;
-    let status = unshare()
+    let status = unshare()?
         .arg(std::env::current_exe()?)
         .args(["--exact", name, "--include-ignored", "--nocapture"])
-        .env(INSIDE, "1")
-        .env("NO_PROXY", "*,0.0.0.0/0")
-        .env("PATH", path()?)
         .stdout(log.as_file().try_clone()?)
         .stderr(log.as_file().try_clone()?)
         .status()?;
