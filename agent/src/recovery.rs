@@ -20,7 +20,7 @@ use kelson_agent_core::{Adopted, Input, Moment, StopNote, TaskOrder};
 use kelson_model::id::TaskId;
 use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, IFlags, flock, ioctl_getflags, ioctl_setflags};
 
 use crate::isolation::Groups;
 use crate::launch::{AdoptedShim, Launcher, ending};
@@ -76,6 +76,9 @@ pub fn address_of_tasks(data_dir: &std::path::Path) -> Option<String> {
 pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
     let tasks = launcher.layout.tasks();
     fs::create_dir_all(&tasks)?;
+    // A hint that only ext4 takes: tasks in separate block groups allocate inodes faster.
+    let folder = File::open(&tasks)?;
+    let _ = ioctl_getflags(&folder).and_then(|it| ioctl_setflags(&folder, it | IFlags::TOPDIR));
     let boot_id = proc::boot_id();
     let (mut out, mut running) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(&tasks)? {

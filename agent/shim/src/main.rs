@@ -2,6 +2,12 @@
 
 use std::process::ExitCode;
 
+// Loading the unwinder from libgcc_s would take a quarter of each start.
+#[cfg(target_env = "gnu")]
+#[link(name = "gcc_eh", kind = "static", modifiers = "-bundle,+whole-archive")]
+#[expect(unsafe_code, reason = "the block declares nothing")]
+unsafe extern "C" {}
+
 fn main() -> ExitCode {
     // Otherwise `ps` shows the number of the descriptor that it was started from.
     let _ = rustix::thread::set_name(c"kelson-shim");
