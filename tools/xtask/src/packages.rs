@@ -107,6 +107,30 @@ const SERVERS: &[Server] = &[
         program: "usr/bin/umoci",
         check: "--version",
     },
+    Server {
+        name: "dig",
+        packages: &["bind9-dnsutils", "bind9-libs"],
+        program: "usr/bin/dig",
+        check: "-v",
+    },
+    Server {
+        name: "ip",
+        packages: &["iproute2"],
+        program: "bin/ip",
+        check: "-V",
+    },
+    Server {
+        name: "musl",
+        packages: &["musl", "musl-dev", "musl-tools"],
+        program: "usr/bin/musl-gcc",
+        check: "-dumpspecs",
+    },
+    Server {
+        name: "pebble",
+        packages: &["pebble"],
+        program: "usr/bin/pebble",
+        check: "-h",
+    },
 ];
 
 /// Unpacks what is not there yet. What cannot be had is said; in CI it is an error.
@@ -114,10 +138,10 @@ pub(crate) fn ensure_all(root: &Path) -> Result<()> {
     ensure_those(root, |_| true)
 }
 
-/// The same, for the tools that build, serve and run images.
+/// The same, for the tools that build, serve and run images, and the demo's database.
 pub(crate) fn ensure_container_tools(root: &Path) -> Result<()> {
     ensure_those(root, |name| {
-        kelson_testkit::containers::PACKAGES.contains(&name)
+        kelson_testkit::containers::PACKAGES.contains(&name) || name == "postgresql"
     })
 }
 

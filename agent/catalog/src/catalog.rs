@@ -1,0 +1,282 @@
+//! The shared handle.
+//!
+//! *Guarantees:* readers see a batch of changes whole, and a snapshot only once it is complete.
+
+use std::net::Ipv4Addr;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+
+use kelson_model::discovery::{Change, Interest, ScopedName};
+use kelson_model::object::is_valid_name;
+use kelson_model::route::RouteSpec;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use crate::contents::Contents;
+use crate::entry::Entry;
+use crate::subscriptions::Subscriptions;
+use crate::watch::{Changed, Feed, Watch};
+
+/// The last known services and routes. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct Catalog(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: RwLock<State>,
+    applied: Notify,
+    subscribed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    contents: Contents,
+    staged: Option<Staged>,
+    index: u64,
+    is_complete: bool,
+    range: Option<(Ipv4Addr, u8)>,
+    subscriptions: Subscriptions,
+    feeds: Vec<Weak<Feed>>,
+}
+
+/// A snapshot that is still arriving.
+#[derive(Debug, Default)]
+struct Staged {
+    contents: Contents,
+    answered: Vec<ScopedName>,
+}
+
+/// The result of a client's lookup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Lookup {
+    /// The service exists.
+    Found(Arc<Entry>),
+    /// The service does not exist.
+    Absent,
+    /// The kernel was asked; see [`Catalog::answered`].
+    Pending(ScopedName),
+    /// The kernel did not answer in time.
+    Unknown,
+}
+
+/// A consistent copy of a catalog, which shares its entries.
+#[derive(Debug)]
+pub struct Snapshot {
+    entries: Vec<Arc<Entry>>,
+    rest: Vec<Change>,
+}
+
+impl Snapshot {
+    /// Returns the changes that re-create the catalog and its subscriptions.
+    pub fn changes(&self) -> impl Iterator<Item = Change> {
+        let services = self.entries.iter().flat_map(|it| it.changes());
+        services.chain(self.rest.iter().cloned())
+    }
+}
+
+impl Catalog {
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.0.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.0.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Applies a batch atomically.
+    pub fn apply(&self, changes: impl IntoIterator<Item = Change>) {
+        let mut guard = self.write();
+        let state = &mut *guard;
+        let (mut changed, mut arrived) = (Changed::default(), Changed::default());
+        for change in changes {
+            match (change, &mut state.staged) {
+                (Change::Reset, staged) => *staged = Some(Staged::default()),
+                (
+                    Change::Synced {
+                        index,
+                        is_complete,
+                        range,
+                    },
+                    _,
+                ) => {
+                    changed.range |= state.range.replace(range) != Some(range);
+                    (state.index, state.is_complete) = (index, is_complete);
+                    state.publish_staged(&mut changed);
+                }
+                (Change::Subscribed(name), Some(staged)) => staged.answered.push(name),
+                (Change::Subscribed(name), None) => state.subscriptions.answer(&name),
+                (change, Some(staged)) => staged.contents.apply(change, &mut arrived),
+                (change, None) => state.contents.apply(change, &mut changed),
+            }
+        }
+        if let Some(staged) = &mut state.staged {
+            for name in &arrived.services {
+                staged.contents.share(name, &state.contents);
+            }
+        }
+        if !changed.is_empty() {
+            let push = |feed: &Weak<Feed>| feed.upgrade().map(|it| it.push(&changed)).is_some();
+            state.feeds.retain(push);
+        }
+        drop(guard);
+        self.0.applied.notify_waiters();
+    }
+
+    /// Returns a service without subscribing to it.
+    pub fn service(&self, name: &ScopedName) -> Option<Arc<Entry>> {
+        self.read().contents.get(name).cloned()
+    }
+
+    /// Returns all services, ordered by name.
+    pub fn services(&self) -> Vec<Arc<Entry>> {
+        self.read().contents.entries().cloned().collect()
+    }
+
+    /// Returns a route.
+    pub fn route(&self, name: &ScopedName) -> Option<Arc<RouteSpec>> {
+        self.read().contents.routes.get(name).cloned()
+    }
+
+    /// Returns all routes, ordered by name.
+    pub fn routes(&self) -> Vec<(ScopedName, Arc<RouteSpec>)> {
+        self.read().contents.routes.clone().into_iter().collect()
+    }
+
+    /// Returns the range of virtual IPs, which is known from the first snapshot on.
+    pub fn range(&self) -> Option<(Ipv4Addr, u8)> {
+        self.read().range
+    }
+
+    /// Returns whether a known service is in this namespace or below it.
+    pub fn has_namespace(&self, namespace: &str) -> bool {
+        self.read().contents.has_namespace(namespace)
+    }
+
+    /// Starts a feed whose first item has everything that exists.
+    pub fn watch(&self) -> Watch {
+        let mut state = self.write();
+        let mut all = Changed {
+            range: state.range.is_some(),
+            ..Changed::default()
+        };
+        state.contents.missing_from(&Contents::default(), &mut all);
+        let feed = Arc::new(Feed::default());
+        feed.push(&all);
+        state.feeds.push(Arc::downgrade(&feed));
+        Watch(feed)
+    }
+
+    /// Copies the catalog.
+    pub fn snapshot(&self) -> Snapshot {
+        let state = self.read();
+        let routes = state.contents.routes.iter();
+        let routes = routes.map(|(name, it)| Change::PutRoute(name.clone(), RouteSpec::clone(it)));
+        let synced = state.range.map(|range| Change::Synced {
+            index: state.index,
+            is_complete: state.is_complete,
+            range,
+        });
+        let names = state.subscriptions.names();
+        let names = names
+            .filter(|it| state.subscriptions.is_answered(it) || state.contents.get(it).is_some());
+        let subscribed = names.cloned().map(Change::Subscribed);
+        Snapshot {
+            entries: state.contents.entries().cloned().collect(),
+            rest: routes.chain(synced).chain(subscribed).collect(),
+        }
+    }
+
+    /// Looks up a service for a client, and subscribes to it.
+    ///
+    /// A complete catalog subscribes too: the service must stay when the cluster outgrows that.
+    pub fn lookup(&self, namespace: &str, name: &str) -> Lookup {
+        let state = self.read();
+        if let Some(entry) = state.contents.find(namespace, name).cloned() {
+            if !state.subscriptions.contains(&entry.service.name) {
+                drop(state);
+                self.subscribe(&entry.service.name);
+            }
+            return Lookup::Found(entry);
+        }
+        if state.is_complete || !is_valid_name(name) {
+            return Lookup::Absent;
+        }
+        let Ok(namespace) = namespace.parse() else {
+            return Lookup::Absent;
+        };
+        let name = name.to_owned();
+        let name = ScopedName { namespace, name };
+        if state.subscriptions.is_answered(&name) {
+            return Lookup::Absent;
+        }
+        match state.subscriptions.deadline(&name) {
+            Some(deadline) if deadline <= Instant::now() => return Lookup::Unknown,
+            Some(_) => {}
+            None => {
+                drop(state);
+                self.subscribe(&name);
+            }
+        }
+        Lookup::Pending(name)
+    }
+
+    /// Subscribes to a service.
+    pub fn subscribe(&self, name: &ScopedName) {
+        let state = &mut *self.write();
+        let exists = |it: &ScopedName| state.contents.get(it).is_some();
+        state.subscriptions.add(name, exists);
+        self.0.subscribed.notify_one();
+    }
+
+    /// Waits until a lookup is no longer [`Lookup::Pending`], for at most one second.
+    pub async fn answered(&self, name: &ScopedName) {
+        loop {
+            let applied = self.0.applied.notified();
+            let Some(deadline) = self.read().subscriptions.deadline(name) else {
+                return;
+            };
+            if timeout_at(deadline, applied).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns all subscriptions, for the first message of a new stream.
+    pub fn open(&self) -> Vec<ScopedName> {
+        let mut state = self.write();
+        state.subscriptions.take_unsent();
+        state.subscriptions.names().cloned().collect()
+    }
+
+    /// Waits for changes of the subscriptions. It serves one caller, and cancelling loses none.
+    pub async fn interests(&self) -> Vec<Interest> {
+        loop {
+            let unsent = self.write().subscriptions.take_unsent();
+            if !unsent.is_empty() {
+                return unsent;
+            }
+            self.0.subscribed.notified().await;
+        }
+    }
+
+    /// Records that the stream broke: until the next snapshot, lookups stop waiting for it.
+    pub fn disconnect(&self) {
+        let mut state = self.write();
+        state.staged = None;
+        state.subscriptions.set_online(false);
+    }
+}
+
+impl State {
+    fn publish_staged(&mut self, changed: &mut Changed) {
+        self.subscriptions.set_online(true);
+        let Some(staged) = self.staged.take() else {
+            return;
+        };
+        staged.contents.missing_from(&self.contents, changed);
+        self.contents.missing_from(&staged.contents, changed);
+        self.contents = staged.contents;
+        for name in &staged.answered {
+            self.subscriptions.answer(name);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The services and routes of a catalog, or of a snapshot that is still arriving.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use kelson_model::discovery::{Change, ScopedName};
+use kelson_model::object::Namespace;
+use kelson_model::route::RouteSpec;
+
+use crate::entry::Entry;
+use crate::watch::Changed;
+
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    /// Nested, so that a lookup allocates no key.
+    services: BTreeMap<Namespace, BTreeMap<Box<str>, Arc<Entry>>>,
+    pub(crate) routes: BTreeMap<ScopedName, Arc<RouteSpec>>,
+}
+
+impl Contents {
+    pub(crate) fn find(&self, namespace: &str, name: &str) -> Option<&Arc<Entry>> {
+        self.services.get(namespace)?.get(name)
+    }
+
+    pub(crate) fn get(&self, name: &ScopedName) -> Option<&Arc<Entry>> {
+        self.find(name.namespace.as_str(), &name.name)
+    }
+
+    fn get_mut(&mut self, name: &ScopedName) -> Option<&mut Arc<Entry>> {
+        let services = self.services.get_mut(&name.namespace)?;
+        services.get_mut(name.name.as_str())
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.services.values().flat_map(BTreeMap::values)
+    }
+
+    pub(crate) fn has_namespace(&self, namespace: &str) -> bool {
+        let prefix = format!("{namespace}/");
+        let from = (Bound::Included(prefix.as_str()), Bound::Unbounded);
+        let next = self.services.range::<str, _>(from).next();
+        self.services.contains_key(namespace)
+            || next.is_some_and(|(it, _)| it.as_str().starts_with(&prefix))
+    }
+
+    /// Shares an entry with `other` if both have the same, so a snapshot does not double memory.
+    pub(crate) fn share(&mut self, name: &ScopedName, other: &Self) {
+        if let (Some(own), Some(theirs)) = (self.get_mut(name), other.get(name))
+            && **own == **theirs
+        {
+            *own = Arc::clone(theirs);
+        }
+    }
+
+    /// Records the names whose value `other` lacks.
+    pub(crate) fn missing_from(&self, other: &Self, changed: &mut Changed) {
+        for entry in self.entries() {
+            if other.get(&entry.service.name) != Some(entry) {
+                changed.services.insert(entry.service.name.clone());
+            }
+        }
+        for (name, route) in &self.routes {
+            if other.routes.get(name) != Some(route) {
+                changed.routes.insert(name.clone());
+            }
+        }
+    }
+
+    /// Applies a change of a service or a route, and ignores any other.
+    pub(crate) fn apply(&mut self, change: Change, changed: &mut Changed) {
+        match change {
+            Change::PutService(mut service) => {
+                let services = self.services.entry(service.name.namespace.clone());
+                service.name.namespace = services.key().clone();
+                let name = service.name.clone();
+                let entry = services.or_default().entry(name.name.as_str().into());
+                entry.or_insert_with(|| {
+                    Arc::new(Entry {
+                        service: service.clone(),
+                        endpoints: Vec::new(),
+                        subsets: Vec::new(),
+                    })
+                });
+                self.edit(name, changed, |it| it.service = service);
+            }
+            Change::RemoveService(name) => {
+                if self.remove(&name).is_some() {
+                    changed.services.insert(name);
+                }
+            }
+            Change::PutEndpoint(name, new) => self.edit(name, changed, |it| it.put_endpoint(new)),
+            Change::RemoveEndpoint(name, task) => {
+                self.edit(name, changed, |it| {
+                    it.endpoints.retain(|it| it.task != task)
+                });
+            }
+            Change::PutSubset(name, new) => self.edit(name, changed, |it| it.put_subset(new)),
+            Change::RemoveSubset(name, label) => {
+                self.edit(name, changed, |it| {
+                    it.subsets.retain(|it| it.label != label)
+                });
+            }
+            Change::PutRoute(name, route) => {
+                self.routes.insert(name.clone(), route.into());
+                changed.routes.insert(name);
+            }
+            Change::RemoveRoute(name) => {
+                self.routes.remove(&name);
+                changed.routes.insert(name);
+            }
+            _ => {}
+        }
+    }
+
+    fn edit(&mut self, name: ScopedName, changed: &mut Changed, edit: impl FnOnce(&mut Entry)) {
+        if let Some(entry) = self.get_mut(&name) {
+            edit(Arc::make_mut(entry));
+            changed.services.insert(name);
+        }
+    }
+
+    fn remove(&mut self, name: &ScopedName) -> Option<Arc<Entry>> {
+        let services = self.services.get_mut(&name.namespace)?;
+        let removed = services.remove(name.name.as_str());
+        if services.is_empty() {
+            self.services.remove(&name.namespace);
+        }
+        removed
+    }
+}

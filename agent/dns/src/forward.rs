@@ -1,0 +1,171 @@
+//! Relays queries for other names, unchanged and over the client's transport.
+//!
+//! *Flow:* servers are tried in order, from the one that answered last. *Guarantees:* each query
+//! has its own source port, and a response counts only if its ID and question match.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
+use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::resolv_conf::name_servers;
+use crate::transport::{Transport, read_frame, write_frame};
+
+/// Shared by all servers, and shorter than the 5 s after which stub resolvers give up.
+const TIMEOUT: Duration = Duration::from_secs(4);
+const RELOAD: Duration = Duration::from_secs(5);
+/// This also ends a forwarding loop.
+const MAX_IN_FLIGHT: usize = 512;
+
+/// The servers that resolve names outside the cluster.
+#[derive(Debug, Clone)]
+pub enum Upstreams {
+    /// These servers. With none, no other name exists.
+    Fixed(Vec<SocketAddr>),
+    /// Those of a `resolv.conf` file, which may change.
+    File {
+        /// The file.
+        path: PathBuf,
+        /// This server's address, which is skipped.
+        own: SocketAddr,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Forwarder {
+    upstreams: Upstreams,
+    loaded: Mutex<(Option<Instant>, Vec<SocketAddr>)>,
+    preferred: AtomicUsize,
+    is_failing: AtomicBool,
+    permits: Semaphore,
+}
+
+impl Forwarder {
+    pub(crate) fn new(upstreams: Upstreams) -> Self {
+        Self {
+            upstreams,
+            loaded: Mutex::default(),
+            preferred: AtomicUsize::new(0),
+            is_failing: AtomicBool::new(false),
+            permits: Semaphore::new(MAX_IN_FLIGHT),
+        }
+    }
+
+    fn servers(&self) -> Vec<SocketAddr> {
+        let (path, own) = match &self.upstreams {
+            Upstreams::Fixed(servers) => return servers.clone(),
+            Upstreams::File { path, own } => (path, *own),
+        };
+        let (at, servers) = &mut *self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if at.is_none_or(|at| at.elapsed() > RELOAD) {
+            *at = Some(Instant::now());
+            match name_servers(path, own) {
+                Ok(read) => *servers = read,
+                Err(error) => tracing::warn!(%error, ?path, "cannot read the name servers"),
+            }
+        }
+        servers.clone()
+    }
+
+    pub(crate) async fn forward(
+        &self,
+        request: &Message,
+        packet: &[u8],
+        transport: Transport,
+    ) -> Result<Vec<u8>, ResponseCode> {
+        let servers = self.servers();
+        // Any other code makes musl wait for its whole timeout.
+        let count = u32::try_from(servers.len()).unwrap_or(u32::MAX);
+        let limit = TIMEOUT.checked_div(count).ok_or(ResponseCode::NXDomain)?;
+        let permit = self.permits.try_acquire();
+        let _permit = permit.map_err(|_| ResponseCode::ServFail)?;
+        let order = servers.iter().enumerate().cycle();
+        let mut rejection = None;
+        for (at, server) in order.skip(self.preferred.load(Relaxed)).take(servers.len()) {
+            let exchanged = timeout(limit, exchange(*server, request, packet, transport)).await;
+            match exchanged.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok((ResponseCode::ServFail | ResponseCode::Refused, it)) => rejection = Some(it),
+                Ok((_, response)) => {
+                    self.preferred.store(at, Relaxed);
+                    self.is_failing.store(false, Relaxed);
+                    return Ok(response);
+                }
+                Err(error) if !self.is_failing.swap(true, Relaxed) => {
+                    tracing::warn!(%error, %server, "an upstream DNS server did not answer");
+                }
+                Err(_) => {}
+            }
+        }
+        rejection.ok_or(ResponseCode::ServFail)
+    }
+}
+
+async fn exchange(
+    server: SocketAddr,
+    request: &Message,
+    packet: &[u8],
+    transport: Transport,
+) -> io::Result<(ResponseCode, Vec<u8>)> {
+    if transport == Transport::Tcp {
+        let mut stream = TcpStream::connect(server).await?;
+        write_frame(&mut stream, packet).await?;
+        let response = read_frame(&mut stream).await?;
+        let code = matching_code(request, &response).ok_or(io::ErrorKind::InvalidData)?;
+        return Ok((code, response));
+    }
+    let socket = connect(server)?;
+    socket.set_nonblocking(true)?;
+    let socket = UdpSocket::from_std(socket)?;
+    socket.send(packet).await?;
+    // Some servers exceed the client's limit, and many clients accept that.
+    let mut response = vec![0; usize::from(request.max_payload().max(4096))];
+    loop {
+        let length = socket.recv(&mut response).await?;
+        if let Some(code) = response
+            .get(..length)
+            .and_then(|it| matching_code(request, it))
+        {
+            response.truncate(length);
+            return Ok((code, response));
+        }
+    }
+}
+
+fn matching_code(request: &Message, response: &[u8]) -> Option<ResponseCode> {
+    let mut decoder = BinDecoder::new(response);
+    let header = Header::read(&mut decoder).ok()?;
+    let is_same_question = match header.counts.queries {
+        0 => !matches!(
+            header.response_code,
+            ResponseCode::NoError | ResponseCode::NXDomain
+        ),
+        _ => Query::read(&mut decoder).ok().as_ref() == request.queries.first(),
+    };
+    let is_response = header.id == request.id && header.message_type == MessageType::Response;
+    (is_response && is_same_question).then_some(header.response_code)
+}
+
+fn connect(peer: SocketAddr) -> io::Result<std::net::UdpSocket> {
+    let any: IpAddr = match peer {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = std::net::UdpSocket::bind((any, 0))?;
+    socket.connect(peer)?;
+    Ok(socket)
+}
+
+/// Returns whether this host has an address, by a route lookup that sends no packet.
+pub(crate) fn is_local(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    let source = || connect((address, 53).into())?.local_addr();
+    address.is_loopback() || source().is_ok_and(|it| it.ip() == address)
+}

@@ -1,0 +1,38 @@
+//! Reads the name servers of a `resolv.conf` file.
+
+use std::io::Read as _;
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::path::Path;
+
+/// As many as glibc and musl use.
+const MAX_SERVERS: usize = 3;
+const MAX_BYTES: u64 = 64 << 10;
+
+/// Skips invalid lines, as the C library does, and the address of this server.
+pub(crate) fn name_servers(path: &Path, own: SocketAddr) -> std::io::Result<Vec<SocketAddr>> {
+    let mut content = Vec::new();
+    match std::fs::File::open(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        file => file?.take(MAX_BYTES).read_to_end(&mut content)?,
+    };
+    let is_own = |server: &SocketAddr| match own.ip().is_unspecified() {
+        true => server.port() == own.port() && crate::forward::is_local(server.ip()),
+        false => *server == own,
+    };
+    let content = String::from_utf8_lossy(&content);
+    let lines = content.trim_start_matches('\u{feff}').split(['\n', '\r']);
+    let servers = lines.filter_map(parse_line).filter(|it| !is_own(it));
+    Ok(servers.take(MAX_SERVERS).collect())
+}
+
+fn parse_line(line: &str) -> Option<SocketAddr> {
+    let mut fields = line.split(['#', ';']).next()?.split_whitespace();
+    fields.next().filter(|it| *it == "nameserver")?;
+    let address = fields.next()?;
+    let Some((address, interface)) = address.split_once('%') else {
+        return Some((address.parse::<IpAddr>().ok()?, 53).into());
+    };
+    let index = std::fs::read_to_string(format!("/sys/class/net/{interface}/ifindex"));
+    let scope = index.as_deref().unwrap_or(interface).trim().parse().ok()?;
+    Some(SocketAddrV6::new(address.parse().ok()?, 53, 0, scope).into())
+}

@@ -1,0 +1,152 @@
+//! Serves UDP sockets and TCP listeners.
+//!
+//! *Guarantees:* a UDP query that waits delays no other. Waiting queries and connections are
+//! limited per socket, and end when its future is dropped.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hickory_proto::op::ResponseCode;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::server::Server;
+
+const MAX_QUERY_BYTES: usize = 4096;
+/// More than the forwarder admits, so a dead upstream server cannot block cluster names.
+const MAX_WAITING: usize = 1024;
+const MAX_CONNECTIONS: usize = 256;
+/// The time to receive a query over TCP, or to send its response.
+const TCP_TIMEOUT: Duration = Duration::from_secs(10);
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Udp,
+    Tcp,
+}
+
+impl Server {
+    /// Serves both sockets until `shutdown`, then finishes the queries in progress.
+    ///
+    /// # Errors
+    /// A socket cannot be registered with the runtime.
+    pub async fn serve(
+        &self,
+        udp: std::net::UdpSocket,
+        tcp: std::net::TcpListener,
+        shutdown: impl Future<Output = ()>,
+    ) -> io::Result<()> {
+        udp.set_nonblocking(true)?;
+        tcp.set_nonblocking(true)?;
+        let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
+        let (mut waiting, mut connections) = (JoinSet::new(), JoinSet::new());
+        tokio::select! {
+            // UDP comes last, since under load it uses up the task's budget.
+            biased;
+            () = shutdown => {}
+            () = self.accept(tcp, &mut connections) => {}
+            () = self.receive(Arc::new(udp), &mut waiting) => {}
+        }
+        let finished = async {
+            while waiting.join_next().await.is_some() {}
+            while connections.join_next().await.is_some() {}
+        };
+        let _ = timeout(TCP_TIMEOUT, finished).await;
+        Ok(())
+    }
+
+    async fn receive(&self, socket: Arc<UdpSocket>, waiting: &mut JoinSet<()>) {
+        let mut packet = Vec::with_capacity(MAX_QUERY_BYTES);
+        loop {
+            packet.clear();
+            let client = match socket.recv_buf_from(&mut packet).await {
+                Ok((_, client)) => client,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot receive a DNS query");
+                    sleep(ERROR_PAUSE).await;
+                    continue;
+                }
+            };
+            let defer = |request, waiting: &mut JoinSet<()>| {
+                while waiting.try_join_next().is_some() {}
+                if waiting.len() >= MAX_WAITING {
+                    return self.fail(&request, Transport::Udp, ResponseCode::ServFail);
+                }
+                let (server, socket, packet) = (self.clone(), Arc::clone(&socket), packet.clone());
+                waiting.spawn(async move {
+                    let answer = server.answer(&request, &packet, client.ip(), Transport::Udp);
+                    send(&socket, answer.await, client);
+                });
+                None
+            };
+            let response = match self.decode(&packet) {
+                Ok(request) => self
+                    .try_answer(&request, Transport::Udp, false)
+                    .unwrap_or_else(|_| defer(request, waiting)),
+                Err(response) => response,
+            };
+            send(&socket, response, client);
+        }
+    }
+
+    async fn accept(&self, listener: TcpListener, connections: &mut JoinSet<()>) {
+        loop {
+            while connections.try_join_next().is_some() {}
+            if connections.len() >= MAX_CONNECTIONS {
+                connections.join_next().await;
+            }
+            match listener.accept().await {
+                Ok((stream, client)) => {
+                    let server = self.clone();
+                    connections.spawn(async move {
+                        if let Err(error) = server.converse(stream, client.ip()).await {
+                            tracing::debug!(%error, %client, "a DNS connection closed");
+                        }
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a DNS connection");
+                    sleep(ERROR_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn converse(&self, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        loop {
+            let packet = timeout(TCP_TIMEOUT, read_frame(&mut stream)).await??;
+            let response = match self.decode(&packet) {
+                Ok(request) => self.answer(&request, &packet, client, Transport::Tcp).await,
+                Err(response) => response,
+            };
+            let response = response.ok_or(io::ErrorKind::InvalidData)?;
+            timeout(TCP_TIMEOUT, write_frame(&mut stream, &response)).await??;
+        }
+    }
+}
+
+/// Never waits: a full buffer drops the response, as a congested network would.
+fn send(socket: &UdpSocket, response: Option<Vec<u8>>, client: std::net::SocketAddr) {
+    if let Some(Err(error)) = response.map(|it| socket.try_send_to(&it, client)) {
+        tracing::debug!(%error, %client, "cannot send a DNS response");
+    }
+}
+
+pub(crate) async fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut packet = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut packet).await?;
+    Ok(packet)
+}
+
+pub(crate) async fn write_frame(stream: &mut TcpStream, packet: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(packet.len()).map_err(io::Error::other)?;
+    stream
+        .write_all(&[&length.to_be_bytes(), packet].concat())
+        .await
+}

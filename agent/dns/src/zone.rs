@@ -1,0 +1,159 @@
+//! Maps the names of the cluster's zones to data.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use kelson_agent_catalog::{Catalog, Entry, Lookup};
+use kelson_model::discovery::{Endpoint, ScopedName};
+use kelson_model::template::Protocol;
+
+/// What an existing name holds.
+pub(crate) enum Node {
+    /// It only has names below it.
+    Empty,
+    VirtualIp(Ipv4Addr),
+    Addresses(Vec<IpAddr>),
+    Targets(ScopedName, Vec<Target>),
+}
+
+/// The data of an SRV record.
+pub(crate) struct Target {
+    pub(crate) task: u64,
+    pub(crate) address: IpAddr,
+    pub(crate) port: u16,
+}
+
+/// Why a name has no node.
+pub(crate) enum Miss {
+    Absent,
+    /// The kernel was asked for this service.
+    Pending(ScopedName),
+    /// The kernel did not answer.
+    Unknown,
+}
+
+/// Starts the label of a task. Its ID has an underscore, which a host name must not.
+pub(crate) const TASK_PREFIX: &str = "tsk-";
+
+/// Resolves `[_PORT._PROTOCOL.]SERVICE.NAMESPACE…`.
+pub(crate) fn service_node(catalog: &Catalog, labels: &[&str]) -> Result<Node, Miss> {
+    let (prefix, host) = split_prefix(labels);
+    match find(catalog, host) {
+        Ok(entry) => select(&entry, prefix, entry.service.virtual_ip, entry.ready()),
+        Err(Miss::Absent | Miss::Unknown) if is_namespace(catalog, labels) => Ok(Node::Empty),
+        Err(miss) => Err(miss),
+    }
+}
+
+/// Resolves `[_PORT._PROTOCOL.]LABEL.SERVICE.NAMESPACE…`.
+pub(crate) fn task_node(catalog: &Catalog, labels: &[&str]) -> Result<Node, Miss> {
+    let (prefix, host) = split_prefix(labels);
+    let labelled = host
+        .split_first()
+        .ok_or(Miss::Absent)
+        .and_then(|(label, service)| {
+            let entry = find(catalog, service)?;
+            labelled_node(&entry, prefix, label)
+        });
+    match labelled {
+        Err(Miss::Absent) if prefix.is_empty() => service_node(catalog, host).map(|_| Node::Empty),
+        other => other,
+    }
+}
+
+fn labelled_node(entry: &Entry, prefix: &[&str], label: &str) -> Result<Node, Miss> {
+    if let Some(subset) = entry.subsets.iter().find(|it| it.label == label) {
+        return select(entry, prefix, subset.virtual_ip, entry.members(subset));
+    }
+    let task = label.strip_prefix(TASK_PREFIX);
+    let endpoints = match task.and_then(|it| it.parse::<u64>().ok()) {
+        Some(task) => Vec::from_iter(entry.endpoints.iter().find(|it| it.task.0 == task)),
+        None => entry.of_slot(label),
+    };
+    match endpoints.is_empty() {
+        true => Err(Miss::Absent),
+        false => select(entry, prefix, None, endpoints.into_iter()),
+    }
+}
+
+/// Splits off the leading labels that start with an underscore.
+pub(crate) fn split_prefix<'a>(labels: &'a [&'a str]) -> (&'a [&'a str], &'a [&'a str]) {
+    labels.split_at(labels.iter().take_while(|it| it.starts_with('_')).count())
+}
+
+fn path_of(labels: &[&str]) -> String {
+    Vec::from_iter(labels.iter().rev().copied()).join("/")
+}
+
+pub(crate) fn is_namespace(catalog: &Catalog, labels: &[&str]) -> bool {
+    labels.is_empty() || catalog.has_namespace(&path_of(labels))
+}
+
+/// Looks up `SERVICE.NAMESPACE…`.
+pub(crate) fn find(catalog: &Catalog, labels: &[&str]) -> Result<Arc<Entry>, Miss> {
+    let found = match labels {
+        [] | [_] => Lookup::Absent,
+        [name, namespace] => catalog.lookup(namespace, name),
+        [name, namespace @ ..] => catalog.lookup(&path_of(namespace), name),
+    };
+    match found {
+        Lookup::Found(entry) => Ok(entry),
+        Lookup::Absent => Err(Miss::Absent),
+        Lookup::Pending(name) => Err(Miss::Pending(name)),
+        Lookup::Unknown => Err(Miss::Unknown),
+    }
+}
+
+/// Returns the node that a prefix selects below a name with these endpoints.
+pub(crate) fn select<'a>(
+    entry: &Entry,
+    prefix: &[&str],
+    virtual_ip: Option<Ipv4Addr>,
+    endpoints: impl Iterator<Item = &'a Endpoint>,
+) -> Result<Node, Miss> {
+    match (prefix, virtual_ip) {
+        ([], Some(address)) => Ok(Node::VirtualIp(address)),
+        ([], None) => {
+            let mut addresses: Vec<_> = endpoints.map(|it| it.address).collect();
+            addresses.sort_unstable();
+            addresses.dedup();
+            Ok(Node::Addresses(addresses))
+        }
+        (["_tcp" | "_udp"], _) => Ok(Node::Empty),
+        ([port, protocol], _) => targets(entry, Some(port), protocol, endpoints),
+        _ => Err(Miss::Absent),
+    }
+}
+
+/// Returns the SRV data for the label of a port, or for all ports of a protocol.
+pub(crate) fn targets<'a>(
+    entry: &Entry,
+    port: Option<&str>,
+    protocol: &str,
+    endpoints: impl Iterator<Item = &'a Endpoint>,
+) -> Result<Node, Miss> {
+    let protocol = match protocol {
+        "_tcp" => Protocol::Tcp,
+        "_udp" => Protocol::Udp,
+        _ => return Err(Miss::Absent),
+    };
+    let name = port.and_then(|it| it.strip_prefix('_'));
+    let is_meant = |it: &kelson_model::discovery::EndpointPort| {
+        it.protocol == protocol && name.is_none_or(|name| it.name.eq_ignore_ascii_case(name))
+    };
+    // Without any task, the service's ports are unknown and might include this one.
+    let mut ports = entry.endpoints.iter().flat_map(|it| &it.ports);
+    if !entry.endpoints.is_empty() && !ports.any(is_meant) {
+        return Err(Miss::Absent);
+    }
+    let mut targets = Vec::new();
+    for endpoint in endpoints {
+        let ports = endpoint.ports.iter().filter(|it| is_meant(it));
+        targets.extend(ports.map(|port| Target {
+            task: endpoint.task.0,
+            address: endpoint.address,
+            port: port.host_port,
+        }));
+    }
+    Ok(Node::Targets(entry.service.name.clone(), targets))
+}

@@ -1,0 +1,82 @@
+//! Names outside the cluster. The upstream server is a second one, with a `mesos` zone.
+
+use hickory_proto::op::{Message, ResponseCode};
+use kelson_agent_dns::Upstreams;
+use kelson_testkit::containers;
+
+use crate::fixture::{Running, query, receive, sample, settings, summary, udp_socket};
+use crate::resolvers::{launcher, run};
+
+#[test]
+fn other_names_fail_over_to_the_next_upstream_server() {
+    let silent = udp_socket();
+    let upstream = Running::sample("127.0.0.1:0");
+    let settings = settings(&[silent.local_addr().unwrap(), upstream.address]);
+    let server = Running::at("127.0.0.1:0", sample(), settings);
+    assert_eq!(server.ask("web.shop.mesos", "A"), "127.0.1.1");
+    assert!(server.udp(&query("many.shop.mesos", "A")).truncation);
+    assert_eq!(
+        server.tcp(&query("many.shop.mesos", "A")).answers.len(),
+        100
+    );
+}
+
+#[test]
+fn cluster_names_stay_local_and_only_a_matching_response_is_relayed() {
+    let upstream = udp_socket();
+    let settings = settings(&[upstream.local_addr().unwrap()]);
+    let server = Running::at("127.0.0.1:0", sample(), settings);
+    assert_eq!(server.ask("none.shop.kelson.internal", "A"), "NXDOMAIN");
+    assert_eq!(server.ask("1.0.214.10.in-addr.arpa", "PTR"), "NXDOMAIN");
+    let client = server.send(&query("outside.test", "A"));
+    let mut packet = [0; 512];
+    let (length, from) = upstream.recv_from(&mut packet).unwrap();
+    assert_eq!(server.ask("web.shop.kelson.internal", "A"), "10.214.0.1");
+    let mut right = Message::from_vec(&packet[..length])
+        .unwrap()
+        .into_response();
+    assert_eq!(right.queries[0].name.to_ascii(), "outside.test.");
+    let (mut other_id, mut other_name) = (right.clone(), right.clone());
+    other_id.metadata.id ^= 1;
+    other_name.queries = query("other.test", "A").queries;
+    right.metadata.response_code = ResponseCode::NXDomain;
+    for response in [other_id, other_name, right] {
+        upstream.send_to(&response.to_vec().unwrap(), from).unwrap();
+    }
+    assert_eq!(summary(&receive(&client)), "NXDOMAIN");
+}
+
+#[test]
+fn the_servers_of_resolv_conf_are_used_for_local_clients_only() {
+    if !containers::enter() {
+        return;
+    }
+    let (Some(ip), Some(dig)) = (launcher("ip"), launcher("dig")) else {
+        return;
+    };
+    run(&format!(
+        "mount -t tmpfs none /run
+        {ip} netns add remote
+        {ip} link add near type veth peer name far netns remote
+        {ip} address add 192.0.2.1/24 dev near; {ip} link set near up
+        {ip} -n remote address add 192.0.2.2/24 dev far; {ip} -n remote link set far up"
+    ));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let content = b"# caf\xe9\r\nnameserver 192.0.2.1\nnameserver x\nnameserver\t127.0.0.9;y\r\n";
+    std::fs::write(&file, content).unwrap();
+    let mut settings = settings(&[]);
+    settings.upstreams = Upstreams::File {
+        path: file.path().to_owned(),
+        own: "192.0.2.1:53".parse().unwrap(),
+    };
+    let _upstream = Running::sample("127.0.0.9:53");
+    let _server = Running::at("192.0.2.1:53", sample(), settings);
+    let local = format!("{dig} @192.0.2.1");
+    let remote = format!("nsenter --net=/run/netns/remote {local}");
+    assert_eq!(run(&format!("{local} +short web.shop.mesos")), "127.0.1.1");
+    assert!(run(&format!("{remote} web.shop.mesos")).contains("status: REFUSED"));
+    assert_eq!(
+        run(&format!("{remote} +short web.shop.kelson.internal")),
+        "10.214.0.1"
+    );
+}
