@@ -33,6 +33,8 @@ mod repo;
 mod secure;
 mod signals;
 pub mod status;
+pub mod traffic;
+pub mod two_tier;
 mod visitor;
 pub mod vm;
 

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::cli::{Cli, isolate};
+use crate::containers::LanHost;
 use crate::deadline::{Look, wait_for};
 use crate::guardian::Guardian;
 use crate::ports::PortRange;
@@ -36,6 +37,8 @@ pub struct Members {
     args: Vec<String>,
     /// The number of the member that founded the present cluster.
     founder: usize,
+    /// The host of the member and of the agent with each number. Others run on loopback.
+    hosts: Vec<LanHost>,
     ports: PortRange,
     /// Ends everything when this process is killed before it can.
     guardian: Option<Guardian>,
@@ -46,6 +49,7 @@ pub struct Members {
 #[derive(Debug)]
 struct Part {
     verb: &'static str,
+    host: Option<LanHost>,
     data: PathBuf,
     /// `HOST:PORT` of a member.
     address: String,
@@ -90,7 +94,7 @@ impl Members {
     /// # Errors
     /// As [`Members::raise`].
     pub fn raise_in(folder: TempDir, count: usize) -> Result<Members> {
-        Members::found(folder, programs::kelson()?, &[], Vec::new(), count)
+        Members::found(folder, programs::kelson()?, &[], Vec::new(), count, &[])
     }
 
     /// Founds a cluster of `count` members that follow a repository.
@@ -107,7 +111,7 @@ impl Members {
     /// As [`Members::raise`].
     pub fn following_in(folder: TempDir, repo: &Path, count: usize) -> Result<Members> {
         let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
-        Members::found(folder, programs::kelson()?, &[], args, count)
+        Members::found(folder, programs::kelson()?, &[], args, count, &[])
     }
 
     /// The same, of members that are this program and take others from this signer.
@@ -117,7 +121,7 @@ impl Members {
     pub fn pinning(program: &Path, signer: &str, repo: &Path, count: usize) -> Result<Members> {
         let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
         let init = ["--signer", signer];
-        Members::found(new_folder()?, program.to_owned(), &init, args, count)
+        Members::found(new_folder()?, program.to_owned(), &init, args, count, &[])
     }
 
     /// Bootstraps a cluster of `count` members that run this binary and track a repository.
@@ -126,7 +130,24 @@ impl Members {
     /// As [`Members::raise`].
     pub fn of_binary(program: &Path, repo: &Path, count: usize) -> Result<Members> {
         let args = vec!["--repo".to_owned(), text(repo)?.to_owned()];
-        Members::found(new_folder()?, program.to_owned(), &[], args, count)
+        Members::found(new_folder()?, program.to_owned(), &[], args, count, &[])
+    }
+
+    /// Bootstraps one member per host, with these further arguments.
+    ///
+    /// # Errors
+    /// As [`Members::raise`].
+    pub fn on_hosts(hosts: &[LanHost], repo: &Path, args: &[&str]) -> Result<Members> {
+        let args = [&["--repo", text(repo)?], args].concat();
+        let args = args.into_iter().map(str::to_owned).collect();
+        Members::found(
+            new_folder()?,
+            programs::kelson()?,
+            &[],
+            args,
+            hosts.len(),
+            hosts,
+        )
     }
 
     fn found(
@@ -135,6 +156,7 @@ impl Members {
         init: &[&str],
         args: Vec<String>,
         count: usize,
+        hosts: &[LanHost],
     ) -> Result<Members> {
         let mut members = Members {
             program,
@@ -142,6 +164,7 @@ impl Members {
             agents: Vec::new(),
             args,
             founder: 0,
+            hosts: hosts.to_vec(),
             ports: PortRange::take()?,
             guardian: Some(Guardian::watch(folder.path(), folder.path())?),
             folder,
@@ -164,10 +187,13 @@ impl Members {
     fn new_member(&self) -> Part {
         let number = self.members.len();
         let port = self.ports.nth(number);
+        let host = self.hosts.get(number).copied();
+        let ip = host.map_or([127, 0, 0, 1].into(), LanHost::address);
         Part {
             verb: "kernel",
+            host,
             data: self.folder.path().join(member_name(number)),
-            address: format!("127.0.0.1:{port}"),
+            address: format!("{ip}:{port}"),
             args: self.args.clone(),
             _ports: None,
             starts: 0,
@@ -215,6 +241,7 @@ impl Members {
         let own = [&gives[..], args].concat();
         let mut part = Part {
             verb: "agent",
+            host: self.hosts.get(number).copied(),
             data: self.folder.path().join(&name),
             address: String::new(),
             args: own.into_iter().map(str::to_owned).collect(),
@@ -540,6 +567,12 @@ fn start(part: &mut Part, program: &Path, folder: &Path, args: &[&str]) -> Resul
     }
     part.starts += 1;
     let mut command = crate::command(program);
+    if let Some(host) = part.host {
+        command = crate::command("nsenter");
+        command
+            .arg(format!("--net={}", host.namespace().display()))
+            .arg(program);
+    }
     isolate(&mut command);
     command
         .arg(part.verb)

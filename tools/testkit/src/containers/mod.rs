@@ -1,13 +1,15 @@
 //! Support for container tests: an isolated network, a registry, images and mock servers.
 
 mod image;
+mod lan;
 mod mock_server;
 mod namespace;
 mod registry;
 mod tools;
 
 pub use image::{ImageBuilder, Pushed};
+pub use lan::LanHost;
 pub use mock_server::{MockServer, Request, Response};
-pub use namespace::{enter, isolate_process, share_checkout};
+pub use namespace::{enter, hide_nft, is_root, isolate_process, share_checkout};
 pub use registry::Registry;
 pub use tools::{PACKAGES, path, tool};

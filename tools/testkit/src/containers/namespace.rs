@@ -31,7 +31,7 @@ pub fn enter() -> bool {
 /// # Errors
 /// When `unshare` or the container tools are missing.
 pub fn isolate_process() -> Result<()> {
-    if std::env::var_os(INSIDE).is_some() {
+    if is_isolated() {
         return output(command(tool("busybox")?).args(["ip", "link", "set", "lo", "up"])).map(drop);
     }
     let error = unshare()?
@@ -39,6 +39,15 @@ pub fn isolate_process() -> Result<()> {
         .args(std::env::args_os().skip(1))
         .exec();
     Err(error).context("cannot run unshare")
+}
+
+/// Whether this process runs as root.
+pub fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+pub(super) fn is_isolated() -> bool {
+    std::env::var_os(INSIDE).is_some()
 }
 
 fn unshare() -> Result<Command> {
@@ -52,7 +61,7 @@ fn unshare() -> Result<Command> {
 }
 
 fn try_enter() -> Result<bool> {
-    if std::env::var_os(INSIDE).is_some() {
+    if is_isolated() {
         return isolate_process().map(|()| true);
     }
     let tools = PACKAGES.iter().try_for_each(|name| tool(name).map(drop));
@@ -97,7 +106,7 @@ fn try_enter() -> Result<bool> {
 /// # Errors
 /// When called outside [`enter`], or when mounting fails.
 pub fn share_checkout() -> Result<()> {
-    ensure!(std::env::var_os(INSIDE).is_some(), "call `enter` first");
+    ensure!(is_isolated(), "call `enter` first");
     let checkout = crate::programs::workspace()?.canonicalize()?;
     let is_private = |it: &&Path| it.metadata().is_ok_and(|it| it.mode() & 0o001 == 0);
     let Some(private) = checkout.ancestors().filter(is_private).last() else {
@@ -114,4 +123,15 @@ pub fn share_checkout() -> Result<()> {
             .args([private, &checkout]),
     )
     .map(drop)
+}
+
+/// Makes the host look as if nftables were not installed, in the test's own mount namespace.
+///
+/// # Errors
+/// When called outside [`enter`], or when mounting fails.
+pub fn hide_nft() -> Result<()> {
+    ensure!(std::env::var_os(INSIDE).is_some(), "call `enter` first");
+    let script = r#"IFS=:; for it in $PATH /usr/sbin /sbin; do
+        if [ -f "$it/nft" ]; then mount --bind /dev/null "$it/nft"; fi; done"#;
+    output(command("sh").args(["-ec", script])).map(drop)
 }

@@ -1,6 +1,7 @@
 //! Debian's `docker-registry` on a loopback port.
 
 use std::fs::{self, File};
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -31,12 +32,18 @@ impl Registry {
 
     /// Starts one without authentication.
     pub fn start() -> Result<Self> {
-        Self::new(Value::Null, Value::Null)
+        Self::on(Ipv4Addr::LOCALHOST)
+    }
+
+    /// The same, on another address of the test's network namespace.
+    pub fn on(host: Ipv4Addr) -> Result<Self> {
+        Self::new(host, Value::Null, Value::Null)
     }
 
     /// Starts one with basic authentication.
     pub fn private() -> Result<Self> {
         Self::new(
+            Ipv4Addr::LOCALHOST,
             json!({"htpasswd": {"realm": "test", "path": "htpasswd"}}),
             Value::Null,
         )
@@ -44,11 +51,15 @@ impl Registry {
 
     /// Starts one that serves HTTPS with these PEM files.
     pub fn with_tls(certificate: &Path, key: &Path) -> Result<Self> {
-        Self::new(Value::Null, json!({"certificate": certificate, "key": key}))
+        Self::new(
+            Ipv4Addr::LOCALHOST,
+            Value::Null,
+            json!({"certificate": certificate, "key": key}),
+        )
     }
 
-    fn new(auth: Value, tls: Value) -> Result<Self> {
-        let (directory, address) = (TempDir::new()?, "127.0.0.1:0".to_owned());
+    fn new(host: Ipv4Addr, auth: Value, tls: Value) -> Result<Self> {
+        let (directory, address) = (TempDir::new()?, format!("{host}:0"));
         let mut registry = Self {
             directory,
             address,

@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::stage::Stage;
-use super::{container_act, drift_acts, fail_over, job_acts, release_acts};
+use super::{container_act, drift_acts, fail_over, job_acts, release_acts, two_tier_act};
 
 /// One thing to be seen.
 pub(crate) struct Act {
@@ -71,6 +71,12 @@ pub(crate) const ACTS: &[Act] = &[
         name: "container",
         title: "an image runs as a container, and a command runs inside it",
         play: container_act::container,
+        is_played: true,
+    },
+    Act {
+        name: "two-tier",
+        title: "a web tier finds its database by name, and keeps one URL through an update",
+        play: two_tier_act::two_tier,
         is_played: true,
     },
     Act {

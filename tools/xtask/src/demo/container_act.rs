@@ -12,16 +12,10 @@ const TEXT: &str = "hello from a container";
 /// Builds an image, pushes it to a registry on loopback, and deploys it. The Service stays, and
 /// restarts from the image cache.
 pub(crate) fn container(stage: &mut Stage) -> Result<()> {
-    let (_registry, image) = match prepare(stage) {
-        Ok(prepared) => prepared,
-        Err(error) if kelson_testkit::is_ci() => return Err(error),
-        Err(error) => {
-            println!("   skipped: {error:#}");
-            return Ok(());
-        }
+    let Some((_registry, image)) = unless_unavailable(prepare(stage))? else {
+        return Ok(());
     };
     stage.saw(&format!("built and pushed {image}"));
-    // Host networking leaves this machine's firewall alone.
     let manifest = format!(
         "apiVersion: kelson/v1
 kind: Service
@@ -46,12 +40,28 @@ spec:
     Ok(())
 }
 
-/// Returns the registry and the image's reference, or what this machine lacks.
-fn prepare(stage: &Stage) -> Result<(Registry, String)> {
+/// Prints why an act is skipped. In CI that is an error.
+pub(super) fn unless_unavailable<T>(prepared: Result<T>) -> Result<Option<T>> {
+    match prepared {
+        Err(error) if !kelson_testkit::is_ci() => {
+            println!("   skipped: {error:#}");
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
+}
+
+/// Starts a registry if the agent can run containers.
+pub(super) fn registry(stage: &Stage) -> Result<Registry> {
     let agents = stage.dev.json(&["agents"])?;
     let runtime = agents.pointer("/items/0/attributes/driver.oci");
     runtime.context("the agent has no container runtime; see docs/guides/containers.md")?;
-    let registry = Registry::start()?;
+    Registry::start()
+}
+
+/// Returns the registry and the image's reference, or what this machine lacks.
+fn prepare(stage: &Stage) -> Result<(Registry, String)> {
+    let registry = registry(stage)?;
     let image = ImageBuilder::busybox()
         .context("cannot build an image")?
         .program(programs::example_http()?, "/bin/server")?

@@ -14,5 +14,6 @@ mod play;
 mod release_acts;
 mod stage;
 mod stay;
+mod two_tier_act;
 
 pub(crate) use play::run;

@@ -39,6 +39,11 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
         setup::build_programs(root)?;
     }
 
+    if is_check && kelson_testkit::is_ci() {
+        // Keeps virtual IPs and firewall rules off a shared host.
+        kelson_testkit::containers::isolate_process()?;
+    }
+
     let started = Instant::now();
     let mut stage = Stage::raise(root)?;
     let mut played = 0;

@@ -1,0 +1,6 @@
+apiVersion: kelson/v1
+kind: Route
+metadata: {name: site}
+spec:
+  hosts: [localhost]
+  rules: [{path: /, service: web, port: http}]

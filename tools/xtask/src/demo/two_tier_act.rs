@@ -1,0 +1,54 @@
+//! The act that serves a web tier and its database at one URL.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result, ensure};
+use kelson_testkit::containers::Registry;
+use kelson_testkit::{Look, traffic, two_tier};
+
+use super::container_act::{registry, unless_unavailable};
+use super::stage::Stage;
+
+/// Deploys `examples/two-tier`, and updates its web tier under load.
+pub(crate) fn two_tier(stage: &mut Stage) -> Result<()> {
+    let Some(_registry) = unless_unavailable(prepare(stage))? else {
+        return Ok(());
+    };
+    let ingress = stage.dev.ready().get("ingress").and_then(|it| it.as_str());
+    let ingress: SocketAddr = ingress.context("dev has no ingress")?.parse()?;
+    stage.settle(&stage.commit("add a web tier, PostgreSQL and a Route")?)?;
+    stage.wait_for("the site answers", |_| {
+        Ok(traffic::page(ingress).map_or_else(|it| Look::NotYet(it.to_string()), Look::Found))
+    })?;
+    let url = format!("http://localhost:{}/", ingress.port());
+    stage.saw(&format!(
+        "{url} leads to three containers, which query db:5432"
+    ));
+    let seen = traffic::during(&[ingress], || {
+        stage
+            .repo
+            .edit("kelson/two-tier/web.yaml", "VERSION: one", "VERSION: two")?;
+        stage
+            .settle(&stage.commit("update the web tier")?)
+            .map(drop)
+    })?;
+    ensure!(
+        seen.failures.is_empty() && seen.pages.contains_key("version two"),
+        "{seen:?}"
+    );
+    let requests: usize = seen.pages.values().sum();
+    stage.saw(&format!(
+        "the same URL answered all {requests} requests during the update"
+    ));
+    Ok(())
+}
+
+fn prepare(stage: &Stage) -> Result<Registry> {
+    let registry = registry(stage)?;
+    ensure!(
+        kelson_testkit::containers::is_root() || crate::shell::has("newuidmap"),
+        "rootless PostgreSQL needs subordinate user IDs; install uidmap"
+    );
+    two_tier::write(&stage.repo, &registry, "default/shop")?;
+    Ok(registry)
+}
