@@ -38,6 +38,7 @@ mod revision;
 mod series;
 mod service;
 mod tenant;
+mod traffic;
 mod trial;
 mod watch;
 mod way;

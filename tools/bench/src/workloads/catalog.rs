@@ -24,6 +24,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("log", super::log::main),
     ("memory", super::memory::main),
     ("mixed", super::mixed::main),
+    ("network", super::network::main),
     ("objects", super::objects::main),
     ("packing", super::packing::main),
     ("quota", super::quota::main),

@@ -20,6 +20,7 @@ mod launch;
 mod log;
 mod memory;
 mod mixed;
+mod network;
 mod objects;
 mod packing;
 mod quota;

@@ -1,0 +1,5 @@
+//! Load generators and peer servers for the `network` benchmark.
+
+pub(crate) mod dns;
+pub(crate) mod peers;
+pub(crate) mod wrk;
