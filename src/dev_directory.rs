@@ -33,6 +33,15 @@ pub(crate) struct Ready {
     pub(crate) agent: String,
     /// The version of the program.
     pub(crate) version: String,
+    /// The address of the DNS server, as `HOST:PORT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) dns: Option<String>,
+    /// The address of the ingress, as `HOST:PORT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ingress: Option<String>,
+    /// The address of the ingress for TLS, as `HOST:PORT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ingress_tls: Option<String>,
 }
 
 /// What `dev` writes to `starting.json` while it holds the data directory and is not ready.
@@ -174,6 +183,9 @@ mod tests {
 
     fn ready(data_dir: &Path, repository: &Path, pid: u32) -> Ready {
         Ready {
+            dns: None,
+            ingress: None,
+            ingress_tls: None,
             event: "ready".into(),
             address: "http://127.0.0.1:7460".into(),
             pid,

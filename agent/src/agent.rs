@@ -9,7 +9,7 @@ use kelson_model::capability::Capability;
 use kelson_model::id::AgentId;
 use kelson_model::session::SessionEnd;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tonic::transport::Channel;
 
 use crate::config::{AgentConfig, AgentError, ShutdownMode};
@@ -20,6 +20,7 @@ use crate::isolation::Isolation;
 use crate::launch::Launcher;
 use crate::layout::Layout;
 use crate::lease::LeaseKeeper;
+use crate::proxy::{self, Supervision};
 use crate::recovery::recover;
 use crate::shim_binary;
 use crate::supervisor::{Notice, Supervisor};
@@ -33,6 +34,7 @@ pub struct Agent {
     notices: mpsc::Sender<Notice>,
     supervisor: JoinHandle<()>,
     connection: JoinHandle<AgentError>,
+    proxy: JoinSet<std::convert::Infallible>,
     isolation: Isolation,
     layout: Layout,
 }
@@ -48,9 +50,17 @@ impl Agent {
     pub async fn start(config: AgentConfig) -> Result<Self, AgentError> {
         let (dialer, authorities) = (config.kernel.clone(), config.authorities.clone());
         let replace = config.replace.clone();
+        let (network, is_strict) = (config.proxy.clone(), config.requires_listeners);
         let kernel = channel(&dialer);
         let prepared = tokio::task::spawn_blocking(move || Prepared::new(config, kernel)).await;
         let prepared = prepared.map_err(|_| AgentError::Ended("its preparation"))??;
+        let ((link, links), mut proxy) = (watch::channel(None), JoinSet::new());
+        if let Some(settings) = network {
+            let (launcher, address) = (&prepared.launcher, &prepared.description.address);
+            let (root, isolation) = (launcher.layout.root().into(), launcher.isolation.clone());
+            let supervision = Supervision::new(root, settings, address, isolation, links);
+            supervision.spawn(is_strict, &mut proxy).await?;
+        }
         // Adoption needs the runtime, so it is not done above; it reads a few small files per task.
         let recovered = recover(&prepared.launcher).map_err(|source| AgentError::Io {
             path: prepared.launcher.layout.tasks(),
@@ -77,12 +87,14 @@ impl Agent {
             lease: LeaseKeeper::spawn(prepared.launcher.layout.root().to_owned()),
             authorities,
             replace,
+            link,
         };
         Ok(Self {
             registered: registered_receiver,
             notices,
             supervisor: tokio::spawn(supervisor.run()),
             connection: tokio::spawn(run_connection(attachment)),
+            proxy,
             isolation: prepared.launcher.isolation.clone(),
             layout: prepared.launcher.layout.clone(),
         })
@@ -105,6 +117,7 @@ impl Agent {
         tokio::select! {
             error = &mut self.connection => error.unwrap_or(AgentError::Ended("its session")),
             _ = &mut self.supervisor => AgentError::Ended("its supervisor"),
+            Some(_) = self.proxy.join_next() => AgentError::Ended("the supervision of its proxy"),
         }
     }
 
@@ -116,7 +129,9 @@ impl Agent {
             let _ = (&mut self.supervisor).await;
         }
         self.connection.abort();
+        self.proxy.shutdown().await;
         if mode == ShutdownMode::StopTasks {
+            proxy::stop(self.layout.root());
             self.isolation.remove();
             remove_firewall(&self.layout);
         }
@@ -154,6 +169,7 @@ impl Prepared {
         let launcher = Launcher::new(&config, isolation, kernel, lock);
         attributes.extend(launcher.drivers.all().flat_map(|it| it.attributes()));
         attributes.extend(config.attributes.clone());
+        attributes.extend(crate::host_network::attributes(&config.address));
         attributes.extend([Capability::TEMPLATE_V3.advertised()]);
         let devices = crate::capacity::devices(&config);
         let description = AgentDescription {

@@ -46,6 +46,10 @@ pub struct AgentConfig {
     pub shim_exe: Option<PathBuf>,
     /// How containers are run.
     pub containers: ContainerSettings,
+    /// The network proxy, which is this executable in another mode; absent: there is none.
+    pub proxy: Option<kelson_agent_proxy::Settings>,
+    /// Whether the start fails if the proxy cannot bind an address.
+    pub requires_listeners: bool,
     /// Registries, and the cache of images and artifacts.
     pub images: kelson_images::StoreSettings,
     /// How much of each task's output is kept.
@@ -86,6 +90,8 @@ impl AgentConfig {
             attributes: BTreeMap::new(),
             shim_exe: None,
             containers: ContainerSettings::default(),
+            proxy: None,
+            requires_listeners: false,
             images: kelson_images::StoreSettings::default(),
             logs: LogLimit::default(),
             kept_outputs: KeptOutputs::default(),
@@ -163,6 +169,9 @@ pub enum AgentError {
         /// The file that says so.
         record: PathBuf,
     },
+    /// The network proxy cannot use an address.
+    #[error(transparent)]
+    Proxy(#[from] kelson_agent_proxy::StartError),
     /// Something that must not end has ended.
     #[error("the agent has ended by itself: {0}")]
     Ended(&'static str),

@@ -12,6 +12,7 @@
 //! tasks/tsk_7/          spec.json, running.json, notes.json, exited.json, control, logs/, work/
 //! images/               layers and artifacts
 //! network/              the API sockets of slirp4netns
+//! proxy/                the socket, catalog and log of the network proxy
 //! words/tsk_7.json      what a task has said to its scheduler, beside the socket to that
 //! ended/tsk_3/          the output of an ended task
 //! volumes/vol_4/        volume.json, data/: what a slot keeps when its task ends
@@ -33,6 +34,7 @@ mod driver;
 mod ended;
 mod fetch;
 mod gpus;
+mod host_network;
 mod identity;
 mod isolation;
 mod kill;
@@ -42,6 +44,7 @@ mod lease;
 mod left;
 mod machine;
 mod migration;
+mod proxy;
 mod record;
 mod recovery;
 mod reset;

@@ -38,6 +38,7 @@ pub fn end_everything(data_dir: &Path) -> Result<(), AgentError> {
         }
         carriers.remove_groups();
     }
+    crate::proxy::stop(layout.root());
     isolation.sweep(|_| false);
     isolation.remove();
     remove_firewall(&layout);

@@ -94,6 +94,7 @@ struct Gauges {
     tasks: Number,
     objects: Number,
     seats: Number,
+    network_problems: Number,
     stopped_loops: Family<Label, Number>,
     resident: Number,
     threads: Number,
@@ -185,6 +186,7 @@ impl Gauges {
             tasks: number("tasks", "Tasks that are kept, ended ones included"),
             objects: number("objects", "Objects"),
             seats: number("seats", "Seats of schedulers"),
+            network_problems: number("network_problems", "Problems that proxies report"),
             resident: number("process_resident_bytes", "Memory of this process"),
             threads: number("process_threads", "Threads of this process"),
             agents: named(to, "agents", "Agents, by state", Family::default()),
@@ -207,6 +209,8 @@ impl Gauges {
         self.tasks.set(count(state.tasks.len()));
         self.objects.set(count(state.objects.len()));
         self.seats.set(count(state.seats.len()));
+        let problems = kelson_state::report::network_problems(&state);
+        self.network_problems.set(count(problems.count()));
         for (known, name) in [
             (AgentState::Ready, "ready"),
             (AgentState::Unreachable, "unreachable"),

@@ -206,6 +206,7 @@ async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOr
     let settings = arguments.settings()?;
     let mut config = AgentConfig::new(arguments.data_dir.clone(), kernel);
     settings.clone().apply(&mut config)?;
+    config.requires_listeners |= arguments.supervised;
     let own = replacing.as_ref().map(|it| it.own.to_string());
     config
         .attributes

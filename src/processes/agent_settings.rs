@@ -12,6 +12,7 @@ use kelson_model::resources::Amount;
 use serde::{Deserialize, Serialize};
 
 use super::container_flags::ContainerFlags;
+use super::network_flags::NetworkFlags;
 use super::ranges::{DEFAULT, parse_range};
 use super::registry_flags::RegistryFlags;
 use super::supplies::{parse_devices, parse_resource};
@@ -59,6 +60,8 @@ pub(super) struct Settings {
     kept_output_bytes: Option<Bytes>,
     #[command(flatten)]
     containers: ContainerFlags,
+    #[command(flatten)]
+    network: NetworkFlags,
     #[command(flatten)]
     registries: RegistryFlags,
     /// Size above which unused images and artifacts are deleted [default: 1/5 of the file system]
@@ -109,6 +112,7 @@ impl Settings {
             kept_outputs: self.kept_outputs.or(saved.kept_outputs),
             kept_output_bytes: self.kept_output_bytes.or(saved.kept_output_bytes),
             containers: self.containers.or(saved.containers),
+            network: self.network.or(saved.network),
             registries: RegistryFlags {
                 mirrors: or(self.registries.mirrors, saved.registries.mirrors),
                 insecure: or(self.registries.insecure, saved.registries.insecure),
@@ -148,6 +152,10 @@ impl Settings {
         config.images.registries = self.registries.client()?;
         config.images.cache_size = self.image_cache_size.map(|it| it.0);
         self.containers.apply(&mut config.containers)?;
+        config.proxy = Some(self.network.settings()?);
+        // An address that worked before must not keep the agent from adopting its tasks.
+        let saved = Self::default().or_remembered(&config.data_dir);
+        config.requires_listeners = !saved.is_ok_and(|it| it.network == self.network);
         let kept = &mut config.kept_outputs;
         kept.tasks = self.kept_outputs.unwrap_or(kept.tasks);
         kept.bytes = self.kept_output_bytes.map_or(kept.bytes, |it| it.0);

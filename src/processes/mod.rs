@@ -17,6 +17,7 @@ pub(crate) mod kernel;
 mod kernel_options;
 pub(crate) mod log;
 mod loopback;
+mod network_flags;
 mod note;
 mod place;
 mod ranges;

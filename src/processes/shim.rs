@@ -1,5 +1,5 @@
 //! `kelson shim`, `kelson gate` and `kelson check`: the agent's modes of this executable that hold
-//! a task and look after it; and `kelson watch-trial`. Nobody types them.
+//! a task and look after it; `kelson watch-trial` and `kelson network-proxy`. Nobody types them.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -17,6 +17,10 @@ pub(crate) fn run() -> Option<ExitCode> {
             watch_trial(Path::new(data_dir), parent, millis, || {
                 drop(super::log::start())
             })
+        }
+        [mode, data_dir] if mode == kelson_agent_proxy::MODE => {
+            drop(super::log::start());
+            Some(kelson_agent_proxy::run(Path::new(data_dir)))
         }
         _ => kelson_agent::run_shim_mode(&words),
     }

@@ -248,7 +248,8 @@ fn what_an_agent_that_is_away_runs_is_replaced_in_time_and_ends_when_it_is_back(
     machines.start(away);
     wait_for("the old task has ended", LONG, || {
         let left = belonging_to(&machines.data(away));
-        let left: Vec<_> = left.iter().filter(|it| !it.is_kelson("agent")).collect();
+        let left = left.iter().filter(|it| !it.is_kelson("network-proxy"));
+        let left: Vec<_> = left.filter(|it| !it.is_kelson("agent")).collect();
         Ok(if left.is_empty() {
             Look::Found(())
         } else {

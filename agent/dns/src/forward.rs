@@ -1,13 +1,13 @@
 //! Relays queries for other names, unchanged and over the client's transport.
 //!
-//! *Flow:* servers are tried in order, from the one that answered last. *Guarantees:* each query
+//! *Flow:* servers are tried in order, but one that is down comes last. *Guarantees:* each query
 //! has its own source port, and a response counts only if its ID and question match.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
@@ -23,7 +23,10 @@ use crate::transport::{Transport, read_frame, write_frame};
 const TIMEOUT: Duration = Duration::from_secs(4);
 const RELOAD: Duration = Duration::from_secs(5);
 /// This also ends a forwarding loop.
-const MAX_IN_FLIGHT: usize = 512;
+const MAX_IN_FLIGHT: usize = 1024;
+/// A later server may not know the site's own names, so one lost packet must not promote it.
+const DOWN_AFTER: u32 = 3;
+const DOWN_FOR: Duration = Duration::from_secs(5);
 
 /// The servers that resolve names outside the cluster.
 #[derive(Debug, Clone)]
@@ -43,8 +46,8 @@ pub enum Upstreams {
 pub(crate) struct Forwarder {
     upstreams: Upstreams,
     loaded: Mutex<(Option<Instant>, Vec<SocketAddr>)>,
-    preferred: AtomicUsize,
-    is_failing: AtomicBool,
+    /// The consecutive failures of each server, and the time of the last.
+    failures: Mutex<HashMap<SocketAddr, (u32, Instant)>>,
     permits: Semaphore,
 }
 
@@ -53,8 +56,7 @@ impl Forwarder {
         Self {
             upstreams,
             loaded: Mutex::default(),
-            preferred: AtomicUsize::new(0),
-            is_failing: AtomicBool::new(false),
+            failures: Mutex::default(),
             permits: Semaphore::new(MAX_IN_FLIGHT),
         }
     }
@@ -75,33 +77,47 @@ impl Forwarder {
         servers.clone()
     }
 
+    fn failures(&self) -> MutexGuard<'_, HashMap<SocketAddr, (u32, Instant)>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_down(&self, server: &SocketAddr) -> bool {
+        let failures = self.failures().get(server).copied();
+        failures.is_some_and(|(count, at)| count >= DOWN_AFTER && at.elapsed() < DOWN_FOR)
+    }
+
+    fn record_failure(&self, server: SocketAddr, error: &io::Error) {
+        let mut failures = self.failures();
+        let count = failures.get(&server).map_or(1, |it| it.0.saturating_add(1));
+        failures.insert(server, (count, Instant::now()));
+        if count == DOWN_AFTER {
+            tracing::warn!(%error, %server, "an upstream DNS server is down");
+        }
+    }
+
     pub(crate) async fn forward(
         &self,
         request: &Message,
         packet: &[u8],
         transport: Transport,
     ) -> Result<Vec<u8>, ResponseCode> {
-        let servers = self.servers();
+        let mut servers = self.servers();
+        servers.sort_by_cached_key(|it| self.is_down(it));
         // Any other code makes musl wait for its whole timeout.
         let count = u32::try_from(servers.len()).unwrap_or(u32::MAX);
         let limit = TIMEOUT.checked_div(count).ok_or(ResponseCode::NXDomain)?;
         let permit = self.permits.try_acquire();
         let _permit = permit.map_err(|_| ResponseCode::ServFail)?;
-        let order = servers.iter().enumerate().cycle();
         let mut rejection = None;
-        for (at, server) in order.skip(self.preferred.load(Relaxed)).take(servers.len()) {
-            let exchanged = timeout(limit, exchange(*server, request, packet, transport)).await;
+        for server in servers {
+            let exchanged = timeout(limit, exchange(server, request, packet, transport)).await;
             match exchanged.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok((ResponseCode::ServFail | ResponseCode::Refused, it)) => rejection = Some(it),
                 Ok((_, response)) => {
-                    self.preferred.store(at, Relaxed);
-                    self.is_failing.store(false, Relaxed);
+                    self.failures().remove(&server);
                     return Ok(response);
                 }
-                Err(error) if !self.is_failing.swap(true, Relaxed) => {
-                    tracing::warn!(%error, %server, "an upstream DNS server did not answer");
-                }
-                Err(_) => {}
+                Err(error) => self.record_failure(server, &error),
             }
         }
         rejection.ok_or(ResponseCode::ServFail)

@@ -8,6 +8,7 @@
 
 mod forward;
 mod mesos;
+mod quota;
 mod resolv_conf;
 mod response;
 mod server;

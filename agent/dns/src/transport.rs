@@ -14,12 +14,15 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::quota::Quota;
 use crate::server::Server;
 
 const MAX_QUERY_BYTES: usize = 4096;
 /// More than the forwarder admits, so a dead upstream server cannot block cluster names.
-const MAX_WAITING: usize = 1024;
-const MAX_CONNECTIONS: usize = 256;
+const MAX_WAITING: usize = 2048;
+const WAITING_PER_CLIENT: usize = 256;
+const MAX_CONNECTIONS: usize = 512;
+const CONNECTIONS_PER_CLIENT: usize = 128;
 /// The time to receive a query over TCP, or to send its response.
 const TCP_TIMEOUT: Duration = Duration::from_secs(10);
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
@@ -62,6 +65,7 @@ impl Server {
 
     async fn receive(&self, socket: Arc<UdpSocket>, waiting: &mut JoinSet<()>) {
         let mut packet = Vec::with_capacity(MAX_QUERY_BYTES);
+        let mut quota = Quota::default();
         loop {
             packet.clear();
             let client = match socket.recv_buf_from(&mut packet).await {
@@ -72,15 +76,17 @@ impl Server {
                     continue;
                 }
             };
-            let defer = |request, waiting: &mut JoinSet<()>| {
+            let mut defer = |request, waiting: &mut JoinSet<()>| {
                 while waiting.try_join_next().is_some() {}
-                if waiting.len() >= MAX_WAITING {
+                let permit = quota.acquire(client.ip(), WAITING_PER_CLIENT);
+                if permit.is_none() || waiting.len() >= MAX_WAITING {
                     return self.fail(&request, Transport::Udp, ResponseCode::ServFail);
                 }
                 let (server, socket, packet) = (self.clone(), Arc::clone(&socket), packet.clone());
                 waiting.spawn(async move {
                     let answer = server.answer(&request, &packet, client.ip(), Transport::Udp);
                     send(&socket, answer.await, client);
+                    drop(permit);
                 });
                 None
             };
@@ -95,6 +101,7 @@ impl Server {
     }
 
     async fn accept(&self, listener: TcpListener, connections: &mut JoinSet<()>) {
+        let mut quota = Quota::default();
         loop {
             while connections.try_join_next().is_some() {}
             if connections.len() >= MAX_CONNECTIONS {
@@ -102,8 +109,13 @@ impl Server {
             }
             match listener.accept().await {
                 Ok((stream, client)) => {
+                    let Some(permit) = quota.acquire(client.ip(), CONNECTIONS_PER_CLIENT) else {
+                        tracing::debug!(%client, "too many DNS connections from one client");
+                        continue;
+                    };
                     let server = self.clone();
                     connections.spawn(async move {
+                        let _permit = permit;
                         if let Err(error) = server.converse(stream, client.ip()).await {
                             tracing::debug!(%error, %client, "a DNS connection closed");
                         }

@@ -30,6 +30,7 @@ use crate::config::AgentError;
 use crate::identity::Identity;
 use crate::layout::Layout;
 use crate::lease::{Heartbeats, LeaseKeeper};
+use crate::proxy::Link;
 use crate::supervisor::Notice;
 
 /// Messages that wait for the stream.
@@ -67,6 +68,8 @@ pub(crate) struct Attachment {
     pub(crate) authorities: watch::Sender<Index>,
     /// Hears whether it is to run another program.
     pub(crate) replace: watch::Sender<bool>,
+    /// The current session, for the relay to the proxy.
+    pub(crate) link: watch::Sender<Option<Link>>,
 }
 
 /// What this process was told of its assignments, whichever member it was.
@@ -91,7 +94,7 @@ struct Move {
 /// A session whose Attach was answered.
 struct Begun {
     /// Holds the connection.
-    _client: AgentsClient<Channel>,
+    channel: Channel,
     attached: v1::Attached,
     stream: Streaming<v1::KernelMessage>,
     out: mpsc::Sender<AgentMessage>,
@@ -173,6 +176,7 @@ pub(crate) async fn run_connection(mut attachment: Attachment) -> AgentError {
     loop {
         let (mut moving, over) = next.take().unzip();
         let error = attachment.session(&mut backoff, over, &mut moving).await;
+        attachment.link.send_replace(None);
         let _ = attachment.supervisor.send(Notice::SessionDown).await;
         match error {
             SessionError::Fatal(error) => return error,
@@ -225,7 +229,7 @@ impl Attachment {
 
     async fn attach(&mut self, over: Channel, patience: Duration) -> Result<Begun, SessionError> {
         self.told.sessions += 1;
-        let mut client = AgentsClient::new(over)
+        let mut client = AgentsClient::new(over.clone())
             .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
             .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
         let (out, outgoing) = mpsc::channel(OUTGOING);
@@ -269,7 +273,7 @@ impl Attachment {
             None => return Err(SessionError::Ended),
         };
         Ok(Begun {
-            _client: client,
+            channel: over,
             attached,
             stream,
             out,
@@ -285,7 +289,7 @@ impl Attachment {
         moving: &mut Option<Move>,
     ) -> Result<(), SessionError> {
         let Begun {
-            _client,
+            channel,
             attached,
             mut stream,
             out,
@@ -297,6 +301,11 @@ impl Attachment {
         backoff.reset();
         tracing::info!(agent = %AgentId(attached.agent), cluster = attached.cluster, "attached");
         let _ = self.supervisor.send(Notice::SessionUp(out.clone())).await;
+        self.link.send_replace(Some(Link {
+            serves_discovery: attached.serves_discovery,
+            channel,
+            out: out.clone(),
+        }));
 
         let lease = Millis(attached.lease_ms.max(SHORTEST_LEASE));
         let begun = clock::now();

@@ -327,6 +327,7 @@ impl FakeKernel {
             agent_message::Message::Attach(attach) => seen.attaches.push(attach),
             agent_message::Message::Heartbeat(_) => seen.heartbeats += 1,
             agent_message::Message::Stream(frame) => seen.frames.extend(frame.frame),
+            agent_message::Message::Proxy(_) => {}
             agent_message::Message::Leaving(_) => seen.farewells += 1,
             agent_message::Message::Statuses(statuses) => {
                 let statuses = statuses
@@ -398,6 +399,7 @@ impl Agents for FakeKernel {
             let attached = v1::Attached {
                 agent: 1,
                 lease_ms: 3000,
+                serves_discovery: false,
                 cluster: kernel.inner.cluster.lock().unwrap().clone(),
                 members: kernel.inner.members.lock().unwrap().clone(),
             };

@@ -14,8 +14,8 @@ use kelson_proto::v1;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_state::command::{
-    Command, OfAgent, RecordAgentDrift, RecordStatuses, RecordStrangers, RecordVolumes,
-    SetAgentState,
+    Command, OfAgent, RecordAgentDrift, RecordProxy, RecordStatuses, RecordStrangers,
+    RecordVolumes, SetAgentState,
 };
 use kelson_state::record::MOST_STRANGERS;
 use serde_json::Value;
@@ -37,6 +37,8 @@ const PORT_BYTES: usize = 3;
 const AGAIN: Duration = Duration::from_secs(1);
 /// Most characters of a sentence, and of a value that differs, of an agent.
 const MOST_CHARACTERS: usize = 1000;
+/// Problems that are stored per proxy.
+const MAX_PROBLEMS: usize = 8;
 
 /// Takes what is in the inbox of a session.
 pub(super) struct Recorder {
@@ -94,6 +96,7 @@ impl Recorder {
             Up::Statuses(updates) => Box::pin(self.record(updates)).await,
             Up::Drift(drift) => Box::pin(self.record_drift(drift)).await,
             Up::Strangers(strangers) => Box::pin(self.record_strangers(strangers)).await,
+            Up::Proxy(report) => Box::pin(self.record_proxy(report)).await,
             Up::Volumes(volumes) => Box::pin(self.record_volumes(volumes)).await,
             Up::Words(words) => Box::pin(self.record_words(words)).await,
             Up::Leaving(_) => Box::pin(self.carry_out(self.leaving())).await,
@@ -142,6 +145,29 @@ impl Recorder {
         let lease = self.kernel.config().lease;
         let sent = self.control.send_timeout(Ok(say(down)), lease).await;
         sent.map_err(|_| Ending::silent("the agent reads nothing"))
+    }
+
+    async fn record_proxy(&self, report: v1::ProxyReport) -> Result<(), Ending> {
+        let problems = report.problems.into_iter().take(MAX_PROBLEMS);
+        let report = kelson_model::agent::ProxyReport {
+            dns: report.dns.map(cut),
+            ingress: report.ingress.map(cut),
+            ingress_tls: report.ingress_tls.map(cut),
+            problems: problems.map(cut).collect(),
+            repairs: report.repairs,
+        };
+        let (state, agent) = (self.kernel.state(), self.session.agent);
+        let known = state.agents.get(&agent).and_then(|it| it.proxy.as_deref());
+        // The agent repeats its report, which covers an upgrade and a stale read here.
+        if state.cluster_version < 3 || known == Some(&report) {
+            return Ok(());
+        }
+        let command = RecordProxy {
+            agent,
+            incarnation: self.session.incarnation,
+            report,
+        };
+        self.propose(Command::RecordProxy(command)).await
     }
 
     async fn record_strangers(&self, strangers: v1::Strangers) -> Result<(), Ending> {

@@ -157,6 +157,7 @@ pub(super) async fn open(kernel: Kernel, attach: v1::Attach) -> (Weak<Session>, 
         lease_ms,
         cluster: kernel.state().cluster.clone(),
         members: kernel.addresses(),
+        serves_discovery: true,
     });
     // The stream must not keep the session: it ends when nobody has anything to send any more.
     let ending = session.endings();

@@ -104,6 +104,7 @@ pub(crate) fn agent_view(state: &State, agent: &Agent) -> AgentView {
         attributes: description.attributes,
         tasks: state.live_on(agent.id),
         incarnation: agent.incarnation,
+        proxy: agent.proxy.as_deref().cloned(),
         strangers: state
             .strangers_on(agent.id)
             .map(|(task, stranger)| StrangerView {

@@ -506,6 +506,10 @@ impl Command {
             {
                 (Role::Admin, Place::Everywhere)
             }
+            // Hosts are shared by the whole cluster, and policies do not see manual edits.
+            Self::SetField(set) if state.is_route(&set.object) && touches(state, set, "/hosts") => {
+                (Role::Admin, Place::Everywhere)
+            }
             // Whoever may take signers away needs none.
             Self::SetField(set)
                 if set.object.kind == "Framework" && touches(state, set, "/certified") =>
@@ -542,6 +546,7 @@ impl Command {
             | Self::MoveTasks(_) => (Role::Operator, Place::Everywhere),
             Self::SetLossLimit(_)
             | Self::FinishRestore(_)
+            | Self::SetVirtualIpRange(_)
             | Self::AdmitMember(_)
             | Self::DismissMember(_) => (Role::Admin, Place::Everywhere),
             Self::RecordDeed(RecordDeed::Reset { .. }) => (Role::Operator, Place::Everywhere),
@@ -601,11 +606,14 @@ impl Command {
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordTold(_)
+            | Self::RecordRouteStatuses(_)
+            | Self::RecordAcme(_)
             | Self::RecordMember(_)
             | Self::FollowAuthorities(_)
             | Self::RecordBlobs(_)
             | Self::ForgetBlobs(_)
             | Self::RecordStrangers(_)
+            | Self::RecordProxy(_)
             | Self::RecordWords(_)
             | Self::RecordVolumes(_)
             | Self::FailFramework(_) => (Role::Member, Place::Everywhere),

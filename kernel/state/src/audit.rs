@@ -90,6 +90,7 @@ impl Command {
                 .object
                 .as_ref()
                 .map_or_else(|| "all workloads".to_owned(), ToString::to_string),
+            Self::SetVirtualIpRange(set) => set.range.to_string(),
             Self::SetLossLimit(limit) => format!("{} %", limit.percent),
             Self::MoveTasks(moving) => {
                 let tasks = moving.tasks.iter().map(ToString::to_string);
@@ -172,6 +173,8 @@ impl Command {
             | Self::RecordFate(_)
             | Self::AskFetch(_)
             | Self::RecordTold(_)
+            | Self::RecordRouteStatuses(_)
+            | Self::RecordAcme(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordMember(_)
@@ -179,6 +182,7 @@ impl Command {
             | Self::RecordBlobs(_)
             | Self::ForgetBlobs(_)
             | Self::RecordStrangers(_)
+            | Self::RecordProxy(_)
             | Self::RecordVolumes(_)
             | Self::RecordWords(_) => return None,
         };

@@ -24,6 +24,7 @@ use kelson_model::report::{
     WORKLOADS_ISOLATED,
 };
 use kelson_model::resources::Resources;
+use kelson_model::route::ROUTES_SINCE;
 use kelson_model::source::SourceRecord;
 use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::WallTime;
@@ -61,7 +62,18 @@ pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime
         late: Vec::new(),
         members: Vec::new(),
         losses: loss_report(state),
+        network_problems: network_problems(state).take(10).collect(),
     }
+}
+
+/// Returns the problems that the proxies of ready agents report.
+pub fn network_problems(state: &State) -> impl Iterator<Item = String> {
+    let agents = state.agents.values();
+    let ready = agents.filter(|it| it.state == kelson_model::agent::AgentState::Ready);
+    ready.flat_map(|agent| {
+        let problems = agent.proxy.iter().flat_map(|it| &it.problems);
+        problems.map(move |it| format!("{} ({}): {it}", agent.id, agent.description.name))
+    })
 }
 
 fn loss_report(state: &State) -> Option<LossReport> {
@@ -160,6 +172,28 @@ fn declared_health(
     }
 }
 
+/// The health that the leader has recorded for a Route.
+fn route_health(
+    state: &State,
+    object: &Object,
+) -> (Health, Option<String>, Option<String>, Option<RolloutState>) {
+    let status = &object.status;
+    let (health, reason, message) = if state.cluster_version < ROUTES_SINCE {
+        let message = "Routes need cluster version 3; finish the upgrade of all members";
+        (Health::Progressing, "ClusterVersion", message)
+    } else if status.generation != object.generation {
+        (
+            Health::Progressing,
+            "",
+            "its backends have not been checked yet",
+        )
+    } else {
+        (status.health, &*status.reason, &*status.message)
+    };
+    let present = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    (health, present(reason), present(message), None)
+}
+
 /// Also where git asks for a change whose turn has not come.
 fn sync_of(state: &State, object: &Object) -> Sync {
     let source = object.source.as_ref().and_then(|it| state.sources.get(it));
@@ -183,6 +217,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         state.cluster_health(object)
     } else if is_for_reconciler(&object.key.kind) {
         declared_health(state, object)
+    } else if state.is_route(&object.key) {
+        route_health(state, object)
     } else if object.is_removed {
         let (health, message) = match holding_up(state, &object.key) {
             Some(task) => (
@@ -298,6 +334,7 @@ fn is_unhandled(state: &State, object: &Object) -> bool {
     let (kind, namespace) = (&object.key.kind, &object.key.namespace);
     kind != NAMESPACE
         && !is_for_reconciler(kind)
+        && !state.is_route(&object.key)
         && (object.workload.is_none() || state.framework_for(kind, namespace).is_none())
 }
 

@@ -52,6 +52,9 @@ pub struct StatusReport {
     /// not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub losses: Option<LossReport>,
+    /// The first problems that the proxies of ready agents report.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub network_problems: Vec<String>,
 }
 
 /// So many agents went at once that nothing there is replaced by itself.

@@ -228,6 +228,9 @@ pub struct AgentView {
     /// Tasks that it runs and that this cluster has not launched: it was taken over from another.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strangers: Vec<StrangerView>,
+    /// The last report of its network proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<crate::agent::ProxyReport>,
 }
 
 /// A device of an agent.

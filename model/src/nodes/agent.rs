@@ -6,6 +6,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::resources::{Resources, check_resource_name};
 
+/// The state of the proxy process that serves DNS, virtual IPs and Routes on a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ProxyReport {
+    /// The address of the DNS server, as `HOST:PORT`.
+    pub dns: Option<String>,
+    /// The address of the ingress.
+    pub ingress: Option<String>,
+    /// The address of the ingress for TLS.
+    pub ingress_tls: Option<String>,
+    /// What does not work at present.
+    pub problems: Vec<String>,
+    /// How often this process has restored changed firewall rules.
+    pub repairs: u64,
+}
+
 /// The ports that an agent may give to tasks, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

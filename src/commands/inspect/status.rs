@@ -109,6 +109,10 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
         text.push_str(&palette.paint(Tint::Bad, &plain(&losses.message)));
         text.push('\n');
     }
+    for problem in &report.network_problems {
+        text.push_str(&palette.paint(Tint::Bad, &format!("network: {}", plain(problem))));
+        text.push('\n');
+    }
     if !report.members.is_empty() {
         if !text.is_empty() {
             text.push('\n');
@@ -160,7 +164,9 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
 }
 
 fn tasks_cell(object: &ObjectStatus) -> Cell {
-    if RESERVED_KINDS.contains(&object.kind.as_str()) {
+    // A framework's kind of that name has a rollout.
+    let is_route = object.kind == kelson_model::route::ROUTE && object.rollout.is_none();
+    if is_route || RESERVED_KINDS.contains(&object.kind.as_str()) {
         return Cell::plain("");
     }
     if object.is_done() {

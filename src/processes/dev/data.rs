@@ -266,6 +266,9 @@ mod tests {
             "{found:?}"
         );
         let ready = Ready {
+            dns: None,
+            ingress: None,
+            ingress_tls: None,
             event: "ready".into(),
             address: "http://127.0.0.1:1".into(),
             pid: std::process::id(),

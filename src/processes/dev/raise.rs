@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use kelson_agent_proxy::Settings;
 use kelson_client::{Address, Client};
-use kelson_model::agent::{AgentState, PortRange};
+use kelson_model::agent::{AgentState, PortRange, ProxyReport};
 use kelson_model::framework::Ceiling;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::resources::Amount;
@@ -32,6 +33,7 @@ use crate::output::{Tint, now, plain_lines};
 use crate::processes::container_flags::ContainerFlags;
 use crate::processes::ending::Endings;
 use crate::processes::kernel::Listening;
+use crate::processes::network_flags::NetworkFlags;
 use crate::processes::ranges::{DEFAULT, parse_range};
 use crate::processes::registry_flags::RegistryFlags;
 use crate::processes::supplies::{parse_devices, parse_resource};
@@ -98,6 +100,8 @@ pub(crate) struct Dev {
     #[command(flatten)]
     containers: ContainerFlags,
     #[command(flatten)]
+    network: NetworkFlags,
+    #[command(flatten)]
     pub(crate) registries: RegistryFlags,
     /// Size above which unused images and artifacts are deleted [default: 1/5 of the file system]
     #[arg(long, value_name = "BYTES")]
@@ -120,6 +124,7 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
     let voice = Arc::new(Voice::new(context.format())?);
     let mut endings = Endings::watch(false)?;
     let since = now();
+    let network = arguments.network.for_dev().settings()?;
     let (branch, path) = (arguments.branch.as_deref(), arguments.path.as_deref());
     let source = open_source(&arguments.repo, branch, path)?;
     let repository = source
@@ -137,8 +142,8 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
     let mut raised = Raised::new(&arguments, &directory, &source, Arc::clone(&voice))?;
     let mut told: JoinSet<()> = JoinSet::new();
     told.spawn(run_notes(raised.kernel.more_lines(), Arc::clone(&voice)));
-    let (address, agent) = tokio::select! {
-        up = raised.raise() => up?,
+    let (address, agent, proxy) = tokio::select! {
+        up = raised.raise(&network) => up?,
         () = voice.stalled(RAISE) => {
             let why = format!("not ready: startup made no progress for {} s", RAISE.as_secs());
             return Err(raised.give_up(&why).await);
@@ -157,10 +162,26 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
         branch: source.branch().to_owned(),
         agent,
         version: kelson_kernel::version().to_owned(),
+        dns: proxy.dns,
+        ingress: proxy.ingress,
+        ingress_tls: proxy.ingress_tls,
     };
     directory.say_ready(&ready)?;
     voice.ready(&ready)?;
     if !voice.is_json() {
+        let listeners = [
+            ("DNS at ", &ready.dns),
+            ("Routes at http://", &ready.ingress),
+            ("Routes at https://", &ready.ingress_tls),
+        ];
+        let listeners = listeners.map(|(what, at)| Some(format!("{what}{}", at.as_ref()?)));
+        let listeners = Vec::from_iter(listeners.into_iter().flatten()).join(", ");
+        voice.tell(
+            Tint::Plain,
+            "Serving",
+            &format!("serving {listeners}"),
+            Value::Null,
+        );
         voice.tell(
             Tint::Good,
             "Ready",
@@ -279,6 +300,7 @@ impl Raised {
         let PortRange { first, last } = arguments.port_range;
         flag(&mut agent, "--port-range", format!("{first}-{last}"));
         agent.extend(arguments.containers.arguments());
+        agent.extend(arguments.network.for_dev().arguments());
         if let Some(cpus) = arguments.agent_cpus {
             flag(&mut agent, "--cpus", cpus.to_string());
         }
@@ -315,9 +337,9 @@ impl Raised {
         })
     }
 
-    /// Starts both and waits until they are ready; returns the kernel's address and the agent's id.
-    /// Cancelling loses nothing.
-    async fn raise(&mut self) -> Result<(SocketAddr, String)> {
+    /// Starts both and waits until they are ready; returns the kernel's address, the agent's id
+    /// and the proxy's addresses. Cancelling loses nothing.
+    async fn raise(&mut self, network: &Settings) -> Result<(SocketAddr, String, ProxyReport)> {
         self.start_kernel()?;
         let mut line = self.kernel.first_line();
         let address = loop {
@@ -341,12 +363,13 @@ impl Raised {
         self.agent.with_arguments(self.agent_arguments.clone());
         self.agent.start()?;
         let client = Client::new(Address::from(address))?;
-        let agent = tokio::select! {
-            agent = ready(&client) => agent,
+        let data = self.agent_data.clone();
+        let (agent, proxy) = tokio::select! {
+            both = async { (ready(&client).await, ready_proxy(&data, network).await) } => both,
             error = self.keep() => return Err(error),
         };
         self.is_ready = true;
-        Ok((address, agent))
+        Ok((address, agent, proxy))
     }
 
     fn start_kernel(&mut self) -> Result<()> {
@@ -512,6 +535,16 @@ async fn ready(client: &Client) -> String {
         let _changed = timeout(Duration::from_millis(500), changed).await;
         if started.elapsed() < Duration::from_millis(20) {
             sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+/// Waits for a proxy with these settings: that of an earlier `dev` may still answer.
+async fn ready_proxy(agent_data: &Path, settings: &Settings) -> ProxyReport {
+    loop {
+        match kelson_agent_proxy::status(agent_data).await {
+            Ok((status, _)) if status.launch.settings == *settings => return status.report,
+            _ => sleep(Duration::from_millis(20)).await,
         }
     }
 }

@@ -216,6 +216,8 @@ pub(crate) fn isolate(command: &mut Command) {
     ] {
         command.env_remove(variable);
     }
+    // No test forwards queries to the resolvers of the host.
+    command.env("KELSON_DNS_UPSTREAM", "none");
     if let Ok(programs) = crate::programs::folder() {
         command.env(
             "XDG_CACHE_HOME",

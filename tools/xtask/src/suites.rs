@@ -25,6 +25,12 @@ pub(crate) struct Suite {
 
 pub(crate) const SUITES: &[Suite] = &[
     Suite {
+        name: "resolvers",
+        about: "resolves cluster names with Go and the JVM",
+        tests: &["resolvers::go_", "resolvers::the_jvm_"],
+        prepare: |_, _| Ok(()),
+    },
+    Suite {
         name: "languages",
         about: "certifies the example schedulers, and the plain JavaScript template",
         tests: &["languages::the_example_in_", "languages::javascript_goes_"],

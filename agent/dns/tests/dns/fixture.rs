@@ -43,6 +43,7 @@ pub(crate) fn endpoint(path: &str, task: u16, slot: u16, address: &str, is_ready
         address: address.parse().unwrap(),
         ports: vec![port],
         is_ready,
+        reachability: Default::default(),
     };
     Change::PutEndpoint(name(path), endpoint)
 }

@@ -80,3 +80,30 @@ fn the_servers_of_resolv_conf_are_used_for_local_clients_only() {
         "10.214.0.1"
     );
 }
+
+#[test]
+fn one_failure_does_not_demote_the_first_server() {
+    let (first, second) = (udp_socket(), Running::sample("127.0.0.1:0"));
+    let settings = settings(&[first.local_addr().unwrap(), second.address]);
+    let server = Running::at("127.0.0.1:0", sample(), settings);
+    let request = query("web.shop.mesos", "A");
+    assert_eq!(summary(&server.tcp(&request)), "127.0.1.1");
+    server.send(&request);
+    assert_eq!(receive(&first).id, request.id);
+}
+
+#[test]
+fn a_client_at_its_quota_does_not_block_another() {
+    let upstream = udp_socket();
+    let settings = settings(&[upstream.local_addr().unwrap()]);
+    let server = Running::at("127.0.0.1:0", sample(), settings);
+    for _ in 0..256 {
+        server.send(&query("slow.test", "A"));
+        receive(&upstream);
+    }
+    assert_eq!(summary(&server.udp(&query("excess.test", "A"))), "SERVFAIL");
+    let other = std::net::UdpSocket::bind("127.0.0.2:0").unwrap();
+    let packet = query("other.test", "A").to_vec().unwrap();
+    other.send_to(&packet, server.address).unwrap();
+    assert_eq!(receive(&upstream).queries[0].name.to_ascii(), "other.test.");
+}

@@ -98,6 +98,7 @@ commands! {
     51 ForgetBlobs "forgetBlobs" FIRST;
     52 RecordStrangers "recordStrangers" FIRST;
     53 FinishRestore "finishRestore" &[3];
+    54 RecordProxy "recordProxy" &[3];
     60 GrantRole "grantRole" FIRST;
     61 RevokeRole "revokeRole" FIRST;
     62 LockOut "lockOut" FIRST;
@@ -125,8 +126,11 @@ commands! {
     103 RemoveObject "removeObject" SECOND;
     104 AskFetch "askFetch" SECOND;
     105 RecordTold "recordTold" SECOND;
+    106 RecordRouteStatuses "recordRouteStatuses" &[3];
+    107 RecordAcme "recordAcme" &[3];
     109 ChangeUpgrade "changeUpgrade" SECOND;
     110 AdvanceUpgrade "advanceUpgrade" SECOND;
+    150 SetVirtualIpRange "setVirtualIpRange" &[3];
     #[cfg(feature = "next")]
     1000 Note "note" &[4];
 }

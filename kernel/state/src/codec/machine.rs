@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kelson_model::agent::{AgentDescription, AgentState, PortRange};
+use kelson_model::agent::{AgentDescription, AgentState, PortRange, ProxyReport};
 use kelson_model::framework::{Ceiling, Description, FaultCause, KindDescription, Limits};
 use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::namespace::Reservation;
@@ -17,8 +17,8 @@ use super::schema::{Form, Name, Way};
 use super::writer::Writer;
 use crate::command::{
     AdmitMember, DismissMember, EnforceLimit, FailFramework, FoundCluster, InstallFramework,
-    OfAgent, Preempt, RecordAgentDrift, RecordMember, RegisterAgent, SetAgentState, SetClock,
-    SetClusterVersion, SettleAgents, Together,
+    OfAgent, Preempt, RecordAgentDrift, RecordMember, RecordProxy, RegisterAgent, SetAgentState,
+    SetClock, SetClusterVersion, SettleAgents, Together,
 };
 use crate::record::{Agent, Claim, Drain, Framework, HeldDevice, MemberRecord};
 use crate::version::CLUSTER_VERSION;
@@ -139,7 +139,19 @@ form!(AgentDescription {
 form!(Agent {
     id, token, speaker, incarnation, session, description, attributes as Name, state, state_since, state_at,
     is_written_off, is_awaited, drain, used, used_ports, used_in_range, last_port, taken_ports, room_version,
-    used_devices since 2, claim since 2, unfit_until since 2, reservations since 2,
+    used_devices since 2, claim since 2, unfit_until since 2, reservations since 2, proxy since 3,
+});
+form!(ProxyReport {
+    dns,
+    ingress,
+    ingress_tls,
+    problems,
+    repairs
+});
+form!(RecordProxy {
+    agent,
+    incarnation,
+    report
 });
 form!(Claim {
     workload,

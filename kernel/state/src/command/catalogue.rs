@@ -11,17 +11,18 @@ use crate::command::access::{
     revoke_token, set_provider, unlock, use_token,
 };
 use crate::command::agents::{
-    agent_state, batch, declare_gone, drain_agent, record_agent_drift, record_unknown_tasks,
-    register_agent, set_loss_limit, settle_agents,
+    agent_state, batch, declare_gone, drain_agent, record_agent_drift, record_proxy,
+    record_unknown_tasks, register_agent, set_loss_limit, settle_agents,
 };
 use crate::command::cluster::{
     admit_member, advance_upgrade, bootstrap, change_upgrade, dismiss_member, finish_restore,
-    record_member, set_clock, set_cluster_version,
+    record_member, set_clock, set_cluster_version, set_virtual_ip_range,
 };
 use crate::command::frameworks::{
     call_framework, commit_turn, end_probation, install_framework, isolate_workload, skip_workload,
     upgrade_framework,
 };
+use crate::command::routes::{record_acme, record_route_statuses};
 use crate::command::sources::{
     accept, confirm, declare_source, record_drift, record_notified, record_revision_health,
     remove_object, report_source, request_fetch, set_field, set_namespace, set_override, stage,
@@ -122,9 +123,15 @@ pub enum Command {
     /// Says which tasks an agent runs that are none of this cluster.
     #[serde(skip)]
     RecordStrangers(RecordStrangers),
+    /// An agent reports the state of its network proxy.
+    #[serde(skip)]
+    RecordProxy(RecordProxy),
     /// Ends the wait for agents that a restored cluster does not know.
     #[serde(skip)]
     FinishRestore(request::FinishRestore),
+    /// Sets the range of virtual IPs.
+    #[serde(skip)]
+    SetVirtualIpRange(request::SetVirtualIpRange),
     /// Gives somebody a role.
     #[serde(skip)]
     GrantRole(GrantRole),
@@ -212,6 +219,12 @@ pub enum Command {
     /// Says how far receivers have been told of the history.
     #[serde(skip)]
     RecordTold(RecordTold),
+    /// Sets the health of Routes.
+    #[serde(skip)]
+    RecordRouteStatuses(record_route_statuses::RecordRouteStatuses),
+    /// Stores or deletes an ACME account or certificate.
+    #[serde(skip)]
+    RecordAcme(record_acme::RecordAcme),
     /// Keeps a sentence.
     #[cfg(feature = "next")]
     #[serde(skip)]
@@ -233,6 +246,7 @@ impl From<Request> for Command {
             Request::ResumeAgent(resume) => Self::ResumeAgent(resume),
             Request::DeclareGone(gone) => Self::DeclareGone(gone),
             Request::FinishRestore(finish) => Self::FinishRestore(finish),
+            Request::SetVirtualIpRange(set) => Self::SetVirtualIpRange(set),
             Request::SetLossLimit(set) => Self::SetLossLimit(set),
             Request::MoveTasks(moving) => Self::MoveTasks(moving),
             Request::DeleteVolume(delete) => Self::DeleteVolume(delete),
@@ -287,7 +301,11 @@ impl Command {
             Self::ResumeAgent(command) => drain_agent::apply_resume(state, context, command),
             Self::DeclareGone(command) => declare_gone::apply(state, context, command),
             Self::FinishRestore(command) => finish_restore::apply(state, context, command),
+            Self::SetVirtualIpRange(command) => {
+                Ok(set_virtual_ip_range::apply(state, context, command))
+            }
             Self::SetLossLimit(command) => set_loss_limit::apply(state, context, command),
+            Self::RecordProxy(command) => Ok(record_proxy::apply(state, context, command)),
             Self::RecordStrangers(command) => record_unknown_tasks::apply(state, context, command),
             Self::GrantRole(command) => grant_role::apply(state, context, command),
             Self::RevokeRole(command) => revoke_role::apply(state, context, command),
@@ -314,6 +332,8 @@ impl Command {
             Self::SetOverride(command) => set_override::apply(state, context, command),
             Self::AskFetch(command) => request_fetch::apply(state, context, command),
             Self::RecordFate(command) => Ok(record_revision_health::apply(state, context, command)),
+            Self::RecordRouteStatuses(it) => Ok(record_route_statuses::apply(state, context, it)),
+            Self::RecordAcme(command) => Ok(record_acme::apply(state, context, command)),
             Self::RecordTold(command) => Ok(record_notified::apply(state, context, command)),
             Self::DeclareSource(command) => declare_source::apply(state, context, command),
             Self::RemoveObject(command) => remove_object::apply(state, context, command),

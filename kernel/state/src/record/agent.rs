@@ -72,6 +72,8 @@ pub struct Agent {
     /// Until when it is believed that its machine can start no task.
     #[serde(skip)]
     pub unfit_until: ClusterTime,
+    /// The last report of its network proxy.
+    pub proxy: Option<Arc<kelson_model::agent::ProxyReport>>,
     /// The devices that its tasks hold.
     #[serde(skip)]
     pub used_devices: OrdMap<TaskId, Arc<Vec<HeldDevice>>>,

@@ -166,7 +166,7 @@ pub(super) fn check_starts(file: &Path) -> Result<usize> {
 
 fn is_task(process: &Process) -> bool {
     let is = |verb| process.is_kelson(verb);
-    !is("kernel") && !is("agent") && !is("shim")
+    !is("kernel") && !is("agent") && !is("shim") && !is("network-proxy")
 }
 
 /// The ids of the tasks that have a living program below this folder.

@@ -94,6 +94,8 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-trust",
             "kelson-agent-core",
             "kelson-agent-network",
+            "kelson-agent-vip",
+            "kelson-agent-proxy",
             "kelson-shim",
         ],
     ),
@@ -130,7 +132,35 @@ pub(crate) const ROOMS: &[Room] = &[
     room("kelson-plugins-builder", &[]),
     room("kelson-format-v1", &["kelson-state"]),
     room("kelson-durable", &[]),
+    room("kelson-agent-catalog", &["kelson-model"]),
+    room(
+        "kelson-agent-dns",
+        &["kelson-model", "kelson-agent-catalog"],
+    ),
+    room(
+        "kelson-agent-proxy",
+        &[
+            "kelson-model",
+            "kelson-agent-catalog",
+            "kelson-agent-dns",
+            "kelson-agent-ingress",
+            "kelson-agent-vip",
+        ],
+    ),
+    room(
+        "kelson-agent-ingress",
+        &["kelson-agent-catalog", "kelson-model", "kelson-trust"],
+    ),
     room("kelson-agent-network", &[]),
+    room(
+        "kelson-agent-vip",
+        &[
+            "kelson-model",
+            "kelson-agent-catalog",
+            "kelson-agent-network",
+            "kelson-shim",
+        ],
+    ),
     room("kelson-sdk", &[]),
     room("kelson-sdk-bindings", &[]),
     room(
@@ -243,6 +273,8 @@ const KERNEL_FOLDERS: &[&str] = &[
     "tools/bench/src/puts",
 ];
 const GRPC_PACKAGES: &[&str] = &[
+    // In its tests.
+    "kelson-agent-ingress",
     "kelson-proto",
     "kelson-kernel",
     "kelson-kernel-raft",

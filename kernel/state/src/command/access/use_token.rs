@@ -161,6 +161,7 @@ fn admit_agent(
         last_port: 0,
         taken_ports: OrdMap::new(),
         unfit_until: ClusterTime(0),
+        proxy: None,
         used_devices: OrdMap::new(),
         reservations: Vec::new(),
         room_version,

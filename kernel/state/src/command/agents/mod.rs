@@ -5,6 +5,7 @@ pub(super) mod batch;
 pub(super) mod declare_gone;
 pub(super) mod drain_agent;
 pub(super) mod record_agent_drift;
+pub(super) mod record_proxy;
 pub(super) mod record_unknown_tasks;
 pub(super) mod register_agent;
 pub(super) mod session;

@@ -129,6 +129,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
             last_port: description.ports.last,
             taken_ports: OrdMap::new(),
             unfit_until: ClusterTime(0),
+            proxy: None,
             used_devices: OrdMap::new(),
             reservations: Vec::new(),
             description,

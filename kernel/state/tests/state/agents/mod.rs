@@ -5,6 +5,7 @@ mod assignments;
 mod batch;
 mod drain_agent;
 mod pools;
+pub(crate) mod proxy_reports;
 mod record_agent_drift;
 mod register_agent;
 mod settle_agents;

@@ -475,11 +475,14 @@ pub(crate) fn commands() -> Vec<Command> {
         isolate(WorkloadId(1), 2, digest()),
         crate::tasks::restart("web"),
         crate::tasks::exec(),
+        crate::agents::proxy_reports::report(&["a problem"], 1),
         Command::FinishRestore(kelson_model::request::FinishRestore { object: None }),
+        Command::SetVirtualIpRange(Default::default()),
     ]
     .into_iter()
     .chain(super::sources::commands())
     .chain(crate::cluster::upgrades::commands())
+    .chain(crate::sources::routes::commands())
     .collect()
 }
 
@@ -685,11 +688,13 @@ pub(crate) fn state() -> State {
     }
     world.done(clock());
     world.done(skip());
+    world.done(crate::sources::routes::commands()[1].clone());
     let failing = world.serve(&service("failing"), spec("a", 1));
     let active = world.state.frameworks[&seat("default").framework]
         .component
         .clone();
     world.done(isolate(failing, 1, active.unwrap()));
+    crate::services::put_rows(&mut world);
     crate::support::framework_upgrades::begin_probation(&mut world, 0);
     crate::cluster::upgrades::put_row(world).state
 }

@@ -1,0 +1,32 @@
+//! The process that serves DNS, virtual IPs and Routes on a node, and its client.
+//!
+//! An agent starts one proxy and relays the kernel's changes to it. The proxy never talks to the
+//! kernel, and keeps serving while the agent or the kernel is down. Its files are in `proxy/` in
+//! the agent's data directory:
+//!
+//! ```text
+//! control          the socket of the current proxy (control.rs)
+//! catalog.jsonl    the last known services and routes (store.rs)
+//! addresses.json   the ports that were picked for port 0 (listeners.rs)
+//! ingress/         certificates and keys
+//! proxy.log        its log
+//! ```
+//!
+//! Read `process.rs` first.
+
+mod control;
+mod directory;
+mod listeners;
+mod metrics;
+mod node;
+mod process;
+mod settings;
+mod store;
+mod sync;
+
+pub use control::{
+    Request, Status, attach, open, read_frame, receive, request_stop, status, write_frame,
+};
+pub use directory::Directory;
+pub use process::{MODE, run};
+pub use settings::{Launch, Settings, StartError, parse_network};

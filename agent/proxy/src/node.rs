@@ -1,0 +1,145 @@
+//! Wires DNS, virtual IPs and the ingress to one catalog.
+
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+
+use kelson_agent_catalog::Catalog;
+use kelson_agent_dns::{Router, Server, Upstreams};
+use kelson_agent_ingress::{Config, Ingress, Limits};
+use kelson_agent_vip::{ServeDns, VirtualIps};
+use kelson_model::agent::ProxyReport;
+
+use crate::control::Status;
+use crate::directory::Directory;
+use crate::listeners::{Listeners, is_resolved};
+use crate::settings::{Launch, Settings, StartError, parse_network};
+use crate::store::Store;
+
+/// The network services of this node.
+pub(crate) struct Node {
+    launch: Launch,
+    addresses: ProxyReport,
+    unbound: Vec<StartError>,
+    pub(crate) catalog: Catalog,
+    pub(crate) store: Arc<Store>,
+    pub(crate) dns: Server,
+    pub(crate) virtual_ips: VirtualIps,
+    pub(crate) ingress: Option<Ingress>,
+    /// Whether an open stream has delivered a snapshot.
+    pub(crate) is_synced: AtomicBool,
+    /// Whether that stream had a change that this release cannot read.
+    pub(crate) has_skipped: AtomicBool,
+}
+
+/// Filled late, because DNS and virtual IPs each need the other.
+#[derive(Debug, Default)]
+struct LateRouter(OnceLock<VirtualIps>);
+
+impl Router for LateRouter {
+    fn is_routed(&self, address: Ipv4Addr) -> bool {
+        self.0.wait().is_routed(address)
+    }
+
+    fn route(&self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+        Box::pin(self.0.wait().ensure())
+    }
+}
+
+impl Node {
+    /// Loads the stored state. Blocks, and needs a runtime context.
+    pub(crate) fn start(
+        data_dir: &Path,
+        launch: Launch,
+        listeners: &Listeners,
+    ) -> Result<Self, StartError> {
+        let (directory, catalog) = (Directory::of(data_dir), Catalog::default());
+        let store = Store::load(directory.file("catalog.jsonl"), catalog.clone());
+        let ingress = ingress(&directory, &launch.settings, &catalog)?;
+        let router = Arc::new(LateRouter::default());
+        let own = listeners.dns.0.local_addr()?;
+        let path = "/etc/resolv.conf".into();
+        let upstreams = launch.settings.upstreams.clone();
+        let settings = kelson_agent_dns::Settings {
+            upstreams: upstreams.map_or(Upstreams::File { path, own }, Upstreams::Fixed),
+            mesos_domain: launch.settings.mesos_domain.clone(),
+            router: Some(router.clone()),
+        };
+        let dns = Server::new(catalog.clone(), settings);
+        let settings = kelson_agent_vip::Settings {
+            data_dir: data_dir.to_owned(),
+            address: launch.address,
+        };
+        let start = || VirtualIps::start(settings, catalog.clone(), serve_tasks(&dns));
+        let address = |it: &Option<TcpListener>| Some(it.as_ref()?.local_addr().ok()?.to_string());
+        Ok(Self {
+            virtual_ips: router.0.get_or_init(start).clone(),
+            addresses: ProxyReport {
+                dns: Some(own.to_string()),
+                ingress: address(&listeners.ingress),
+                ingress_tls: address(&listeners.ingress_tls),
+                ..ProxyReport::default()
+            },
+            launch,
+            unbound: listeners.failures.clone(),
+            catalog,
+            store: Arc::new(store),
+            dns,
+            ingress,
+            is_synced: AtomicBool::new(false),
+            has_skipped: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let mut problems = self.virtual_ips.problems();
+        problems.extend(self.unbound.iter().map(ToString::to_string));
+        problems.extend(self.store.problem());
+        if self.has_skipped.load(Relaxed) {
+            problems.push("cannot read some services or Routes; upgrade the agent".to_owned());
+        }
+        problems.extend(self.ingress.iter().flat_map(Ingress::problems));
+        Status {
+            launch: self.launch.clone(),
+            wants_successor: self.unbound.iter().any(is_resolved),
+            report: ProxyReport {
+                problems,
+                repairs: self.virtual_ips.repairs(),
+                ..self.addresses.clone()
+            },
+        }
+    }
+}
+
+fn ingress(
+    directory: &Directory,
+    settings: &Settings,
+    catalog: &Catalog,
+) -> Result<Option<Ingress>, StartError> {
+    if settings.ingress.or(settings.ingress_tls).is_none() {
+        return Ok(None);
+    }
+    let trusted = settings.trusted_proxies.iter().map(|it| parse_network(it));
+    let config = Config {
+        state_dir: directory.file("ingress"),
+        trusted_proxies: trusted
+            .collect::<Result<_, _>>()
+            .map_err(StartError::Other)?,
+        limits: Limits::default(),
+    };
+    Ok(Some(Ingress::new(catalog.clone(), config)))
+}
+
+fn serve_tasks(dns: &Server) -> ServeDns {
+    let dns = dns.trusting_all_clients();
+    Arc::new(move |udp, tcp| {
+        let dns = dns.clone();
+        Box::pin(async move {
+            if let Err(error) = dns.serve(udp, tcp, std::future::pending()).await {
+                tracing::error!(%error, "cannot serve DNS to tasks");
+            }
+        })
+    })
+}
