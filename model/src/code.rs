@@ -131,6 +131,10 @@ codes! {
         DownloadFailed = "K0145", "Image or download unavailable";
         /// A task template that breaks a security rule of its namespace.
         SecurityViolation = "K0146", "Forbidden by namespace security";
+        /// A Route is invalid, or uses a host of another namespace.
+        BadRoute = "K0147", "Invalid or conflicting Route";
+        /// A Route names a service or a port that does not exist.
+        NoBackend = "K0148", "Route has no backend";
     }
     Requests {
         /// A plan that was made against another state than the present one.

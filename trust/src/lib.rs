@@ -10,6 +10,7 @@
 //! of its own: keys, signatures and handshakes are those of rcgen, rustls, ring and age. Read
 //! `identity.rs` first, then `authority.rs`, then `tls.rs`.
 
+mod acme;
 mod addresses;
 mod authority;
 mod beginnings;
@@ -29,6 +30,7 @@ mod programs;
 mod provider;
 mod secret;
 mod secrets;
+mod server_certificate;
 mod shared;
 mod signer;
 mod strangers;
@@ -36,6 +38,7 @@ mod tls;
 mod token;
 mod unverified;
 
+pub use acme::{AcmeAccount, AcmeError};
 pub use addresses::{Address, Addresses, ParseAddressError};
 pub use authority::{Authority, MACHINE_LIFE, MAX_HOSTS, MAX_REQUEST, PERSON_LIFE, key_of_request};
 pub use bundle::CaBundle;
@@ -58,6 +61,7 @@ pub use secrets::{
     AgeKey, Keyring, KeyringFile, Plaintext, SecretError, encrypt, in_memory, kept_in, on_members,
     path_of_open,
 };
+pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor};
 pub use signer::{Signer, check_certified};
 pub use strangers::{Place, Strangers};
 pub use tls::{ClientTls, Protocol, ServerTls, explain, install_tls_provider, is_rejection};

@@ -172,7 +172,7 @@ pub fn explain_glanced(
         lines.push(line("Drift", message));
     }
     match state.seat_of(key) {
-        None if key.kind == NAMESPACE || is_for_reconciler(&key.kind) => {
+        None if key.kind == NAMESPACE || is_for_reconciler(&key.kind) || state.is_route(key) => {
             let status = object_status(state, object);
             let said = status.reason.zip(status.message);
             lines.extend(said.map(|(reason, message)| line(&reason, message)));
@@ -262,6 +262,7 @@ pub fn explain_glanced(
     }
     if !matches!(object.status.health, Health::Healthy | Health::Unknown)
         && !object.status.message.is_empty()
+        && !state.is_route(key)
     {
         lines.push(line(
             if object.status.reason.is_empty() {

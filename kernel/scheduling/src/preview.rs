@@ -457,7 +457,7 @@ impl Fork {
                     let message = format!("the scheduler of {seat} has failed: {}", pause.fault);
                     (SCHEDULER_PAUSED, message)
                 }
-                None if object.is_removed => return None,
+                None if object.is_removed || self.state.is_route(key) => return None,
                 None if RESERVED_KINDS.contains(&key.kind.as_str()) => return None,
                 None => {
                     let kind = &key.kind;

@@ -3,7 +3,7 @@
 //! `sessions.rs` is the service that agents attach to, `racks.rs` has many of them on one stream,
 //! `recorder.rs` records what they say and `words.rs` what their tasks say to schedulers,
 //! `clients.rs` answers gRPC clients,
-//! `frameworks.rs` what authors ask of their schedulers, `http.rs` the same nouns as JSON,
+//! `frameworks.rs` what authors ask of their schedulers, `routes.rs` lists the HTTP routes,
 //! `watch.rs` makes the rows that both stream, `views.rs` the JSON of objects, agents and
 //! frameworks, `logs.rs` relays the output of tasks, `members.rs` is about the members,
 //! `archive.rs` gives the whole cluster as one file, `reads.rs` says how fresh an answer is,
@@ -24,6 +24,7 @@ mod authorities;
 mod clients;
 mod cluster;
 mod doors;
+mod endpoints;
 mod enrolment;
 mod forward;
 mod frameworks;
@@ -35,28 +36,35 @@ mod images;
 mod lasting;
 mod logs;
 mod members;
+mod monitoring;
 #[cfg(feature = "faults")]
 mod next;
 mod previews;
+mod queries;
 mod racks;
 mod read_audit;
 mod reads;
 mod recorder;
+mod routes;
 mod secrets;
 mod serve;
 mod sessions;
+mod streaming;
 mod task_access;
 mod tokens;
 mod usage;
 mod views;
 mod watch;
 mod websocket;
+mod why;
 mod words;
+mod writes;
 
 pub(crate) use authorities::hand_secretly;
 pub use doors::let_members_in;
 #[cfg(feature = "faults")]
 pub(crate) use next::asked_at;
+pub(crate) use secrets::secret_recipient;
 pub use serve::{run_api, serve_api};
 #[cfg(test)]
 pub(crate) use sessions::AgentService;

@@ -113,6 +113,18 @@ pub(super) async fn show(
 
 /// Says which keys there are, once most members hold them. The first one is made for this.
 pub(super) async fn keys(Shared(kernel): Shared<Kernel>) -> Answered {
+    reply(replicated_keys(&kernel).await?)
+}
+
+/// The public key to encrypt for, once a majority of the members holds its private half.
+pub(crate) async fn secret_recipient(kernel: &Kernel) -> Result<String, &'static str> {
+    let report = replicated_keys(kernel).await;
+    report
+        .map(|it| it.recipient)
+        .map_err(|_| "the cluster's secret keys are unavailable; see `kelson secret keys`")
+}
+
+async fn replicated_keys(kernel: &Kernel) -> Result<KeysReport, Failure> {
     if kernel.keys().ring().keys().is_empty() {
         let key = AgeKey::generate();
         let deed = RecordDeed::MakeKey(key_id(&key.public()));
@@ -129,7 +141,7 @@ pub(super) async fn keys(Shared(kernel): Shared<Kernel>) -> Answered {
     let (items, recipient) = (ring.keys(), ring.recipient().unwrap_or_default());
     let lacking = kernel.ensure_keys_held(None).await;
     let lacking = lacking.map_err(Failure::unavailable)?.into_iter().collect();
-    reply(KeysReport {
+    Ok(KeysReport {
         items,
         recipient,
         lacking,
@@ -190,6 +202,13 @@ async fn ensure_dispensable(kernel: &Kernel, key: &str, anyway: bool) -> Result<
         return Ok(());
     }
     let state = reads::state(kernel, Freshness::Linearizable).await?;
+    if let Some((owner, _)) = state.acme.iter().find(|(_, it)| it.key_id == key) {
+        let message = format!("the ACME key of {owner} is still encrypted with this key");
+        return Err(refused(
+            message,
+            "retry in a few seconds, or once its certificate is renewed",
+        ));
+    }
     let failed = |error: &dyn ToString| Failure::unavailable(error.to_string());
     let used = blocking(move || state.secrets_in_use()).await;
     let mut files: Vec<(SecretName, Vec<u8>)> = Vec::new();

@@ -25,6 +25,7 @@ use super::{
     HandOver, Tenure, run_clock, run_fleet, run_frameworks, run_leases, run_rounds, run_upgrade,
 };
 use crate::blobs::run_records;
+use crate::ingress::run_routes;
 use crate::kernel::{Inner, Kernel};
 use crate::members::run_membership;
 use kelson_kernel_raft::{Leadership, ReadError};
@@ -62,7 +63,7 @@ impl Duty {
     }
 
     /// The duties of every leader: frameworks, rounds, leases, agents that are away or drained,
-    /// members, clocks, blobs, and the upgrade of the cluster.
+    /// members, clocks, blobs, Routes, and the upgrade of the cluster.
     pub fn common() -> Vec<Self> {
         let hand_over = HandOver::default();
         vec![
@@ -89,6 +90,10 @@ impl Duty {
             Self::new("fleet", |tenure| async {
                 // As above.
                 drop(run_fleet(tenure).await);
+                Ok(())
+            }),
+            Self::new("routes", |tenure| async {
+                run_routes(tenure).await;
                 Ok(())
             }),
             Self::new("members", run_membership),

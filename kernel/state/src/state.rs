@@ -33,6 +33,8 @@ mod probation;
 mod redaction;
 mod reservations;
 mod restore;
+mod routes;
+mod services;
 mod shared;
 mod sources;
 mod start_holds;
@@ -52,6 +54,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 use kelson_model::access::Subject;
+use kelson_model::discovery::ScopedName;
 use kelson_model::drift::DriftItem;
 use kelson_model::event::Event;
 use kelson_model::history::Happening;
@@ -70,6 +73,7 @@ use self::directory::Directory;
 use self::journal::Journal;
 use self::namespaces::Spaces;
 use self::priorities::Ranks;
+use self::services::ServiceIndex;
 use self::shared::Shared;
 pub use self::start_holds::StartHold;
 use self::task_index::TaskIndex;
@@ -77,9 +81,9 @@ use self::volumes::VolumeIndex;
 use crate::object::Object;
 use crate::record::upgrade::Upgrade;
 use crate::record::{
-    Agent, Authorities, BlobRecord, Client, Deed, Framework, Grant, GrantKey, Lockout,
-    MemberRecord, NamespaceRecord, Probation, Provider, Seat, Staged, Stranger, TokenRecord,
-    Volume,
+    AcmeRecord, AddressPool, Agent, Authorities, BlobRecord, Client, Deed, Framework, Grant,
+    GrantKey, Lockout, MemberRecord, NamespaceRecord, Probation, Provider, Seat, ServiceRecord,
+    Staged, Stranger, TokenRecord, Volume,
 };
 use crate::tasks::{Shape, TaskRef, Tasks};
 
@@ -94,6 +98,7 @@ pub use self::namespaces::LimitReached;
 pub(crate) use self::redaction::name_before;
 pub(crate) use self::reservations::{kept_from, note_use};
 pub(crate) use self::restore::{HeadRow, Restoring};
+pub(crate) use self::services::SERVICES_SINCE;
 pub use self::task_index::Counts;
 pub(crate) use self::tokens::token_of_no_use;
 pub(crate) use self::volumes::VOLUMES_SINCE;
@@ -183,9 +188,18 @@ pub struct Records {
     /// slots that no agent has accounted for.
     #[serde(skip)]
     pub unaccounted: OrdMap<WorkloadId, OrdMap<TaskId, u32>>,
+    /// ACME accounts by AgentPool, and certificates by Route.
+    #[serde(skip)]
+    pub acme: OrdMap<ObjectKey, Arc<AcmeRecord>>,
     /// Disk that outlives tasks.
     #[serde(skip)]
     pub volumes: OrdMap<VolumeId, Arc<Volume>>,
+    /// Service names and their virtual IPs.
+    #[serde(skip)]
+    pub services: OrdMap<ScopedName, ServiceRecord>,
+    /// The virtual IP allocator; absent until it is first used.
+    #[serde(skip)]
+    pub address_pool: Option<AddressPool>,
     /// The volume id that was given last.
     #[serde(skip)]
     pub last_volume: VolumeId,
@@ -263,6 +277,8 @@ pub struct State {
     ranks: Ranks,
     /// Derived: whose volumes are, and where.
     volume_index: VolumeIndex,
+    /// Derived: the virtual IPs in use.
+    service_index: ServiceIndex,
     /// Derived: what the audit takes.
     audit_usage: audit_log::Usage,
     /// Derived: which row changed when.
@@ -360,6 +376,7 @@ impl State {
             spaces: Spaces::of(&records),
             ranks: Ranks::of(&records),
             volume_index: VolumeIndex::of(&records),
+            service_index: ServiceIndex::of(&records),
             audit_usage: audit_log::Usage::of(&records),
             journal: Shared::new(journal),
             records: Shared::new(records),
@@ -564,6 +581,7 @@ impl State {
         if self.volume_index != VolumeIndex::of(&self.records) {
             broken.push("the index of volumes is not that of the volumes".to_owned());
         }
+        broken.extend(self.broken_services());
         broken.extend(self.broken_journal());
         broken
     }

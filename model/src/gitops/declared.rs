@@ -12,6 +12,7 @@ use crate::namespace::NAMESPACE;
 use crate::object::{Namespace, ObjectKey};
 use crate::pool::AGENT_POOL;
 use crate::quantity::{Bytes, Millis};
+use crate::route::ROUTE;
 use crate::secret::SecretRef;
 use crate::spec::Spec;
 
@@ -446,6 +447,14 @@ impl Tenancy {
     /// Why it may have no object of this name, as a sentence.
     pub fn objection_to_key(&self, key: &ObjectKey) -> Option<String> {
         self.first(key, |rights| rights.lack_of_key(key))
+    }
+
+    /// Why it may not set objects of the built-in kind Route. That kind is not among
+    /// [`RESERVED_KINDS`], because `*` covers a framework's kind of the same name.
+    pub fn objection_to_routes(&self) -> Option<String> {
+        let mut chain = self.chain.iter();
+        let (declaring, _) = chain.find(|(_, it)| !it.kinds.iter().any(|kind| kind == ROUTE))?;
+        Some(format!("{} has no grant for Routes", name_of(declaring)))
     }
 
     /// Why its objects may not depend on those of a namespace, as a sentence: who waits for an

@@ -1,4 +1,4 @@
-//! `kind: AgentPool`: what git expects of some machines. It sets nothing; what differs is drift.
+//! `kind: AgentPool`: what git expects of some agents, and whether they may terminate TLS.
 
 use std::collections::BTreeMap;
 
@@ -17,4 +17,30 @@ pub struct PoolSpec {
     pub attributes: BTreeMap<String, String>,
     /// How many of them there are to be, at the least.
     pub at_least: u64,
+    /// Present: the agents may receive the private keys of Routes.
+    pub ingress: Option<IngressPool>,
+}
+
+/// The TLS settings of a pool of ingress nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(default)]
+pub struct IngressPool {
+    /// Narrows the pool by authenticated ID, since agents report their own attributes.
+    pub agents: Option<Vec<String>>,
+    /// The CA of Routes that use ACME.
+    pub acme: Option<AcmeIssuer>,
+}
+
+/// A CA that issues certificates by ACME.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AcmeIssuer {
+    /// The directory URL.
+    pub directory: String,
+    /// Whether the operator accepts its terms of service.
+    pub accept_terms: bool,
+    /// The contact of a new account.
+    pub email: Option<String>,
+    /// PEM roots for its HTTPS endpoint; absent: those of the host.
+    pub ca: Option<String>,
 }

@@ -165,6 +165,9 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::Overcommitted,
         // In tests/volumes.rs.
         Code::VolumeLeft,
+        // In tests/routes.rs.
+        Code::BadRoute,
+        Code::NoBackend,
         // In reconciler/src/tests/reverts.rs.
         Code::KeepsDrifting,
         // In tests/black_box/unattended.rs.

@@ -11,6 +11,7 @@ mod namespaces;
 mod planning;
 mod release;
 mod review;
+mod routes;
 mod schemas;
 mod support;
 mod volumes;

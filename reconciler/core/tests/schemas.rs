@@ -103,6 +103,7 @@ fn a_kind_that_cannot_be_used_is_told_and_leaves_the_others() {
             "Namespace",
             "Overlay",
             "Policy",
+            "Route",
             "Source"
         ]
     );

@@ -43,7 +43,10 @@ impl NamespaceScope {
     /// What a source has whose declaration is not there is an orphan, and so is what it declares.
     /// Its real rights are held against the preview.
     fn assume_declared(&self, mirror: &mut Mirror) {
-        let kinds: Vec<&str> = RESERVED_KINDS.into_iter().chain(["*"]).collect();
+        let kinds: Vec<&str> = RESERVED_KINDS
+            .into_iter()
+            .chain(["*", kelson_model::route::ROUTE])
+            .collect();
         let declaration = |key: ObjectKey| {
             let namespaces = match key.namespace == Namespace::default_namespace() {
                 true => json!([]),

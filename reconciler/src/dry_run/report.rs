@@ -11,7 +11,8 @@ use kelson_model::report::API_VERSION;
 use kelson_model::secret::Kept;
 use kelson_model::source::Fault;
 use kelson_model::view::NamespaceView;
-use kelson_reconciler_core::plan::{Plan, left_volumes, lowered_limits};
+use kelson_reconciler_core::manifest::missing_backends;
+use kelson_reconciler_core::plan::{Plan, StepKind, left_volumes, lowered_limits};
 use kelson_reconciler_core::render::{Texts, summary};
 use kelson_reconciler_core::review::Review;
 use serde::Serialize;
@@ -82,6 +83,27 @@ impl Planner<'_> {
             ..
         } = draft;
         let mut checked = validation(&desired);
+        // Validation does not see the objects of other sources.
+        checked.warnings.retain(|it| it.code != Code::NoBackend);
+        let deleted = plan
+            .all_steps()
+            .filter(|it| it.kind == StepKind::Delete)
+            .map(|it| it.object.clone());
+        let renamed = plan.all_steps().filter_map(|it| {
+            desired
+                .loaded
+                .object(&it.object)?
+                .desired
+                .lifecycle
+                .former(&it.object)
+        });
+        let removed = deleted.chain(renamed).collect();
+        checked.warnings.extend(missing_backends(
+            &desired.loaded,
+            &draft.kinds,
+            mirror.objects(),
+            &removed,
+        ));
         let left = left_volumes(&plan, &desired.loaded, mirror.objects(), &draft.kinds);
         checked.warnings.extend(left);
         let beside = self.warnings(&record, draft.declared.as_ref(), &desired, &plan);

@@ -7,14 +7,16 @@ use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::route::ROUTE;
 use kelson_model::secret::KeyView;
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::task_security::TaskSecurity;
 use kelson_reconciler_core::manifest::{
-    Checker, Kinds, Layout, Loaded, ManifestFile, Outcome, Overlays, Policies, Shelf, Unreadable,
-    check_declarations, check_frameworks, check_namespaces, check_priorities, check_release,
-    check_rights, check_security, decode_lossy, fault_at, resolve, tidy,
+    Checker, Kinds, Layout, LiveRoutes, Loaded, ManifestFile, Outcome, Overlays, Policies, Shelf,
+    Unreadable, check_declarations, check_frameworks, check_namespaces, check_priorities,
+    check_release, check_rights, check_routes, check_security, decode_lossy, fault_at, resolve,
+    tidy,
 };
 
 use super::bases::Bases;
@@ -60,6 +62,8 @@ pub struct Reading {
     pub own_policies: Vec<(ObjectKey, Spec)>,
     /// The security rules of the namespaces that other sources have declared.
     pub security: Vec<(Namespace, TaskSecurity)>,
+    /// The Routes in the cluster, whose hosts are taken.
+    pub routes: LiveRoutes,
 }
 
 /// What the verdict about any file may depend on, beside the file itself and the kinds.
@@ -110,6 +114,7 @@ pub struct Loader {
     judging: Judging,
     policies: Policies,
     security: Vec<(Namespace, TaskSecurity)>,
+    routes: LiveRoutes,
     digests: BTreeMap<BlobId, Digest>,
     checked: u64,
     /// Whether something could not be read in this load that may be readable the next time.
@@ -129,6 +134,7 @@ impl Loader {
             judging: Judging::new(validator),
             policies: Policies::default(),
             security: Vec::new(),
+            routes: LiveRoutes::default(),
             digests: BTreeMap::new(),
             checked: 0,
             is_unsure: false,
@@ -139,6 +145,7 @@ impl Loader {
     pub fn read_by(&mut self, reading: Reading) {
         self.tenancy = reading.tenancy;
         self.security = reading.security;
+        self.routes = reading.routes;
         self.select(reading.overlay);
         self.obey(reading.policies);
         self.recall(reading.own_policies);
@@ -313,6 +320,7 @@ impl Loader {
         check_rights(&mut loaded, &self.tenancy);
         self.judging.judge(&mut loaded, kinds);
         let warnings = self.policies.judge(&mut loaded);
+        check_routes(&mut loaded, kinds, &self.tenancy, &self.routes);
         let terms = Terms {
             tenancy: self.tenancy.clone(),
             own,
@@ -394,7 +402,9 @@ pub(crate) fn manifest(file: &TreeFile) -> ManifestFile {
 
 fn of_own_kinds(loaded: &Loaded, kinds: &Kinds) -> Vec<(ObjectKey, Spec)> {
     let objects = loaded.objects.iter().map(|it| &it.desired);
-    let own = objects.filter(|it| kinds.framework_of(&it.key.kind).is_none());
+    // Only other Routes depend on a Route, and those are never shelved.
+    let own =
+        objects.filter(|it| it.key.kind != ROUTE && kinds.framework_of(&it.key.kind).is_none());
     own.map(|it| (it.key.clone(), it.spec.clone())).collect()
 }
 

@@ -17,7 +17,7 @@ use kelson_model::source::{Kept, SourceRecord};
 use kelson_model::task::is_ended_by_hand;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
-use kelson_reconciler_core::manifest::{Kinds, security_rules};
+use kelson_reconciler_core::manifest::{Kinds, LiveRoutes, security_rules};
 use kelson_reconciler_core::observed::{Observed, ObservedObject, ObservedTask};
 use kelson_reconciler_core::plan::is_ours;
 
@@ -463,6 +463,7 @@ impl Mirror {
             policies: whose(false),
             own_policies: whose(true),
             security: security.collect(),
+            routes: LiveRoutes::of(&self.objects, |it| is_ours(it, source)),
         })
     }
 

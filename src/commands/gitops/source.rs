@@ -91,8 +91,8 @@ struct Add {
     /// SSH or OpenPGP public key that must sign the latest commit; may be repeated
     #[arg(long, value_name = "FILE")]
     signer: Vec<PathBuf>,
-    /// Also allow Sources, Environments, Policies, Frameworks, Namespaces, AgentPools and the
-    /// Cluster
+    /// Also allow Sources, Environments, Policies, Frameworks, Namespaces, AgentPools, Routes and
+    /// the Cluster
     #[arg(long)]
     all_kinds: bool,
     /// Any other fields of a Source, such as '{approve: manual, may: {namespaces: [shop]}}'
@@ -293,7 +293,11 @@ impl Add {
             put(
                 "may",
                 "kinds",
-                ["*"].into_iter().chain(RESERVED_KINDS).collect(),
+                ["*"]
+                    .into_iter()
+                    .chain(RESERVED_KINDS)
+                    .chain([kelson_model::route::ROUTE])
+                    .collect(),
             );
         }
         let spec = Kinds::new([]).0.normalise(SOURCE, &Value::Object(spec));

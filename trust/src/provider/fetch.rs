@@ -181,25 +181,30 @@ impl Fetcher {
     async fn connect(&self, call: Call<'_>) -> Result<Answer, CallError> {
         let uri = call.url.parse::<Uri>();
         let uri = uri.map_err(|_| CallError::Unfit("this is no address"))?;
+        let most = call.most;
+        let request = request(call, &uri)?;
+        ask(self.open(&uri).await?, request, most).await
+    }
+
+    /// Connects for one request, through a proxy if one applies.
+    pub(crate) async fn open(&self, uri: &Uri) -> Result<HttpClient, CallError> {
         uri.host().ok_or(CallError::Unfit("it names no host"))?;
         match uri.scheme_str() {
             Some("https") => {}
-            Some("http") if is_loopback(host_of(&uri)) => {}
+            Some("http") if is_loopback(host_of(uri)) => {}
             _ => return Err(CallError::Unfit(HTTPS_ONLY)),
         }
-        let most = call.most;
-        let request = request(call, &uri)?;
-        let stream = match self.proxy.select(&uri)? {
-            None => self.dial(&uri).await,
+        let stream = match self.proxy.select(uri)? {
+            None => self.dial(uri).await,
             Some(proxy) => {
                 // The proxy's URI has no credentials in it.
                 let at_proxy = |error: io::Error| failed(format!("proxy {}: {error}", proxy.uri()));
                 let stream = self.dial(proxy.uri()).await.map_err(at_proxy)?;
-                let stream = tunnel(stream, &proxy, &uri).await.map_err(at_proxy)?;
-                self.handshake(stream, &uri).await
+                let stream = tunnel(stream, &proxy, uri).await.map_err(at_proxy)?;
+                self.handshake(stream, uri).await
             }
         };
-        ask(HttpClient::over(stream.map_err(failed)?), request, most).await
+        Ok(HttpClient::over(stream.map_err(failed)?))
     }
 
     async fn dial(&self, uri: &Uri) -> io::Result<Stream> {

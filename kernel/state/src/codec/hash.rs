@@ -246,9 +246,17 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
         authorities,
         followers,
         unaccounted,
+        acme,
         upgrade,
         volumes,
+        services,
+        address_pool,
     } = after;
+    of_map(Table::Services, &before.services, services, see);
+    if before.address_pool != *address_pool {
+        let (old, new) = (before.address_pool.as_ref(), address_pool.as_ref());
+        of_row(Table::AddressPool, &"virtual IP range", old, new, see);
+    }
     of_map(Table::Workloads, &before.workloads, workloads, see);
     of_map(Table::Agents, &before.agents, agents, see);
     of_map(Table::Sources, &before.sources, sources, see);
@@ -275,6 +283,7 @@ fn changes(before: &Records, after: &Records, see: &mut See<'_>) {
     }
     of_map(Table::Lockouts, &before.lockouts, lockouts, see);
     of_map(Table::Unaccounted, &before.unaccounted, unaccounted, see);
+    of_map(Table::Acme, &before.acme, acme, see);
     of_map(Table::Followers, &before.followers, followers, see);
     each(&before.volumes, volumes, &mut |id, old, new| {
         of_row(Table::Volumes, id, old, new, see);

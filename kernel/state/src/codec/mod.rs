@@ -28,6 +28,7 @@ mod entry;
 mod error;
 mod hash;
 mod ids;
+mod journal;
 mod machine;
 mod object;
 mod probation;
@@ -36,6 +37,8 @@ mod rebuild;
 mod recorded_turn;
 pub mod recording;
 mod reply;
+mod route;
+mod service;
 #[cfg(test)]
 mod size_tests;
 mod source;

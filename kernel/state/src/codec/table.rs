@@ -23,7 +23,7 @@ use crate::record::{
     Agent, Authorities, Deed, Framework, MemberRecord, Provider, Seat, Staged, Task, TokenRecord,
     Volume,
 };
-use crate::state::{Farewell, HeadRow, Restoring, RowKey, State};
+use crate::state::{HeadRow, Restoring, RowKey, State};
 
 /// Most bytes of a chunk, unless it is a single row.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -137,6 +137,12 @@ tables! {
     66 Followers "machines that believe the CAs" FIRST;
     /// Disk that outlives tasks.
     70 Volumes "volumes" &[2, 3];
+    /// Service names and their virtual IPs.
+    72 Services "services" &[3];
+    /// The virtual IP allocator.
+    73 AddressPool "virtual IP range" &[3];
+    /// ACME accounts and certificates.
+    75 Acme "ACME records" &[3];
     /// What was asked of seats.
     80 Calls "calls of seats" &[2];
     /// What tasks have said and nobody has heard.
@@ -272,6 +278,15 @@ impl Table {
                 since.put(to);
             }),
             Self::Volumes => each(state, state.volumes.values(), |row, to| row.put(to)),
+            Self::Acme => each(state, &state.acme, |(owner, row), to| {
+                owner.put(to);
+                row.put(to);
+            }),
+            Self::Services => each(state, &state.services, |(name, row), to| {
+                name.put(to);
+                row.put(to);
+            }),
+            Self::AddressPool => each(state, &state.address_pool, |row, to| row.put(to)),
             Self::Calls => of_seats(state, |seat| &seat.calls),
             Self::Messages => of_seats(state, |seat| &seat.messages),
             Self::Talks => of_seats(state, |seat| &seat.talks),
@@ -443,6 +458,9 @@ impl Table {
                 let row: Volume = Form::take(from)?;
                 records.volumes.insert(row.id, row.into()).is_none()
             }
+            Self::Acme => take_into(&mut records.acme, from)?,
+            Self::Services => take_into(&mut records.services, from)?,
+            Self::AddressPool => records.address_pool.replace(Form::take(from)?).is_none(),
             Self::Calls => take_into(&mut seat(state, from)?.calls, from)?,
             Self::Messages => take_into(&mut seat(state, from)?.messages, from)?,
             Self::Talks => {
@@ -524,86 +542,6 @@ form!(HeadRow {
     last_volume since 2,
     told since 2,
 });
-
-impl Form for RowKey {
-    fn put(&self, to: &mut Writer) {
-        match self {
-            Self::Object(key) => {
-                to.number(0);
-                key.put(to);
-            }
-            Self::Task(id) => {
-                to.number(1);
-                id.put(to);
-            }
-            Self::Agent(id) => {
-                to.number(2);
-                id.put(to);
-            }
-            Self::Framework(key) => {
-                to.number(3);
-                key.put(to);
-            }
-            Self::Source(name) => {
-                to.number(4);
-                to.name(name);
-            }
-            Self::Drift => to.number(5),
-            Self::Event(index, place) => {
-                to.number(6);
-                to.number(*index);
-                place.put(to);
-            }
-        }
-    }
-
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
-        Ok(match from.number()? {
-            0 => Self::Object(Form::take(from)?),
-            1 => Self::Task(Form::take(from)?),
-            2 => Self::Agent(Form::take(from)?),
-            3 => Self::Framework(Form::take(from)?),
-            4 => Self::Source(Arc::new(from.name()?.to_owned())),
-            5 => Self::Drift,
-            6 => Self::Event(from.number()?, Form::take(from)?),
-            number => {
-                return Err(FormError::Unknown {
-                    what: "kind of row",
-                    number,
-                });
-            }
-        })
-    }
-}
-
-impl Form for Farewell {
-    fn put(&self, to: &mut Writer) {
-        match self {
-            Self::Workload(id) => {
-                to.number(0);
-                id.put(to);
-            }
-            Self::Task(id, agent) => {
-                to.number(1);
-                id.put(to);
-                agent.put(to);
-            }
-        }
-    }
-
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
-        Ok(match from.number()? {
-            0 => Self::Workload(Form::take(from)?),
-            1 => Self::Task(Form::take(from)?, Form::take(from)?),
-            number => {
-                return Err(FormError::Unknown {
-                    what: "farewell",
-                    number,
-                });
-            }
-        })
-    }
-}
 
 /// A row that writes itself.
 type Row<'a> = Box<dyn Fn(&mut Writer) + 'a>;

@@ -8,6 +8,7 @@ use kelson_model::declared::declares;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, SetField};
+use kelson_model::route::{ROUTES_SINCE, RouteSpec};
 use kelson_model::task_security::SECURITY_SINCE;
 use serde_json::Value;
 
@@ -59,6 +60,9 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     // An older member would let a declared source change any object.
     if declares(&key.kind) {
         require(state, SINCE, &format!("'kind' of {key}"))?;
+    }
+    if state.is_route(key) && RouteSpec::from_spec(&spec.clone().into()).is_ok() {
+        require(state, ROUTES_SINCE, &format!("'kind' of {key}"))?;
     }
     if key.kind == NAMESPACE && spec.get("security").is_some() {
         require(state, SECURITY_SINCE, &format!("'security' of {key}"))?;

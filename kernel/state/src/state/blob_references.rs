@@ -13,6 +13,7 @@ use kelson_model::declared::SOURCE;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
+use kelson_model::route::SECRET_POINTER;
 use kelson_model::secret::{OF_SOURCE, SECRET_REF, SecretName};
 use kelson_model::spec::Spec;
 use kelson_model::template::TaskTemplate;
@@ -42,6 +43,13 @@ impl State {
         }
         if key.kind == SOURCE {
             return of_source(spec).filter_map(|it| pinned(&it)).collect();
+        }
+        if self.serves_route(key) {
+            return spec
+                .pointer(SECRET_POINTER)
+                .iter()
+                .filter_map(pinned)
+                .collect();
         }
         let spec = spec.value();
         let pointers = self.template_reader(key).programs(&spec);
@@ -83,6 +91,7 @@ impl State {
             }
         }
         used.extend(self.secrets_of_sources());
+        used.extend(self.secrets_of_routes());
         used
     }
 
@@ -91,6 +100,21 @@ impl State {
             of_source(&object.spec).filter_map(move |it| {
                 Some(use_of(key, it.get(SECRET_REF)?.as_str()?, &pinned(&it)?))
             })
+        })
+    }
+
+    fn secrets_of_routes(&self) -> impl Iterator<Item = (SecretName, Digest)> {
+        self.routes().flat_map(|(object, _)| {
+            [&object.spec, object.accepted_spec()]
+                .into_iter()
+                .filter_map(move |spec| {
+                    let tls = spec.pointer(SECRET_POINTER)?;
+                    Some(use_of(
+                        &object.key,
+                        tls.get(SECRET_REF)?.as_str()?,
+                        &pinned(&tls)?,
+                    ))
+                })
         })
     }
 
@@ -105,6 +129,7 @@ impl State {
         });
         let mut named: BTreeSet<Digest> = digests.flatten().cloned().collect();
         named.extend(self.secrets_of_sources().map(|(_, digest)| digest));
+        named.extend(self.secrets_of_routes().map(|(_, digest)| digest));
         let frameworks = self.objects_of_kind("Framework");
         let generations = frameworks.flat_map(|(_, object)| &object.history);
         named.extend(generations.flat_map(|generation| of_framework(&generation.spec)));

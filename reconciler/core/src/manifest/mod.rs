@@ -23,6 +23,7 @@ pub use builtin::lifecycle::check_release;
 pub use builtin::namespace::check_namespaces;
 pub use builtin::priority::check_priorities;
 pub use builtin::resource::check_resource;
+pub use builtin::route::{LiveRoutes, check_routes};
 pub use builtin::signatures::{PublicKey, SignedCommit, check_verify};
 pub use builtin::source::{
     check_declarations, check_rights, flaws_of_declaration, objection_to_fetching,
@@ -32,6 +33,7 @@ pub use builtin::version_range::VersionRange;
 pub use diagnostics::error::{MAX_FAULTS, tidy};
 pub use diagnostics::fix::{Fixed, fix};
 pub use diagnostics::rejected::rejected;
+pub use diagnostics::route_backends::missing_backends;
 pub use diagnostics::suggestions::{Meant, nearest};
 pub use diagnostics::warnings::{advice, doubts};
 pub use loading::commit::{

@@ -11,6 +11,7 @@ use kelson_model::framework::{
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::request::Refusal;
+use kelson_model::route::{ROUTE, ROUTES_SINCE};
 use kelson_model::text;
 use serde::Deserialize;
 
@@ -126,7 +127,8 @@ pub fn framework_objection(
     };
     let named = others().filter(keeps_its_name).map(claim);
     let taken = name_objection(&command.key, named)
-        .or_else(|| command.description.kinds.iter().find_map(kind_taken));
+        .or_else(|| command.description.kinds.iter().find_map(kind_taken))
+        .or_else(|| displaces_routes(state, command));
     if let Some(reason) = taken {
         return Some(not_allowed(reason));
     }
@@ -147,6 +149,30 @@ pub fn framework_objection(
     }
     let held = held_kind(state, command).or_else(|| waits_for_lists(state, &command.description));
     held.map(|reason| (FaultCause::Held, reason))
+}
+
+/// A framework's kind Route replaces the built-in one in all namespaces. So that must be unused,
+/// and a tenant cannot make this choice for the others.
+fn displaces_routes(state: &State, command: &InstallFramework) -> Option<String> {
+    let has_kind = command.description.kinds.iter().any(|it| it.kind == ROUTE);
+    if !has_kind || state.cluster_version < ROUTES_SINCE || state.has_framework_route() {
+        return None;
+    }
+    let source = state
+        .objects
+        .get(&command.key)
+        .and_then(|it| it.source.as_deref());
+    let why = if state.routes().next().is_some() {
+        "is in use"
+    } else if source.is_some_and(|it| state.tenancy(it).is_none_or(|it| !it.has_every_namespace()))
+    {
+        "only a source with access to all namespaces can replace"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "its kind Route has the name of a built-in kind that {why}"
+    ))
 }
 
 /// What a framework has that no other may have.

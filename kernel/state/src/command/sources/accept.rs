@@ -155,6 +155,7 @@ pub(crate) fn apply(
     if staged.objects.iter().any(|it| declares(&it.key.kind)) {
         check_source_count(state)?;
     }
+    state.check_routes(staged.objects.iter().map(|it| &it.key), &tenancy)?;
     let_go(state);
     for key in going() {
         if let Some(reason) = why_it_stays(state, key) {

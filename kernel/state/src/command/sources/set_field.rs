@@ -152,6 +152,7 @@ pub(crate) fn apply(
     }
     let generation = object.generation;
     state.put_object(object);
+    state.check_edited_route(&command.object)?;
     grow_volumes(state, context, &command.object);
     settle_reservations(state, context, &command.object);
     Ok(context.done(Some(generation)))

@@ -7,6 +7,7 @@ mod record_drift;
 mod removal;
 pub(crate) mod renames;
 mod report_source;
+pub(crate) mod routes;
 mod set_field;
 mod set_namespace;
 mod stage;

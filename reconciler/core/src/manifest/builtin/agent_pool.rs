@@ -18,9 +18,34 @@ pub(crate) fn pool_schema() -> Value {
         "properties": {
             "select": patterns("Selects agents that match all these attribute patterns, such as `machine: gpu-*`. `*` is a wildcard and | separates alternatives."),
             "attributes": patterns("Expected attribute patterns."),
+            "ingress": ingress_schema(),
             "atLeast": {
                 "description": "Expected number of ready agents.",
                 "type": "integer", "minimum": 0, "maximum": 1_000_000, "default": 0,
+            },
+        },
+    })
+}
+
+fn ingress_schema() -> Value {
+    json!({
+        "description": "Lets the selected agents receive the TLS keys of all Routes.",
+        "type": "object", "additionalProperties": false,
+        "properties": {
+            "agents": {
+                "description": "Restricts this to these agent IDs, which an agent cannot choose. Default: all selected agents.",
+                "type": "array", "maxItems": 1000,
+                "items": {"type": "string", "pattern": "^agt_[1-9][0-9]{0,17}$"},
+            },
+            "acme": {
+                "description": "The CA for Routes with `tls.acme`. If several pools set it, the first by namespace and name applies.",
+                "type": "object", "additionalProperties": false, "required": ["directory", "acceptTerms"],
+                "properties": {
+                    "directory": {"description": "The https URL of the ACME directory.", "type": "string", "maxLength": 1024, "pattern": "^https://([A-Za-z0-9.-]+|\\[[0-9a-fA-F:]+\\])(:[0-9]{1,5})?(/[A-Za-z0-9._~%/:=?&+-]*)?$"},
+                    "acceptTerms": {"description": "Accept the CA's terms of service.", "type": "boolean"},
+                    "email": {"description": "The contact address, sent when the account is created.", "type": "string", "minLength": 3, "maxLength": 254},
+                    "ca": {"description": "PEM roots to trust for the directory. Default: those of the leader's host.", "type": "string", "minLength": 1, "maxLength": 65536},
+                },
             },
         },
     })

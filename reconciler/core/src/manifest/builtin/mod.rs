@@ -9,6 +9,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod namespace;
 pub(crate) mod priority;
 pub(crate) mod resource;
+pub(crate) mod route;
 pub(crate) mod signatures;
 pub(crate) mod source;
 pub(crate) mod task_security;

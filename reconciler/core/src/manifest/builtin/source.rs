@@ -129,7 +129,7 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                     "items": {"type": "string", "minLength": 1, "maxLength": 1024},
                 },
                 "kinds": {
-                    "description": "Allowed kinds. `*` excludes Source, Environment, Policy, Framework, Namespace, Cluster and AgentPool, which must be listed. Default: `*`.",
+                    "description": "Allowed kinds. `*` excludes Source, Environment, Policy, Framework, Namespace, Cluster, AgentPool and Route, which must be listed. Default: `*`.",
                     "type": "array", "minItems": 1, "maxItems": 64,
                     "items": {"type": "string", "pattern": "^(\\*|[A-Z][A-Za-z0-9]{0,62})$"},
                 },

@@ -9,6 +9,7 @@ pub(crate) mod foreign_files;
 pub(crate) mod misplaced_fields;
 mod references;
 pub(crate) mod rejected;
+pub(crate) mod route_backends;
 pub(crate) mod schema_descriptions;
 pub(crate) mod schema_messages;
 pub(crate) mod suggestions;

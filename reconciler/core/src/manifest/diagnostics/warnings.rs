@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::command_lines;
 use super::references::misspelt_references;
+use super::route_backends::{missing_backends, shadowed_rules};
 use super::suggestions::nearest;
 use super::unexpanded::unexpanded;
 use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
@@ -63,6 +64,13 @@ pub fn doubts(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
     let mut found: Vec<Fault> = of_kind(POLICY).flat_map(|it| slips(it, kinds)).collect();
     found.extend(loaded.warnings.iter().cloned());
     found.extend(misspelt_references(loaded, kinds));
+    found.extend(missing_backends(
+        loaded,
+        kinds,
+        &Default::default(),
+        &Default::default(),
+    ));
+    found.extend(shadowed_rules(loaded, kinds));
     for object in loaded.objects.iter() {
         if let Some(kind) = kinds.get(&object.desired.key.kind) {
             found.extend(unexpanded(object, kind.reader()));

@@ -152,6 +152,12 @@ impl Wrong<'_> {
                 format!("write {name}, the name of the port with this number"),
                 self.certain(name),
             ),
+            None if self.name.starts_with("spec.rules") => (
+                "and must be the name of a port",
+                "write the `name` that the port has in the service's `ports`, such as http"
+                    .to_owned(),
+                None,
+            ),
             None => (
                 "and must be the name of one of the task's ports",
                 format!(

@@ -280,8 +280,8 @@ impl File<'_> {
         );
         gathered.respelt.extend(checked.respelt);
         if !checked.flaws.is_empty() {
-            if known.framework.is_none() {
-                // The kernel's own kinds wait for nobody who could say otherwise.
+            if known.framework.is_none() && !self.kinds.is_route(&kind) {
+                // No framework of this commit can redefine the other built-in kinds.
                 gathered.flaws.extend(checked.flaws);
                 return;
             }
@@ -301,8 +301,14 @@ impl File<'_> {
         let (mut needs, mut bad_paths) =
             resolve::needs(file_of, &kind, &programs, &checked.value, document);
         gathered.flaws.append(&mut bad_paths);
-        let (mut of_secrets, mut misplaced) =
-            secrets::needs(file_of, &envelope.key, &programs, &checked.value, document);
+        let (mut of_secrets, mut misplaced) = secrets::needs(
+            file_of,
+            self.kinds,
+            &envelope.key,
+            &programs,
+            &checked.value,
+            document,
+        );
         needs.append(&mut of_secrets);
         gathered.flaws.append(&mut misplaced);
         gathered.outcome.objects.push(Arc::new(LoadedObject {

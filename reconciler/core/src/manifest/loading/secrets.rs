@@ -4,6 +4,7 @@ use kelson_model::code::Code;
 use kelson_model::declared::SOURCE;
 use kelson_model::interpolation::{Piece, pieces};
 use kelson_model::object::ObjectKey;
+use kelson_model::route::SECRET_POINTER;
 use kelson_model::secret::{self, Kept, MOST_OF_TASK, OF_SOURCE, SECRET_REF, SecretName};
 use serde_json::Value;
 
@@ -11,6 +12,7 @@ use super::resolve::BlobNeed;
 use crate::manifest::builtin::framework::FRAMEWORK;
 use crate::manifest::diagnostics::error::Flaw;
 use crate::manifest::pointer;
+use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::yaml::tree::Node;
 
 /// Where a template has arguments.
@@ -24,6 +26,7 @@ const ARGUMENTS: [&str; 3] = [
 /// it, from that of the manifest upwards. `file_of` says in which file a line is written.
 pub(crate) fn needs<'a>(
     file_of: impl Fn(u32) -> &'a str,
+    kinds: &Kinds,
     key: &ObjectKey,
     programs: &[String],
     spec: &Value,
@@ -32,6 +35,7 @@ pub(crate) fn needs<'a>(
     let of_source = OF_SOURCE.into_iter().filter(|_| key.kind == SOURCE);
     let mut holders: Vec<String> = of_source.map(str::to_owned).collect();
     holders.extend((key.kind == FRAMEWORK).then(|| "/component/pullSecret".to_owned()));
+    holders.extend(kinds.is_route(&key.kind).then(|| SECRET_POINTER.to_owned()));
     let mut flaws = Vec::new();
     for program in programs {
         let own = secret::places(spec, program);

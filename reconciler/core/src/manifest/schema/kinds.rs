@@ -10,6 +10,7 @@ use kelson_model::id::Digest;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::Namespace;
 use kelson_model::pool::AGENT_POOL;
+use kelson_model::route::ROUTE;
 use kelson_model::template_reader::TemplateReader;
 use serde_json::Value;
 
@@ -18,6 +19,7 @@ use crate::manifest::builtin::agent_pool::pool_schema;
 use crate::manifest::builtin::cluster::cluster_schema;
 use crate::manifest::builtin::framework::{FRAMEWORK, framework_schema};
 use crate::manifest::builtin::namespace::namespace_schema;
+use crate::manifest::builtin::route::route_schema;
 use crate::manifest::builtin::source::{environment_schema, source_schema};
 use crate::manifest::diagnostics::foreign_fields::of_kind;
 use crate::manifest::diagnostics::suggestions::{Meant, nearest};
@@ -145,6 +147,7 @@ impl Kinds {
             (FRAMEWORK, framework_schema()),
             (NAMESPACE, namespace_schema()),
             (CLUSTER, cluster_schema()),
+            (ROUTE, route_schema()),
         ];
         for (name, schema) in own {
             // The schemas are ours and a test holds them valid.
@@ -226,6 +229,11 @@ impl Kinds {
     /// Which framework brings a kind; `None` for those of the kernel and for what is not known.
     pub fn framework_of(&self, kind: &str) -> Option<&str> {
         self.get(kind)?.framework.as_deref()
+    }
+
+    /// Whether a kind is the built-in Route.
+    pub(crate) fn is_route(&self, kind: &str) -> bool {
+        kind == ROUTE && self.framework_of(kind).is_none()
     }
 
     /// The JSON pointers of the templates and init steps in a specification.
@@ -375,7 +383,11 @@ fn compile(
             kind: kind.chars().take(63).collect(),
         });
     }
-    if let Some(owner) = known.get(kind) {
+    // Released frameworks may define a kind Route, which replaces the built-in one.
+    if let Some(owner) = known
+        .get(kind)
+        .filter(|it| kind != ROUTE || it.framework.is_some())
+    {
         return Err(KindsError::Taken {
             framework: framework.to_owned(),
             kind: kind.to_owned(),

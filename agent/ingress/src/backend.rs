@@ -1,0 +1,116 @@
+//! One endpoint and its health, as this ingress sees it.
+//!
+//! A backend is ejected after a failed connect or several failed requests in a row. It returns when
+//! a background probe can connect, so that no request pays for the test.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use kelson_model::id::TaskId;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use crate::listener::configure;
+use crate::pool::Pool;
+
+/// Allows for one lost SYN, which Linux repeats after a second.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+const MAX_FAILURES: u32 = 3;
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
+
+pub(crate) struct Backend {
+    pub(crate) task: TaskId,
+    pub(crate) address: SocketAddr,
+    pub(crate) pool: Arc<Pool>,
+    failures: AtomicU32,
+    is_ejected: AtomicBool,
+    is_unreachable: AtomicBool,
+    next_probe: Mutex<Instant>,
+}
+
+impl Backend {
+    pub(crate) fn new(task: TaskId, address: SocketAddr) -> Self {
+        Self {
+            task,
+            address,
+            pool: Arc::default(),
+            failures: AtomicU32::default(),
+            is_ejected: AtomicBool::default(),
+            is_unreachable: AtomicBool::default(),
+            next_probe: Mutex::new(Instant::now()),
+        }
+    }
+
+    pub(crate) fn is_ejected(&self) -> bool {
+        self.is_ejected.load(Relaxed)
+    }
+
+    /// Whether its host did not answer the latest connect. A refusal is an answer: a task that is
+    /// shutting down still completes its requests.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.is_unreachable.load(Relaxed)
+    }
+
+    pub(crate) async fn connect(&self) -> io::Result<TcpStream> {
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(self.address)).await;
+        let stream = stream.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+        let silent = [
+            ErrorKind::TimedOut,
+            ErrorKind::HostUnreachable,
+            ErrorKind::NetworkUnreachable,
+        ];
+        self.is_unreachable.store(
+            stream.as_ref().is_err_and(|it| silent.contains(&it.kind())),
+            Relaxed,
+        );
+        let stream = stream.inspect_err(|error| self.eject(error))?;
+        configure(&stream)?;
+        Ok(stream)
+    }
+
+    pub(crate) fn record_success(&self) {
+        if self.failures.load(Relaxed) != 0 {
+            self.failures.store(0, Relaxed);
+        }
+    }
+
+    pub(crate) fn record_failure(&self, error: &dyn std::fmt::Display) {
+        if self.failures.fetch_add(1, Relaxed) >= MAX_FAILURES - 1 {
+            self.eject(error);
+        }
+    }
+
+    fn eject(&self, error: &dyn std::fmt::Display) {
+        if !self.is_ejected.swap(true, Relaxed) {
+            warn!(task = %self.task, address = %self.address, %error, "ejecting an ingress backend");
+            *self
+                .next_probe
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Instant::now() + PROBE_INTERVAL;
+        }
+    }
+
+    /// Whether the caller should probe it now. This limits the rate of probes.
+    pub(crate) fn claim_probe(&self) -> bool {
+        let mut next = self
+            .next_probe
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let is_due = *next <= Instant::now();
+        if is_due {
+            *next = Instant::now() + PROBE_INTERVAL;
+        }
+        is_due
+    }
+
+    pub(crate) async fn probe(&self) {
+        if self.connect().await.is_ok() && self.is_ejected.swap(false, Relaxed) {
+            info!(task = %self.task, address = %self.address, "an ingress backend accepts connections again");
+        }
+    }
+}

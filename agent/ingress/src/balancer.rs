@@ -1,0 +1,111 @@
+//! Picks the task for a request: a service by weight, then round robin over its ready endpoints.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicUsize};
+
+use arc_swap::ArcSwap;
+use kelson_model::id::TaskId;
+
+use crate::backend::Backend;
+
+/// 2^32 divided by the golden ratio. Its multiples spread evenly over any run of requests.
+const GOLDEN_STEP: u32 = 0x9E37_79B9;
+
+/// The ready endpoints of one port of a service.
+#[derive(Default)]
+pub(crate) struct Upstream {
+    backends: ArcSwap<Vec<Arc<Backend>>>,
+    turn: AtomicUsize,
+}
+
+impl Upstream {
+    pub(crate) fn backends(&self) -> Arc<Vec<Arc<Backend>>> {
+        self.backends.load_full()
+    }
+
+    /// Sets the endpoints, and closes the idle connections of those that are gone.
+    pub(crate) fn replace(&self, endpoints: impl Iterator<Item = (TaskId, SocketAddr)>) {
+        let before = self.backends();
+        let mut gone: HashMap<_, _> = before
+            .iter()
+            .map(|it| ((it.task, it.address), it))
+            .collect();
+        let backends = endpoints.map(|(task, address)| {
+            let known = gone.remove(&(task, address)).cloned();
+            known.unwrap_or_else(|| Arc::new(Backend::new(task, address)))
+        });
+        self.backends.store(Arc::new(backends.collect()));
+        gone.values().for_each(|it| it.pool.retire());
+    }
+
+    fn next(&self, is_eligible: &dyn Fn(&Backend) -> bool) -> Option<Arc<Backend>> {
+        let backends = self.backends.load();
+        let first = self
+            .turn
+            .fetch_add(1, Relaxed)
+            .checked_rem(backends.len())?;
+        let (earlier, later) = backends.split_at_checked(first)?;
+        let (skipped, found) = later
+            .iter()
+            .chain(earlier)
+            .enumerate()
+            .find(|(_, it)| is_eligible(it))?;
+        // Otherwise the successor of an ejected backend would get its share too.
+        if skipped > 0 {
+            self.turn.fetch_add(skipped, Relaxed);
+        }
+        Some(Arc::clone(found))
+    }
+}
+
+/// The weighted upstreams of a rule.
+pub(crate) struct Balancer {
+    targets: Vec<(u64, Arc<Upstream>)>,
+    position: AtomicU32,
+}
+
+impl Balancer {
+    pub(crate) fn new(targets: Vec<(u64, Arc<Upstream>)>) -> Self {
+        Self {
+            targets,
+            position: AtomicU32::default(),
+        }
+    }
+
+    /// Prefers backends that are neither ejected nor `tried`, but uses any rather than none.
+    pub(crate) fn pick(&self, tried: &[TaskId]) -> Option<Arc<Backend>> {
+        self.pick_among(&|it| !it.is_ejected() && !tried.contains(&it.task))
+            .or_else(|| self.pick_among(&|it| !it.is_ejected()))
+            .or_else(|| self.pick_among(&|it| !tried.contains(&it.task)))
+            .or_else(|| self.pick_among(&|_| true))
+    }
+
+    /// Whether any backend is not ejected.
+    pub(crate) fn has_healthy(&self) -> bool {
+        self.targets
+            .iter()
+            .any(|(_, it)| it.backends.load().iter().any(|it| !it.is_ejected()))
+    }
+
+    fn pick_among(&self, is_eligible: &dyn Fn(&Backend) -> bool) -> Option<Arc<Backend>> {
+        if let [(_, only)] = self.targets.as_slice() {
+            return only.next(is_eligible);
+        }
+        let usable = self
+            .targets
+            .iter()
+            .filter(|(_, it)| it.backends.load().iter().any(|it| is_eligible(it)));
+        let total: u64 = usable.clone().map(|(weight, _)| weight).sum();
+        let mut point = (u64::from(self.position.fetch_add(GOLDEN_STEP, Relaxed)) * total) >> 32;
+        for (weight, upstream) in usable {
+            match point.checked_sub(*weight) {
+                Some(rest) => point = rest,
+                None => return upstream.next(is_eligible),
+            }
+        }
+        None
+    }
+}

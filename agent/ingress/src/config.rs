@@ -1,0 +1,44 @@
+//! Settings and limits.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use rustix::process::{Resource, getrlimit};
+
+/// The settings of an ingress.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// Its subdirectory `tls` holds certificates and keys across restarts.
+    pub state_dir: PathBuf,
+    /// Load balancers whose forwarding headers are kept.
+    pub trusted_proxies: Vec<IpNet>,
+    /// Limits on clients.
+    pub limits: Limits,
+}
+
+/// Limits on clients.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Open client connections. Further clients wait to be accepted.
+    pub connections: u32,
+    /// The time for a TLS handshake, and again for the headers of the first request.
+    pub first_request: Duration,
+    /// How long a client may neither complete request headers nor read a response.
+    pub idle: Duration,
+    /// How long connections may stay open after a shutdown.
+    pub drain: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        // A client also needs a backend connection, and DNS shares the process.
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        Self {
+            connections: u32::try_from(files / 3).unwrap_or(u32::MAX).min(32_768),
+            first_request: Duration::from_secs(10),
+            idle: Duration::from_secs(80),
+            drain: Duration::from_secs(300),
+        }
+    }
+}

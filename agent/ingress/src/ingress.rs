@@ -1,0 +1,162 @@
+//! The handle of an ingress, and the state that its tasks share.
+
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
+use std::time::UNIX_EPOCH;
+
+use arc_swap::ArcSwap;
+use kelson_agent_catalog::Catalog;
+use kelson_model::discovery::Change;
+use kelson_trust::{ServerCertificate, SniAcceptor};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::certificates::Certificates;
+use crate::config::Config;
+use crate::listener;
+use crate::table::Table;
+use crate::updater::Updater;
+
+/// Serves the Routes of a catalog. Clones are the same ingress.
+#[derive(Clone)]
+pub struct Ingress {
+    catalog: Catalog,
+    shared: Arc<Shared>,
+}
+
+pub(crate) struct Shared {
+    pub(crate) config: Config,
+    pub(crate) table: ArcSwap<Table>,
+    pub(crate) certificates: Certificates,
+    pub(crate) connections: Arc<Semaphore>,
+    /// 0 without a TLS listener.
+    pub(crate) tls_port: AtomicU16,
+    pub(crate) is_draining: AtomicBool,
+    pub(crate) requests: AtomicU64,
+    pub(crate) retries: AtomicU64,
+    pub(crate) failures: AtomicU64,
+}
+
+impl Ingress {
+    /// Loads the stored certificates. Blocks on the disk.
+    pub fn new(catalog: Catalog, config: Config) -> Self {
+        let shared = Arc::new(Shared {
+            table: ArcSwap::default(),
+            certificates: Certificates::load(config.state_dir.join("tls")),
+            connections: Arc::new(Semaphore::new(config.limits.connections as usize)),
+            tls_port: AtomicU16::default(),
+            is_draining: AtomicBool::default(),
+            requests: AtomicU64::default(),
+            retries: AtomicU64::default(),
+            failures: AtomicU64::default(),
+            config,
+        });
+        Self { catalog, shared }
+    }
+
+    /// Applies and stores a [`Change::Tls`]; other changes are the catalog's. Blocks on the disk.
+    pub fn apply(&self, change: &Change) {
+        if let Change::Tls(update) = change {
+            self.shared.certificates.apply(update);
+        }
+    }
+
+    /// What the node's operator should fix. No message names a tenant's object.
+    pub fn problems(&self) -> Vec<String> {
+        let shared = &self.shared;
+        let mut problems = Vec::from_iter(shared.certificates.storage_error());
+        if shared.table.load().uses_tls() {
+            if shared.tls_port.load(Relaxed) == 0 {
+                problems.push(
+                    "Routes use TLS, but the ingress has no TLS listener; set --ingress-tls"
+                        .to_owned(),
+                );
+            } else if shared.certificates.are_withheld() {
+                problems.push("the ingress receives no TLS keys; select this agent in an AgentPool with `spec.ingress`".to_owned());
+            }
+        }
+        if shared.connections.available_permits() == 0 {
+            let limit = shared.config.limits.connections;
+            problems.push(format!(
+                "the ingress has reached its limit of {limit} connections"
+            ));
+        }
+        problems
+    }
+
+    /// Totals since the start: requests, retries, and 5xx responses of the ingress itself.
+    pub fn counters(&self) -> Vec<(&'static str, u64)> {
+        vec![
+            ("requests", self.shared.requests.load(Relaxed)),
+            ("retries", self.shared.retries.load(Relaxed)),
+            ("failures", self.shared.failures.load(Relaxed)),
+        ]
+    }
+
+    /// Serves until `shutdown`, then stops accepting and drains. Dropping the future closes all
+    /// connections.
+    ///
+    /// # Errors
+    /// A listener cannot be used.
+    pub async fn serve(
+        &self,
+        http: Option<TcpListener>,
+        https: Option<TcpListener>,
+        shutdown: impl Future<Output = ()>,
+    ) -> io::Result<()> {
+        let shared = &self.shared;
+        let (mut updating, mut accepting) = (JoinSet::new(), JoinSet::new());
+        updating.spawn(Updater::new(self.catalog.clone(), Arc::clone(shared)).run());
+        let (drain, draining) = watch::channel(false);
+        if let Some(socket) = &https {
+            shared.tls_port.store(socket.local_addr()?.port(), Relaxed);
+        }
+        for (socket, tls) in [(http, None), (https, Some(self.acceptor()?))] {
+            let Some(socket) = socket else { continue };
+            socket.set_nonblocking(true)?;
+            accepting.spawn(listener::accept(
+                socket.try_into()?,
+                tls,
+                Arc::clone(shared),
+                draining.clone(),
+            ));
+        }
+        drop(draining);
+        shutdown.await;
+        accepting.shutdown().await;
+        shared.is_draining.store(true, Relaxed);
+        drain.send_replace(true);
+        if timeout(shared.config.limits.drain, drain.closed())
+            .await
+            .is_err()
+        {
+            tracing::warn!("closing the ingress connections that outlasted the drain");
+        }
+        Ok(())
+    }
+
+    fn acceptor(&self) -> io::Result<SniAcceptor> {
+        let shared = Arc::clone(&self.shared);
+        let select = move |name: &str| {
+            let table = shared.table.load();
+            let routes = table.matches(name).flat_map(|it| &it.tls_routes);
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+            // A Route's certificate can lag behind its hosts while another Route has a good one.
+            let is_good =
+                |it: &ServerCertificate| it.covers(name) && now < u128::from(it.not_after.0);
+            let certificates = routes.filter_map(|it| shared.certificates.get(it));
+            certificates.reduce(|best, next| {
+                if !is_good(&best) && is_good(&next) {
+                    next
+                } else {
+                    best
+                }
+            })
+        };
+        SniAcceptor::new(select).map_err(io::Error::other)
+    }
+}

@@ -1,0 +1,86 @@
+//! Whether the backends of a Route can serve requests.
+
+use kelson_model::discovery::ScopedName;
+use kelson_model::object::Health;
+use kelson_model::quantity::Millis;
+use kelson_model::route::Backend;
+use kelson_model::template::Protocol;
+use kelson_model::time::ClusterTime;
+use kelson_state::State;
+use kelson_state::endpoints::{Readiness, ports_of};
+use kelson_state::object::Object;
+
+use super::condition::Condition;
+
+/// A source reports which objects are waiting only after it has applied the others.
+const GRACE: Millis = Millis(5_000);
+
+/// Why a backend gets no requests, if so.
+pub(super) fn check(
+    state: &State,
+    now: ClusterTime,
+    route: &Object,
+    backend: &Backend,
+) -> Option<Condition> {
+    let Backend { service, port, .. } = backend;
+    let namespace = &route.key.namespace;
+    let missing = |message| {
+        let source = route.source.as_ref().and_then(|it| state.sources.get(it));
+        let mut waiting = source
+            .into_iter()
+            .flat_map(|it| &it.kept)
+            .filter(|it| it.reason.waits());
+        let is_expected = now < route.generation_since.after(GRACE)
+            || waiting.any(|it| it.object.namespace == *namespace && it.object.name == *service);
+        let health = if is_expected {
+            Health::Progressing
+        } else {
+            Health::Degraded
+        };
+        Some(Condition(health, "NoBackend", message))
+    };
+    let name = ScopedName {
+        namespace: namespace.clone(),
+        name: service.clone(),
+    };
+    let Some(workload) = state.service(&name).filter(|it| !it.is_removed) else {
+        return missing(format!(
+            "namespace \"{namespace}\" has no workload {service:?} with ports"
+        ));
+    };
+    let templates = workload
+        .history
+        .last()
+        .into_iter()
+        .flat_map(|it| &it.templates);
+    let mut ports = templates.flat_map(|it| &it.ports);
+    if !ports.any(|it| it.name == *port && it.protocol != Some(Protocol::Udp)) {
+        return missing(format!("{} has no TCP port {port:?}", workload.key));
+    }
+    let tasks = workload
+        .workload
+        .into_iter()
+        .flat_map(|it| state.live_tasks_of(it));
+    let mut ready = tasks.filter(|task| Readiness::of(state, *task) == Some(Readiness::Ready));
+    if ready.any(|task| ports_of(workload, task).iter().any(|it| it.name == *port)) {
+        return None;
+    }
+    let status = &workload.status;
+    let has_tasks = workload
+        .workload
+        .is_some_and(|it| state.counts_of(it).live > 0);
+    let health = match status.health {
+        _ if status.generation != workload.generation => Health::Progressing,
+        // Scaled to zero on purpose, which must not fail a revision.
+        Health::Healthy | Health::Suspended if !has_tasks => Health::Suspended,
+        Health::Degraded | Health::Missing => Health::Degraded,
+        Health::Healthy | Health::Suspended | Health::Progressing | Health::Unknown => {
+            Health::Progressing
+        }
+    };
+    let message = format!(
+        "{} has no ready endpoint; see `kelson why {}/{service} -n {namespace}`",
+        workload.key, workload.key.kind
+    );
+    Some(Condition(health, "NoEndpoints", message))
+}

@@ -1,0 +1,138 @@
+//! Routes, the ownership of their hosts, and the agents that may hold their keys.
+
+use std::sync::Arc;
+
+use kelson_model::code::Code;
+use kelson_model::declared::Tenancy;
+use kelson_model::host_claims::{self, HostClaims};
+use kelson_model::object::ObjectKey;
+use kelson_model::pool::{AGENT_POOL, PoolSpec};
+use kelson_model::request::Refusal;
+use kelson_model::route::{ROUTE, ROUTES_SINCE, RouteSpec};
+
+use super::State;
+use crate::object::Object;
+use crate::record::AcmeRecord;
+use crate::reply::refusal;
+
+impl State {
+    /// Whether a key is of the built-in kind Route, and not of a framework's kind of that name.
+    pub fn is_route(&self, key: &ObjectKey) -> bool {
+        key.kind == ROUTE
+            && !self.has_framework_route()
+            && self.objects.get(key).is_none_or(|it| it.workload.is_none())
+    }
+
+    /// Whether a framework defines a kind Route. Kind names are the same in all namespaces.
+    pub(crate) fn has_framework_route(&self) -> bool {
+        self.frameworks.values().any(|it| it.kind(ROUTE).is_some())
+    }
+
+    pub(crate) fn serves_route(&self, key: &ObjectKey) -> bool {
+        self.cluster_version >= ROUTES_SINCE && self.is_route(key)
+    }
+
+    /// The specification of an object, if it is a Route that the cluster serves.
+    pub fn route(&self, object: &Object) -> Option<RouteSpec> {
+        self.serves_route(&object.key)
+            .then(|| RouteSpec::from_spec(&object.spec).ok())?
+    }
+
+    /// All Routes that the cluster serves.
+    pub fn routes(&self) -> impl Iterator<Item = (&Arc<Object>, RouteSpec)> {
+        let objects = self.objects_of_kind(ROUTE);
+        objects.filter_map(|(_, object)| Some((object, self.route(object)?)))
+    }
+
+    /// The AgentPools that have `spec.ingress`.
+    pub fn ingress_pools(&self) -> impl Iterator<Item = (&ObjectKey, PoolSpec)> {
+        self.objects_of_kind(AGENT_POOL)
+            .filter_map(|(key, object)| {
+                let spec: PoolSpec = serde_json::from_str(object.spec.text()).ok()?;
+                spec.ingress.is_some().then_some((key, spec))
+            })
+    }
+
+    /// Checks the Routes among the objects that a command has just written. Checking afterwards
+    /// lets one revision move a host between namespaces.
+    ///
+    /// # Errors
+    /// One is invalid, not granted to its source, or has a host of another namespace.
+    pub(crate) fn check_routes<'a>(
+        &self,
+        written: impl IntoIterator<Item = &'a ObjectKey>,
+        tenancy: &Tenancy,
+    ) -> Result<(), Refusal> {
+        let mut claims = None;
+        for key in written.into_iter().filter(|key| key.kind == ROUTE) {
+            let Some(spec) = self.objects.get(key).and_then(|it| self.route(it)) else {
+                continue;
+            };
+            let refuse =
+                |code, why: String, hint| Err(refusal(code, format!("{key}: {why}"), hint));
+            if let Some(why) = tenancy.objection_to_routes() {
+                return refuse(
+                    Code::BeyondRights,
+                    why,
+                    "add Route to the source's `spec.may.kinds`",
+                );
+            }
+            if let Some(error) = spec.errors().into_iter().next() {
+                return refuse(Code::BadRoute, error.message, error.hint);
+            }
+            let claims = claims.get_or_insert_with(|| self.host_claims());
+            if let Some(why) = spec
+                .hosts
+                .iter()
+                .find_map(|it| claims.conflict(it, &key.namespace))
+            {
+                return refuse(Code::BadRoute, why, host_claims::HINT);
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks an object after a manual edit, if it is a Route.
+    ///
+    /// # Errors
+    /// It is unreadable now, or fails [`Self::check_routes`].
+    pub(crate) fn check_edited_route(&self, key: &ObjectKey) -> Result<(), Refusal> {
+        if self.serves_route(key)
+            && let Some(object) = self.objects.get(key)
+            && let Err(why) = RouteSpec::from_spec(&object.spec)
+        {
+            return Err(refusal(
+                Code::BadRoute,
+                format!("{key}: {why}"),
+                "nothing was changed",
+            ));
+        }
+        self.check_routes([key], &Tenancy::default())
+    }
+
+    fn host_claims(&self) -> HostClaims {
+        let mut claims = HostClaims::default();
+        for (object, spec) in self.routes() {
+            // A host that was removed manually returns when the drift is corrected.
+            let accepted = object
+                .by_hand
+                .as_ref()
+                .and_then(|it| RouteSpec::from_spec(&it.accepted).ok());
+            for host in spec
+                .hosts
+                .iter()
+                .chain(accepted.iter().flat_map(|it| &it.hosts))
+            {
+                claims.insert(host, &object.key.namespace);
+            }
+        }
+        claims
+    }
+
+    pub(crate) fn put_acme(&mut self, owner: &ObjectKey, record: Option<Arc<AcmeRecord>>) {
+        match record {
+            Some(record) => self.records.acme.insert(owner.clone(), record),
+            None => self.records.acme.remove(owner),
+        };
+    }
+}

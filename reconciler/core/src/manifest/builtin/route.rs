@@ -1,0 +1,173 @@
+//! The kind `Route`: its schema, its grant and the ownership of its hosts.
+
+use std::collections::BTreeMap;
+
+use kelson_model::code::Code;
+use kelson_model::declared::Tenancy;
+use kelson_model::host_claims::{self, HostClaims};
+use kelson_model::object::{Namespace, ObjectKey, PrunePolicy};
+use kelson_model::route::{ROUTE, RouteSpec};
+use kelson_model::spec::Spec;
+use serde_json::{Value, json};
+
+use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
+use crate::manifest::schema::kinds::Kinds;
+use crate::observed::{Observed, ObservedObject};
+
+/// Its JSON Schema.
+pub(crate) fn route_schema() -> Value {
+    let name =
+        |description: &str| json!({"description": description, "type": "string", "format": "name"});
+    let flag = |description: &str| json!({"description": description, "type": "boolean", "default": false});
+    let service = name("A workload of any kind in the Route's namespace.");
+    let port = json!({"description": "The name of one of its TCP ports.", "type": "string", "format": "port-name"});
+    let backend = json!({
+        "type": "object", "additionalProperties": false, "required": ["service", "port"],
+        "properties": {
+            "service": service,
+            "port": port,
+            "weight": {"description": "Its relative share of requests.", "type": "integer", "minimum": 0, "maximum": 10_000, "default": 1},
+        },
+    });
+    let rule = json!({
+        "type": "object", "additionalProperties": false,
+        "properties": {
+            "path": {"description": "A prefix of whole path segments.", "type": "string", "maxLength": 1024, "default": "/"},
+            "service": service,
+            "port": port,
+            "backends": {"description": "Several weighted services, in place of `service` and `port`.", "type": "array", "minItems": 1, "maxItems": 16, "items": backend},
+            "stripPrefix": flag("Remove `path` before forwarding."),
+            "protocol": {"description": "The cleartext protocol to the tasks. auto uses HTTP/2 for gRPC, and otherwise HTTP/1.1.", "type": "string", "enum": ["auto", "http1", "http2"], "default": "auto"},
+            "timeout": {"description": "The longest wait for response headers, or for the next part of an upload.", "type": "string", "format": "duration", "default": "1m"},
+        },
+    });
+    json!({
+        "title": ROUTE,
+        "description": "Forwards HTTP requests from ingress nodes to services.",
+        "type": "object", "additionalProperties": false, "required": ["hosts", "rules"],
+        "properties": {
+            "hosts": {
+                "description": "Exact names, `*.example.com` for one label, or `*` for all other hosts.",
+                "type": "array", "minItems": 1, "maxItems": 100, "uniqueItems": true,
+                "items": {"type": "string", "maxLength": 253},
+            },
+            "rules": {"description": "The rule with the longest matching path applies.", "type": "array", "minItems": 1, "maxItems": 100, "items": rule},
+            "tls": {
+                "description": "Serves the hosts over HTTPS.",
+                "type": "object", "additionalProperties": false,
+                "properties": {
+                    "secretRef": name("A secret with the certificate chain and the private key in PEM."),
+                    "digest": {"description": "The sha256 of the secret's file; filled in from the commit.", "type": "string", "format": "digest"},
+                    "acme": flag("Order and renew the certificate by ACME, in place of `secretRef`."),
+                    "allowHttp": flag("Forward plain HTTP instead of redirecting it to HTTPS."),
+                },
+            },
+        },
+    })
+}
+
+/// The Routes in the cluster, as one source sees them.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct LiveRoutes(BTreeMap<ObjectKey, LiveRoute>);
+
+#[derive(Debug, Clone, PartialEq)]
+struct LiveRoute {
+    /// The current and the accepted one, which differ after a manual edit.
+    specs: [Spec; 2],
+    is_own: bool,
+    prune: PrunePolicy,
+}
+
+impl LiveRoutes {
+    /// Selects the Routes; `is_own` tells those of the source.
+    pub fn of(observed: &Observed, is_own: impl Fn(&ObservedObject) -> bool) -> Self {
+        let from = observed.range(ObjectKey::new(ROUTE, Namespace::first(), "")..);
+        let routes = from
+            .take_while(|(key, _)| key.kind == ROUTE)
+            .map(|(key, it)| {
+                let specs = [it.spec.clone(), it.accepted_spec().clone()];
+                (
+                    key.clone(),
+                    LiveRoute {
+                        specs,
+                        is_own: is_own(it),
+                        prune: it.lifecycle.prune,
+                    },
+                )
+            });
+        Self(routes.collect())
+    }
+
+    /// The hosts that they keep if the commit is applied.
+    fn claims(&self, loaded: &Loaded) -> HostClaims {
+        let mut claims = HostClaims::default();
+        let hosts = |spec| RouteSpec::from_spec(spec).unwrap_or_default().hosts;
+        for (key, live) in &self.0 {
+            let wanted = loaded.object(key).map(|it| hosts(&it.desired.spec));
+            let is_pruned = live.prune == PrunePolicy::Auto && loaded.bad_files.is_empty();
+            for host in live.specs.iter().flat_map(hosts) {
+                if !live.is_own || wanted.as_ref().map_or(!is_pruned, |it| it.contains(&host)) {
+                    claims.insert(&host, &key.namespace);
+                }
+            }
+        }
+        claims
+    }
+}
+
+/// The objects of the built-in kind Route in a commit.
+pub(crate) fn routes<'a>(loaded: &'a Loaded, kinds: &Kinds) -> Vec<(&'a LoadedObject, RouteSpec)> {
+    let objects = loaded
+        .objects
+        .iter()
+        .filter(|it| kinds.is_route(&it.desired.key.kind));
+    objects
+        .filter_map(|it| Some((&**it, RouteSpec::from_spec(&it.desired.spec).ok()?)))
+        .collect()
+}
+
+/// Rejects Routes that are invalid, lack the grant, or have a host of another namespace. It must be
+/// the last check: a rejected file keeps the hosts that it has.
+pub fn check_routes(loaded: &mut Loaded, kinds: &Kinds, tenancy: &Tenancy, live: &LiveRoutes) {
+    let mut faults = Vec::new();
+    for (object, spec) in routes(loaded, kinds) {
+        if let Some(why) = tenancy.objection_to_routes() {
+            let hint =
+                "list Route in `spec.may.kinds` where the source is declared: [\"*\", Route]";
+            faults.push(fault_at(
+                object,
+                "/kind",
+                Code::BeyondRights,
+                why,
+                hint.to_owned(),
+            ));
+        }
+        faults.extend(spec.errors().into_iter().map(|it| {
+            let at = format!("/spec{}", it.pointer);
+            fault_at(object, &at, Code::BadRoute, it.message, it.hint.to_owned())
+        }));
+    }
+    loaded.refuse(faults);
+    while reject_conflicts(loaded, kinds, live) {}
+}
+
+/// Returns whether objects were rejected, whose live versions can cause further conflicts.
+fn reject_conflicts(loaded: &mut Loaded, kinds: &Kinds, live: &LiveRoutes) -> bool {
+    let (mut claims, mut faults) = (None, Vec::new());
+    for (object, spec) in routes(loaded, kinds) {
+        let claims = claims.get_or_insert_with(|| live.claims(loaded));
+        let namespace = &object.desired.key.namespace;
+        for (index, host) in spec.hosts.iter().enumerate() {
+            match claims.conflict(host, namespace) {
+                None => claims.insert(host, namespace),
+                Some(why) => {
+                    let (at, hint) = (format!("/spec/hosts/{index}"), host_claims::HINT.to_owned());
+                    faults.push(fault_at(object, &at, Code::BadRoute, why, hint));
+                }
+            }
+        }
+    }
+    let before = loaded.objects.len();
+    loaded.refuse(faults);
+    loaded.objects.len() < before
+}

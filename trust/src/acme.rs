@@ -1,0 +1,194 @@
+//! An ACME (RFC 8555) client for HTTP-01 challenges, on instant-acme.
+//!
+//! *Assumes*: the hosts already answer every challenge token with `TOKEN.THUMBPRINT`.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use http::{Request, Response, header};
+use http_body_util::BodyExt as _;
+use hyper::body::Bytes;
+use instant_acme::{
+    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, Error, Identifier,
+    NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+};
+use kelson_model::pool::AcmeIssuer;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+
+use crate::provider::Fetcher;
+use crate::secret::Secret;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+const POLLING: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(120));
+
+/// Why an account or a certificate could not be obtained.
+#[derive(Debug, thiserror::Error)]
+pub enum AcmeError {
+    /// The CA does not know the account; a new one is needed.
+    #[error("the CA does not know the account")]
+    UnknownAccount,
+    /// Any other failure, as the CA or the connection reported it.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<Error> for AcmeError {
+    fn from(error: Error) -> Self {
+        const UNKNOWN: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
+        match error {
+            Error::Api(it) if it.r#type.as_deref() == Some(UNKNOWN) => Self::UnknownAccount,
+            other => failed(other),
+        }
+    }
+}
+
+fn failed(error: impl ToString) -> AcmeError {
+    AcmeError::Failed(error.to_string())
+}
+
+/// An account at a CA.
+pub struct AcmeAccount(Account);
+
+impl AcmeAccount {
+    /// Creates an account, and returns it with the credentials for [`Self::restore`].
+    ///
+    /// # Errors
+    /// The CA is unreachable or refuses.
+    pub async fn register(issuer: &AcmeIssuer) -> Result<(Self, Secret), AcmeError> {
+        let contact = issuer.email.as_ref().map(|it| format!("mailto:{it}"));
+        let contact = contact.as_deref();
+        let account = NewAccount {
+            contact: contact.as_slice(),
+            terms_of_service_agreed: issuer.accept_terms,
+            only_return_existing: false,
+        };
+        let (account, credentials) = Account::builder_with_http(Transport::of(issuer)?)
+            .create(&account, issuer.directory.clone(), None)
+            .await?;
+        let credentials = serde_json::to_string(&credentials).map_err(failed)?;
+        Ok((Self(account), Secret::new(credentials)))
+    }
+
+    /// Uses an existing account.
+    ///
+    /// # Errors
+    /// The CA is unreachable, or the credentials are malformed.
+    pub async fn restore(issuer: &AcmeIssuer, credentials: &[u8]) -> Result<Self, AcmeError> {
+        let credentials =
+            serde_json::from_slice(credentials).map_err(|_| AcmeError::UnknownAccount)?;
+        let builder = Account::builder_with_http(Transport::of(issuer)?);
+        Ok(Self(builder.from_credentials(credentials).await?))
+    }
+
+    /// The thumbprint of its public key.
+    pub fn thumbprint(&self) -> &str {
+        self.0.key_thumbprint()
+    }
+
+    /// Orders a certificate for a new key, and returns the chain and the key in PEM.
+    ///
+    /// # Errors
+    /// The CA is unreachable, refuses, or cannot validate a host.
+    pub async fn order(&self, hosts: &[String]) -> Result<Secret, AcmeError> {
+        let names: Vec<_> = hosts.iter().cloned().map(Identifier::Dns).collect();
+        let mut order = self.0.new_order(&NewOrder::new(&names)).await?;
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            if authorization.status == AuthorizationStatus::Pending {
+                let challenge = authorization.challenge(ChallengeType::Http01);
+                let mut challenge =
+                    challenge.ok_or_else(|| failed("the CA offers no HTTP-01 challenge"))?;
+                challenge.set_ready().await?;
+            }
+        }
+        let status = order.poll_ready(&POLLING).await;
+        if !matches!(status, Ok(OrderStatus::Ready)) {
+            let cause = failed_challenge(&mut order).await?;
+            let cause = cause.or(status.err().map(|it| it.to_string()));
+            return Err(failed(
+                cause.as_deref().unwrap_or("the CA rejected the order"),
+            ));
+        }
+        let key = Secret::new(order.finalize().await?);
+        let chain = order.poll_certificate(&POLLING).await?;
+        Ok(Secret::new([&chain, "\n", key.expose()].concat()))
+    }
+}
+
+/// The cause of an invalid order, which some CAs report only on the challenge.
+async fn failed_challenge(order: &mut Order) -> Result<Option<String>, Error> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        let state = authorization.refresh().await?;
+        if let Some(problem) = state.challenges.iter().find_map(|it| it.error.as_ref()) {
+            return Ok(Some(format!(
+                "cannot validate {}: {problem}",
+                state.identifier()
+            )));
+        }
+    }
+    Ok(None)
+}
+
+#[derive(Clone)]
+struct Transport(Fetcher);
+
+impl Transport {
+    fn of(issuer: &AcmeIssuer) -> Result<Box<Self>, AcmeError> {
+        // The library panics on a malformed directory URL.
+        issuer
+            .directory
+            .parse::<http::Uri>()
+            .map_err(|it| failed(format!("`acme.directory` is not a URL: {it}")))?;
+        let fetcher = match &issuer.ca {
+            None => Fetcher::of_this_machine(),
+            Some(pem) => {
+                let roots: Result<Vec<_>, _> =
+                    CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+                let roots = roots.ok().filter(|it| !it.is_empty());
+                Fetcher::believing(roots.ok_or_else(|| failed("`acme.ca` has no PEM certificate"))?)
+                    .map(|it| it.with_proxy_variables(|name| std::env::var(name).ok()))
+            }
+        };
+        Ok(Box::new(Self(fetcher.map_err(failed)?)))
+    }
+
+    async fn send(
+        self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Result<Response<Bytes>, AcmeError> {
+        let (mut head, body) = request.into_parts();
+        let body = body.collect().await.map_err(failed)?.to_bytes();
+        let host = head.uri.authority().map_or("", |it| it.as_str()).to_owned();
+        let client = self.0.open(&head.uri).await;
+        let client =
+            client.map_err(|error| failed(format!("cannot connect to {host}: {error}")))?;
+        head.headers
+            .insert(header::HOST, host.parse().map_err(failed)?);
+        let response = client.fetch(Request::from_parts(head, body), MAX_RESPONSE_BYTES);
+        response.await.map_err(failed)
+    }
+}
+
+impl instant_acme::HttpClient for Transport {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.clone().send(request));
+        Box::pin(async move {
+            let response = response
+                .await
+                .unwrap_or_else(|_| Err(failed("the request to the CA timed out")));
+            let (parts, body) = response.map_err(|it| Error::Other(it.into()))?.into_parts();
+            Ok(BytesResponse {
+                parts,
+                body: Box::new(body),
+            })
+        })
+    }
+}
