@@ -13,7 +13,7 @@ pub enum NetworkError {
     #[error("container networking needs `nft`: install nftables, or set run.network: host")]
     NoNft,
     /// `nft` failed, with its message.
-    #[error("nft rejected the port mappings: {0}")]
+    #[error("nft rejected the rules: {0}")]
     Rejected(String),
     /// The subnet is not valid.
     #[error("'{0}' is not an IPv4 subnet from /8 to /29, such as 10.213.0.0/16")]

@@ -1,12 +1,26 @@
 //! The agent's nftables table. Each script is one transaction.
 
-use std::io::Write as _;
-use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::fs::File;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::io::{Errno, retry_on_intr};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use crate::error::{NetworkError, during};
+use crate::routes::is_local;
 use crate::subnet::{INTERFACE, Subnet};
+
+/// For one run of `nft`.
+const TIMEOUT: Timespec = Timespec {
+    tv_sec: 60,
+    tv_nsec: 0,
+};
 
 /// `tcp` or `udp`, and a port of the host.
 pub(crate) type HostPort = (&'static str, u16);
@@ -20,24 +34,32 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Deletes the table, whether it exists or not.
-    pub(crate) fn delete(&self) -> String {
-        format!("add table ip {0}\ndelete table ip {0}\n", self.name)
+    /// The addresses at which ports are published; `None` for all local ones.
+    fn addresses(&self) -> Option<[Ipv4Addr; 2]> {
+        // Behind NAT, the advertised address is not one of the host's own.
+        let host = self.host.filter(|it| is_local(*it))?;
+        Some([host, self.subnet.gateway()])
     }
 
-    /// Replaces the table with one that maps no port.
-    pub(crate) fn replace(&self) -> String {
+    pub(crate) fn publishes_at(&self, address: Ipv4Addr) -> bool {
+        self.addresses()
+            .map_or_else(|| is_local(address), |it| it.contains(&address))
+    }
+
+    /// Defines the table without ports. `host_ports.rs` reads its set and its map.
+    pub(crate) fn define(&self) -> String {
         let (name, subnet, veth) = (&self.name, self.subnet, format!("\"{INTERFACE}*\""));
-        // Behind NAT, the advertised address is not one of the host's own.
-        let is_own = |it: &Ipv4Addr| !it.is_unspecified() && UdpSocket::bind((*it, 0)).is_ok();
-        let to_host = match self.host.filter(is_own) {
-            Some(host) => format!("ip daddr {{ {host}, {} }}", subnet.gateway()),
-            None => "fib daddr type local".to_owned(),
+        let (to_host, addresses) = match self.addresses() {
+            Some([host, gateway]) => (
+                "ip daddr @addresses",
+                format!("elements = {{ {host}, {gateway} }};"),
+            ),
+            None => ("fib daddr type local", String::new()),
         };
         let dnat = format!("{to_host} dnat ip addr . port to meta l4proto . th dport map @ports");
-        self.delete()
-            + &format!(
-                "table ip {name} {{
+        format!(
+            "table ip {name} {{
+                    set addresses {{ type ipv4_addr; {addresses} }}
                     map ports {{ type inet_proto . inet_service : ipv4_addr . inet_service; }}
                     chain guard {{
                         type filter hook prerouting priority -300
@@ -66,12 +88,7 @@ impl Table {
                         ip saddr 127.0.0.0/8 oifname {veth} masquerade
                     }}
                 }}\n"
-            )
-    }
-
-    /// Fails if the table is gone.
-    pub(crate) fn probe(&self) -> String {
-        format!("list chain ip {} guard\n", self.name)
+        )
     }
 
     pub(crate) fn map(&self, (protocol, port): HostPort, to: SocketAddrV4) -> String {
@@ -85,6 +102,11 @@ impl Table {
             self.name
         )
     }
+}
+
+/// Whether a table holds the port mappings of an agent.
+pub(crate) fn is_port_table(name: &str) -> bool {
+    name.strip_prefix("kelson_").is_some_and(|id| id.len() == 8)
 }
 
 /// Checks that this host has the programs that container networking needs.
@@ -105,22 +127,35 @@ fn find_nft() -> Result<PathBuf, NetworkError> {
 }
 
 pub(crate) fn apply(script: &str) -> Result<(), NetworkError> {
-    let mut nft = Command::new(find_nft()?)
-        .args(["-f", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(during("run nft"))?;
-    let written = nft
-        .stdin
-        .take()
-        .map(|mut it| it.write_all(script.as_bytes()));
-    let output = nft.wait_with_output().map_err(during("run nft"))?;
-    if !output.status.success() {
-        let message = String::from_utf8_lossy(&output.stderr);
-        let first: Vec<&str> = message.lines().take(2).map(str::trim).collect();
-        return Err(NetworkError::Rejected(first.join(": ")));
+    let mut nft = Command::new(find_nft()?);
+    let (status, message) = run(nft.args(["-f", "-"]), script).map_err(during("run nft"))?;
+    if status.success() {
+        return Ok(());
     }
-    written.unwrap_or(Ok(())).map_err(during("write to nft"))
+    let first: Vec<&str> = message.lines().take(2).map(str::trim).collect();
+    Err(NetworkError::Rejected(first.join(": ")))
+}
+
+/// Returns the status and the start of stderr. Unlike pipes, memory files never block.
+fn run(command: &mut Command, script: &str) -> io::Result<(ExitStatus, String)> {
+    let file = || memfd_create("nft", MemfdFlags::CLOEXEC).map(File::from);
+    let (input, errors) = (file()?, file()?);
+    input.write_all_at(script.as_bytes(), 0)?;
+    command.stdin(input).stdout(Stdio::null());
+    let mut child = command.stderr(errors.try_clone()?).spawn()?;
+    let exited = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).and_then(|it| {
+        retry_on_intr(|| poll(&mut [PollFd::new(&it, PollFlags::IN)], Some(&TIMEOUT)))
+    });
+    if exited != Ok(1) {
+        child.kill()?;
+        child.wait()?;
+        return Err(exited.err().unwrap_or(Errno::TIMEDOUT).into());
+    }
+    let mut message = vec![0; 400];
+    let length = errors.read_at(&mut message, 0)?;
+    message.truncate(length);
+    Ok((
+        child.wait()?,
+        String::from_utf8_lossy(&message).into_owned(),
+    ))
 }

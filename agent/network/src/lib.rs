@@ -9,19 +9,29 @@
 //! interface is named after the address, which makes its creation the address allocation, also
 //! among several agents on one host. *Caveats*: IPv4 only. IP forwarding is enabled and stays so.
 //!
-//! Start with [`Network`].
+//! Start with [`Network`]. Virtual IPs share [`Ruleset`], [`Netlink`] and [`HostPorts`].
 
+mod conntrack;
 mod error;
 mod firewall;
+mod host_ports;
 mod netlink;
 mod network;
+mod nfnetlink;
 mod resolver;
+mod routes;
+mod ruleset;
 mod subnet;
 mod veth;
 
+pub use conntrack::delete_flows;
 pub use error::NetworkError;
 pub use firewall::check;
+pub use host_ports::HostPorts;
+pub use netlink::{Netlink, NextHop};
 pub use network::{Network, PortMapping, Published};
-pub use resolver::resolv_conf;
+pub use resolver::{cluster_nsswitch_conf, cluster_resolv_conf, resolv_conf};
+pub use routes::{HostRoute, is_local};
+pub use ruleset::{Integrity, Ruleset};
 pub use subnet::Subnet;
 pub use veth::Sandbox;

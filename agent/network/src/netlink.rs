@@ -4,8 +4,10 @@ use std::io::{self, Read as _};
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
+use ipnet::Ipv4Net;
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+    NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage,
+    NetlinkPayload,
 };
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{
@@ -15,20 +17,46 @@ use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage as Request};
+use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::{SendFlags, sendto};
 use socket2::{Domain, Socket, Type};
 
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
 
-/// A socket in the network namespace of the thread that opened it.
-pub(crate) struct Netlink(Socket);
+/// Where a route leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NextHop {
+    /// To a router.
+    Gateway(Ipv4Addr),
+    /// To an interface, with a preferred source address.
+    Interface(u32, Option<Ipv4Addr>),
+    /// To sockets of this namespace, which can bind any address of the destination.
+    Local,
+    /// Nowhere: senders get an error.
+    Unreachable,
+}
+
+/// Configures the network namespace in which its socket was created. Errors are those of Linux.
+#[derive(Debug)]
+pub struct Netlink(Socket);
+
+impl From<OwnedFd> for Netlink {
+    fn from(socket: OwnedFd) -> Self {
+        Self(socket.into())
+    }
+}
 
 impl Netlink {
-    pub(crate) fn open() -> io::Result<Self> {
+    /// The index of `lo` in every namespace.
+    pub const LOOPBACK: u32 = 1;
+
+    /// Opens a socket in this thread's namespace.
+    pub fn open() -> io::Result<Self> {
         Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW, None).map(Self)
     }
 
     /// Creates a veth pair whose peer is in another namespace.
-    pub(crate) fn add_veth(&self, name: &str, peer: &str, namespace: &OwnedFd) -> io::Result<()> {
+    pub fn add_veth(&self, name: &str, peer: &str, namespace: &OwnedFd) -> io::Result<()> {
         let (mut link, mut peer) = (named(name), named(peer));
         peer.attributes
             .push(LinkAttribute::NetNsFd(namespace.as_raw_fd()));
@@ -43,16 +71,26 @@ impl Netlink {
     }
 
     /// Brings an interface up and returns its index.
-    pub(crate) fn set_up(&self, name: &str) -> io::Result<u32> {
+    pub fn set_up(&self, name: &str) -> io::Result<u32> {
         let mut link = named(name);
         link.header.flags = LinkFlags::Up;
         link.header.change_mask = LinkFlags::Up;
         self.request(Request::SetLink(link), 0)?;
+        self.index_of(name)
+    }
+
+    /// Returns the index of an interface.
+    pub fn index_of(&self, name: &str) -> io::Result<u32> {
         Ok(rustix::net::netdevice::name_to_index(&self.0, name)?)
     }
 
+    /// Deletes an interface, if it exists.
+    pub fn delete_link(&self, name: &str) -> io::Result<()> {
+        unless(libc::ENODEV, self.request(Request::DelLink(named(name)), 0)).map(drop)
+    }
+
     /// Gives an interface a point-to-point address, which also routes `peer` through it.
-    pub(crate) fn add_address(&self, link: u32, own: Ipv4Addr, peer: Ipv4Addr) -> io::Result<()> {
+    pub fn add_address(&self, link: u32, own: Ipv4Addr, peer: Ipv4Addr) -> io::Result<()> {
         let mut address = AddressMessage::default();
         address.header.family = AddressFamily::Inet;
         address.header.prefix_len = 32;
@@ -64,15 +102,22 @@ impl Netlink {
         self.request(Request::NewAddress(address), CREATE)
     }
 
-    pub(crate) fn add_default_route(&self, gateway: Ipv4Addr) -> io::Result<()> {
-        let mut route = RouteMessage::default();
-        route.header.address_family = AddressFamily::Inet;
-        route.header.table = RouteHeader::RT_TABLE_MAIN;
-        route.header.protocol = RouteProtocol::Static;
-        route.header.scope = RouteScope::Universe;
-        route.header.kind = RouteType::Unicast;
-        route.attributes = vec![RouteAttribute::Gateway(RouteAddress::Inet(gateway))];
-        self.request(Request::NewRoute(route), CREATE)
+    /// Adds a route. Returns `false` if one with this destination and metric exists.
+    pub fn add_route(&self, to: Ipv4Net, metric: u32, hop: NextHop) -> io::Result<bool> {
+        let request = Request::NewRoute(route(to, metric, Some(hop)));
+        unless(libc::EEXIST, self.request(request, CREATE))
+    }
+
+    /// Adds a route, or replaces the one with this destination and metric.
+    pub fn replace_route(&self, to: Ipv4Net, metric: u32, hop: NextHop) -> io::Result<()> {
+        let request = Request::NewRoute(route(to, metric, Some(hop)));
+        self.request(request, NLM_F_CREATE | NLM_F_REPLACE)
+    }
+
+    /// Deletes a route of the main table, if it exists.
+    pub fn delete_route(&self, to: Ipv4Net, metric: u32) -> io::Result<()> {
+        let request = Request::DelRoute(route(to, metric, None));
+        unless(libc::ESRCH, self.request(request, 0)).map(drop)
     }
 
     fn request(&self, request: Request, flags: u16) -> io::Result<()> {
@@ -81,7 +126,14 @@ impl Netlink {
         message.finalize();
         let mut buffer = vec![0; message.buffer_len()];
         message.serialize(&mut buffer);
-        self.0.send(&buffer)?;
+        // With an explicit address, Linux checks the sender's privileges and not also those of the
+        // socket's creator, which end at its own user namespace.
+        sendto(
+            &self.0,
+            &buffer,
+            SendFlags::empty(),
+            &SocketAddrNetlink::new(0, 0),
+        )?;
         buffer.resize(4096, 0);
         let length = (&self.0).read(&mut buffer)?;
         buffer.truncate(length);
@@ -92,6 +144,47 @@ impl Netlink {
             _ => Err(io::Error::other("unexpected netlink reply")),
         }
     }
+}
+
+/// Returns whether a request had an effect, given the error that means that it had none.
+fn unless(code: i32, result: io::Result<()>) -> io::Result<bool> {
+    match result {
+        Err(error) if error.raw_os_error() == Some(code) => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
+/// Without a next hop, the message matches any.
+fn route(to: Ipv4Net, metric: u32, hop: Option<NextHop>) -> RouteMessage {
+    let mut route = RouteMessage::default();
+    let (header, attributes) = (&mut route.header, &mut route.attributes);
+    header.address_family = AddressFamily::Inet;
+    header.table = RouteHeader::RT_TABLE_MAIN;
+    header.protocol = RouteProtocol::Static;
+    header.destination_prefix_length = to.prefix_len();
+    attributes.push(RouteAttribute::Destination(RouteAddress::Inet(
+        to.network(),
+    )));
+    attributes.push(RouteAttribute::Priority(metric));
+    (header.kind, header.scope) = match hop {
+        Some(NextHop::Gateway(gateway)) => {
+            attributes.push(RouteAttribute::Gateway(RouteAddress::Inet(gateway)));
+            (RouteType::Unicast, RouteScope::Universe)
+        }
+        Some(NextHop::Interface(index, source)) => {
+            attributes.push(RouteAttribute::Oif(index));
+            attributes.extend(source.map(|it| RouteAttribute::PrefSource(RouteAddress::Inet(it))));
+            (RouteType::Unicast, RouteScope::Link)
+        }
+        Some(NextHop::Local) => {
+            header.table = libc::RT_TABLE_LOCAL;
+            attributes.push(RouteAttribute::Oif(Netlink::LOOPBACK));
+            (RouteType::Local, RouteScope::Host)
+        }
+        Some(NextHop::Unreachable) => (RouteType::Unreachable, RouteScope::Universe),
+        None => (RouteType::Unspec, RouteScope::NoWhere),
+    };
+    route
 }
 
 fn named(name: &str) -> LinkMessage {

@@ -4,15 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
+use crate::conntrack::delete_flows;
 use crate::error::{NetworkError, during};
-use crate::firewall::{self, HostPort, Table};
+use crate::firewall::{HostPort, Table};
+use crate::ruleset::{Integrity, Ruleset};
 use crate::subnet::Subnet;
 use crate::veth::{self, Sandbox};
+
+/// Bytes of nftables notifications that can wait for the next repair.
+const BACKLOG: usize = 1 << 20;
 
 /// A port of the host that leads to a port of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,8 +50,16 @@ pub struct Network {
     /// Addresses rotate, so that stale connections rarely reach a new container.
     next: AtomicU32,
     desired: Mutex<Desired>,
-    /// The ports in the table; `None` if it must be rebuilt. Held while `nft` runs.
-    applied: Mutex<Option<BTreeSet<HostPort>>>,
+    /// `None` if the table must be rebuilt. Held while `nft` runs.
+    applied: Mutex<Option<Applied>>,
+    /// Whether a foreign change has been found and not reported yet.
+    has_drifted: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Applied {
+    rules: Ruleset,
+    ports: BTreeSet<HostPort>,
 }
 
 #[derive(Debug, Default)]
@@ -80,6 +93,7 @@ impl Network {
             next: AtomicU32::new(id),
             desired: Mutex::default(),
             applied: Mutex::default(),
+            has_drifted: AtomicBool::new(false),
         }
     }
 
@@ -90,8 +104,7 @@ impl Network {
     pub fn create(&self) -> Result<Sandbox, NetworkError> {
         let subnet = self.table.subnet;
         if lock(&self.applied).is_none() {
-            let routes = fs::read_to_string("/proc/thread-self/net/route");
-            if let Some(route) = subnet.overlap(&routes.map_err(during("read the routes"))?) {
+            if let Some(route) = subnet.overlap().map_err(during("read the routes"))? {
                 return Err(NetworkError::Overlap(subnet, route));
             }
             self.sync()?;
@@ -133,7 +146,7 @@ impl Network {
         let (mut applied, mut desired) = (lock(&self.applied), lock(&self.desired));
         (*applied, *desired) = Default::default();
         if running.is_empty() {
-            return firewall::apply(&self.table.delete());
+            return Ruleset::delete(&self.table.name);
         }
         for (task, published) in running {
             desired.insert(task, published);
@@ -142,67 +155,80 @@ impl Network {
         self.sync()
     }
 
-    /// Rebuilds the table if it has been deleted, as a reload of the host's firewall does.
+    /// Rebuilds the table if another program has changed it, as a reload of the host's firewall
+    /// does. Returns whether such a change has been reverted since the last call.
     ///
     /// # Errors
     /// `nft` failed; the next call tries again.
-    pub fn repair(&self) -> Result<(), NetworkError> {
-        let mut applied = lock(&self.applied);
-        let is_intact = match *applied {
-            Some(_) => firewall::apply(&self.table.probe()).is_ok(),
-            None => lock(&self.desired).ports.is_empty(),
-        };
-        if is_intact {
-            return Ok(());
+    pub fn repair(&self) -> Result<bool, NetworkError> {
+        let is_installed = lock(&self.applied).is_some();
+        let has_ports = !lock(&self.desired).ports.is_empty();
+        if is_installed || has_ports || self.has_drifted.load(Ordering::Relaxed) {
+            self.sync()?;
         }
-        tracing::warn!(
-            table = self.table.name,
-            "restoring a missing nftables table"
-        );
-        *applied = None;
-        drop(applied);
-        self.sync()
+        Ok(self.has_drifted.swap(false, Ordering::Relaxed))
     }
 
     fn sync(&self) -> Result<(), NetworkError> {
-        let mut applied = lock(&self.applied);
-        if let Some(ports) = applied.as_mut() {
-            match self.apply_changes(String::new(), ports) {
-                Ok(()) => return Ok(()),
-                Err(error) => tracing::warn!(%error, "rebuilding the nftables table"),
+        let (mut applied, table) = (lock(&self.applied), &self.table.name);
+        if let Some(Applied { rules, ports }) = applied.as_mut() {
+            match rules.integrity() {
+                Integrity::Intact => match self.apply_changes(ports, |it| rules.update(it)) {
+                    Ok(()) => return Ok(()),
+                    Err(error) => tracing::warn!(%error, "rebuilding the nftables table"),
+                },
+                Integrity::Unknown => tracing::info!(table, "missed nftables events; rebuilding"),
+                Integrity::Changed => {
+                    tracing::warn!(table, "restoring a changed nftables table");
+                    self.has_drifted.store(true, Ordering::Relaxed);
+                }
             }
         }
         *applied = None;
         let mut desired = lock(&self.desired);
-        desired.changed = desired.ports.keys().copied().collect();
+        let all: Vec<_> = desired.ports.keys().copied().collect();
+        desired.changed.extend(all);
         drop(desired);
-        let mut ports = BTreeSet::new();
-        self.apply_changes(self.table.replace(), &mut ports)?;
+        let (mut rules, mut ports) = (Ruleset::watch(table, BACKLOG)?, BTreeSet::new());
+        self.apply_changes(&mut ports, |it| rules.replace(&(self.table.define() + it)))?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1").map_err(during("enable IP forwarding"))?;
-        *applied = Some(ports);
+        *applied = Some(Applied { rules, ports });
         Ok(())
     }
 
     fn apply_changes(
         &self,
-        mut script: String,
         applied: &mut BTreeSet<HostPort>,
+        run: impl FnOnce(&str) -> Result<(), NetworkError>,
     ) -> Result<(), NetworkError> {
+        let (mut script, mut udp) = (String::new(), BTreeMap::new());
         let mut desired = lock(&self.desired);
         for port in std::mem::take(&mut desired.changed) {
             if applied.remove(&port) {
                 script += &self.table.unmap(port);
             }
-            if let Some((_, target)) = desired.ports.get(&port) {
-                script += &self.table.map(port, *target);
+            let target = desired.ports.get(&port).map(|(_, target)| *target);
+            if let Some(target) = target {
+                script += &self.table.map(port, target);
                 applied.insert(port);
+            }
+            if let ("udp", number) = port {
+                udp.insert(number, target);
             }
         }
         drop(desired);
-        if script.is_empty() {
-            return Ok(());
+        run(&script)?;
+        let is_stale = |dialed: SocketAddrV4, reached| {
+            udp.get(&dialed.port())
+                .is_some_and(|it| it.unwrap_or(dialed) != reached)
+                && self.table.publishes_at(*dialed.ip())
+        };
+        if !udp.is_empty()
+            && let Err(error) = delete_flows(true, is_stale)
+        {
+            tracing::warn!(%error, "cannot delete stale UDP flows");
         }
-        firewall::apply(&script)
+        Ok(())
     }
 }
 

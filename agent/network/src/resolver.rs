@@ -1,10 +1,12 @@
-//! The DNS configuration of a container.
+//! The DNS configuration of a task.
 
 use std::fs;
 use std::net::Ipv4Addr;
 
 /// The second file lists the servers behind systemd-resolved's loopback stub.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
+/// musl ignores a longer line.
+const MAX_LINE: usize = 254;
 
 /// The host's `resolv.conf`, without the servers that a container cannot reach.
 #[must_use]
@@ -14,6 +16,52 @@ pub fn resolv_conf() -> String {
         tracing::warn!("containers have no DNS: the host has no IPv4 resolver outside loopback");
         "# The host has no IPv4 resolver outside loopback.\n".to_owned()
     })
+}
+
+/// Returns a `resolv.conf` for the agent's DNS server, with the search domains and options of the
+/// host's file after `domains`.
+#[must_use]
+pub fn cluster_resolv_conf(server: Ipv4Addr, domains: &[&str], of_host: &str) -> String {
+    let (mut inherited, mut options) = (Vec::new(), vec!["ndots:2"]);
+    for line in of_host.lines() {
+        let mut words = line
+            .split_whitespace()
+            .take_while(|it| !it.starts_with(['#', ';']));
+        match words.next() {
+            Some("search" | "domain") => inherited = words.filter(|it| *it != ".").collect(),
+            Some("options") => options.extend(words.filter(|it| !it.starts_with("ndots:"))),
+            _ => {}
+        }
+    }
+    let mut search = format!("search {}", domains.join(" "));
+    for domain in inherited {
+        if search.len() + domain.len() < MAX_LINE {
+            search.extend([" ", domain]);
+        }
+    }
+    format!(
+        "nameserver {server}\n{search}\noptions {}\n",
+        options.join(" ")
+    )
+}
+
+/// Returns a replacement for an `nsswitch.conf` with which glibc would bypass `resolv.conf`.
+#[must_use]
+pub fn cluster_nsswitch_conf(of_host: &str) -> Option<String> {
+    let is_hosts = |line: &&str| line.split(':').next().map(str::trim) == Some("hosts");
+    let (_, sources) = of_host
+        .lines()
+        .rfind(is_hosts)?
+        .split('#')
+        .next()?
+        .split_once(':')?;
+    let has = |name| sources.split([' ', '\t', '[']).any(|it| it == name);
+    let hosts = match has("myhostname") {
+        true => "hosts: files myhostname dns",
+        false => "hosts: files dns",
+    };
+    let lines = of_host.lines().filter(|it| !is_hosts(it)).chain([hosts]);
+    (has("resolve") || !has("dns")).then(|| lines.flat_map(|it| [it, "\n"]).collect())
 }
 
 /// Returns `None` if no server remains.

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use ipnet::Ipv4Net;
 
 use crate::error::NetworkError;
+use crate::routes::HostRoute;
 
 /// The prefix of the host's end of each veth pair.
 pub(crate) const INTERFACE: &str = "kelson";
@@ -33,18 +34,11 @@ impl Subnet {
         Ipv4Addr::from_bits(self.gateway().to_bits() + 1 + index % self.capacity())
     }
 
-    /// Finds a route in `/proc/net/route` whose destinations containers would shadow. Routes wider
-    /// than /8 are default routes, which VPN clients install in halves.
-    pub(crate) fn overlap(self, routes: &str) -> Option<Ipv4Net> {
-        let address = |hex| Some(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes().into());
-        let foreign = routes.lines().filter(|line| !line.starts_with(INTERFACE));
-        foreign
-            .filter_map(|line| {
-                let column = |index| line.split_whitespace().nth(index).and_then(address);
-                Ipv4Net::with_netmask(column(1)?, column(7)?).ok()
-            })
-            .filter(|route| route.prefix_len() >= 8)
-            .find(|route| route.contains(&self.0) || self.0.contains(route))
+    /// Finds a route of the host whose destinations containers would shadow.
+    pub(crate) fn overlap(self) -> std::io::Result<Option<Ipv4Net>> {
+        let mut routes = HostRoute::overlapping(self.0)?.into_iter();
+        let foreign = routes.find(|it| !it.interface.starts_with(INTERFACE));
+        Ok(foreign.map(|it| it.destination))
     }
 }
 

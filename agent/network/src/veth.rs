@@ -5,10 +5,11 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 
+use ipnet::Ipv4Net;
 use rustix::thread::UnshareFlags;
 
 use crate::error::{NetworkError, during};
-use crate::netlink::Netlink;
+use crate::netlink::{Netlink, NextHop};
 use crate::subnet::{INTERFACE, Subnet};
 
 /// A network namespace with `lo`, `eth0` and a default route.
@@ -43,7 +44,7 @@ pub(crate) fn create(subnet: Subnet, next: impl Fn() -> u32) -> Result<Sandbox, 
             host.add_address(host.set_up(&name)?, gateway, address)?;
             inside.set_up("lo")?;
             inside.add_address(inside.set_up("eth0")?, address, gateway)?;
-            inside.add_default_route(gateway)
+            inside.replace_route(Ipv4Net::default(), 0, NextHop::Gateway(gateway))
         };
         configure().map_err(during("configure a veth pair"))?;
         return Ok(Sandbox { namespace, address });

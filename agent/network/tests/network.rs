@@ -9,7 +9,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use kelson_agent_network::{Network, NetworkError, PortMapping, Published, Sandbox, Subnet};
+use kelson_agent_network::{
+    Network, NetworkError, PortMapping, Published, Sandbox, Subnet, cluster_nsswitch_conf,
+    cluster_resolv_conf,
+};
 use kelson_testkit::{Look, containers, wait_for};
 
 const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
@@ -126,14 +129,65 @@ fn mappings_survive_a_late_predecessor_a_flush_and_a_restart() {
     before.unpublish(1).unwrap();
     assert!(is_open(Ipv4Addr::LOCALHOST, 8080));
     sh("nft flush ruleset");
-    before.repair().unwrap();
+    assert!(before.repair().unwrap());
     assert!(is_open(Ipv4Addr::LOCALHOST, 8080));
+    sh("nft flush chain $(nft list tables | cut -d' ' -f2-) from_host");
+    assert!(before.repair().unwrap());
+    assert!(is_open(Ipv4Addr::LOCALHOST, 8080));
+    sh("nft add table ip other; nft delete table ip other");
+    assert!(!before.repair().unwrap());
     let after = network();
     after.restore([(2, ports(&new))].into()).unwrap();
     assert!(is_open(Ipv4Addr::LOCALHOST, 8080));
     assert!(![old.address, new.address].contains(&after.create().unwrap().address));
     after.restore(BTreeMap::new()).unwrap();
     assert_eq!(sh("nft list ruleset"), "");
+}
+
+#[test]
+fn a_udp_sender_that_keeps_its_socket_reaches_each_new_container() {
+    if !containers::enter() {
+        return;
+    }
+    let (network, sender) = (network(), UdpSocket::bind("127.0.0.1:0").unwrap());
+    let send = || sender.send_to(b"hi", "127.0.0.1:8080").unwrap();
+    for task in 1..=2 {
+        let container = network.create().unwrap();
+        let receiver = inside(&container, || UdpSocket::bind("0.0.0.0:80").unwrap());
+        receiver.set_read_timeout(Some(DEADLINE)).unwrap();
+        send();
+        network.publish(task, ports(&container)).unwrap();
+        send();
+        assert_eq!(receiver.recv(&mut [0; 8]).unwrap(), 2);
+        network.unpublish(task).unwrap();
+    }
+}
+
+#[test]
+fn cluster_dns_keeps_the_search_domains_and_options_of_the_host() {
+    let long = "x".repeat(250);
+    let host =
+        format!("domain old\nnameserver ::1\nsearch\t. {long} lan # a\r\noptions ndots:5 edns0");
+    assert_eq!(
+        cluster_resolv_conf(HOST, &["a.b", "b"], &host),
+        "nameserver 192.0.2.1\nsearch a.b b lan\noptions ndots:2 edns0\n"
+    );
+}
+
+#[test]
+fn the_name_service_switch_is_replaced_only_if_it_bypasses_dns() {
+    for kept in ["", "#hosts: resolve", "hosts:\tfiles dns # resolve\n"] {
+        assert_eq!(cluster_nsswitch_conf(kept), None);
+    }
+    let resolved = "hosts: files myhostname resolve [!UNAVAIL=return] dns\npasswd: sss";
+    assert_eq!(
+        cluster_nsswitch_conf(resolved).unwrap(),
+        "passwd: sss\nhosts: files myhostname dns\n"
+    );
+    assert_eq!(
+        cluster_nsswitch_conf("hosts: files").unwrap(),
+        "hosts: files dns\n"
+    );
 }
 
 #[test]

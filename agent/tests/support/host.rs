@@ -252,7 +252,8 @@ impl Host {
             )),
             ""
         );
-        assert!(!sh("nft list ruleset").contains("elements"));
+        let rules = sh("nft list ruleset");
+        assert!(!rules.contains("tcp . ") && !rules.contains("udp . "));
         self.kill_agent();
         kelson_agent::end_everything(&self.path("agent")).unwrap();
         assert_eq!(cgroups("") + &sh("nft list ruleset"), "");

@@ -1,0 +1,59 @@
+//! Deletes stale flows. A busy socket would otherwise keep its first NAT decision forever.
+
+use std::io;
+use std::net::SocketAddrV4;
+
+use crate::nfnetlink::{self, Attributes, attribute, nested};
+
+const GET: u16 = 0x101;
+const DELETE: u16 = 0x102;
+
+const ORIGINAL: u16 = 1;
+const REPLY: u16 = 2;
+const ZONE: u16 = 18;
+const FILTER: u16 = 25;
+const FILTER_BY_PROTOCOL: u32 = 1 << 3;
+
+const TUPLE_IP: u16 = 1;
+const TUPLE_PROTOCOL: u16 = 2;
+const PROTOCOL_NUMBER: u16 = 1;
+/// The attributes of an address and a port.
+const SOURCE: (u16, u16) = (1, 2);
+const DESTINATION: (u16, u16) = (2, 3);
+
+const TCP: u8 = 6;
+pub(crate) const UDP: u8 = 17;
+
+/// Deletes the UDP or TCP flows for which `is_stale(dialed, reached)` holds.
+///
+/// # Errors
+/// Linux lacks `nf_conntrack_netlink`, or the caller a privilege.
+pub fn delete_flows(
+    is_udp: bool,
+    is_stale: impl Fn(SocketAddrV4, SocketAddrV4) -> bool,
+) -> io::Result<()> {
+    let protocol = [if is_udp { UDP } else { TCP }];
+    let key_if_stale = |flow: Attributes| {
+        let (original, reply) = (flow.get(ORIGINAL)?, flow.get(REPLY)?);
+        // Linux before 5.8 ignores the filter.
+        let is_match = original.get(TUPLE_PROTOCOL)?.get(PROTOCOL_NUMBER)?.0 == protocol;
+        (is_match && is_stale(end(original, DESTINATION)?, end(reply, SOURCE)?)).then(|| {
+            let zone = flow.get(ZONE).map(|it| attribute(ZONE, it.0));
+            [nested(ORIGINAL, original.0), zone.unwrap_or_default()].concat()
+        })
+    };
+    let tuple = nested(TUPLE_PROTOCOL, &attribute(PROTOCOL_NUMBER, &protocol));
+    let fields = attribute(ORIGINAL, &FILTER_BY_PROTOCOL.to_ne_bytes());
+    let filter = [nested(ORIGINAL, &tuple), nested(FILTER, &fields)].concat();
+    let (socket, mut keys) = (nfnetlink::open()?, Vec::new());
+    nfnetlink::dump(&socket, GET, &filter, |it| keys.extend(key_if_stale(it)))?;
+    keys.iter()
+        .try_for_each(|key| nfnetlink::delete(&socket, DELETE, key))
+}
+
+fn end(tuple: Attributes, (address, port): (u16, u16)) -> Option<SocketAddrV4> {
+    Some(SocketAddrV4::new(
+        tuple.get(TUPLE_IP)?.get(address)?.address()?,
+        tuple.get(TUPLE_PROTOCOL)?.get(port)?.port_at(0)?,
+    ))
+}

@@ -1,0 +1,168 @@
+//! Changes one nftables table, and detects changes by other programs.
+//!
+//! Linux announces each transaction before it returns. So any transaction on the table beyond the
+//! owner's is drift, and detecting it never lists the table.
+
+use std::io::{self, Read as _};
+use std::os::fd::{AsFd, BorrowedFd};
+
+use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::sockopt::set_socket_recv_buffer_size_force;
+use socket2::Socket;
+
+use crate::error::{NetworkError, during};
+use crate::firewall;
+use crate::nfnetlink::{self, DATAGRAM, Message};
+
+const NFTABLES_GROUP: u32 = 1 << 6;
+const END_OF_TRANSACTION: u16 = 0xa0f;
+/// The attribute that names the table, in every kind of object.
+pub(crate) const TABLE: u16 = 1;
+
+/// Whether rules or routes are as their owner left them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Integrity {
+    /// They are.
+    Intact,
+    /// Notifications were lost.
+    Unknown,
+    /// Another program changed them.
+    Changed,
+}
+
+/// A table of the `ip` family. Its descriptor becomes readable when any table changes.
+#[derive(Debug)]
+pub struct Ruleset {
+    table: String,
+    events: Socket,
+    integrity: Integrity,
+    /// Whether the transaction that is being read has been counted.
+    is_counted: bool,
+    have_mappings_changed: bool,
+}
+
+impl Ruleset {
+    /// Starts to watch a table, and queues up to `backlog` bytes of notifications.
+    ///
+    /// # Errors
+    /// The caller lacks `CAP_NET_ADMIN`.
+    pub fn watch(table: &str, backlog: usize) -> Result<Self, NetworkError> {
+        let subscribe = || {
+            let socket = nfnetlink::open()?;
+            rustix::net::bind(&socket, &SocketAddrNetlink::new(0, NFTABLES_GROUP))?;
+            // Root of a user namespace cannot exceed the host's limit.
+            set_socket_recv_buffer_size_force(&socket, backlog)
+                .or_else(|_| socket.set_recv_buffer_size(backlog))?;
+            socket.set_nonblocking(true)?;
+            io::Result::Ok(socket)
+        };
+        Ok(Self {
+            table: table.to_owned(),
+            events: subscribe().map_err(during("watch the nftables rules"))?,
+            integrity: Integrity::Intact,
+            is_counted: false,
+            have_mappings_changed: false,
+        })
+    }
+
+    /// Deletes a table, if it exists.
+    ///
+    /// # Errors
+    /// `nft` failed.
+    pub fn delete(table: &str) -> Result<(), NetworkError> {
+        firewall::apply(&deletion(table))
+    }
+
+    /// Deletes the table and runs a script that defines it, in one transaction.
+    ///
+    /// # Errors
+    /// `nft` failed, and nothing has changed.
+    pub fn replace(&mut self, script: &str) -> Result<(), NetworkError> {
+        self.read_events(0);
+        firewall::apply(&(deletion(&self.table) + script))?;
+        self.integrity = Integrity::Intact;
+        self.read_events(1);
+        Ok(())
+    }
+
+    /// Runs a script that changes the table, in one transaction.
+    ///
+    /// # Errors
+    /// `nft` failed, and nothing has changed.
+    pub fn update(&mut self, script: &str) -> Result<(), NetworkError> {
+        if !script.is_empty() {
+            self.read_events(0);
+            firewall::apply(script)?;
+            self.read_events(1);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the table is intact since [`Self::replace`].
+    pub fn integrity(&mut self) -> Integrity {
+        self.read_events(0);
+        self.integrity
+    }
+
+    /// Returns whether [`crate::HostPorts`] may have changed since the last call.
+    pub fn take_mapping_change(&mut self) -> bool {
+        self.read_events(0);
+        std::mem::take(&mut self.have_mappings_changed)
+    }
+
+    /// Returns whether events that have already been read show drift or changed port mappings.
+    #[must_use]
+    pub fn needs_attention(&self) -> bool {
+        self.have_mappings_changed || self.integrity == Integrity::Changed
+    }
+
+    fn read_events(&mut self, own: usize) {
+        let (mut buffer, mut transactions, mut has_lost) = (vec![0; DATAGRAM], 0, false);
+        loop {
+            match self.events.read(&mut buffer) {
+                Ok(length) => transactions += self.count(buffer.get(..length).unwrap_or_default()),
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => has_lost = true,
+                Err(error) => {
+                    has_lost |= error.kind() != io::ErrorKind::WouldBlock;
+                    break;
+                }
+            }
+        }
+        if has_lost {
+            (self.is_counted, self.have_mappings_changed) = (false, true);
+        }
+        if transactions > own {
+            self.integrity = Integrity::Changed;
+        } else if has_lost && own == 0 {
+            // An overflow by the owner's transaction would recur with every rebuild.
+            self.integrity = self.integrity.max(Integrity::Unknown);
+        }
+    }
+
+    /// Counts the transactions that start to change the table in a datagram.
+    fn count(&mut self, datagram: &[u8]) -> usize {
+        let mut transactions = 0;
+        for message in Message::all(datagram) {
+            if message.kind == END_OF_TRANSACTION {
+                self.is_counted = false;
+            } else if let Some(table) = message.ipv4().and_then(|it| it.get(TABLE)?.string()) {
+                self.have_mappings_changed |= firewall::is_port_table(table);
+                if table == self.table && !self.is_counted {
+                    self.is_counted = true;
+                    transactions += 1;
+                }
+            }
+        }
+        transactions
+    }
+}
+
+impl AsFd for Ruleset {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.events.as_fd()
+    }
+}
+
+fn deletion(table: &str) -> String {
+    format!("add table ip {table}\ndelete table ip {table}\n")
+}
