@@ -7,6 +7,7 @@ use std::sync::Arc;
 use kelson_model::id::TaskId;
 use kelson_proto::v1::AgentDrift;
 
+use crate::driver::Repair;
 use crate::isolation::{Difference, Limit};
 use crate::started::Started;
 use kelson_shim::proc;
@@ -38,6 +39,18 @@ impl Seen {
     /// Which task.
     pub(crate) fn task(&self) -> TaskId {
         self.task
+    }
+
+    /// Adds the drivers' repairs for this task as healed differences.
+    pub(crate) fn add_repairs(&mut self, repairs: &[Repair]) {
+        for (_, field) in repairs.iter().filter(|it| it.0 == self.task) {
+            let difference = Difference {
+                field: (*field).to_owned(),
+                desired: "intact".into(),
+                live: "changed".into(),
+            };
+            self.differences.push((difference, true));
+        }
     }
 }
 

@@ -203,6 +203,7 @@ impl Launcher {
                 installed: prepared.installed,
                 supervision: shim_binary::supervision(order),
                 kelson: Some(shim_binary::agent_binary()),
+                resolver: prepared.resolver,
                 namespaces: prepared.namespaces,
                 awaits_publishing: prepared.network.is_some() && !order.ports.is_empty(),
             },

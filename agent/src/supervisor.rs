@@ -8,6 +8,7 @@
 //! *Guarantees*: no task directory is deleted before the kernel has recorded the end. All spawned
 //! futures end with the loop; shims do not.
 
+mod drain;
 mod duplicates;
 mod effects;
 mod groups;
@@ -118,6 +119,7 @@ pub(crate) struct Supervisor {
     /// What is under way for a task; it ends with the task.
     probes: BTreeMap<(TaskId, Which), AbortHandle>,
     kills: BTreeMap<TaskId, AbortHandle>,
+    drains: BTreeMap<TaskId, AbortHandle>,
     session: Option<mpsc::Sender<AgentMessage>>,
     stopping_since: Option<Instant>,
     work: JoinSet<()>,
@@ -159,6 +161,7 @@ impl Supervisor {
             prober: Arc::new(prober),
             probes: BTreeMap::new(),
             kills: BTreeMap::new(),
+            drains: BTreeMap::new(),
             session: None,
             stopping_since: None,
             work: JoinSet::new(),
@@ -171,7 +174,10 @@ impl Supervisor {
     }
 
     /// Takes over what an earlier run has left.
-    pub(crate) fn adopt(&mut self, recovered: Vec<Recovered>) {
+    pub(crate) fn adopt(&mut self, mut recovered: Vec<Recovered>) {
+        recovered.sort_by_key(|it| it.task);
+        // Effects wait until all tasks are known, because a drain covers a whole group.
+        let mut pending = Vec::new();
         for one in recovered {
             let (task, now) = (one.task, clock::now());
             let generation = one.order.as_ref().map_or(0, |order| order.generation);
@@ -236,8 +242,11 @@ impl Supervisor {
                     halt: Arc::default(),
                 },
             );
+            pending.push((task, effects, one.launch.and_then(|it| it.warning())));
+        }
+        for (task, effects, warning) in pending {
             self.carry_out(task, effects);
-            if let Some(warning) = one.launch.and_then(|it| it.warning()) {
+            if let Some(warning) = warning {
                 self.input(task, Input::Warning(warning));
             }
         }
@@ -248,7 +257,9 @@ impl Supervisor {
     fn plan(&self, order: &TaskOrder) -> Result<Arc<LaunchPlan>, String> {
         let home = self.launcher.layout.work(order.task);
         let socket = self.words.socket(order);
-        let planned = order.plan_launch(
+        let is_private = crate::driver::has_network_namespace(order);
+        let planned = order.plan_launch_on(
+            if is_private { "0.0.0.0" } else { &self.host },
             &self.host,
             &home.to_string_lossy(),
             &self.path,
@@ -273,6 +284,7 @@ impl Supervisor {
         TaskSettings {
             stop_signal: plan.map_or(15, |plan| plan.stop_signal),
             stop_grace: order.template.stop.grace,
+            stop_drain: self.drain_limit(order),
             health: plan
                 .and_then(|plan| plan.health.as_ref())
                 .map(|probe| probe.pace),

@@ -215,6 +215,21 @@ impl TaskOrder {
         path: &str,
         socket: Option<&str>,
     ) -> Result<LaunchPlan, LaunchError> {
+        self.plan_launch_on(host, host, home, path, socket)
+    }
+
+    /// Like [`Self::plan_launch`], for a task that binds another address than its peers dial.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn plan_launch_on(
+        &self,
+        bound: &str,
+        host: &str,
+        home: &str,
+        path: &str,
+        socket: Option<&str>,
+    ) -> Result<LaunchPlan, LaunchError> {
         let surroundings = Surroundings {
             task: self.task,
             slot: self.slot(),
@@ -226,7 +241,7 @@ impl TaskOrder {
             ports: &self.ports,
             devices: &self.devices,
         };
-        let mut base = surroundings.environment(&Environment::new());
+        let mut base = surroundings.environment(&[("HOST".to_owned(), bound.to_owned())].into());
         self.adapt_to_container(&mut base);
         let (init, main) = self.plan_steps(&base)?;
         let environment = &main.environment;

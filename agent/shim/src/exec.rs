@@ -117,6 +117,10 @@ fn carry_out() -> Result<Option<WaitStatus>, String> {
     let stdio = stdio(order.has_stdio).map_err(|error| format!("its standard streams: {error}"))?;
     let of_process = order.task.as_deref().filter(|_| order.container.is_none());
     let spec = of_process.map(Spec::read).transpose()?.unwrap_or_default();
+    if let Some(task) = of_process.filter(|_| !spec.resolver.is_empty()) {
+        crate::resolver::join(task, &spec)
+            .map_err(|error| format!("cannot enter the task's namespaces: {error}"))?;
+    }
     let running = spec.program(order.step);
     let child = match (&order.container, &order.task) {
         (Some(container), Some(task)) => container.exec(task, &order, stdio)?,

@@ -45,6 +45,7 @@ pub mod output;
 pub mod ports;
 pub mod proc;
 pub mod record;
+pub mod resolver;
 mod run;
 pub mod sandbox;
 mod secrets;

@@ -19,6 +19,7 @@ pub fn run_mode(arguments: &[OsString]) -> Option<ExitCode> {
         ("check", []) => run_check(),
         ("ns-create", []) => report(namespaces::create()),
         ("ns-socket", [task]) => report(namespaces::send_socket(Path::new(task))),
+        ("ns-resolver", [task]) => report(crate::resolver::restore(Path::new(task))),
         ("ns-remove", [tree]) => report(namespaces::remove(Path::new(tree))),
         ("sandbox-probe", []) => report(crate::sandbox::probe()),
         _ => return None,

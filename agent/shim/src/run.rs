@@ -24,7 +24,7 @@ use crate::record::{
 use crate::spec::Spec;
 use crate::sweep::sweep_orphans;
 use crate::watch::Watcher;
-use crate::{namespaces, proc, sandbox, secrets};
+use crate::{namespaces, proc, resolver, sandbox, secrets};
 
 /// Longest reason why a program could not be started, in characters.
 const MAX_REASON: usize = 1000;
@@ -104,6 +104,10 @@ fn hold(directory: &Path) -> Result<(), ShimError> {
         .then(|| namespaces::hold(&spec.namespaces))
         .transpose()
         .map_err(io("the container's namespaces"))?;
+    let _resolver = (!spec.resolver.is_empty())
+        .then(|| resolver::hold(&spec))
+        .transpose()
+        .map_err(io("the namespaces for `run.dns: cluster`"))?;
     let _secrets = match spec
         .has_secrets
         .then(|| secrets::hold(&spec.main))

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::cgroup::Groups;
+use crate::cgroup::{Binding, Groups};
 use crate::container::Container;
 use crate::namespaces::Handle;
 use crate::ports::PortGuard;
@@ -54,6 +54,9 @@ pub struct Spec {
     /// Whether the agent maps the ports once they are claimed, before anything runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_publishing: bool,
+    /// The mounts that give a process cluster DNS.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resolver: Vec<Binding>,
 }
 
 /// The main program or an init step.

@@ -10,19 +10,24 @@ use kelson_shim::namespaces::Handle;
 use kelson_shim::spec::{Installed, Program};
 
 use super::NetworkRecord;
-use super::oci::Oci;
+use super::cluster_dns::ClusterDns;
+use super::oci::{Networks, Oci};
 use super::process::Process;
 use crate::config::AgentConfig;
 use crate::fetch::Fetched;
-use crate::isolation::{Groups, Isolation};
+use crate::isolation::{Binding, Groups, Isolation};
 use crate::launch::Launcher;
+use crate::layout::Layout;
 use crate::record::SpecRecord;
+
+/// A task, and the drift field of what has been restored for it.
+pub(crate) type Repair = (TaskId, &'static str);
 
 /// A way to run tasks. Its methods block, and its errors are messages for the task's status.
 ///
 /// *Flow*: `check`, `prepare`, `handles` as the shim starts, `publish` once the shim has claimed
-/// the ports, and `release` after the end. Methods that take a task ID ignore tasks of other
-/// drivers.
+/// the ports, and `release` after the end. Methods that take a task ID are called on every driver.
+/// Of what they share, the OCI driver maintains the networks and the process driver cluster DNS.
 pub(crate) trait Driver: std::fmt::Debug + Send + Sync {
     /// What the agent advertises for it.
     fn attributes(&self) -> BTreeMap<String, String>;
@@ -53,8 +58,8 @@ pub(crate) trait Driver: std::fmt::Debug + Send + Sync {
     /// Frees what the task has outside its directory and cgroups. Idempotent.
     fn release(&self, _task: TaskId) {}
 
-    /// Restores what something else has removed from the host. Called periodically.
-    fn repair(&self) {}
+    /// Restores what something else has changed on the host. Called periodically.
+    fn repair(&self) -> Vec<Repair>;
 
     /// Adopts the running tasks of an earlier agent, and frees what its other tasks had.
     fn adopt(&self, _running: &[SpecRecord]) {}
@@ -81,6 +86,7 @@ pub(crate) struct Prepared {
     pub(crate) installed: Option<Installed>,
     pub(crate) namespaces: Vec<Handle>,
     pub(crate) network: Option<NetworkRecord>,
+    pub(crate) resolver: Vec<Binding>,
 }
 
 /// The drivers of an agent.
@@ -93,9 +99,17 @@ pub(crate) struct Drivers {
 impl Drivers {
     /// Probes the host. Blocks.
     pub(crate) fn detect(config: &AgentConfig, isolation: &Isolation) -> Self {
+        let layout = Layout::new(config.data_dir.clone());
+        let dns = Arc::new(ClusterDns::new(layout.clone(), config.proxy.is_some()));
+        let (address, subnet) = (config.address.parse().ok(), config.containers.subnet);
+        let networks = Arc::new(Networks::new(layout, address, subnet));
         Self {
-            process: Process,
-            oci: Oci::detect(config, isolation),
+            oci: Oci::detect(config, isolation, Arc::clone(&networks), Arc::clone(&dns)),
+            process: Process {
+                networks,
+                dns,
+                can_mount: isolation.binds,
+            },
         }
     }
 

@@ -4,12 +4,14 @@
 //! logs, health checks, recovery and drift are the same for all drivers, and so is [`TaskAccess`].
 
 mod access;
+mod cluster_dns;
 mod interface;
 mod oci;
 mod process;
 mod user;
 
 pub(crate) use access::{Exec, TaskAccess};
-pub(crate) use interface::{Driver, Drivers, Preparation, Prepared};
+pub(crate) use cluster_dns::has_network_namespace;
+pub(crate) use interface::{Driver, Drivers, Preparation, Prepared, Repair};
 pub use oci::{ContainerSettings, remove_tree};
 pub(crate) use oci::{NetworkRecord, remove_firewall};

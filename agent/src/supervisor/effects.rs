@@ -23,6 +23,7 @@ impl Supervisor {
                     self.work
                         .spawn(async move { launcher.start(task, &events).await });
                 }
+                Effect::Drain => self.drain(task),
                 Effect::Signal(number) => self.signal(task, number),
                 Effect::Note(note) => {
                     let directory = self.launcher.layout.task(task);
@@ -37,6 +38,7 @@ impl Supervisor {
                     tracing::debug!(%task, state = ?status.state, health = ?status.health, ready = status.ready, "status");
                     if status.state.is_terminal() {
                         self.drift.forget(task);
+                        self.cancel_drain(task);
                         self.unreported.remove(&task);
                         for which in [Which::Health, Which::Readiness] {
                             if let Some(probe) = self.probes.remove(&(task, which)) {
@@ -142,6 +144,7 @@ impl Supervisor {
     }
 
     fn signal(&mut self, task: TaskId, number: i32) {
+        self.cancel_drain(task);
         let directory = self.launcher.layout.task(task);
         if let Err(error) = send_command(&directory, Command::Signal(number)) {
             // The shim is gone, and whoever watches it is about to say so; the kill after the grace
@@ -160,7 +163,7 @@ impl Supervisor {
         let is_mapped = entry
             .order
             .as_ref()
-            .is_some_and(|it| it.has_private_network());
+            .is_some_and(crate::driver::has_network_namespace);
         let (prober, inputs) = (Arc::clone(&self.prober), self.inputs.clone());
         let probe = self.work.spawn(async move {
             let check = match which {
@@ -203,8 +206,10 @@ impl Supervisor {
         let notices = self.notices.clone();
         let launcher = Arc::clone(&self.launcher);
         let check = move || {
-            launcher.drivers.all().for_each(|driver| driver.repair());
-            compare(&watched)
+            let repairs: Vec<_> = launcher.drivers.all().flat_map(|it| it.repair()).collect();
+            let mut seen = compare(&watched);
+            seen.iter_mut().for_each(|it| it.add_repairs(&repairs));
+            seen
         };
         self.work.spawn(async move {
             let seen = tokio::task::spawn_blocking(check).await.unwrap_or_default();

@@ -43,6 +43,8 @@ pub(super) struct Bundles<'a> {
     pub(super) devices: &'a Edits,
     /// Absent with host networking.
     pub(super) address: Option<Ipv4Addr>,
+    /// The `resolv.conf` for cluster DNS; absent with the host's resolvers.
+    pub(super) cluster_resolver: Option<String>,
 }
 
 /// Bind mounts, and the owners that the shim gives to their sources.
@@ -262,11 +264,12 @@ impl Bundles<'_> {
             }
             None => format!("{}\n127.0.0.1\t{name}\n", of_host("/etc/hosts")),
         };
-        let resolver = match (self.address, &self.runtime.rootless) {
+        let host_resolver = || match (self.address, &self.runtime.rootless) {
             (None, _) => of_host("/etc/resolv.conf"),
             (Some(_), None) => kelson_agent_network::resolv_conf(),
             (Some(_), Some(_)) => slirp::RESOLV_CONF.to_owned(),
         };
+        let resolver = self.cluster_resolver.clone().unwrap_or_else(host_resolver);
         let mut mounts = Vec::new();
         for (file, content) in [
             ("hosts", hosts),

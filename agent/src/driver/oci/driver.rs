@@ -13,21 +13,27 @@ use super::cdi;
 use super::network::Networks;
 use super::runtime::Runtime;
 use crate::config::AgentConfig;
-use crate::driver::{Driver, Preparation, Prepared};
+use crate::driver::cluster_dns::ClusterDns;
+use crate::driver::{Driver, Preparation, Prepared, Repair};
 use crate::isolation::Isolation;
-use crate::layout::Layout;
 use crate::record::SpecRecord;
 
 /// The OCI driver. Without a runtime it still adopts and releases containers.
 #[derive(Debug)]
 pub(crate) struct Oci {
     runtime: Result<Runtime, String>,
-    networks: Networks,
+    networks: Arc<Networks>,
+    dns: Arc<ClusterDns>,
     cdi_dirs: Vec<PathBuf>,
 }
 
 impl Oci {
-    pub(crate) fn detect(config: &AgentConfig, isolation: &Isolation) -> Self {
+    pub(crate) fn detect(
+        config: &AgentConfig,
+        isolation: &Isolation,
+        networks: Arc<Networks>,
+        dns: Arc<ClusterDns>,
+    ) -> Self {
         let settings = &config.containers;
         let runtime = Runtime::detect(settings.runtime.as_deref(), isolation);
         if let Err(reason) = &runtime {
@@ -39,10 +45,10 @@ impl Oci {
                  subordinate IDs with `usermod --add-subuids --add-subgids`, or run it as root"
             );
         }
-        let layout = Layout::new(config.data_dir.clone());
         Self {
             runtime,
-            networks: Networks::new(layout, config.address.parse().ok(), settings.subnet),
+            networks,
+            dns,
             cdi_dirs: settings.cdi_dirs.clone(),
         }
     }
@@ -104,12 +110,13 @@ impl Driver for Oci {
             groups,
             devices: &devices,
             address,
+            cluster_resolver: self.dns.attach(order, &member.handles)?,
         };
         Ok(Prepared {
             programs: bundles.write(fetched)?,
-            installed: None,
             namespaces: member.handles.into_keys().collect(),
             network: member.network,
+            ..Prepared::default()
         })
     }
 
@@ -129,8 +136,8 @@ impl Driver for Oci {
         }
     }
 
-    fn repair(&self) {
-        self.networks.repair();
+    fn repair(&self) -> Vec<Repair> {
+        self.networks.repair()
     }
 
     fn adopt(&self, running: &[SpecRecord]) {

@@ -14,6 +14,7 @@ mod seccomp;
 mod slirp;
 
 pub(super) use driver::Oci;
+pub(super) use network::Networks;
 pub(crate) use network::{NetworkRecord, remove_firewall};
 pub use rootless::remove_tree;
 pub use runtime::ContainerSettings;

@@ -1,4 +1,5 @@
 //! The namespaces that the containers of a task or group share, and their published ports.
+//! Processes with cluster DNS get the same under a rootless agent.
 //!
 //! *Guarantees*: the agent holds a namespace until its ports are unpublished, so they never lead to
 //! the next owner of the address. An agent that never had a container never runs `nft`.
@@ -20,7 +21,9 @@ use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 
 use super::rootless::IdMap;
+use super::runtime::find_program;
 use super::slirp::{self, Slirp};
+use crate::driver::{Repair, has_network_namespace};
 use crate::isolation::Isolation;
 use crate::layout::Layout;
 use crate::record::SpecRecord;
@@ -35,17 +38,17 @@ pub(crate) struct NetworkRecord {
 
 /// One task's share in a set of namespaces.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Member {
-    group: Option<String>,
-    pub(super) handles: BTreeMap<Handle, Arc<OwnedFd>>,
+pub(crate) struct Member {
+    group: Option<(String, bool)>,
+    pub(crate) handles: BTreeMap<Handle, Arc<OwnedFd>>,
     /// Absent with host networking.
-    pub(super) network: Option<NetworkRecord>,
+    pub(crate) network: Option<NetworkRecord>,
     is_published: bool,
 }
 
 /// The container networks of an agent.
 #[derive(Debug)]
-pub(super) struct Networks {
+pub(crate) struct Networks {
     layout: Layout,
     host: Option<Ipv4Addr>,
     routed: Network,
@@ -55,13 +58,29 @@ pub(super) struct Networks {
 }
 
 impl Networks {
-    pub(super) fn new(layout: Layout, host: Option<Ipv4Addr>, subnet: Subnet) -> Self {
+    pub(crate) fn new(layout: Layout, host: Option<Ipv4Addr>, subnet: Subnet) -> Self {
         Self {
             routed: Network::new(layout.root(), host, subnet),
             layout,
             host,
             members: Mutex::default(),
             changing: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn supports_rootless() -> bool {
+        find_program("slirp4netns").is_some()
+    }
+
+    /// Like [`Self::join`] for a process, which usually needs no namespace.
+    pub(crate) fn join_process(
+        &self,
+        order: &TaskOrder,
+        isolation: &Isolation,
+    ) -> io::Result<Member> {
+        match has_network_namespace(order) {
+            true => self.join(order, Some(&IdMap::IDENTITY), isolation),
+            false => Ok(Member::default()),
         }
     }
 
@@ -72,7 +91,7 @@ impl Networks {
         rootless: Option<&IdMap>,
         isolation: &Isolation,
     ) -> io::Result<Member> {
-        let group = order.group().filter(|_| order.has_private_network());
+        let group = sharing_key(order);
         let _changing = group.is_some().then(|| lock(&self.changing));
         let is_peer = |it: &&Member| group.is_some() && it.group == group;
         let peer = lock(&self.members).values().find(is_peer).cloned();
@@ -101,7 +120,7 @@ impl Networks {
                 .handles
                 .insert(Handle::User, holder.open("user")?.into());
         }
-        if !order.has_private_network() {
+        if !has_network_namespace(order) {
             return Ok(member);
         }
         let directory = &self.layout.network();
@@ -112,7 +131,8 @@ impl Networks {
         let (namespace, address) = match holder {
             Some(holder) => {
                 let log = self.layout.task(creator).join("slirp4netns.log");
-                let (pid, keepalive) = Slirp { directory, creator }.start(holder.pid(), &log)?;
+                let (pid, keepalive) =
+                    Slirp { directory, creator }.start(holder.pid(), &log, order.is_container())?;
                 isolation.place_shim(pid)?;
                 member.handles.insert(Handle::Slirp, keepalive.into());
                 (holder.open("net")?, slirp::ADDRESS)
@@ -165,10 +185,16 @@ impl Networks {
         }
     }
 
-    pub(super) fn repair(&self) {
-        if let Err(error) = self.routed.repair() {
+    pub(super) fn repair(&self) -> Vec<Repair> {
+        let is_repaired = self.routed.repair().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot restore the nftables table");
-        }
+            false
+        });
+        let members = lock(&self.members);
+        let affected = members
+            .iter()
+            .filter(|it| is_repaired && it.1.network.is_some());
+        affected.map(|it| (*it.0, "network/firewall")).collect()
     }
 
     fn update_slirp(&self, creator: TaskId) -> io::Result<()> {
@@ -203,7 +229,7 @@ impl Networks {
             match spec.launch.namespaces.iter().map(reopen).collect() {
                 Ok(handles) => {
                     let member = Member {
-                        group: spec.order.group(),
+                        group: sharing_key(&spec.order),
                         handles,
                         network: Some(network.clone()),
                         is_published: true,
@@ -233,11 +259,20 @@ impl Networks {
     }
 }
 
-/// Deletes the nftables table of an agent whose tasks have all ended. Blocks.
+/// Deletes the nftables tables and routes of an agent whose tasks and proxy have ended. Blocks.
 pub(crate) fn remove_firewall(layout: &Layout) {
     if let Err(error) = Networks::new(layout.clone(), None, Subnet::default()).adopt(&[]) {
         tracing::warn!(%error, "cannot delete the nftables table");
     }
+    if let Err(error) = kelson_agent_vip::remove(layout.root()) {
+        tracing::warn!(%error, "cannot delete the rules of virtual IPs");
+    }
+}
+
+/// Equal for tasks that share namespaces. Containers and processes map users differently.
+fn sharing_key(order: &TaskOrder) -> Option<(String, bool)> {
+    let group = order.group().filter(|_| has_network_namespace(order))?;
+    Some((group, order.is_container()))
 }
 
 fn mappings(order: &TaskOrder) -> Vec<PortMapping> {

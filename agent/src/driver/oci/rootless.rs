@@ -20,6 +20,8 @@ use crate::shim_binary;
 pub(super) struct IdMap {
     /// The first subordinate user ID and their count, and the same for groups.
     subordinate: Option<[[u32; 2]; 2]>,
+    /// Whether the agent's user keeps its own ID instead of becoming root.
+    keeps_id: bool,
 }
 
 /// A process in new user and network namespaces, which exits when this is dropped.
@@ -27,18 +29,28 @@ pub(super) struct IdMap {
 pub(super) struct Holder(Child);
 
 impl IdMap {
+    /// The map of a process, which runs as the agent's user.
+    pub(super) const IDENTITY: Self = Self {
+        subordinate: None,
+        keeps_id: true,
+    };
+
     /// Finds the widest map that works.
     pub(super) fn detect() -> io::Result<Self> {
         let ranges = range("/etc/subuid").zip(range("/etc/subgid"));
         let widest = Self {
             subordinate: ranges.map(Into::into),
+            keeps_id: false,
         };
         match widest.create() {
             Ok(_) => Ok(widest),
             Err(error) if widest.is_single() => Err(error),
             Err(error) => {
                 tracing::info!(%error, "cannot use subordinate IDs");
-                let single = Self { subordinate: None };
+                let single = Self {
+                    subordinate: None,
+                    ..widest
+                };
                 single.create().map(|_| single)
             }
         }
@@ -58,9 +70,10 @@ impl IdMap {
         await_ready(&mut holder.0)?;
         let (pid, user, group) = (holder.pid(), geteuid().as_raw(), getegid().as_raw());
         let Some([users, groups]) = self.subordinate else {
+            let map = |id| format!("{} {id} 1", if self.keeps_id { id } else { 0 });
             fs::write(format!("/proc/{pid}/setgroups"), "deny")?;
-            fs::write(format!("/proc/{pid}/uid_map"), format!("0 {user} 1"))?;
-            fs::write(format!("/proc/{pid}/gid_map"), format!("0 {group} 1"))?;
+            fs::write(format!("/proc/{pid}/uid_map"), map(user))?;
+            fs::write(format!("/proc/{pid}/gid_map"), map(group))?;
             return Ok(holder);
         };
         for (tool, own, [first, count]) in

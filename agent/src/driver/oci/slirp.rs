@@ -35,10 +35,16 @@ pub(super) struct Slirp<'a> {
 impl Slirp<'_> {
     /// Connects the namespace of process `pid`. Returns the process ID of slirp4netns and the pipe
     /// that keeps it running.
-    pub(super) fn start(self, pid: u32, log: &Path) -> io::Result<(u32, OwnedFd)> {
+    pub(super) fn start(
+        self,
+        pid: u32,
+        log: &Path,
+        is_container: bool,
+    ) -> io::Result<(u32, OwnedFd)> {
         let missing = || io::Error::other("rootless networking needs slirp4netns; install it");
         let mut command = Command::new(find_program("slirp4netns").ok_or_else(missing)?);
-        command.args(["--configure", "--mtu=65520", "--disable-host-loopback"]);
+        command.args(["--configure", "--mtu=65520"]);
+        command.args(is_container.then_some("--disable-host-loopback"));
         command.args(["--exit-fd=0", "--ready-fd=1", "--api-socket"]);
         command.args([&self.creator.to_string(), &pid.to_string(), "tap0"]);
         let ((exit, keepalive), (mut ready, signal)) = (io::pipe()?, io::pipe()?);

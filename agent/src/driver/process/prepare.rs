@@ -3,26 +3,44 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use kelson_agent_core::StepPlan;
 use kelson_images::Install;
+use kelson_model::capability::Capability;
+use kelson_model::id::TaskId;
 use kelson_shim::files::lay_file;
 use kelson_shim::sandbox::Sandbox;
 use kelson_shim::spec::Program;
+use rustix::process::geteuid;
 
 use super::sandbox;
-use crate::driver::{Driver, Preparation, Prepared};
+use crate::driver::cluster_dns::ClusterDns;
+use crate::driver::oci::Networks;
+use crate::driver::{Driver, Preparation, Prepared, Repair};
 use crate::fetch::Fetched;
 use crate::isolation::Binding;
+use crate::record::SpecRecord;
 
 /// The process driver.
 #[derive(Debug)]
-pub(crate) struct Process;
+pub(crate) struct Process {
+    pub(crate) networks: Arc<Networks>,
+    pub(crate) dns: Arc<ClusterDns>,
+    /// Whether the agent is known to be able to mount, even if it cannot create a sandbox.
+    pub(crate) can_mount: bool,
+}
 
 impl Driver for Process {
     fn attributes(&self) -> BTreeMap<String, String> {
         let mut attributes = sandbox::detect();
         attributes.insert("driver.process".to_owned(), "true".to_owned());
+        let can_mount =
+            self.can_mount || attributes.contains_key(&Capability::SANDBOX.advertised().0);
+        if self.dns.has_proxy && can_mount && (geteuid().is_root() || Networks::supports_rootless())
+        {
+            attributes.extend([Capability::CLUSTER_DNS.advertised()]);
+        }
         attributes
     }
 
@@ -60,14 +78,37 @@ impl Driver for Process {
             let directory = through(&groups.bindings, &work.join(&step.directory));
             fs::create_dir_all(directory).map_err(|error| format!("the workdir: {error}"))?;
         }
+        let failed = |error| format!("cannot set up cluster DNS: {error}");
+        let member = self
+            .networks
+            .join_process(order, &launcher.isolation)
+            .map_err(failed)?;
+        let resolver = match self.dns.attach(order, &member.handles)? {
+            Some(content) => self.dns.write_files(order.task, content).map_err(failed)?,
+            None => Vec::new(),
+        };
         Ok(Prepared {
             programs: plan
                 .steps()
                 .map(|step| program(step, sandboxes.next()))
                 .collect(),
             installed: launcher.programs.installed(&work, &plan.main),
-            ..Prepared::default()
+            namespaces: member.handles.into_keys().collect(),
+            network: member.network,
+            resolver,
         })
+    }
+
+    fn release(&self, task: TaskId) {
+        self.dns.release(task);
+    }
+
+    fn repair(&self) -> Vec<Repair> {
+        self.dns.repair()
+    }
+
+    fn adopt(&self, running: &[SpecRecord]) {
+        self.dns.adopt(running);
     }
 }
 

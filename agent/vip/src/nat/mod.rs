@@ -1,0 +1,6 @@
+//! The nftables data plane. Linux forwards the packets, also while no Kelson process runs.
+
+mod plane;
+mod table;
+
+pub(crate) use plane::{Nat, UDP_GRACE};

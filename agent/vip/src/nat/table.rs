@@ -1,0 +1,199 @@
+//! The content of the nftables table, and the scripts that change it.
+//!
+//! The map `services` leads a frontend with N backends to the chain `tcp_N` or `udp_N`, which looks
+//! up the frontend and a random number below N in a map of all backends. Services are thus only
+//! map elements. With a chain for each, every run of `nft` would first list all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use ipnet::Ipv4Net;
+
+use crate::frontends::Frontend;
+
+/// A protocol and a number of backends.
+type Chain = (&'static str, usize);
+
+#[derive(Debug)]
+pub(super) struct Table {
+    name: String,
+    /// In the order of their keys.
+    backends: BTreeMap<Frontend, Vec<SocketAddrV4>>,
+    /// With the number of frontends that use each.
+    chains: BTreeMap<Chain, usize>,
+}
+
+/// Changes for one transaction. Elements are listed by the name of their map.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    chains: Vec<Chain>,
+    deleted: BTreeMap<&'static str, String>,
+    added: BTreeMap<&'static str, String>,
+    pub(super) strands_udp_flows: bool,
+}
+
+impl Batch {
+    fn change(&mut self, map: &'static str, key: &str, existed: bool, value: Option<String>) {
+        if existed {
+            self.deleted.entry(map).or_default().extend([key, ",\n"]);
+        }
+        if let Some(value) = value {
+            self.added
+                .entry(map)
+                .or_default()
+                .extend([key, " : ", &value, ",\n"]);
+        }
+    }
+}
+
+impl Table {
+    pub(super) fn new(name: String) -> Self {
+        Self {
+            name,
+            backends: BTreeMap::new(),
+            chains: BTreeMap::new(),
+        }
+    }
+
+    /// Defines the table without frontends.
+    ///
+    /// Packets are rejected only after all NAT chains, since another agent of this host may know
+    /// the address. They are masqueraded because their source was chosen for the route to `lo`.
+    pub(super) fn define(&self, range: Option<Ipv4Net>, name_server: Ipv4Addr) -> String {
+        let (name, range) = (&self.name, range.unwrap_or(name_server.into()));
+        let lookup = "ip daddr . meta l4proto . th dport vmap @services";
+        let backends = |protocol| {
+            let address = format!("ip daddr . {protocol} dport");
+            format!("typeof {address} . numgen random mod 2 : {address};")
+        };
+        let (tcp, udp) = (backends("tcp"), backends("udp"));
+        format!(
+            "table ip {name} {{
+                map services {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
+                map tcp_backends {{ {tcp} }}
+                map udp_backends {{ {udp} }}
+                chain from_host {{
+                    type nat hook output priority -101
+                    {lookup}
+                }}
+                chain from_containers {{
+                    type nat hook prerouting priority -101
+                    iifname \"kelson*\" {lookup}
+                }}
+                chain outbound {{
+                    type nat hook postrouting priority 99
+                    ct original ip daddr {range} oifname != \"lo\" masquerade fully-random
+                }}
+                chain refuse {{
+                    ct state invalid drop
+                    meta l4proto tcp reject with tcp reset
+                    reject
+                }}
+                chain unserved_output {{
+                    type filter hook output priority -1
+                    ip daddr {range} goto refuse
+                    ip daddr {name_server} goto refuse
+                }}
+                chain unserved_forward {{
+                    type filter hook forward priority -1
+                    ip daddr {range} goto refuse
+                    ip daddr {name_server} goto refuse
+                }}
+            }}\n"
+        )
+    }
+
+    pub(super) fn leads_to(&self, frontend: Frontend, backend: SocketAddrV4) -> bool {
+        self.backends
+            .get(&frontend)
+            .is_some_and(|it| it.contains(&backend))
+    }
+
+    /// Sets the backends of a frontend, at most once in a batch.
+    pub(super) fn set(
+        &mut self,
+        frontend: Frontend,
+        wanted: BTreeSet<SocketAddrV4>,
+        batch: &mut Batch,
+    ) {
+        let old = self.backends.remove(&frontend).unwrap_or_default();
+        batch.strands_udp_flows |= frontend.is_udp && old.iter().any(|it| !wanted.contains(it));
+        let new = arrange(&old, wanted);
+        let (address, port) = (frontend.address.ip(), frontend.address.port());
+        let (protocol, map) = match frontend.is_udp {
+            true => ("udp", "udp_backends"),
+            false => ("tcp", "tcp_backends"),
+        };
+        for index in (0..old.len().max(new.len())).filter(|it| old.get(*it) != new.get(*it)) {
+            let value = new
+                .get(index)
+                .map(|it| format!("{} . {}", it.ip(), it.port()));
+            batch.change(
+                map,
+                &format!("{address} . {port} . {index}"),
+                index < old.len(),
+                value,
+            );
+        }
+        if old.len() != new.len() {
+            self.chains
+                .entry((protocol, old.len()))
+                .and_modify(|it| *it -= 1);
+            let verdict = (!new.is_empty()).then(|| {
+                *self
+                    .chains
+                    .entry((protocol, new.len()))
+                    .or_insert_with_key(|chain| {
+                        batch.chains.push(*chain);
+                        0
+                    }) += 1;
+                format!("goto {protocol}_{}", new.len())
+            });
+            let key = format!("{address} . {protocol} . {port}");
+            batch.change("services", &key, !old.is_empty(), verdict);
+        }
+        if !new.is_empty() {
+            self.backends.insert(frontend, new);
+        }
+    }
+
+    /// Returns the script of a batch, which is empty if nothing changed.
+    pub(super) fn script(&mut self, batch: Batch) -> String {
+        let (name, mut script) = (&self.name, String::new());
+        for (protocol, count) in batch.chains {
+            script += &format!(
+                "add chain ip {name} {protocol}_{count}\n\
+                 add rule ip {name} {protocol}_{count} dnat ip addr . port to \
+                 ip daddr . {protocol} dport . numgen random mod {count} map @{protocol}_backends\n"
+            );
+        }
+        for (command, maps) in [("delete", batch.deleted), ("add", batch.added)] {
+            for (map, elements) in maps {
+                script.extend([
+                    command,
+                    " element ip ",
+                    name,
+                    " ",
+                    map,
+                    " {\n",
+                    &elements,
+                    "}\n",
+                ]);
+            }
+        }
+        for ((protocol, count), _) in self.chains.extract_if(.., |_, users| *users == 0) {
+            script += &format!("delete chain ip {name} {protocol}_{count}\n");
+        }
+        script
+    }
+}
+
+/// Orders backends so that as many as possible keep their index.
+fn arrange(old: &[SocketAddrV4], mut wanted: BTreeSet<SocketAddrV4>) -> Vec<SocketAddrV4> {
+    let kept: Vec<_> = (0..wanted.len())
+        .map(|index| wanted.take(old.get(index)?))
+        .collect();
+    kept.into_iter()
+        .filter_map(|it| it.or_else(|| wanted.pop_first()))
+        .collect()
+}

@@ -1,0 +1,157 @@
+//! The namespace in which the relay listens, and its links to clients.
+
+use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::{fs, io};
+
+use ipnet::Ipv4Net;
+use kelson_agent_network::{Netlink, NextHop};
+use kelson_shim::proc::{self, path_of_open};
+use kelson_shim::record::ProcessName;
+use rustix::net::{AddressFamily, SocketType};
+use serde::{Deserialize, Serialize};
+use socket2::Socket;
+
+use super::namespace::Namespace;
+use crate::frontends::Frontend;
+use crate::plane::during;
+use crate::site::Site;
+
+/// The source addresses of clients.
+const CLIENTS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 128, 0), 19);
+const SOCKETS_PER_FORK: usize = 32;
+const BACKLOG: i32 = 4096;
+const FILE: &str = "hub.json";
+
+/// Where a successor finds the hub, while its holder lives.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Location {
+    boot_id: String,
+    holder: Option<ProcessName>,
+    user: PathBuf,
+    network: PathBuf,
+    id: u64,
+}
+
+pub(super) struct Hub {
+    site: Site,
+    /// Its end of every link, and the name server.
+    pub(super) address: Ipv4Addr,
+    namespace: Namespace,
+    netlink: Netlink,
+    spare_tcp: Vec<OwnedFd>,
+    spare_udp: Vec<OwnedFd>,
+}
+
+impl Hub {
+    /// Adopts the hub of a predecessor, or creates one.
+    pub(super) fn open(site: Site, address: Ipv4Addr) -> io::Result<Self> {
+        let namespace = adopt(&site).map_or_else(Namespace::create, Ok);
+        let namespace = namespace.map_err(during("create a network namespace"))?;
+        let netlink = namespace.netlink()?;
+        netlink.set_up("lo")?;
+        netlink.replace_route(address.into(), 0, NextHop::Local)?;
+        let location = Location {
+            boot_id: proc::boot_id(),
+            holder: proc::name_of(std::process::id()),
+            user: path_of_open(&namespace.user).into(),
+            network: path_of_open(&namespace.network).into(),
+            id: namespace.id()?,
+        };
+        if let Err(error) = fs::write(site.file(FILE), serde_json::to_vec(&location)?) {
+            tracing::warn!(%error, "cannot write {FILE}; a handover will end relayed connections");
+        }
+        Ok(Self {
+            site,
+            address,
+            namespace,
+            netlink,
+            spare_tcp: Vec::new(),
+            spare_udp: Vec::new(),
+        })
+    }
+
+    /// Makes the range bindable. Linux then refuses connections to its unbound ports.
+    pub(super) fn claim(&self, range: Ipv4Net) -> io::Result<()> {
+        self.netlink.replace_route(range, 0, NextHop::Local)
+    }
+
+    pub(super) fn bind(&mut self, frontend: Frontend) -> io::Result<Socket> {
+        let (spare, kind) = match frontend.is_udp {
+            true => (&mut self.spare_udp, SocketType::DGRAM),
+            false => (&mut self.spare_tcp, SocketType::STREAM),
+        };
+        let socket = Socket::from(match spare.pop() {
+            Some(socket) => socket,
+            None => {
+                let [first, rest @ ..] = self
+                    .namespace
+                    .sockets::<SOCKETS_PER_FORK>(AddressFamily::INET, kind)?;
+                spare.extend(rest);
+                first
+            }
+        });
+        // A predecessor may still listen.
+        socket.set_reuse_port(true)?;
+        socket.set_reuse_address(true)?;
+        socket.set_nonblocking(true)?;
+        socket.bind(&frontend.address.into())?;
+        if !frontend.is_udp {
+            socket.listen(BACKLOG)?;
+        }
+        Ok(socket)
+    }
+
+    /// Routes DNS and the range from a client's namespace. Returns whether anything was missing.
+    pub(super) fn connect(
+        &self,
+        client: &Netlink,
+        id: u64,
+        range: Option<Ipv4Net>,
+    ) -> io::Result<bool> {
+        let (outer, inner) = (self.site.link(), format!("client{id:x}"));
+        if client.set_up(&outer).is_err() || self.netlink.index_of(&inner).is_err() {
+            // Closing sockets can keep an earlier hub or client alive for a while.
+            client.delete_link(&outer)?;
+            self.netlink.delete_link(&inner)?;
+            if let Err(error) = self.add_link(client, &outer, &inner) {
+                client.delete_link(&outer)?;
+                return Err(error);
+            }
+        }
+        let (fallback, mut was_missing) = (self.site.fallback_metric(), false);
+        for to in range.into_iter().chain([self.address.into()]) {
+            was_missing |= client.add_route(to, fallback, NextHop::Unreachable)?;
+            was_missing |=
+                client.add_route(to, self.site.metric(), NextHop::Gateway(self.address))?;
+        }
+        Ok(was_missing)
+    }
+
+    fn add_link(&self, client: &Netlink, outer: &str, inner: &str) -> io::Result<()> {
+        client.add_veth(outer, inner, &self.namespace.network)?;
+        let (outer, inner) = (client.set_up(outer)?, self.netlink.set_up(inner)?);
+        // Addresses rotate with the index, clear of an earlier client's closing connections.
+        let start = (inner % CLIENTS.hostmask().to_bits()) as usize;
+        for address in CLIENTS.hosts().skip(start).chain(CLIENTS.hosts()) {
+            // The route reserves the address, and vanishes with the link.
+            if self
+                .netlink
+                .add_route(address.into(), 1, NextHop::Interface(inner, None))?
+            {
+                self.netlink.add_address(inner, self.address, address)?;
+                return client.add_address(outer, address, self.address);
+            }
+        }
+        Err(io::Error::other(format!("{CLIENTS} has no free address")))
+    }
+}
+
+fn adopt(site: &Site) -> Option<Namespace> {
+    let at: Location = serde_json::from_slice(&fs::read(site.file(FILE)).ok()?).ok()?;
+    (at.boot_id == proc::boot_id() && proc::is_there(at.holder?)).then_some(())?;
+    let namespace = Namespace::open(&at.user, &at.network).ok()?;
+    (namespace.id().ok()? == at.id).then_some(namespace)
+}
