@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::drift::{DriftItem, DriftState, Plane};
 use kelson_model::id::TaskId;
+use kelson_model::image_pins::TAG_MOVED;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{DriftReportUpdate, Refusal};
 
@@ -142,10 +143,12 @@ fn what(item: &DriftItem) -> String {
         .iter()
         .map(|field| {
             let by = field.changed_by.as_ref().unwrap_or(&item.changed_by);
-            format!(
-                "{} {} → {} (by {by})",
-                field.path, field.desired, field.live
-            )
+            // When a tag moves, the desired value changes and the live one is the older.
+            let (old, new) = match field.op.as_str() {
+                TAG_MOVED => (&field.live, &field.desired),
+                _ => (&field.desired, &field.live),
+            };
+            format!("{} {old} → {new} (by {by})", field.path)
         })
         .collect();
     format!("{}: {}", item.object, fields.join(", "))

@@ -256,3 +256,21 @@ fn open_items_of_more_bytes_than_are_kept_are_refused_until_others_have_gone() {
     world.done(news(vec![large(0, Some(7))]));
     world.done(news(vec![large(30, None)]));
 }
+
+#[test]
+fn the_event_of_a_moved_tag_names_the_running_digest_first() {
+    let (mut world, mut moved) = (World::new(), item("web", None));
+    moved.fields.push(FieldDrift {
+        path: "/spec/run/imageDigest".to_owned(),
+        op: kelson_model::image_pins::TAG_MOVED.to_owned(),
+        desired: json!("new"),
+        live: json!("old"),
+        changed_by: None,
+    });
+    world.done(update(vec![moved]));
+    let message = &world.state.events.last().unwrap().message;
+    assert!(
+        message.contains(r#""old" → "new""#) && message.contains("3 → 5"),
+        "{message}"
+    );
+}
