@@ -11,9 +11,10 @@ use kelson_state::{Entry, Reply, apply};
 
 use super::*;
 
-const HTTP: &str = include_str!("http.rs");
+const HTTP: &str = include_str!("routes.rs");
 const PROTOS: &[&str] = &[
     include_str!("../../../proto/kelson/v1/agents.proto"),
+    include_str!("../../../proto/kelson/v1/discovery.proto"),
     include_str!("../../../proto/kelson/v1/kernel.proto"),
     include_str!("../../../proto/kelson/v1/members.proto"),
     include_str!("../../../proto/kelson/v1/relay.proto"),

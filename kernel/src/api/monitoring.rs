@@ -1,0 +1,56 @@
+//! HTTP handlers that describe this member: liveness, readiness, metrics and identity.
+
+use axum::extract::State as Shared;
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use kelson_model::view::{MemberInfo, Readiness};
+
+use crate::api::http::{Answered, reply};
+use crate::kernel::Kernel;
+use crate::metrics::{MEDIA_TYPE, PLAIN_TYPE, as_plain_text};
+
+/// That this process answers, and nothing else.
+pub(super) async fn healthz() -> &'static str {
+    "ok\n"
+}
+
+/// What is measured of this process, in the OpenMetrics form for whoever asks for that.
+pub(super) async fn metrics(
+    Shared(kernel): Shared<Kernel>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Response {
+    let usage = super::usage::for_scrape(&kernel, &uri).await;
+    let page = kernel.metrics().scrape(&kernel, &usage);
+    let accepted = headers.get(header::ACCEPT).and_then(|it| it.to_str().ok());
+    if accepted.is_some_and(|accepted| accepted.contains("application/openmetrics-text")) {
+        return ([(header::CONTENT_TYPE, MEDIA_TYPE)], page).into_response();
+    }
+    ([(header::CONTENT_TYPE, PLAIN_TYPE)], as_plain_text(&page)).into_response()
+}
+
+/// Whether every loop of this member goes on: 200, or 503 with those that are late.
+pub(super) async fn readyz(Shared(kernel): Shared<Kernel>) -> Response {
+    let readiness = Readiness::of(kernel.hearts().report());
+    let status = if readiness.ready {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    (status, axum::Json(readiness)).into_response()
+}
+
+pub(super) async fn info(Shared(kernel): Shared<Kernel>) -> Answered {
+    let state = kernel.state();
+    let hash = kernel.checkpoints().hash_of(state.clone()).await;
+    reply(MemberInfo {
+        cluster: state.cluster.clone(),
+        version: crate::version().to_owned(),
+        index: state.index,
+        term: kernel.member().term(),
+        state_hash: hash.to_string(),
+        member: kernel.member().id(),
+        data_dir: kernel.config().data_dir.clone(),
+        repository: kernel.config().repository.clone(),
+    })
+}

@@ -1,0 +1,109 @@
+//! The table of HTTP routes. Each also needs a row in `access.rs`.
+
+use axum::extract::DefaultBodyLimit;
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+
+use crate::api::forward::to_leader;
+use crate::api::guard::refuse_foreign;
+use crate::api::read_audit::ReadAudit;
+use crate::api::{
+    archive, audit, authorities, cluster, endpoints, enrolment, frameworks, grants, members,
+    monitoring, queries, secrets, streaming, tokens, why, writes,
+};
+use crate::kernel::Kernel;
+
+/// Largest body of a request: a plan of many objects.
+const MAX_BODY: usize = 64 << 20;
+
+/// All routes.
+pub(crate) fn routes(kernel: Kernel) -> Router {
+    // Whoever asks is not known yet, and has little to say.
+    let joining = post(enrolment::enrol).layer(DefaultBodyLimit::max(enrolment::MAX_BODY));
+    let audited = Extension(super::task_access::AuditedForwards::default());
+    let of_leader = Router::new()
+        .route("/v1/frameworks", get(queries::list_frameworks))
+        .route("/v1/frameworks/reset", post(frameworks::reset))
+        .route("/v1/frameworks/logs", get(frameworks::logs))
+        .route("/v1/frameworks/usage", get(frameworks::usage))
+        .route("/v1/frameworks/query", post(frameworks::query))
+        .route(
+            "/v1/frameworks/recording",
+            get(frameworks::recording).post(frameworks::record),
+        )
+        .route("/v1/why", get(why::why))
+        .route("/v1/fetch", get(queries::last_fetch))
+        .route("/v1/images/resolve", post(super::images::resolve))
+        .route("/v1/images/prefetch", post(super::images::prefetch))
+        .route("/v1/plan", post(super::previews::plan))
+        .route("/v1/secrets/keys", get(secrets::keys).post(secrets::change))
+        .route("/v1/members", get(members::list).post(members::change))
+        .route_layer(axum::middleware::from_fn_with_state(
+            kernel.clone(),
+            to_leader,
+        ));
+    let routes = Router::new()
+        .merge(of_leader)
+        .route("/healthz", get(monitoring::healthz))
+        .route("/readyz", get(monitoring::readyz))
+        .route("/metrics", get(monitoring::metrics))
+        .route("/v1/status", get(queries::status))
+        .route("/v1/tasks", get(queries::tasks))
+        .route("/v1/agents", get(queries::agents))
+        .route("/v1/namespaces", get(queries::namespaces))
+        .route("/v1/endpoints", get(endpoints::services))
+        .route("/v1/endpoints/prometheus", get(endpoints::prometheus))
+        .route("/v1/virtual-ips", get(endpoints::virtual_ips))
+        .route("/v1/volumes", get(queries::volumes))
+        .route("/v1/rebalance", get(queries::rebalance))
+        .route("/v1/drift", get(queries::drift))
+        .route("/v1/history", get(super::history::list))
+        .route("/v1/events", get(queries::events))
+        .route("/v1/objects", get(queries::objects))
+        .route("/v1/object", get(queries::object))
+        .route("/v1/kinds", get(queries::kinds))
+        .route("/v1/frameworks/call", get(frameworks::call))
+        .route("/v1/client", get(writes::client))
+        .route("/v1/requests", post(writes::requests))
+        .route("/v1/logs", get(streaming::logs))
+        .route("/v1/exec", get(super::task_access::exec))
+        .route(
+            "/v1/port-forward",
+            get(super::task_access::port_forward).layer(audited),
+        )
+        .route("/v1/usage", get(super::usage::list_usage))
+        .route("/v1/watch", get(streaming::watch_rows))
+        .route("/v1/info", get(monitoring::info))
+        .route("/v1/snapshot", get(archive::snapshot))
+        .route("/v1/authorities", get(authorities::authorities))
+        .route("/v1/authorities/followed", post(authorities::followed))
+        .route("/v1/authorities/key", post(authorities::take_key))
+        .route(
+            "/v1/ca",
+            get(authorities::report).post(authorities::replace),
+        )
+        .route("/v1/secrets/show", post(secrets::show))
+        .route("/v1/secrets/ring", post(secrets::take_ring))
+        .route("/v1/audit", get(audit::list))
+        .route("/v1/audit/refused", get(audit::refused))
+        .route("/v1/access", get(grants::list).post(grants::change))
+        .route("/v1/access/check", get(grants::check))
+        .route("/v1/tokens", get(tokens::list_tokens).post(tokens::create))
+        .route("/v1/tokens/revoke", post(tokens::revoke))
+        .route("/v1/cluster", post(cluster::change))
+        .route("/v1/blobs", post(writes::store_blob))
+        .route(
+            "/v1/cluster/replacement",
+            get(cluster::order).post(cluster::hear),
+        )
+        .route("/v1/cluster/program", get(cluster::program))
+        .route("/v1/renew", post(enrolment::renew))
+        .route("/v1/enrol", joining);
+    #[cfg(feature = "faults")]
+    let routes = crate::api::next::with_notes(routes);
+    routes
+        .layer(Extension(ReadAudit::default()))
+        .layer(DefaultBodyLimit::max(MAX_BODY))
+        .layer(axum::middleware::from_fn(refuse_foreign))
+        .with_state(kernel)
+}
