@@ -77,6 +77,8 @@ pub enum Input {
     },
     /// The agent is told to end, and its tasks are to end before it.
     AgentEnds,
+    /// The removal of its endpoint has propagated, and it has no open connection.
+    Drained,
     /// The kernel has recorded its end.
     Forget,
     /// A probe was answered.
@@ -104,6 +106,8 @@ pub enum Effect {
     StartShim,
     /// Keep this for the next agent, before anything that follows is done.
     Note(TaskNote),
+    /// Wait for its connections to close; answer Drained. A signal or its exit cancels the wait.
+    Drain,
     /// Ask the shim to signal the program's group.
     Signal(i32),
     /// Kill everything that belongs to the task, through the shim and without it.
@@ -142,4 +146,7 @@ pub struct StopNote {
     /// What lies behind it; absent: the kernel asked for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<ExitCause>,
+    /// When the signal is due at the latest; absent once it has been sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_until: Option<Moment>,
 }

@@ -2,11 +2,11 @@
 //! out.
 
 mod report;
+mod shutdown;
 
 use kelson_model::id::TaskId;
-use kelson_model::priority::LONGEST_GRACE;
 use kelson_model::quantity::Millis;
-use kelson_model::task::{Exit, ExitCause, StopReason, TaskState, TaskStatus};
+use kelson_model::task::{Exit, ExitCause, TaskState, TaskStatus};
 use kelson_model::time::WallTime;
 
 use crate::effect::{Effect, Ending, Input, StopNote, TaskNote, Which};
@@ -29,6 +29,8 @@ pub struct TaskSettings {
     pub stop_signal: i32,
     /// After which it is killed.
     pub stop_grace: Millis,
+    /// The longest wait for its connections before the signal; 0 for none.
+    pub stop_drain: Millis,
     /// Absent: a running task is healthy.
     pub health: Option<Pace>,
     /// Absent: as health.
@@ -50,6 +52,10 @@ enum Phase {
     /// An init step runs, for as long as it takes.
     Initializing(String),
     Running,
+    /// It is no longer ready, and has not been signalled yet.
+    Draining {
+        until: Moment,
+    },
     Stopping {
         kill_at: Moment,
     },
@@ -152,9 +158,13 @@ impl Task {
             if stop.cause == Some(ExitCause::AgentEnds) {
                 task.outlives = Some(stop.kill_at);
             } else {
-                task.phase = Phase::Stopping {
-                    kill_at: stop.kill_at,
+                task.phase = match stop.drain_until {
+                    Some(until) => Phase::Draining { until },
+                    None => Phase::Stopping {
+                        kill_at: stop.kill_at,
+                    },
                 };
+                effects.extend(stop.drain_until.map(|_| Effect::Drain));
                 task.stop = Some(stop.reason);
             }
         }
@@ -178,6 +188,7 @@ impl Task {
             reason,
             kill_at,
             cause,
+            drain_until: _,
         }) = stop
         {
             (task.phase, task.stop, task.stop_cause) =
@@ -272,7 +283,7 @@ impl Task {
                 TaskState::Starting
             }
             Phase::Running => TaskState::Running,
-            Phase::Stopping { .. } => TaskState::Stopping,
+            Phase::Draining { .. } | Phase::Stopping { .. } => TaskState::Stopping,
             Phase::Over { state, .. } => *state,
         }
     }
@@ -291,6 +302,7 @@ impl Task {
             | Phase::Initializing(_)
             | Phase::Over { .. } => None,
             Phase::Launching { deadline } => Some(*deadline),
+            Phase::Draining { until } => Some(*until),
             Phase::Stopping { kill_at } => Some(*kill_at),
             Phase::Running => {
                 let health = self.health.as_ref().and_then(ProbeSchedule::next);
@@ -335,6 +347,11 @@ impl Task {
                     self.stop_cause = Some(ExitCause::AgentEnds);
                 }
                 self.stop(now, "the agent ends".to_owned(), &mut effects);
+            }
+            Input::Drained => {
+                if matches!(self.phase, Phase::Draining { .. }) {
+                    self.signal(now, &mut effects);
+                }
             }
             Input::Forget => self.forget(now, &mut effects),
             Input::Probed { which, result } => self.probed(now, which, result),
@@ -416,46 +433,6 @@ impl Task {
         self.noted = self.note();
     }
 
-    fn stop(&mut self, now: Moment, reason: String, effects: &mut Vec<Effect>) {
-        if self.stop.is_none() {
-            self.stop = Some(self.with_answer(reason));
-        }
-        match self.phase {
-            Phase::Running | Phase::Initializing(_) => {
-                self.phase = Phase::Stopping {
-                    kill_at: now.after(self.grace()),
-                };
-                // First the note: whoever comes next must not ask again.
-                self.keep_note(effects);
-                effects.push(Effect::Signal(self.settings.stop_signal));
-            }
-            // Stopped once it is prepared, or started; a second stop is no second signal.
-            Phase::Unheld
-            | Phase::Preparing
-            | Phase::Queued
-            | Phase::Launching { .. }
-            | Phase::Stopping { .. }
-            | Phase::Over { .. } => {}
-        }
-    }
-
-    /// After which it is killed, once it is asked to end.
-    fn grace(&self) -> Millis {
-        match self.stop.as_deref() == Some(StopReason::Preempted.word()) {
-            true => self.settings.stop_grace.min(LONGEST_GRACE),
-            false => self.settings.stop_grace,
-        }
-    }
-
-    /// A reason to stop; where the health check is that, with what it answered last.
-    fn with_answer(&self, reason: String) -> String {
-        let answer = self.health.as_ref().map(ProbeSchedule::last_failure);
-        match answer.filter(|answer| !answer.is_empty()) {
-            Some(answer) if reason == StopReason::Unhealthy.word() => format!("{reason}: {answer}"),
-            Some(_) | None => reason,
-        }
-    }
-
     /// Nobody waits for it any more: it gets no grace, and is killed until it is gone.
     fn forget(&mut self, now: Moment, effects: &mut Vec<Effect>) {
         self.is_forgotten = true;
@@ -464,7 +441,7 @@ impl Task {
         }
         let again = now.after(KILL_AGAIN);
         match &mut self.phase {
-            Phase::Running | Phase::Initializing(_) => {
+            Phase::Running | Phase::Initializing(_) | Phase::Draining { .. } => {
                 self.phase = Phase::Stopping { kill_at: again };
                 // First the note: whoever comes next goes on killing it.
                 self.keep_note(effects);
@@ -490,8 +467,10 @@ impl Task {
                 *kill_at = now.after(KILL_AGAIN);
                 effects.push(Effect::KillAll);
             }
+            Phase::Draining { until } if *until <= now => self.signal(now, effects),
             Phase::Running => self.probe(now, effects),
             Phase::Unheld
+            | Phase::Draining { .. }
             | Phase::Initializing(_)
             | Phase::Preparing
             | Phase::Queued
@@ -608,14 +587,20 @@ impl Task {
     }
 
     fn note(&self) -> TaskNote {
-        let mut stop = None;
-        if let (Phase::Stopping { kill_at }, Some(reason)) = (&self.phase, &self.stop) {
-            stop = Some(StopNote {
-                reason: reason.clone(),
-                kill_at: *kill_at,
-                cause: self.stop_cause,
-            });
-        }
+        let deadlines = if let Phase::Draining { until } = self.phase {
+            Some((Some(until), until.after(self.grace())))
+        } else if let Phase::Stopping { kill_at } = self.phase {
+            Some((None, kill_at))
+        } else {
+            None
+        };
+        let stop = deadlines.zip(self.stop.clone());
+        let stop = stop.map(|((drain_until, kill_at), reason)| StopNote {
+            reason,
+            kill_at,
+            cause: self.stop_cause,
+            drain_until,
+        });
         TaskNote {
             health: self.health.as_ref().map(ProbeSchedule::note),
             readiness: self.readiness.as_ref().map(ProbeSchedule::note),
@@ -625,11 +610,16 @@ impl Task {
 
     /// Writes down what has changed of that which the next agent must know.
     fn keep_note(&mut self, effects: &mut Vec<Effect>) {
-        if !matches!(self.phase, Phase::Running | Phase::Stopping { .. }) {
+        if !matches!(
+            self.phase,
+            Phase::Running | Phase::Draining { .. } | Phase::Stopping { .. }
+        ) {
             return;
         }
         let mut note = self.note();
-        if let (Some(stop), Some(noted)) = (&mut note.stop, &self.noted.stop) {
+        if let (Some(stop), Some(noted)) = (&mut note.stop, &self.noted.stop)
+            && noted.drain_until.is_none()
+        {
             // The next attempt to kill it is no news: the grace is over once and for all.
             stop.kill_at = noted.kill_at;
         }

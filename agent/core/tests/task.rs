@@ -102,6 +102,7 @@ fn a_stop_signals_once_then_kills_after_the_grace_and_again_until_it_is_gone() {
     let stopping = StopNote {
         reason: "byHand".to_owned(),
         kill_at: Moment(1010),
+        drain_until: None,
         cause: None,
     };
     assert_eq!(
@@ -496,6 +497,7 @@ fn a_forgotten_task_is_killed_again_until_it_is_gone_without_a_grace() {
     let stopping = StopNote {
         reason: "forgotten".to_owned(),
         kill_at: Moment(2005),
+        drain_until: None,
         cause: None,
     };
     assert_eq!(
@@ -543,6 +545,65 @@ fn a_shim_that_says_nothing_is_given_up() {
     assert_eq!(status.state, TaskState::Failed);
 }
 
+fn draining() -> TaskSettings {
+    TaskSettings {
+        stop_drain: Millis(9000),
+        ..settings()
+    }
+}
+
+#[test]
+fn a_drain_precedes_the_signal_and_survives_an_agent_restart() {
+    for (at, end) in [(600, Input::Drained), (9010, Input::Tick)] {
+        let effects = running(draining()).apply(Moment(10), stop());
+        assert!(effects.contains(&Effect::Drain) && !effects.contains(&Effect::Signal(15)));
+        assert!(!told(&effects).unwrap().ready);
+        let found = Adopted {
+            pid: 7,
+            at: WallTime(1),
+            started: Moment(2),
+            note: noted(&effects),
+        };
+        let (mut task, effects) = Task::adopt_running(TaskId(1), draining(), found, Moment(20));
+        assert!(effects.contains(&Effect::Drain));
+        assert_eq!(task.next_wake(), Some(Moment(9010)));
+        assert!(task.apply(Moment(30), stop()).is_empty());
+        let effects = task.apply(Moment(at), end);
+        assert!(effects.contains(&Effect::Signal(15)));
+        let note = noted(&effects).unwrap().stop.unwrap();
+        assert_eq!((note.drain_until, note.kill_at), (None, Moment(at + 1000)));
+        assert!(task.apply(Moment(at), Input::Drained).is_empty());
+    }
+}
+
+#[test]
+fn only_the_voluntary_stop_of_a_ready_task_drains() {
+    let wait = |settings, input| {
+        let effects = running(settings).apply(Moment(10), input);
+        noted(&effects)
+            .unwrap()
+            .stop
+            .unwrap()
+            .drain_until
+            .map(|it| it.0 - 10)
+    };
+    let because = |reason: &str| Input::Stop {
+        reason: reason.to_owned(),
+    };
+    for reason in ["replaced", "scaledDown", "removed", "drained"] {
+        assert_eq!(wait(draining(), because(reason)), Some(9000));
+    }
+    assert_eq!(wait(draining(), Input::AgentEnds), Some(9000));
+    assert_eq!(wait(draining(), because("preempted")), Some(5000));
+    assert_eq!(wait(draining(), because("unhealthy")), None);
+    assert_eq!(wait(draining(), Input::Forget), None);
+    let unready = TaskSettings {
+        health: checked().health,
+        ..draining()
+    };
+    assert_eq!(wait(unready, stop()), None);
+}
+
 fn input() -> impl Strategy<Value = Input> {
     prop_oneof![
         Just(Input::Prepared),
@@ -556,6 +617,7 @@ fn input() -> impl Strategy<Value = Input> {
         Just(died()),
         any::<bool>().prop_map(|agent_ends| { if agent_ends { Input::AgentEnds } else { stop() } }),
         Just(Input::Forget),
+        Just(Input::Drained),
         any::<bool>().prop_map(|good| Input::Probed {
             which: Which::Health,
             result: if good { Ok(()) } else { Err("bad".to_owned()) },
@@ -567,7 +629,7 @@ fn input() -> impl Strategy<Value = Input> {
 proptest! {
     #[test]
     fn terminal_is_terminal_and_told_once_and_nothing_starts_twice(steps in prop::collection::vec((0u64..900, input()), 0..60)) {
-        let (mut task, mut all) = Task::new(TaskId(1), checked());
+        let (mut task, mut all) = Task::new(TaskId(1), TaskSettings { stop_drain: Millis(700), ..checked() });
         let mut now = 0;
         let mut end = None;
         for (later, input) in steps {

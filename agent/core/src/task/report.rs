@@ -13,13 +13,16 @@ impl Task {
         match (&self.phase, &self.health) {
             (Phase::Running, Some(check)) => (check.state(), check.healthy_since()),
             (Phase::Running, None) => (CheckState::Healthy, self.running_since),
-            (Phase::Stopping { .. } | Phase::Over { .. }, Some(check)) => (check.state(), None),
+            (Phase::Draining { .. } | Phase::Stopping { .. } | Phase::Over { .. }, Some(check)) => {
+                (check.state(), None)
+            }
             (
                 Phase::Unheld
                 | Phase::Preparing
                 | Phase::Queued
                 | Phase::Launching { .. }
                 | Phase::Initializing(_)
+                | Phase::Draining { .. }
                 | Phase::Stopping { .. }
                 | Phase::Over { .. },
                 _,
@@ -43,6 +46,10 @@ impl Task {
                 .or_else(|| failing("readiness", &self.readiness))
                 .or_else(|| Some(self.remark.clone()).filter(|it| !it.is_empty()))
                 .unwrap_or_else(|| self.warning.clone()),
+            Phase::Draining { .. } => {
+                let reason = self.stop.as_deref().unwrap_or("asked to");
+                format!("stopping ({reason}), draining connections")
+            }
             Phase::Stopping { .. } => {
                 let reason = self.stop.as_deref().unwrap_or("asked to");
                 format!("stopping ({reason}), killed after {}", self.grace())
@@ -67,6 +74,7 @@ impl Task {
             | Phase::Launching { .. }
             | Phase::Initializing(_)
             | Phase::Running
+            | Phase::Draining { .. }
             | Phase::Stopping { .. } => None,
         };
         Report {
@@ -101,7 +109,10 @@ impl Task {
                 && (told.message == report.status.message
                     || !matches!(
                         self.phase,
-                        Phase::Preparing | Phase::Initializing(_) | Phase::Running
+                        Phase::Preparing
+                            | Phase::Initializing(_)
+                            | Phase::Running
+                            | Phase::Stopping { .. }
                     ));
             !same
         });
