@@ -5,6 +5,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = protox::compile(
         [
             "kelson/v1/agents.proto",
+            "kelson/v1/discovery.proto",
             "kelson/v1/kernel.proto",
             "kelson/v1/members.proto",
             "kelson/v1/relay.proto",

@@ -135,6 +135,10 @@ pub(crate) enum Verb {
     Logs(commands::inspect::logs::Logs),
     /// Show the CPU and memory usage of tasks
     Top(commands::inspect::top::Top),
+    /// List services and the addresses of their tasks
+    Endpoints(commands::inspect::endpoints::Endpoints),
+    /// List virtual IPs, or change their range
+    VirtualIps(commands::cluster::virtual_ips::VirtualIps),
     /// Run a command inside a task
     Exec(commands::debug::exec::Exec),
     /// Forward local ports to a task
@@ -255,6 +259,8 @@ mod tests {
                 "events",
                 "logs",
                 "top",
+                "endpoints",
+                "virtual-ips",
                 "exec",
                 "port-forward",
                 "wait",

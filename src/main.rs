@@ -114,6 +114,12 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Events(events) => runtime::of_verb(commands::inspect::events::run(&events, context)),
         Verb::Logs(logs) => runtime::of_verb(commands::inspect::logs::run(&logs, context)),
         Verb::Top(top) => runtime::of_verb(commands::inspect::top::run(&top, context)),
+        Verb::Endpoints(endpoints) => {
+            runtime::of_verb(commands::inspect::endpoints::run(&endpoints, context))
+        }
+        Verb::VirtualIps(addresses) => {
+            runtime::of_verb(commands::cluster::virtual_ips::run(&addresses, context))
+        }
         Verb::Exec(exec) => runtime::of_verb(commands::debug::exec::run(&exec, context)),
         Verb::PortForward(forward) => {
             runtime::of_verb(commands::debug::port_forward::run(&forward, context))

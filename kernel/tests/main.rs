@@ -9,6 +9,7 @@ mod assignments;
 mod audit;
 mod before;
 mod blobs;
+mod discovery;
 mod doctor;
 mod fail_over;
 mod frameworks;

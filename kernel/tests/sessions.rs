@@ -38,7 +38,7 @@ fn key(kind: &str, name: &str) -> ObjectKey {
     ObjectKey::new(kind, Namespace::default_namespace(), name)
 }
 
-async fn done(kernel: &Kernel, command: Command) {
+pub(crate) async fn done(kernel: &Kernel, command: Command) {
     let reply = kernel.propose(command).await.unwrap();
     let is_done = matches!(&reply, Reply::Done { .. })
         || matches!(&reply, Reply::Counted { refusals, .. } if refusals.is_empty());

@@ -10,6 +10,7 @@
 mod api;
 pub mod code;
 mod gitops;
+mod network;
 mod nodes;
 mod scheduling;
 mod security;
@@ -18,6 +19,7 @@ mod workloads;
 
 pub use api::{event, preview, report, request, tunnel, usage, view};
 pub use gitops::{declared, drift, guard, history, overrides, reason, source};
+pub use network::{address_range, discovery, endpoints, host_claims, route};
 pub use nodes::{agent, archive, cluster, doctor, member, pool, session};
 pub use scheduling::{moves, namespace, overcommit, placement, priority};
 pub use security::{

@@ -86,6 +86,9 @@ const ROUTES: &[Route] = &[
     route("/v1/tasks", READER, Scope::Namespace),
     route("/v1/agents", READER, Scope::Everywhere),
     route("/v1/namespaces", READER, Scope::Namespace),
+    route("/v1/endpoints", READER, Scope::MaybeObject),
+    route("/v1/endpoints/prometheus", READER, Scope::MaybeObject),
+    route("/v1/virtual-ips", READER, Scope::Namespace),
     route("/v1/volumes", READER, Scope::Namespace),
     Route {
         path: "/v1/members",
@@ -171,6 +174,7 @@ const ROUTES: &[Route] = &[
     ),
     route("/kelson.v1.Agents/Session", AGENT, Scope::Nowhere),
     route("/kelson.v1.Agents/Rack", AGENT, Scope::Nowhere),
+    route("/kelson.v1.Discovery/Watch", AGENT, Scope::Nowhere),
     route("/kelson.v1.Secrets/Get", AGENT, Scope::Nowhere),
     // The log knows itself whom it has removed.
     route("/kelson.v1.Members/Append", MEMBER, Scope::Nowhere),

@@ -8,6 +8,7 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use kelson_proto::v1::agents_server::AgentsServer;
+use kelson_proto::v1::discovery_server::DiscoveryServer;
 use kelson_proto::v1::kernel_server::KernelServer;
 use kelson_proto::v1::relay_server::RelayServer;
 use kelson_proto::v1::secrets_server::SecretsServer;
@@ -17,6 +18,7 @@ use tokio::net::TcpListener;
 use crate::api::secrets::SecretService;
 use crate::api::tokens::Trusted;
 use crate::api::{access, clients, doors, http, sessions};
+use crate::discovery::DiscoveryService;
 use crate::kernel::Kernel;
 use crate::metrics::Metrics;
 use crate::relay::RelayService;
@@ -54,8 +56,11 @@ pub async fn serve_api(
     let relay = RelayServer::new(RelayService::new(kernel.clone()))
         .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
         .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
+    let (serving, is_serving) = tokio::sync::watch::channel(());
+    let discovery = DiscoveryService::new(kernel.clone(), is_serving);
     let mut grpc = tonic::service::Routes::new(agents)
         .add_service(clients)
+        .add_service(DiscoveryServer::new(discovery))
         .add_service(SecretsServer::new(SecretService(kernel.clone())))
         .add_service(relay);
     // Over TLS the log is spoken of at the entrance alone, which sees who speaks.
@@ -67,10 +72,11 @@ pub async fn serve_api(
     let own = kernel.clone();
     let shutdown = async move {
         shutdown.await;
+        drop(serving);
         own.sessions()
             .send_away("this member ends", &own.addresses());
     };
-    let router = http::routes(kernel.clone())
+    let router = super::routes::routes(kernel.clone())
         .merge(grpc)
         .fallback(http::no_such_route)
         .layer(Extension(Trusted(trust)))

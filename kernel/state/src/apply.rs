@@ -56,6 +56,7 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
     let reply = match allowed.and_then(|()| entry.command.apply(state, &context)) {
         Ok(reply) => {
             after_entry(state, &context);
+            state.settle_services();
             state.track_unaccounted(&before);
             state.release_start_holds(&before);
             tell_of_losses(&before, state, &context);

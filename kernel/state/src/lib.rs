@@ -25,7 +25,7 @@
 //! | [`command`], `entry` | one file per command, grouped by topic |
 //! | [`codec`] | entries, snapshots, state hashes, recordings |
 //! | [`access`], `audit`, `apply` | authorization, the audit log, deduplication of requests |
-//! | [`assignment`], [`report`], `invariant` | read-only views and checks |
+//! | [`assignment`], [`endpoints`], [`report`], `invariant` | read-only views and checks |
 //!
 //! Decisions that only the leader makes, such as offers, are in `kelson-scheduling`. Read
 //! `state.rs` first, then `apply.rs`.
@@ -37,6 +37,7 @@ mod audit;
 pub mod codec;
 pub mod command;
 mod context;
+pub mod endpoints;
 mod entry;
 mod invariant;
 pub mod lifecycle;

@@ -160,6 +160,17 @@ impl Object {
             .find(|generation| generation.number == number)
     }
 
+    /// Whether its newest or its last good generation has ports, which makes it a service.
+    pub fn has_ports(&self) -> bool {
+        let current = self
+            .history
+            .last()
+            .into_iter()
+            .chain(self.generation_of(self.good_generation));
+        let mut templates = current.flat_map(|it| &it.templates);
+        self.workload.is_some() && templates.any(|it| !it.ports.is_empty())
+    }
+
     /// Whether the specification in force is the one that git asks for, and is being carried out.
     pub fn sync(&self) -> Sync {
         match &self.desired {

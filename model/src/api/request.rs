@@ -78,6 +78,8 @@ pub enum Request {
     SetLossLimit(SetLossLimit),
     /// Ends the wait for agents that a restored cluster does not know.
     FinishRestore(FinishRestore),
+    /// Sets the range of virtual IPs.
+    SetVirtualIpRange(SetVirtualIpRange),
     /// Lets tasks go elsewhere that might stay.
     MoveTasks(MoveTasks),
     /// Gives a volume up, with all that is in it.
@@ -347,6 +349,14 @@ pub struct ResumeAgent {
 pub struct DeclareGone {
     /// The agent, which cannot be reached.
     pub agent: AgentId,
+}
+
+/// Sets the range of virtual IPs. Services with an address outside it get a new one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SetVirtualIpRange {
+    /// The new range.
+    pub range: crate::address_range::AddressRange,
 }
 
 /// Declares that every agent added after the restored snapshot has rejoined or is down.

@@ -4,7 +4,7 @@
 //! constraint on that attribute. Offers, preemption and `apply` need no rule of their own.
 
 use crate::placement::Constraint;
-use crate::template::TaskTemplate;
+use crate::template::{DnsMode, TaskTemplate};
 
 /// A feature that not every agent has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,8 +42,20 @@ impl Capability {
         fix: "on Linux 5.12 or later, run an agent as root or enable unprivileged user namespaces",
     };
 
+    /// Cluster DNS for processes.
+    pub const CLUSTER_DNS: Self = Self {
+        attribute: "capability.template-v3.dns",
+        feature: "`run.dns: cluster` for processes",
+        fix: "run an agent as root, or enable unprivileged user namespaces and install slirp4netns",
+    };
+
     /// Every capability. Simulated agents advertise all of them.
-    pub const ALL: &[Self] = &[Self::TEMPLATE_V3, Self::CONTAINERS, Self::SANDBOX];
+    pub const ALL: &[Self] = &[
+        Self::TEMPLATE_V3,
+        Self::CLUSTER_DNS,
+        Self::CONTAINERS,
+        Self::SANDBOX,
+    ];
 
     /// What the driver of a template needs from the node.
     pub fn of_driver(template: &TaskTemplate) -> Option<Self> {
@@ -51,6 +63,12 @@ impl Capability {
             Some(_) => Some(Self::CONTAINERS),
             None => template.is_sandboxed_process().then_some(Self::SANDBOX),
         }
+    }
+
+    /// What the resolver of a template needs from the node, beyond its driver.
+    pub fn of_resolver(template: &TaskTemplate) -> Option<Self> {
+        let is_cluster = template.run.dns == Some(DnsMode::Cluster);
+        (is_cluster && template.run.image.is_none()).then_some(Self::CLUSTER_DNS)
     }
 
     /// The capability that an attribute stands for.

@@ -54,6 +54,9 @@ pub struct Run {
     /// Bind mounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
+    /// The resolver. Defaults to the cluster's in a container, and to the host's in a process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns: Option<DnsMode>,
 }
 
 impl Run {
@@ -208,6 +211,16 @@ pub enum NetworkMode {
     #[default]
     Private,
     /// The node's network.
+    Host,
+}
+
+/// The resolver that a task uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DnsMode {
+    /// The agent's DNS server, with the task's namespace in the search path.
+    Cluster,
+    /// The node's resolvers.
     Host,
 }
 

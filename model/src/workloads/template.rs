@@ -14,7 +14,9 @@ use crate::priority::Priority;
 use crate::quantity::{Bytes, MilliCpus, Millis, ParseQuantityError};
 use crate::resources::{Others, Resources};
 
-pub use super::run::{Artifact, File, InitStep, Mount, NetworkMode, Run, SandboxLevel, Variable};
+pub use super::run::{
+    Artifact, DnsMode, File, InitStep, Mount, NetworkMode, Run, SandboxLevel, Variable,
+};
 
 /// Everything that an agent needs to run one task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +82,16 @@ pub struct Port {
     /// Defaults to TCP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<Protocol>,
+    /// The port at the service's virtual IPs; see [`Port::virtual_port`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_port: Option<u16>,
+}
+
+impl Port {
+    /// The port at the service's virtual IPs. A port without any fixed number has none.
+    pub fn virtual_port(&self) -> Option<u16> {
+        self.service_port.or(self.container_port).or(self.port)
+    }
 }
 
 /// The transport protocol of a port.
@@ -230,6 +242,9 @@ pub struct Stop {
     /// After which everything in the task is killed.
     #[serde(default = "ten_seconds")]
     pub grace: Millis,
+    /// The longest wait for open connections before the signal; see [`TaskTemplate::drain`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Millis>,
 }
 
 fn sigterm() -> String {
@@ -241,6 +256,7 @@ impl Default for Stop {
         Self {
             signal: sigterm(),
             grace: ten_seconds(),
+            drain: None,
         }
     }
 }
@@ -362,6 +378,21 @@ impl TaskTemplate {
     pub fn user_of<'a>(&'a self, run: &'a Run) -> Option<&'a str> {
         let inherited = self.run.user.as_deref().filter(|_| run.image.is_none());
         run.user.as_deref().or(inherited)
+    }
+
+    /// The resolver of one of its programs. An init step defaults to the main program's.
+    pub fn dns_of(&self, run: &Run) -> DnsMode {
+        run.dns.or(self.run.dns).unwrap_or(match run.image {
+            Some(_) => DnsMode::Cluster,
+            None => DnsMode::Host,
+        })
+    }
+
+    /// The longest time between the removal of a task's endpoint and its stop signal.
+    pub fn drain(&self) -> Millis {
+        // The successor of a task with volumes cannot start meanwhile, so waiting is downtime.
+        let default = if self.volumes.is_empty() { 5000 } else { 500 };
+        self.stop.drain.unwrap_or(Millis(default))
     }
 
     /// Whether its programs run in the process sandbox.

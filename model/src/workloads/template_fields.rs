@@ -24,10 +24,12 @@ pub const FIELDS: &[Field] = &[
     INIT,
     Field::v3("ports.*.containerPort"),
     Field::v3("ports.*.protocol"),
+    Field::v3("ports.*.servicePort"),
     Field::v3("readiness.grpc"),
     Field::v3("readiness.http.headers"),
     Field::v3("readiness.http.scheme"),
     Field::v3("run.artifacts"),
+    Field::v3("run.dns"),
     Field::v3("run.env.*.template"),
     Field::v3("run.image"),
     Field::v3("run.imageDigest"),
@@ -37,6 +39,7 @@ pub const FIELDS: &[Field] = &[
     Field::v3("run.rlimits"),
     Field::v3("run.sandbox"),
     Field::v3("run.user"),
+    Field::v3("stop.drain"),
 ];
 
 pub(crate) const INIT: Field = Field::v3("init");

@@ -90,7 +90,12 @@ impl<'a> TemplateReader<'a> {
             let used = self.used(spec, &place).into_iter();
             let known = used.filter(|it| it.since <= self.version);
             let driver = template.as_ref().ok().and_then(Capability::of_driver);
-            let own: BTreeSet<Capability> = known.map(|it| it.needs).chain(driver).collect();
+            let resolver = template.as_ref().ok().and_then(Capability::of_resolver);
+            let own: BTreeSet<Capability> = known
+                .map(|it| it.needs)
+                .chain(driver)
+                .chain(resolver)
+                .collect();
             all.extend(own.iter().copied());
             templates.push(template.map(|it| (it, own)).map_err(|why| (place, why)));
         }

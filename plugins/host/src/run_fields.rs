@@ -29,6 +29,7 @@ pub(crate) fn check_task(template: &Value, problems: &mut Vec<Problem>) {
             "a container is always isolated: remove it",
         ));
     }
+    check_service_ports(template, problems);
     for (index, port) in list(template, "/ports") {
         if port.get("containerPort").is_some() && (!is_container || network == Some("host")) {
             let message = "needs a container with a private network; for a fixed port on the node, set `port` instead";
@@ -49,6 +50,28 @@ pub(crate) fn check_task(template: &Value, problems: &mut Vec<Problem>) {
                     format!("port '{name}' is UDP: probe a TCP port, or use a command check"),
                 ));
             }
+        }
+    }
+}
+
+/// Checks that no `servicePort` is also another port's number at the virtual IP.
+fn check_service_ports(template: &Value, problems: &mut Vec<Problem>) {
+    let listener = |port: &Value| {
+        let number = ["servicePort", "containerPort", "port"]
+            .iter()
+            .find_map(|it| port.get(it)?.as_u64());
+        (number, text(port, "/protocol") == Some("udp"))
+    };
+    for (index, port) in list(template, "/ports").filter(|(_, it)| it.get("servicePort").is_some())
+    {
+        let mut others = list(template, "/ports")
+            .filter(|(at, it)| *at < index || it.get("servicePort").is_none());
+        if let Some((_, other)) = others.find(|(_, it)| listener(it) == listener(port)) {
+            let name = text(other, "/name").unwrap_or_default();
+            problems.push(problem(
+                format!("/ports/{index}/servicePort"),
+                format!("port '{name}' already has this number at the virtual IP: choose another"),
+            ));
         }
     }
 }
@@ -88,7 +111,7 @@ pub(crate) fn check_step(step: &Value, template: &Value, problems: &mut Vec<Prob
         };
         problems.push(problem(format!("/run/files/{index}/path"), message));
     }
-    for at in ["/run/network", "/run/sandbox"] {
+    for at in ["/run/dns", "/run/network", "/run/sandbox"] {
         if step.pointer(at).is_some() {
             problems.push(problem(
                 at,

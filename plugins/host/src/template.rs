@@ -81,14 +81,16 @@ fn problems_of_one(spec: &Value, is_given: &mut IsGiven<'_>) -> Vec<Problem> {
     run_fields::check_task(spec, &mut problems);
     run_fields::check_run(spec, spec, &mut problems);
     check_variables(spec, &names, is_given, &mut problems);
-    if text(spec, "/stop/grace")
-        .and_then(duration_ms)
-        .is_some_and(|grace| grace > 3_600_000)
-    {
-        problems.push(problem(
-            "/stop/grace",
-            "must be 1h at the most: an agent that is drained waits for it",
-        ));
+    for at in ["/stop/drain", "/stop/grace"] {
+        if text(spec, at)
+            .and_then(duration_ms)
+            .is_some_and(|wait| wait > 3_600_000)
+        {
+            problems.push(problem(
+                at,
+                "must be 1h at the most: an agent that is drained waits for it",
+            ));
+        }
     }
     problems
 }

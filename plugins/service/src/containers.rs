@@ -8,7 +8,7 @@ use kelson_sdk::{Field, Problem, field};
 /// The launch variable by which an agent recognizes the containers of one group.
 pub(crate) const GROUP: &str = "KELSON_GROUP";
 
-fn items(list: &Value) -> impl Iterator<Item = (usize, &Value)> {
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = (usize, &Value)> {
     list.as_array().into_iter().flatten().enumerate()
 }
 

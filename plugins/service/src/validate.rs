@@ -6,6 +6,7 @@ use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::Port;
 use kelson_sdk::{Amount, Field, Problem, Span, field};
 
+use crate::containers::items;
 use crate::manifest::Manifest;
 use crate::spec::Ports;
 use crate::{actions, containers, groups, placing};
@@ -26,6 +27,7 @@ pub(crate) fn problems(whole: &Value) -> Vec<Problem> {
     check_named(sidecars.collect(), "sidecars", &mut problems);
     check_group(spec, &mut problems);
     containers::check(whole, &mut problems);
+    check_service_ports(whole, &mut problems);
     let actions = spec.actions.iter().map(|it| &it.name);
     check_named(actions.collect(), "actions", &mut problems);
     check_gates(spec, &mut problems);
@@ -90,6 +92,32 @@ fn check_group(spec: &Manifest, problems: &mut Vec<Problem>) {
     if !sidecars.is_empty() && u64::from(spec.instances) > most {
         let message = format!("with these sidecars it may be {most} at the most");
         problems.push(Problem::new(field!(instances), message));
+    }
+}
+
+/// Checks that no `servicePort` would split its traffic between two tasks of a group.
+fn check_service_ports(spec: &Value, problems: &mut Vec<Problem>) {
+    let listener = |port: &Value| {
+        let number = ["servicePort", "containerPort", "port"]
+            .iter()
+            .find_map(|it| port.get(it)?.as_u64());
+        (number, port["protocol"] == "udp")
+    };
+    let collide = |one: &Value, other: &Value| {
+        one.get("servicePort")
+            .or(other.get("servicePort"))
+            .is_some()
+            && listener(one) == listener(other)
+    };
+    let mut earlier: Vec<_> = items(&spec["ports"]).collect();
+    for (place, sidecar) in items(&spec["sidecars"]) {
+        for (index, port) in items(&sidecar["ports"]) {
+            if earlier.iter().any(|(_, other)| collide(port, other)) {
+                let message = "another task of the group has this number at the virtual IP: give one of them another `servicePort`";
+                problems.push(Problem::new(field!(sidecars[place].ports[index]), message));
+            }
+        }
+        earlier.extend(items(&sidecar["ports"]));
     }
 }
 

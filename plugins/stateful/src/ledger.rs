@@ -13,8 +13,8 @@ use crate::spec::{Goal, SLOTS_OF_A_GROUP, Stateful, TaskType};
 
 /// Under which name it is kept.
 pub(crate) const LEDGER: &str = "ledger";
-/// What a turn leaves free for it: enough for as many members and tasks as a manifest may have.
-pub(crate) const MOST_BYTES: u64 = 160 << 10;
+/// What a turn reserves for the ledger and the subsets of the largest allowed manifest.
+pub(crate) const MOST_BYTES: u64 = 170 << 10;
 /// From which failure in a row on a task counts as failing.
 pub(crate) const FAILING: u32 = 3;
 

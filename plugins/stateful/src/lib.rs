@@ -26,6 +26,7 @@ mod rows;
 mod spec;
 mod status;
 mod steps;
+mod subsets;
 mod validate;
 mod verbs;
 mod volume_notes;

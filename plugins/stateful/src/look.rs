@@ -101,6 +101,7 @@ pub(crate) fn tend(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Str
     look.launch(&due);
     let status = look.status(refusal);
     look.work.say(status);
+    look.publish_subsets();
     volume_notes::record(look.work, &look.ledger);
     if look.work.keep(LEDGER, &look.ledger) {
         // One thing may lead to the next without a change of any row.

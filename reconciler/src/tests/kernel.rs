@@ -94,6 +94,7 @@ fn name_of(request: &Request) -> &'static str {
         | Request::ResumeAgent(_)
         | Request::DeclareGone(_)
         | Request::SetLossLimit(_)
+        | Request::SetVirtualIpRange(_)
         | Request::FinishRestore(_)
         | Request::MoveTasks(_) => "agents",
         Request::DeleteVolume(_) => "volumes",

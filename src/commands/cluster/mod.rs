@@ -6,3 +6,4 @@ pub(crate) mod members;
 pub(crate) mod namespaces;
 pub(crate) mod snapshot;
 pub(crate) mod upgrade;
+pub(crate) mod virtual_ips;

@@ -1,6 +1,7 @@
 //! Read-only commands for objects and tasks.
 
 pub(crate) mod describe;
+pub(crate) mod endpoints;
 pub(crate) mod events;
 pub(crate) mod get;
 mod log_selection;

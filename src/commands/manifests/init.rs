@@ -37,7 +37,7 @@ spec:
     args: [-m, http.server, \"${PORT_HTTP}\", --bind, \"${HOST}\", --directory, site]
     files: [{path: site/index.html, source: site/index.html}]
   resources: {cpus: 0.1, memory: 64Mi}
-  ports: [{name: http}]
+  ports: [{name: http, servicePort: 80}]
   health: {http: {port: http, path: /}, interval: 2s}
   update: {minHealthyTime: 1s}
 ";

@@ -42,6 +42,7 @@ impl State {
     pub(crate) fn raise_cluster_version(&mut self, version: u32) {
         self.records.cluster_version = self.records.cluster_version.max(version);
         self.spaces = super::Spaces::of(&self.records);
+        self.touch_all_services();
     }
 
     /// Names the cluster; a second name is ignored.
@@ -99,7 +100,10 @@ impl State {
         self.ranks.put(&object);
         let object = Arc::new(object);
         self.directory.put_object(&object);
+        // Before and after, because it may lose or gain its ports.
+        self.touch_service(&key);
         self.records.objects.insert(key.clone(), object);
+        self.touch_service(&key);
         self.note_leaving(&key);
         self.note_declared(&key);
         if let Some(workload) = workload {
@@ -109,6 +113,7 @@ impl State {
 
     /// Puts a workload's object under another key, which is free.
     pub(crate) fn rekey_object(&mut self, from: &ObjectKey, to: &ObjectKey) {
+        self.touch_service(from);
         if let Some(object) = self.records.objects.remove(from) {
             self.bury(RowKey::Object(Arc::new(from.clone())));
             self.put_object(Object {
@@ -143,6 +148,7 @@ impl State {
     /// Drops an object and leaves its tasks, under the old workload, until they have ended. Returns
     /// that workload.
     pub(crate) fn orphan_tasks(&mut self, key: &ObjectKey) -> Option<WorkloadId> {
+        self.touch_service(key);
         let object = self.records.objects.remove(key)?;
         self.note_declared(key);
         let workload = object.workload?;

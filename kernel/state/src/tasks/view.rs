@@ -208,6 +208,11 @@ impl<'a> TaskRef<'a> {
             .unwrap_or_default()
     }
 
+    /// One of those variables.
+    pub(crate) fn variable(self, name: &str) -> Option<&'a String> {
+        self.packed.cold.as_ref()?.environment.get(name)
+    }
+
     /// The entry that changed it last.
     pub fn changed(self) -> Index {
         self.packed.changed

@@ -12,6 +12,7 @@ mod cluster;
 mod codec;
 mod frameworks;
 mod properties;
+mod services;
 mod sources;
 mod storage;
 mod support;

@@ -12,3 +12,4 @@ pub(super) mod note;
 pub(super) mod record_member;
 pub(super) mod set_clock;
 pub(super) mod set_cluster_version;
+pub(super) mod set_virtual_ip_range;

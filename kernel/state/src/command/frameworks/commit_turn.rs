@@ -22,9 +22,9 @@ use super::call_framework;
 use crate::context::Context;
 use crate::lifecycle::{Launch, Step, forget, launch, order_stop, tell_of};
 use crate::object::{Object, Quarantine, Status};
-use crate::record::Seat;
+use crate::record::{Seat, SubsetRecord};
 use crate::reply::Reply;
-use crate::state::State;
+use crate::state::{SERVICES_SINCE, State};
 
 /// Since which cluster version refusals are kept with their details.
 const DETAILS_SINCE: u32 = 2;
@@ -362,6 +362,16 @@ fn write_pair(
     if !(1..=MOST_KEY_BYTES).contains(&write.key.len()) {
         let reason = format!("a key has 1 to {MOST_KEY_BYTES} bytes");
         return Err(RefusalCode::Beyond.because(reason));
+    }
+    if let Some(workload) = SubsetRecord::workload_of(&write.key)
+        && state.cluster_version >= SERVICES_SINCE
+    {
+        if let Some(value) = &write.value {
+            SubsetRecord::parse(value).map_err(|reason| RefusalCode::Beyond.because(reason))?;
+        }
+        if let Ok(object) = state.own_object(seat, workload).cloned() {
+            state.touch_service(&object.key);
+        }
     }
     let seat = state.seats.get(seat);
     let gone = || RefusalCode::Unknown.because("the seat is gone");

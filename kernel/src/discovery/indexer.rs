@@ -1,0 +1,294 @@
+//! Maintains the catalog from the state's change journal.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kelson_model::agent::AgentState;
+use kelson_model::discovery::{Endpoint, Reachability, ScopedName, Service};
+use kelson_model::id::{AgentId, TaskId};
+use kelson_model::object::ObjectKey;
+use kelson_model::route::ROUTE;
+use kelson_state::endpoints::{
+    Readiness, host_of, ip_of, ports_of, sidecars_of, slot_of, subsets_of,
+};
+use kelson_state::{RowKey, State, TaskRef};
+
+use super::catalog::{Candidate, Catalog, Dirty, Entry, changed_keys};
+use super::hosts::Hosts;
+
+/// Every agent gets every service while agents times records is at most this.
+const BROADCAST_BUDGET: usize = 1_000_000;
+/// A cluster counts as having at least this many agents, which bounds the catalog of each.
+const MIN_AGENTS: usize = 20;
+
+pub(super) struct Indexer {
+    pub(super) catalog: Catalog,
+    pub(super) hosts: Hosts,
+    /// The state that the catalog reflects.
+    state: Option<State>,
+    /// The sum of [`Entry::size`].
+    records: usize,
+    dirty: Dirty,
+}
+
+impl Indexer {
+    pub(super) fn new() -> Self {
+        let catalog = Catalog {
+            is_broadcast: true,
+            ..Catalog::default()
+        };
+        Self {
+            catalog,
+            hosts: Hosts::new(),
+            state: None,
+            records: 0,
+            dirty: Dirty::default(),
+        }
+    }
+
+    /// Brings the catalog up to a state, and returns the names that have changed.
+    pub(super) fn advance(&mut self, state: &State) -> Dirty {
+        let hosts = std::mem::take(&mut self.hosts.changed);
+        let old = self
+            .state
+            .replace(state.clone())
+            .filter(|old| old.cluster_version == state.cluster_version);
+        match old
+            .as_ref()
+            .and_then(|old| Some((old, state.noted_since(old.index)?)))
+        {
+            Some((old, rows)) => self.follow(old, state, rows, &hosts),
+            None => self.rebuild(state),
+        }
+        let agents =
+            usize::try_from(state.losses().ready + state.losses().away).unwrap_or(usize::MAX);
+        // Each switch sends a snapshot to every agent, so the two thresholds are apart.
+        let budget = if self.catalog.is_broadcast {
+            BROADCAST_BUDGET
+        } else {
+            BROADCAST_BUDGET / 4 * 3
+        };
+        self.catalog.is_broadcast = agents.max(MIN_AGENTS).saturating_mul(self.records) <= budget;
+        self.catalog.index = state.index;
+        self.catalog.range = state.virtual_ip_range();
+        std::mem::take(&mut self.dirty)
+    }
+
+    fn rebuild(&mut self, state: &State) {
+        let objects = state.objects.values().filter(|it| it.has_ports());
+        let names = objects
+            .map(|it| ScopedName::of(&it.key))
+            .chain(self.catalog.services.keys().cloned());
+        for name in names.collect::<BTreeSet<_>>() {
+            self.index_service(state, &name, true);
+        }
+        let routes = state
+            .objects_of_kind(ROUTE)
+            .map(|(key, _)| ScopedName::of(key));
+        for name in routes
+            .chain(self.catalog.routes.keys().cloned())
+            .collect::<BTreeSet<_>>()
+        {
+            self.index_route(state, name);
+        }
+    }
+
+    fn follow<'a>(
+        &mut self,
+        old: &State,
+        state: &State,
+        rows: impl Iterator<Item = &'a RowKey>,
+        hosts: &BTreeSet<String>,
+    ) {
+        let (mut objects, mut agents, mut tasks) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        // A service that is new is indexed with all of its tasks.
+        let has_services = !self.catalog.services.is_empty();
+        for row in rows {
+            match row {
+                RowKey::Object(key) => objects.extend([key.as_ref()]),
+                RowKey::Task(task) if has_services => tasks.push(*task),
+                RowKey::Agent(agent) if has_services => agents.extend([*agent]),
+                RowKey::Task(_)
+                | RowKey::Agent(_)
+                | RowKey::Framework(_)
+                | RowKey::Source(_)
+                | RowKey::Drift
+                | RowKey::Event(..) => {}
+            }
+        }
+        for key in objects {
+            if key.kind == ROUTE {
+                self.index_route(state, ScopedName::of(key));
+            }
+            if has_service_changed(old, state, key) {
+                self.index_service(state, &ScopedName::of(key), true);
+            }
+        }
+        for name in changed_keys(&old.services, &state.services) {
+            self.index_service(state, name, false);
+        }
+        agents.retain(|agent| has_agent_changed(old, state, *agent));
+        if !hosts.is_empty() {
+            let moved = state
+                .agents
+                .values()
+                .filter(|it| hosts.contains(&it.description.address));
+            agents.extend(moved.map(|it| it.id));
+        }
+        tasks.extend(
+            agents
+                .into_iter()
+                .flat_map(|it| state.tasks_on(it))
+                .map(TaskRef::id),
+        );
+        for id in tasks {
+            // A terminated task has lost its variables, so the previous state identifies the group.
+            for sidecar in old
+                .tasks
+                .get(id)
+                .into_iter()
+                .flat_map(|it| sidecars_of(old, it))
+            {
+                self.index_task(state, sidecar);
+            }
+            if let Some(task) = state.tasks.get(id).or_else(|| old.tasks.get(id)) {
+                self.index_task(state, task);
+            }
+        }
+    }
+
+    fn index_service(&mut self, state: &State, name: &ScopedName, with_tasks: bool) {
+        self.dirty.services.insert(name.clone());
+        let old = self.catalog.services.remove(name);
+        self.records -= old.as_ref().map_or(0, |it| it.size());
+        let Some((workload, object)) = state.service(name).and_then(|it| Some((it.workload?, it)))
+        else {
+            return;
+        };
+        let record = state.services.get(name);
+        let service = Service {
+            name: name.clone(),
+            kind: object.key.kind.clone(),
+            virtual_ip: record.and_then(|it| it.address),
+        };
+        let mut entry = match old.filter(|it| !with_tasks && it.workload == workload) {
+            Some(old) => Arc::unwrap_or_clone(old),
+            None => {
+                let mut entry = Entry::new(workload, service.clone());
+                for task in state.live_tasks_of(workload) {
+                    entry.set(task.id(), candidate(state, &mut self.hosts, task.id()));
+                }
+                entry
+            }
+        };
+        entry.service = service;
+        entry.subsets = record
+            .into_iter()
+            .flat_map(subsets_of)
+            .map(|it| (it.label.clone(), it))
+            .collect();
+        self.records += entry.size();
+        self.catalog.services.insert(name.clone(), Arc::new(entry));
+    }
+
+    /// `task` only identifies the endpoint, and may be from the previous state.
+    fn index_task(&mut self, state: &State, task: TaskRef<'_>) {
+        if task.port_numbers().is_empty() {
+            return;
+        }
+        let (name, new) = (
+            ScopedName::of(task.object()),
+            candidate(state, &mut self.hosts, task.id()),
+        );
+        let services = &mut self.catalog.services;
+        let is_stale = |entry: &Arc<Entry>| {
+            entry.workload == task.workload() && entry.candidate(task.id()) != new.as_ref()
+        };
+        if services.get(&name).is_some_and(is_stale)
+            && let Some(entry) = services.get_mut(&name)
+        {
+            self.records -= entry.size();
+            Arc::make_mut(entry).set(task.id(), new);
+            self.records += entry.size();
+            self.dirty.services.insert(name);
+        }
+    }
+
+    fn index_route(&mut self, state: &State, name: ScopedName) {
+        let key = ObjectKey::new(ROUTE, name.namespace.clone(), &name.name);
+        let new = state
+            .objects
+            .get(&key)
+            .and_then(|it| state.route(it))
+            .map(Arc::new);
+        let Catalog {
+            routes, backends, ..
+        } = &mut self.catalog;
+        if routes.get(&name) == new.as_ref() {
+            return;
+        }
+        for service in routes
+            .remove(&name)
+            .iter()
+            .flat_map(|it| it.services(&name.namespace))
+        {
+            if let Some(count @ 2..) = backends.remove(&service) {
+                backends.insert(service, count - 1);
+            }
+        }
+        if let Some(route) = new {
+            for service in route.services(&name.namespace) {
+                *backends.entry(service).or_default() += 1;
+            }
+            routes.insert(name.clone(), route);
+        }
+        self.dirty.routes.insert(name);
+    }
+}
+
+/// An object is also journaled for each change of its status or its task counts.
+fn has_service_changed(old: &State, new: &State, key: &ObjectKey) -> bool {
+    let identity = |state: &State| {
+        let object = state.objects.get(key).filter(|it| it.has_ports())?;
+        Some((
+            object.workload,
+            object.is_removed,
+            object.history.last().map(Arc::as_ptr),
+        ))
+    };
+    identity(old) != identity(new)
+}
+
+/// An agent is also journaled for each launch.
+fn has_agent_changed(old: &State, new: &State, id: AgentId) -> bool {
+    let [old, new] =
+        [old, new].map(|state| state.agents.get(&id).map(|it| (it.state, &it.description)));
+    old != new
+}
+
+fn candidate(state: &State, hosts: &mut Hosts, id: TaskId) -> Option<Candidate> {
+    let task = state.tasks.get(id)?;
+    let readiness = Readiness::of(state, task)?;
+    let agent = state.agents.get(&task.agent())?;
+    let address = ip_of(agent).or_else(|| hosts.address(&agent.description.address))?;
+    let endpoint = Endpoint {
+        task: id,
+        slot: slot_of(task).to_string(),
+        generation: task.generation(),
+        address,
+        ports: ports_of(state.object_of(task.workload())?, task),
+        is_ready: false,
+        reachability: if agent.state == AgentState::Ready {
+            Reachability::Reachable
+        } else if readiness == Readiness::Presumed {
+            Reachability::Presumed
+        } else {
+            Reachability::Unreachable
+        },
+    };
+    Some(Candidate {
+        only_on: host_of(agent).filter(|_| address.is_loopback()).cloned(),
+        endpoint,
+        readiness,
+    })
+}

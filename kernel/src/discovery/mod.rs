@@ -1,0 +1,19 @@
+//! Service discovery: streams services, endpoints and routes from any member to agents.
+//!
+//! *Flow*: `indexer.rs` follows the change journal and maintains a `catalog.rs`, with agent host
+//! names resolved by `hosts.rs`. `hub.rs` publishes each version and marks the changed names for
+//! their subscribers. `subscription.rs` diffs those names against what one agent last received, and
+//! `stream.rs` sends the result.
+//!
+//! *Guarantees*: a stream starts behind a read barrier, so it never takes an agent back in time.
+//! Nothing is queued for a slow agent: it gets the latest version of each changed name. A change
+//! costs work only for the subscribers of its name, and nothing runs without subscribers.
+
+mod catalog;
+mod hosts;
+mod hub;
+mod indexer;
+mod stream;
+mod subscription;
+
+pub(crate) use stream::DiscoveryService;

@@ -1,0 +1,128 @@
+//! What one agent has received, and the changes that bring it up to date.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kelson_model::discovery::{Change, MAX_SUBSCRIPTIONS, ScopedName};
+use kelson_model::route::RouteSpec;
+use tonic::Status;
+
+use super::catalog::{Catalog, Dirty, Entry};
+use super::hub::Registration;
+
+/// The longest DNS label.
+const MAX_NAME: usize = 63;
+
+pub(super) struct Subscription {
+    pub(super) registration: Registration,
+    /// The identity of the agent's host.
+    host: String,
+    services: BTreeMap<ScopedName, Arc<Entry>>,
+    routes: BTreeMap<ScopedName, Arc<RouteSpec>>,
+    /// The names that await [`Change::Subscribed`].
+    unconfirmed: Vec<ScopedName>,
+}
+
+impl Subscription {
+    pub(super) fn new(registration: Registration, host: String) -> Self {
+        Self {
+            host,
+            registration,
+            services: BTreeMap::new(),
+            routes: BTreeMap::new(),
+            unconfirmed: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, name: ScopedName) -> Result<(), Status> {
+        if name.name.len() > MAX_NAME {
+            return Err(Status::invalid_argument(format!(
+                "a service name has at most {MAX_NAME} characters"
+            )));
+        }
+        self.registration.set(name.clone(), true);
+        if self.registration.names().len() > MAX_SUBSCRIPTIONS {
+            return Err(Status::resource_exhausted(format!(
+                "an agent can subscribe to at most {MAX_SUBSCRIPTIONS} services"
+            )));
+        }
+        self.unconfirmed.push(name);
+        Ok(())
+    }
+
+    /// The changes since the last call. Services precede the routes that use them, and outlast
+    /// them.
+    pub(super) fn changes(&mut self) -> Result<Vec<Change>, Status> {
+        let (catalog, mut dirty) = self.registration.take()?;
+        let (mut changes, mut removed) = (Vec::new(), Vec::new());
+        if dirty.is_reset {
+            changes.push(Change::Reset);
+            self.reset(&catalog, &mut dirty);
+        }
+        let routes = self.route_changes(&catalog, &mut dirty);
+        for name in dirty.services {
+            let old = self.services.remove(&name);
+            match catalog
+                .services
+                .get(&name)
+                .filter(|_| self.wants(&catalog, &name))
+            {
+                Some(new) => {
+                    new.changes_since(old.as_deref(), &self.host, &mut changes);
+                    self.services.insert(name, Arc::clone(new));
+                }
+                None => removed.extend(old.map(|_| Change::RemoveService(name))),
+            }
+        }
+        changes.extend(routes.into_iter().chain(removed));
+        changes.extend(self.unconfirmed.drain(..).map(Change::Subscribed));
+        if dirty.is_reset {
+            changes.push(Change::Synced {
+                index: catalog.index.0,
+                is_complete: catalog.is_broadcast,
+                range: catalog.range.parts(),
+            });
+        }
+        Ok(changes)
+    }
+
+    fn wants(&self, catalog: &Catalog, name: &ScopedName) -> bool {
+        catalog.is_broadcast
+            || self.registration.names().contains(name)
+            || self.registration.is_ingress && catalog.backends.contains_key(name)
+    }
+
+    fn reset(&mut self, catalog: &Catalog, dirty: &mut Dirty) {
+        self.services.clear();
+        self.routes.clear();
+        self.unconfirmed = self.registration.names().iter().cloned().collect();
+        dirty.services = match catalog.is_broadcast {
+            true => catalog.services.keys().cloned().collect(),
+            false => self.registration.names().clone(),
+        };
+        if self.registration.is_ingress {
+            dirty.routes = catalog.routes.keys().cloned().collect();
+        }
+    }
+
+    /// Also marks the old and new backends of each route as changed.
+    fn route_changes(&mut self, catalog: &Catalog, dirty: &mut Dirty) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for name in std::mem::take(&mut dirty.routes) {
+            let (old, new) = (self.routes.remove(&name), catalog.routes.get(&name));
+            dirty.services.extend(
+                old.iter()
+                    .chain(new)
+                    .flat_map(|it| it.services(&name.namespace)),
+            );
+            match new {
+                Some(new) => {
+                    self.routes.insert(name.clone(), Arc::clone(new));
+                    changes.push(Change::PutRoute(name, RouteSpec::clone(new)));
+                }
+                None => changes.extend(old.map(|_| Change::RemoveRoute(name))),
+            }
+        }
+        changes
+    }
+}

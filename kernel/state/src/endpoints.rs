@@ -1,0 +1,333 @@
+//! Endpoints: the live tasks with ports, and which of them get traffic.
+
+use core::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+
+use kelson_model::agent::AgentState;
+use kelson_model::discovery::{EndpointPort, GROUP_SLOT, HOST_ID, HOST_IP, ScopedName, Subset};
+use kelson_model::endpoints::{EndpointView, ServiceView};
+use kelson_model::id::TaskId;
+use kelson_model::task::TaskState;
+use kelson_model::template::MOST_TEMPLATES;
+use kelson_model::view::Explanation;
+
+use crate::object::Object;
+use crate::record::{Agent, ServiceRecord};
+use crate::state::{SERVICES_SINCE, State, template_among};
+use crate::tasks::TaskRef;
+
+/// Whether an endpoint can take traffic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Readiness {
+    /// It passes its readiness check, and its agent is reachable.
+    Ready,
+    /// It was ready when its agent became unreachable. Tasks and the proxy outlive their agent.
+    Presumed,
+    /// Its program has not started.
+    Starting,
+    /// It does not pass its readiness check.
+    Unready,
+    /// It has been asked to stop.
+    Stopping,
+    /// Its agent is unreachable.
+    Unreachable,
+}
+
+impl Readiness {
+    /// The readiness of a task; `None` if it has no ports or has terminated. A sidecar is ready
+    /// only while its main task is, because it may forward to it.
+    pub fn of(state: &State, task: TaskRef<'_>) -> Option<Self> {
+        if task.port_numbers().is_empty() || task.state().is_terminal() {
+            return None;
+        }
+        match (Self::alone(state, task)?, main_of(state, task)) {
+            (Self::Ready | Self::Presumed, Some(main)) => Self::alone(state, main),
+            (own, _) => Some(own),
+        }
+    }
+
+    fn alone(state: &State, task: TaskRef<'_>) -> Option<Self> {
+        let agent = state.agents.get(&task.agent())?;
+        Some(
+            if task.stop().is_some() || task.state() >= TaskState::Stopping {
+                Self::Stopping
+            } else if agent.state != AgentState::Ready {
+                match task.is_ready() && !state.is_fenced(task) {
+                    true => Self::Presumed,
+                    false => Self::Unreachable,
+                }
+            } else if task.state() != TaskState::Running {
+                Self::Starting
+            } else if task.is_ready() {
+                Self::Ready
+            } else {
+                Self::Unready
+            },
+        )
+    }
+
+    /// Whether it gets traffic. A presumed endpoint does unless ready ones cover all of its ports.
+    pub fn gets_traffic(self, is_covered: bool) -> bool {
+        self == Self::Ready || self == Self::Presumed && !is_covered
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Starting => "starting",
+            Self::Unready => "unready",
+            Self::Stopping => "stopping",
+            Self::Presumed | Self::Unreachable => "unreachable",
+        }
+    }
+}
+
+fn group_slot(task: TaskRef<'_>) -> Option<u32> {
+    task.variable(GROUP_SLOT)?.parse().ok()
+}
+
+/// The slot that a task is published under. For a sidecar, that is its main task's.
+pub fn slot_of(task: TaskRef<'_>) -> u32 {
+    group_slot(task).unwrap_or(task.slot())
+}
+
+/// The main task of a sidecar. The tasks of a group have consecutive IDs.
+fn main_of<'a>(state: &'a State, task: TaskRef<'_>) -> Option<TaskRef<'a>> {
+    let slot = group_slot(task).filter(|it| *it != task.slot())?;
+    let earlier = (0..task.id().0).rev().take(MOST_TEMPLATES);
+    earlier
+        .filter_map(|id| state.tasks.get(TaskId(id)))
+        .find(|it| it.workload() == task.workload() && it.slot() == slot)
+}
+
+/// The live sidecars of a live main task, whose readiness depends on it.
+pub fn sidecars_of<'a>(state: &'a State, main: TaskRef<'a>) -> impl Iterator<Item = TaskRef<'a>> {
+    let count = if group_slot(main) == Some(main.slot()) {
+        MOST_TEMPLATES
+    } else {
+        0
+    };
+    let later = (main.id().0..)
+        .skip(1)
+        .take(count)
+        .filter_map(|id| state.tasks.get(TaskId(id)));
+    later.filter(move |it| it.workload() == main.workload() && group_slot(*it) == Some(main.slot()))
+}
+
+/// The IP address of an agent, unless it advertises a host name that it has not resolved.
+pub fn ip_of(agent: &Agent) -> Option<IpAddr> {
+    let address = agent
+        .description
+        .attributes
+        .get(HOST_IP)
+        .unwrap_or(&agent.description.address);
+    address.trim_matches(['[', ']']).parse().ok()
+}
+
+/// The identity of an agent's host. Agents of older releases report none.
+pub fn host_of(agent: &Agent) -> Option<&String> {
+    agent.description.attributes.get(HOST_ID)
+}
+
+/// The ports of one of an object's tasks, by name.
+pub fn ports_of(object: &Object, task: TaskRef<'_>) -> Vec<EndpointPort> {
+    let own = template_among(object, task);
+    let port = |(name, host_port): (&String, u16)| {
+        // A task can outlive its generation. The oldest retained one is then the closest.
+        let retained = object.history.iter().flat_map(|it| &it.templates);
+        let declared = own
+            .into_iter()
+            .chain(retained)
+            .flat_map(|it| &it.ports)
+            .find(|it| it.name == *name);
+        EndpointPort {
+            name: name.clone(),
+            protocol: declared.and_then(|it| it.protocol).unwrap_or_default(),
+            host_port,
+            service_port: declared.and_then(|it| it.virtual_port()),
+        }
+    };
+    task.named_ports().map(port).collect()
+}
+
+fn candidates<'a>(
+    state: &'a State,
+    object: &Object,
+) -> impl Iterator<Item = (TaskRef<'a>, Readiness)> + use<'a> {
+    let tasks = object
+        .workload
+        .into_iter()
+        .flat_map(move |it| state.live_tasks_of(it));
+    tasks.filter_map(move |task| Some((task, Readiness::of(state, task)?)))
+}
+
+/// The endpoints of an object, by slot.
+pub fn endpoints_of(state: &State, object: &Object) -> Vec<EndpointView> {
+    let ready = candidates(state, object).filter(|(_, it)| *it == Readiness::Ready);
+    let served: BTreeSet<&String> = ready
+        .flat_map(|(task, _)| task.named_ports())
+        .map(|(name, _)| name)
+        .collect();
+    let views = candidates(state, object).filter_map(|(task, readiness)| {
+        Some(EndpointView {
+            task: task.id().to_string(),
+            slot: slot_of(task),
+            generation: task.generation(),
+            agent: task.agent().to_string(),
+            address: state.agents.get(&task.agent())?.description.address.clone(),
+            ports: ports_of(object, task),
+            is_ready: readiness
+                .gets_traffic(task.named_ports().all(|(name, _)| served.contains(name))),
+            state: readiness.name().to_owned(),
+        })
+    });
+    views.collect()
+}
+
+/// The subsets of a service, by label.
+pub fn subsets_of(record: &ServiceRecord) -> impl Iterator<Item = Subset> + '_ {
+    record.subsets.iter().map(|(label, subset)| Subset {
+        label: label.clone(),
+        virtual_ip: subset.address,
+        slots: subset.slots.iter().map(u32::to_string).collect(),
+        includes_unready: subset.includes_unready,
+    })
+}
+
+/// An object as `kelson endpoints` shows it.
+pub fn service_view(state: &State, object: &Object) -> ServiceView {
+    let name = ScopedName::of(&object.key);
+    let is_owner = state.service(&name).is_some_and(|it| it.key == object.key);
+    let record = state.services.get(&name).filter(|_| is_owner);
+    let mut problems = explain_endpoints(state, object);
+    if !object.has_ports() {
+        problems.push(line(
+            "NoPorts",
+            "it is not a service: add `ports` to its task template",
+        ));
+    } else if state.cluster_version < SERVICES_SINCE {
+        problems.push(line(
+            "NoVirtualIp",
+            "virtual IPs need cluster version 3: finish the upgrade",
+        ));
+    }
+    ServiceView {
+        object: object.key.clone(),
+        host_name: is_owner.then(|| name.host_name()),
+        virtual_ip: record.and_then(|it| it.address),
+        endpoints: endpoints_of(state, object),
+        subsets: record.into_iter().flat_map(subsets_of).collect(),
+        problems,
+    }
+}
+
+/// Why a workload with ports lacks its name, a virtual IP or a ready endpoint.
+pub fn explain_endpoints(state: &State, object: &Object) -> Vec<Explanation> {
+    if !object.has_ports() || object.is_removed {
+        return Vec::new();
+    }
+    explain_name(state, object)
+        .into_iter()
+        .chain(explain_ports(state, object))
+        .chain(explain_addresses(state, object))
+        .chain(explain_empty(state, object))
+        .collect()
+}
+
+fn explain_name(state: &State, object: &Object) -> Option<Explanation> {
+    let name = ScopedName::of(&object.key);
+    let owner = &state.service(&name)?.key;
+    if *owner != object.key {
+        let message = format!(
+            "{} belongs to {owner}: rename one of the two workloads",
+            name.host_name()
+        );
+        return Some(line("NameConflict", message));
+    }
+    let lacks_one = state
+        .services
+        .get(&name)?
+        .addresses()
+        .any(|it| it.is_none());
+    lacks_one.then(|| {
+        let range = state.virtual_ip_range();
+        line("NoVirtualIp", format!("{range} has no address left for the service or one of its subsets: widen it with `kelson virtual-ips set-range`"))
+    })
+}
+
+fn explain_ports(state: &State, object: &Object) -> Option<Explanation> {
+    let mut ports = object
+        .history
+        .last()?
+        .templates
+        .iter()
+        .flat_map(|it| &it.ports);
+    (state.cluster_version >= SERVICES_SINCE && ports.all(|it| it.virtual_port().is_none())).then(|| {
+        line("NoServicePort", "its virtual IP serves no port: to call it by name, set `servicePort` on one of its ports")
+    })
+}
+
+fn explain_addresses(state: &State, object: &Object) -> Option<Explanation> {
+    let mut agents = state
+        .agents_of(object.workload?)
+        .filter_map(|id| state.agents.get(&id));
+    let agent = agents.find(|it| ip_of(it).is_none_or(|ip| ip.is_loopback()))?;
+    let (id, address) = (agent.id, &agent.description.address);
+    let fix = "restart it with an `--address` that other nodes can reach";
+    if ip_of(agent).is_none() {
+        return Some(line(
+            "UnresolvedAddress",
+            format!(
+                "{id} has not resolved {address:?}, so its endpoints get traffic only if the kernel members can: {fix}"
+            ),
+        ));
+    }
+    let host = host_of(agent)?;
+    let mut others = state
+        .agents
+        .values()
+        .filter(|it| it.state == AgentState::Ready)
+        .filter_map(|it| host_of(it));
+    others.any(|it| it != host).then(|| line("LoopbackAddress", format!("{id} has the loopback address {address:?}, so its endpoints get no traffic from other nodes: {fix}")))
+}
+
+fn explain_empty(state: &State, object: &Object) -> Option<Explanation> {
+    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+    let (mut example, mut is_presumed) = (None, false);
+    for (task, readiness) in candidates(state, object) {
+        is_presumed |= readiness == Readiness::Presumed;
+        if readiness == Readiness::Ready {
+            return None;
+        }
+        *counts.entry(readiness.name()).or_default() += 1;
+        if readiness == Readiness::Unready && !task.message().is_empty() {
+            example.get_or_insert_with(|| format!(" ({}: {})", task.name(), task.message()));
+        }
+    }
+    if is_presumed {
+        return Some(line(
+            "EndpointsUnreachable",
+            "traffic goes to tasks on unreachable agents, because no other task is ready",
+        ));
+    }
+    let counts: Vec<String> = counts
+        .iter()
+        .map(|(name, count)| format!("{count} {name}"))
+        .collect();
+    let message = match counts.is_empty() {
+        true => "no task with ports is running".to_owned(),
+        false => format!(
+            "no task is ready for traffic: {}{}",
+            counts.join(", "),
+            example.unwrap_or_default()
+        ),
+    };
+    Some(line("NoEndpoints", message))
+}
+
+fn line(reason: &str, message: impl Into<String>) -> Explanation {
+    Explanation {
+        reason: reason.to_owned(),
+        message: message.into(),
+    }
+}

@@ -1,0 +1,223 @@
+//! Service names and the allocation of their virtual IPs.
+//!
+//! *Flow*: writes mark a name as stale, and [`State::settle_services`] updates its record at the
+//! end of the entry. *Guarantees*: a name keeps its address for as long as any workload of that
+//! name has ports, even if one entry replaces the workload. Addresses are allocated round-robin,
+//! so a released one is not reused before the search comes around to it.
+
+use core::net::Ipv4Addr;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use imbl::OrdSet;
+use kelson_model::address_range::AddressRange;
+use kelson_model::discovery::ScopedName;
+use kelson_model::id::Digest;
+use kelson_model::object::ObjectKey;
+
+use super::{Records, State};
+use crate::object::Object;
+use crate::record::{AddressPool, ServiceRecord, SubsetRecord};
+
+/// The cluster version from which services have records.
+pub(crate) const SERVICES_SINCE: u32 = 3;
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct ServiceIndex {
+    used: OrdSet<Ipv4Addr>,
+    /// Empty between entries.
+    stale: OrdSet<ScopedName>,
+}
+
+impl ServiceIndex {
+    pub(super) fn of(records: &Records) -> Self {
+        Self {
+            used: allocated(records).collect(),
+            stale: OrdSet::new(),
+        }
+    }
+}
+
+fn allocated(records: &Records) -> impl Iterator<Item = Ipv4Addr> + '_ {
+    records
+        .services
+        .values()
+        .flat_map(ServiceRecord::addresses)
+        .flatten()
+}
+
+/// What an address is for.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Service,
+    Subset,
+}
+
+impl State {
+    /// The workload that owns a service name. If several kinds have ports under it, that is the
+    /// current owner until it is removed, and then the oldest.
+    pub fn service(&self, name: &ScopedName) -> Option<&Arc<Object>> {
+        let owner = self.services.get(name).map(|it| it.workload);
+        let keys = self
+            .kinds()
+            .map(|kind| ObjectKey::new(kind, name.namespace.clone(), &name.name));
+        keys.filter_map(|key| self.objects.get(&key))
+            .filter(|it| it.has_ports())
+            .min_by_key(|it| (it.is_removed, it.workload != owner, it.workload))
+    }
+
+    /// The range from which virtual IPs are allocated.
+    pub fn virtual_ip_range(&self) -> AddressRange {
+        self.address_pool.unwrap_or_default().range
+    }
+
+    /// The first offset depends on the cluster, so that clusters on one host rarely overlap.
+    fn pool(&self) -> AddressPool {
+        self.address_pool.unwrap_or_else(|| {
+            let [.., high, low] = Digest::of(self.cluster.as_bytes()).number().to_be_bytes();
+            AddressPool {
+                range: AddressRange::default(),
+                next: u16::from_be_bytes([high, low]).into(),
+            }
+        })
+    }
+
+    pub(crate) fn set_virtual_ip_range(&mut self, range: AddressRange) {
+        let old = self.pool();
+        self.records.address_pool = Some(AddressPool { range, ..old });
+        // All are released first, so that none counts against the new range.
+        let kept = |address: Option<Ipv4Addr>| address.filter(|it| range.is_assignable(*it));
+        for (name, mut record) in self.services.clone() {
+            record.address = kept(record.address);
+            for (label, mut subset) in record.subsets.clone() {
+                subset.address = kept(subset.address);
+                record.subsets.insert(label, subset);
+            }
+            self.records.services.insert(name, record);
+        }
+        self.service_index = ServiceIndex::of(&self.records);
+        self.touch_all_services();
+    }
+
+    /// Marks an object's name as stale, if the object has ports as it is stored now.
+    pub(crate) fn touch_service(&mut self, key: &ObjectKey) {
+        if self.cluster_version >= SERVICES_SINCE
+            && self.objects.get(key).is_some_and(|it| it.has_ports())
+        {
+            self.service_index.stale.insert(ScopedName::of(key));
+        }
+    }
+
+    pub(super) fn touch_all_services(&mut self) {
+        for key in self.objects.clone().keys() {
+            self.touch_service(key);
+        }
+    }
+
+    /// Updates the records of the names that an entry has touched.
+    pub(crate) fn settle_services(&mut self) {
+        if self.service_index.stale.is_empty() {
+            return;
+        }
+        let (mut was_short, mut has_released) = (false, false);
+        for name in std::mem::take(&mut self.service_index.stale) {
+            was_short |= !self.has_address_for(Purpose::Subset);
+            has_released |= self.update_service(&name);
+            self.assign_addresses(&name);
+        }
+        if was_short && has_released {
+            for name in self.services.clone().keys() {
+                self.assign_addresses(name);
+            }
+        }
+    }
+
+    /// Updates the owner and the subsets of a name. Returns whether an address was released.
+    fn update_service(&mut self, name: &ScopedName) -> bool {
+        let old = self.services.get(name).cloned();
+        let new = self.service(name).and_then(|object| {
+            let mut subsets = self.published_subsets(object).unwrap_or_default();
+            for (label, subset) in &mut subsets {
+                subset.address = old.as_ref().and_then(|it| it.subsets.get(label)?.address);
+            }
+            Some(ServiceRecord {
+                workload: object.workload?,
+                address: old.as_ref().and_then(|it| it.address),
+                subsets: subsets.into_iter().collect(),
+            })
+        });
+        if new == old {
+            return false;
+        }
+        let used = &mut self.service_index.used;
+        let before = used.len();
+        for address in old.iter().flat_map(ServiceRecord::addresses).flatten() {
+            used.remove(&address);
+        }
+        used.extend(new.iter().flat_map(ServiceRecord::addresses).flatten());
+        match new {
+            Some(record) => self.records.services.insert(name.clone(), record),
+            None => self.records.services.remove(name),
+        };
+        self.service_index.used.len() < before
+    }
+
+    /// A value can be invalid only if it was written below [`SERVICES_SINCE`].
+    fn published_subsets(&self, object: &Object) -> Option<BTreeMap<String, SubsetRecord>> {
+        let seat = self.seats.get(&self.seat_of(&object.key)?)?;
+        SubsetRecord::parse(seat.pairs.get(&SubsetRecord::key(object.workload?))?).ok()
+    }
+
+    fn assign_addresses(&mut self, name: &ScopedName) {
+        let lacks_one = |record: &&ServiceRecord| record.addresses().any(|it| it.is_none());
+        let Some(mut record) = self.services.get(name).filter(lacks_one).cloned() else {
+            return;
+        };
+        record.address = record.address.or_else(|| self.allocate(Purpose::Service));
+        for (label, mut subset) in record.subsets.clone() {
+            subset.address = subset.address.or_else(|| self.allocate(Purpose::Subset));
+            record.subsets.insert(label, subset);
+        }
+        self.records.services.insert(name.clone(), record);
+    }
+
+    /// Subsets leave a quarter of the range free, so that no scheduler can starve new services.
+    fn has_address_for(&self, purpose: Purpose) -> bool {
+        let size = self.virtual_ip_range().assignable().len();
+        let limit = match purpose {
+            Purpose::Service => size,
+            Purpose::Subset => size - size / 4,
+        };
+        self.service_index.used.len() < limit
+    }
+
+    fn allocate(&mut self, purpose: Purpose) -> Option<Ipv4Addr> {
+        if !self.has_address_for(purpose) {
+            return None;
+        }
+        let pool = self.pool();
+        let pool = self.records.address_pool.insert(pool);
+        let used = &mut self.service_index.used;
+        let address = (0..pool.size())
+            .map(|_| pool.advance(1))
+            .find(|it| !used.contains(it))?;
+        used.insert(address);
+        Some(address)
+    }
+
+    pub(super) fn broken_services(&self) -> Vec<String> {
+        let mut broken = Vec::new();
+        if self.service_index != ServiceIndex::of(self) {
+            broken.push("the index of virtual IPs does not match the services".to_owned());
+        }
+        if allocated(self).count() != self.service_index.used.len() {
+            broken.push("a virtual IP is allocated twice".to_owned());
+        }
+        for (name, record) in &self.services {
+            if self.service(name).and_then(|it| it.workload) != Some(record.workload) {
+                broken.push(format!("service {name} has the wrong owner"));
+            }
+        }
+        broken
+    }
+}

@@ -1,0 +1,342 @@
+//! The discovery stream, as an agent receives it.
+
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kelson_kernel::Kernel;
+use kelson_model::agent::AgentState;
+use kelson_model::discovery::{Change, Endpoint, Interest, MAX_SUBSCRIPTIONS, ScopedName};
+use kelson_model::id::{AgentId, TaskId};
+use kelson_model::object::Namespace;
+use kelson_model::task::StopReason;
+use kelson_proto::v1::discovery_client::DiscoveryClient;
+use kelson_proto::{PAGE, v1};
+use kelson_scheduler_api::Op;
+use kelson_state::command::{Command, RecordStatuses, RegisterAgent, SetAgentState};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
+
+use crate::sessions::{commit, done, launch, template};
+use crate::support::trio::{DEADLINE, Start, leader};
+use crate::support::{self, NoHost, session};
+
+const AGENT: AgentId = AgentId(1);
+
+fn name(name: &str) -> ScopedName {
+    ScopedName {
+        namespace: Namespace::default_namespace(),
+        name: name.to_owned(),
+    }
+}
+
+fn request(interest: &Interest) -> v1::DiscoveryRequest {
+    v1::DiscoveryRequest {
+        host: "here".to_owned(),
+        interest: serde_json::to_vec(interest).unwrap().into(),
+    }
+}
+
+struct Watcher {
+    up: mpsc::Sender<v1::DiscoveryRequest>,
+    down: Streaming<v1::DiscoveryBatch>,
+}
+
+impl Watcher {
+    async fn open(address: &str, services: Vec<ScopedName>) -> Result<Self, Status> {
+        let (up, requests) = mpsc::channel(4);
+        up.send(request(&Interest::Open {
+            services,
+            is_ingress: false,
+        }))
+        .await
+        .unwrap();
+        let server = tonic::transport::Endpoint::from_shared(format!("http://{address}")).unwrap();
+        let mut client = DiscoveryClient::new(server.connect().await.unwrap());
+        let down = client
+            .watch(ReceiverStream::new(requests))
+            .await?
+            .into_inner();
+        Ok(Self { up, down })
+    }
+
+    /// The changes up to the end of the first batch with a match.
+    async fn until(&mut self, is_last: impl Fn(&Change) -> bool) -> Vec<Change> {
+        let mut all = Vec::new();
+        let read = async {
+            while !all.iter().any(&is_last) {
+                let batch = self.down.message().await.unwrap().unwrap().changes;
+                assert!(batch.len() < PAGE + 4096);
+                all.extend(serde_json::from_slice::<Vec<Change>>(&batch).unwrap());
+            }
+        };
+        assert!(timeout(DEADLINE, read).await.is_ok(), "{:?}", all.last());
+        all
+    }
+
+    async fn snapshot(&mut self) -> Vec<Change> {
+        self.until(|it| matches!(it, Change::Synced { .. })).await
+    }
+
+    /// The ID and readiness of the endpoints in the next batch.
+    async fn readiness(&mut self) -> Vec<(u64, bool)> {
+        endpoints(&self.until(|_| true).await)
+            .map(|it| (it.task.0, it.is_ready))
+            .collect()
+    }
+}
+
+fn endpoints(changes: &[Change]) -> impl Iterator<Item = &Endpoint> {
+    changes.iter().filter_map(|it| match it {
+        Change::PutEndpoint(_, endpoint) => Some(endpoint),
+        _ => None,
+    })
+}
+
+async fn register(kernel: &Kernel, number: u32, address: &str) {
+    let description = v1::AgentDescription {
+        name: format!("node-{number}"),
+        address: address.to_owned(),
+        milli_cpus: 64_000,
+        attributes: [(
+            "network.host".to_owned(),
+            if number == 1 { "here" } else { "elsewhere" }.to_owned(),
+        )]
+        .into(),
+        last_port: 30_000,
+        ..session::attach(0).description.unwrap()
+    };
+    let command = RegisterAgent {
+        agent: None,
+        token: number.to_string(),
+        incarnation: 1,
+        description: description.try_into().unwrap(),
+        cluster: String::new(),
+    };
+    kernel
+        .propose(Command::RegisterAgent(command))
+        .await
+        .unwrap();
+}
+
+async fn deploy(kernel: &Kernel, address: &str, count: u32) {
+    register(kernel, 1, address).await;
+    let mut spec = template(json!({}));
+    spec["ports"] = json!([{"name": "http"}]);
+    launch(kernel, spec, AGENT, count).await;
+}
+
+async fn report(kernel: &Kernel, task: u64, state: v1::TaskState) {
+    let status = v1::TaskStatus {
+        task,
+        sequence: kernel.state().index.0,
+        state: state.into(),
+        exit: (state != v1::TaskState::Running).then(Default::default),
+        ready: state == v1::TaskState::Running,
+        ..v1::TaskStatus::default()
+    };
+    let agent = kernel.state().tasks.get(TaskId(task)).unwrap().agent();
+    let statuses = vec![status.try_into().unwrap()];
+    done(
+        kernel,
+        Command::RecordStatuses(RecordStatuses {
+            agent,
+            incarnation: 1,
+            statuses,
+        }),
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_has_resolved_addresses_and_only_changed_endpoints_follow_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    deploy(&kernel, "localhost", 2).await;
+    let mut watcher = Watcher::open(&support::serve(&kernel).await, Vec::new())
+        .await
+        .unwrap();
+    let snapshot = watcher.snapshot().await;
+    assert!(
+        matches!(&snapshot[..], [Change::Reset, Change::PutService(web), _, _, Change::Synced { is_complete: true, .. }] if web.virtual_ip.is_some()),
+        "{snapshot:?}"
+    );
+    assert!(endpoints(&snapshot).all(|it| it.address.is_loopback() && !it.is_ready));
+    report(&kernel, 2, v1::TaskState::Running).await;
+    assert_eq!(watcher.readiness().await, [(2, true)]);
+    let kill = Op::Kill {
+        task: TaskId(2),
+        reason: StopReason::Replaced,
+    };
+    commit(&kernel, [kill].into_iter()).await;
+    assert_eq!(watcher.readiness().await, [(2, false)]);
+    report(&kernel, 2, v1::TaskState::Killed).await;
+    assert_eq!(
+        watcher.until(|_| true).await,
+        [Change::RemoveEndpoint(name("web"), TaskId(2))]
+    );
+
+    // A sidecar has the slot of its main task, and is ready only while that is.
+    let group = [7, 100_007].map(|slot| Op::Launch {
+        workload: kernel.state().last_workload,
+        generation: 1,
+        template: 0,
+        slot,
+        agent: AGENT,
+        environment: [("SERVICE_SLOT".to_owned(), "7".to_owned())].into(),
+        resources: BTreeMap::new(),
+    });
+    commit(&kernel, group.into_iter()).await;
+    assert_eq!(
+        endpoints(&watcher.until(|_| true).await)
+            .filter(|it| it.slot == "7")
+            .count(),
+        2
+    );
+    report(&kernel, 4, v1::TaskState::Running).await;
+    report(&kernel, 3, v1::TaskState::Running).await;
+    assert_eq!(watcher.readiness().await, [(3, true), (4, true)]);
+    report(&kernel, 3, v1::TaskState::Failed).await;
+    assert_eq!(watcher.readiness().await, [(4, false)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_cluster_sends_only_subscribed_services_in_bounded_messages() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    deploy(&kernel, "127.0.0.1", 5000).await;
+    let address = support::serve(&kernel).await;
+    let mut watcher = Watcher::open(&address, vec![name("absent")]).await.unwrap();
+    assert_eq!(endpoints(&watcher.snapshot().await).count(), 5000);
+    futures_util::future::join_all((2..=200).map(|it| register(&kernel, it, "127.0.0.1"))).await;
+    assert!(matches!(
+        &watcher.snapshot().await[..],
+        [
+            Change::Reset,
+            Change::Subscribed(_),
+            Change::Synced {
+                is_complete: false,
+                ..
+            }
+        ]
+    ));
+    watcher
+        .up
+        .send(request(&Interest::Add(name("web"))))
+        .await
+        .unwrap();
+    let added = watcher
+        .until(|it| *it == Change::Subscribed(name("web")))
+        .await;
+    assert_eq!(endpoints(&added).count(), 5000);
+    report(&kernel, 9, v1::TaskState::Running).await;
+    assert_eq!(watcher.readiness().await, [(9, true)]);
+    watcher
+        .up
+        .send(request(&Interest::Remove(name("web"))))
+        .await
+        .unwrap();
+    assert_eq!(
+        watcher.until(|_| true).await,
+        [Change::RemoveService(name("web"))]
+    );
+
+    let many = (0..=MAX_SUBSCRIPTIONS).map(|it| name(&it.to_string()));
+    let rejected = Watcher::open(&address, many.collect()).await.err().unwrap();
+    assert_eq!(rejected.code(), Code::ResourceExhausted);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_streams_through_a_failover_and_sends_no_snapshot_without_quorum() {
+    let start = Start {
+        lease: DEADLINE,
+        host: Arc::new(|| Arc::new(NoHost)),
+    };
+    let mut peers = Vec::from(start.trio().await);
+    let first = peers.remove(leader(&peers).await);
+    deploy(&first.kernel, "127.0.0.1", 2).await;
+    report(&first.kernel, 1, v1::TaskState::Running).await;
+    let mut watcher = Watcher::open(&peers[0].address, Vec::new()).await.unwrap();
+    assert!(endpoints(&watcher.snapshot().await).any(|it| it.is_ready));
+    let _first = first.stop().await;
+    let second = leader(&peers).await;
+    report(&peers[second].kernel, 2, v1::TaskState::Running).await;
+    assert_eq!(watcher.readiness().await, [(2, true)]);
+    let _second = peers.remove(second).stop().await;
+    let rejected = Watcher::open(&peers[0].address, Vec::new())
+        .await
+        .err()
+        .unwrap();
+    assert_eq!(rejected.code(), Code::Unavailable);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_stream_does_not_delay_the_shutdown_of_its_member() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let api = tokio::spawn(kelson_kernel::api::run_api(kernel, listener, async {
+        stopped.await.unwrap()
+    }));
+    let mut watcher = Watcher::open(&address, Vec::new()).await.unwrap();
+    watcher.snapshot().await;
+    stop.send(()).unwrap();
+    assert_eq!(
+        watcher.down.message().await.unwrap_err().code(),
+        Code::Unavailable
+    );
+    timeout(DEADLINE, api).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_remote_loopback_endpoint_is_withheld_and_a_lost_one_is_the_last_resort() {
+    let folder = tempfile::tempdir().unwrap();
+    let kernel = support::start(folder.path()).await;
+    deploy(&kernel, "127.0.0.1", 2).await;
+    for (number, address) in [(2, "127.0.0.1"), (3, "192.0.2.3")] {
+        register(&kernel, number, address).await;
+        let launch = Op::Launch {
+            workload: kernel.state().last_workload,
+            generation: 1,
+            template: 0,
+            slot: number,
+            agent: AgentId(number.into()),
+            environment: BTreeMap::new(),
+            resources: BTreeMap::new(),
+        };
+        commit(&kernel, [launch].into_iter()).await;
+    }
+    for task in [1, 4] {
+        report(&kernel, task, v1::TaskState::Running).await;
+    }
+    let address = support::serve(&kernel).await;
+    let mut watcher = Watcher::open(&address, Vec::new()).await.unwrap();
+    assert_eq!(
+        watcher.readiness().await,
+        [(1, true), (4, true), (2, false)]
+    );
+    let why = support::get(&address, "/v1/why?kind=Service&name=web")
+        .await
+        .body;
+    assert!(why.contains("LoopbackAddress"), "{why}");
+
+    let lost = SetAgentState {
+        agent: AgentId(3),
+        incarnation: 1,
+        session: None,
+        state: AgentState::Unreachable,
+        is_leaving: false,
+    };
+    done(&kernel, Command::SetAgentState(lost)).await;
+    assert_eq!(watcher.readiness().await, [(4, false)]);
+    report(&kernel, 1, v1::TaskState::Failed).await;
+    assert_eq!(watcher.readiness().await, [(4, true)]);
+    report(&kernel, 2, v1::TaskState::Running).await;
+    assert_eq!(watcher.readiness().await, [(2, true), (4, false)]);
+}

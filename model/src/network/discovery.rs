@@ -1,0 +1,193 @@
+//! Service discovery: services, their endpoints and routes, as agents receive them.
+
+use core::net::{IpAddr, Ipv4Addr};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::TaskId;
+use crate::object::{Namespace, ObjectKey};
+use crate::template::Protocol;
+
+/// The DNS zone of a cluster.
+pub const DOMAIN: &str = "kelson.internal";
+/// The DNS zone of slots and subsets. It is separate so that no label collides with a namespace.
+pub const TASK_DOMAIN: &str = "kelson-task.internal";
+/// The launch variable that ties a main task and its sidecars together. It holds the main task's
+/// slot. A scheduler launches them in one group, the main task first.
+pub const GROUP_SLOT: &str = "SERVICE_SLOT";
+/// The agent attribute that is equal for agents that share a loopback interface.
+pub const HOST_ID: &str = "network.host";
+/// The agent attribute with its IP address, if it advertises a host name.
+pub const HOST_IP: &str = "network.ip";
+/// The most names that one agent can subscribe to.
+pub const MAX_SUBSCRIPTIONS: usize = 10_000;
+
+/// Identifies a service or a route.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ScopedName {
+    /// Its namespace.
+    pub namespace: Namespace,
+    /// Its name in that namespace.
+    pub name: String,
+}
+
+impl ScopedName {
+    /// The name of an object, without its kind.
+    pub fn of(key: &ObjectKey) -> Self {
+        Self {
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+        }
+    }
+
+    /// The DNS name of the service: `web.eu.shop.kelson.internal` in namespace `shop/eu`.
+    pub fn host_name(&self) -> String {
+        self.in_zone(DOMAIN)
+    }
+
+    /// The DNS name of one of its slots or subsets.
+    pub fn subset_host_name(&self, label: &str) -> String {
+        format!("{label}.{}", self.in_zone(TASK_DOMAIN))
+    }
+
+    fn in_zone(&self, zone: &str) -> String {
+        let labels: Vec<&str> = self.namespace.as_str().rsplit('/').collect();
+        format!("{}.{}.{zone}", self.name, labels.join("."))
+    }
+}
+
+impl fmt::Display for ScopedName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+/// A workload of any kind whose tasks have ports, without its tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Service {
+    /// The workload's name.
+    pub name: ScopedName,
+    /// The workload's kind.
+    pub kind: String,
+    /// Balanced over ready endpoints. Absent below cluster version 3, or if the range is full.
+    pub virtual_ip: Option<Ipv4Addr>,
+}
+
+/// A port of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EndpointPort {
+    /// Its name in the template.
+    pub name: String,
+    /// Its transport.
+    pub protocol: Protocol,
+    /// The port at the endpoint's address.
+    pub host_port: u16,
+    /// The port at the virtual IPs, if it has one.
+    pub service_port: Option<u16>,
+}
+
+/// A task with ports, from its launch to its end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Endpoint {
+    /// The task.
+    pub task: TaskId,
+    /// The number of its slot, as a DNS label. Sidecars share it with their main task.
+    pub slot: String,
+    /// The generation that it runs.
+    pub generation: u64,
+    /// Its agent's address.
+    pub address: IpAddr,
+    /// Its ports.
+    pub ports: Vec<EndpointPort>,
+    /// Whether it gets traffic: see [`Reachability`] for tasks whose agent is unreachable.
+    pub is_ready: bool,
+    /// Whether the kernel is in contact with its agent.
+    #[serde(default)]
+    pub reachability: Reachability,
+}
+
+/// What the kernel knows about the node of an endpoint.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Reachability {
+    /// Its agent has a session.
+    #[default]
+    Reachable,
+    /// Its agent is unreachable, but the task was ready and may still be. It gets the traffic of a
+    /// port or a subset that has no other ready endpoint.
+    Presumed,
+    /// Its agent is unreachable, and the task is fenced, stopping or was not ready.
+    Unreachable,
+}
+
+/// A further name of a service, which selects some of its slots: one slot, a group or a primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Subset {
+    /// Its DNS label.
+    pub label: String,
+    /// Absent: its name resolves to the addresses of its endpoints.
+    pub virtual_ip: Option<Ipv4Addr>,
+    /// The labels of its slots.
+    pub slots: Vec<String>,
+    /// Whether endpoints get traffic before they are ready, as cluster members need to bootstrap.
+    pub includes_unready: bool,
+}
+
+/// A change of an agent's catalog.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum Change {
+    /// A snapshot follows. It replaces the catalog at the next [`Change::Synced`].
+    Reset,
+    /// Ends a snapshot.
+    Synced {
+        /// The log index of the snapshot.
+        index: u64,
+        /// Whether the agent gets every service, so that an unknown name does not exist.
+        is_complete: bool,
+        /// The range of virtual IPs, as an address and a prefix length.
+        range: (Ipv4Addr, u8),
+    },
+    /// Adds or replaces a service, and keeps its endpoints and subsets.
+    PutService(Service),
+    /// Removes a service with all of its parts.
+    RemoveService(ScopedName),
+    /// Adds or replaces an endpoint.
+    PutEndpoint(ScopedName, Endpoint),
+    /// Removes an endpoint.
+    RemoveEndpoint(ScopedName, TaskId),
+    /// Adds or replaces a subset.
+    PutSubset(ScopedName, Subset),
+    /// Removes a subset by its label.
+    RemoveSubset(ScopedName, String),
+    /// Answers [`Interest::Add`], after everything about that service if it exists.
+    Subscribed(ScopedName),
+    /// Adds or replaces a route, after its services.
+    PutRoute(ScopedName, crate::route::RouteSpec),
+    /// Removes a route.
+    RemoveRoute(ScopedName),
+    /// Updates the certificates of an ingress. It is not part of a snapshot.
+    Tls(crate::route::TlsUpdate),
+}
+
+/// What an agent asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum Interest {
+    /// Opens the stream.
+    Open {
+        /// The services that its tasks have looked up.
+        services: Vec<ScopedName>,
+        /// Whether it wants all routes and their services.
+        is_ingress: bool,
+    },
+    /// Subscribes to a service, which may not exist.
+    Add(ScopedName),
+    /// Ends a subscription.
+    Remove(ScopedName),
+}

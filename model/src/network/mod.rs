@@ -1,0 +1,7 @@
+//! Service discovery, virtual IPs and ingress routes.
+
+pub mod address_range;
+pub mod discovery;
+pub mod endpoints;
+pub mod host_claims;
+pub mod route;

@@ -1,0 +1,154 @@
+//! `kelson endpoints`: services, their virtual IPs and the addresses of their tasks.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use clap::Args;
+use kelson_model::discovery::{EndpointPort, ScopedName};
+use kelson_model::endpoints::ServiceView;
+use kelson_model::template::Protocol;
+use kelson_model::view::List;
+
+use crate::commands::options::stale::Freshness;
+use crate::commands::options::target::{Target, query_of, scope};
+use crate::context::Context;
+use crate::exit::Exit;
+use crate::output::{Cell, Palette, Table, Tint, plain, print, say};
+
+/// The most items in one cell of the summary.
+const MAX_LISTED: usize = 3;
+
+/// The arguments of `endpoints`.
+#[derive(Debug, Args)]
+pub(crate) struct Endpoints {
+    /// Show each task and subset of this workload
+    #[arg(value_name = "[KIND/]NAME")]
+    object: Option<Target>,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+pub(crate) async fn run(arguments: &Endpoints, context: &Context) -> Result<Exit> {
+    let (client, limit) = (
+        arguments.freshness.of(context.client().await?),
+        context.limit()?,
+    );
+    let list: List<ServiceView> = match &arguments.object {
+        Some(target) => {
+            let key = target.find(&client, context).await?;
+            client.get_as("/v1/endpoints", &query_of(&key)).await?
+        }
+        None => {
+            client
+                .get_as("/v1/endpoints", &scope(limit.as_ref()))
+                .await?
+        }
+    };
+    let palette = context.palette();
+    print(context.format(), &list, |_| {
+        let mut tables = vec![summary(&list.items, palette)];
+        if let Some(service) = arguments.object.as_ref().and(list.items.first()) {
+            tables.extend((!service.endpoints.is_empty()).then(|| tasks(service, palette)));
+            tables.extend((!service.subsets.is_empty()).then(|| subsets(service, palette)));
+        }
+        tables.join("\n")
+    })?;
+    if list.items.is_empty() {
+        match limit {
+            Some(namespace) => say(&format!(
+                "no workload has ports in namespace {namespace}; -A shows all namespaces"
+            )),
+            None => say("no workload has ports"),
+        }
+    }
+    for service in &list.items {
+        for problem in &service.problems {
+            say(&plain(&format!("{}: {}", service.object, problem.message)));
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn service_port(port: &EndpointPort) -> Option<String> {
+    port.service_port.map(|number| match port.protocol {
+        Protocol::Tcp => format!("{number}/tcp"),
+        Protocol::Udp => format!("{number}/udp"),
+    })
+}
+
+fn abridged(items: impl IntoIterator<Item = String>) -> Cell {
+    let mut items = items.into_iter();
+    let mut listed: Vec<String> = items.by_ref().take(MAX_LISTED).collect();
+    if let more @ 1.. = items.count() {
+        listed.push(format!("+{more}"));
+    }
+    Cell::maybe((!listed.is_empty()).then(|| listed.join(",")))
+}
+
+fn summary(services: &[ServiceView], palette: Palette) -> String {
+    let mut table = Table::new([
+        "NAME",
+        "DNS-NAME",
+        "VIRTUAL-IP",
+        "PORTS",
+        "READY",
+        "ENDPOINTS",
+    ]);
+    for service in services {
+        let ready = || service.endpoints.iter().filter(|it| it.is_ready);
+        let ports = service.endpoints.iter().flat_map(|it| &it.ports);
+        table.push([
+            Cell::plain(format!("{}/{}", service.object.kind, service.object.name)),
+            Cell::maybe(service.host_name.clone()),
+            Cell::maybe(service.virtual_ip.map(|it| it.to_string())),
+            abridged(ports.filter_map(service_port).collect::<BTreeSet<_>>()),
+            Cell::plain(format!("{}/{}", ready().count(), service.endpoints.len())),
+            abridged(ready().flat_map(|it| it.ports.iter().map(|port| it.target(port)))),
+        ]);
+    }
+    table.render(palette)
+}
+
+fn tasks(service: &ServiceView, palette: Palette) -> String {
+    let mut table = Table::new([
+        "TASK",
+        "SLOT",
+        "AGENT",
+        "PORT",
+        "SERVICE-PORT",
+        "ADDRESS",
+        "STATE",
+    ]);
+    for endpoint in &service.endpoints {
+        let tint = if endpoint.is_ready {
+            Tint::Plain
+        } else {
+            Tint::Warn
+        };
+        for port in &endpoint.ports {
+            table.push([
+                Cell::plain(&endpoint.task),
+                Cell::plain(endpoint.slot.to_string()),
+                Cell::plain(&endpoint.agent),
+                Cell::plain(&port.name),
+                Cell::maybe(service_port(port)),
+                Cell::plain(endpoint.target(port)),
+                Cell::new(&endpoint.state, tint),
+            ]);
+        }
+    }
+    table.render(palette)
+}
+
+fn subsets(service: &ServiceView, palette: Palette) -> String {
+    let mut table = Table::new(["SUBSET", "VIRTUAL-IP", "SLOTS"]);
+    let name = ScopedName::of(&service.object);
+    for subset in &service.subsets {
+        table.push([
+            Cell::plain(name.subset_host_name(&subset.label)),
+            Cell::maybe(subset.virtual_ip.map(|it| it.to_string())),
+            abridged(subset.slots.iter().cloned()),
+        ]);
+    }
+    table.render(palette)
+}
