@@ -7,7 +7,7 @@ use kelson_model::access::FIRST_ADMIN;
 use kelson_model::agent::AgentState;
 use kelson_model::id::{Digest, MemberId};
 
-use super::{Records, State};
+use super::{Records, State, VOLUMES_SINCE};
 use crate::tasks::TaskRef;
 
 impl State {
@@ -27,7 +27,14 @@ impl State {
         skip(&mut records.last_task.0);
         skip(&mut records.last_agent.0);
         skip(&mut records.last_workload.0);
-        skip(&mut records.last_volume.0);
+        // Older cluster versions have no volumes, and cannot encode this counter.
+        if records.cluster_version >= VOLUMES_SINCE {
+            skip(&mut records.last_volume.0);
+        }
+        // Clients may have cached addresses that the old cluster allocated after the snapshot.
+        if let Some(pool) = &mut records.address_pool {
+            pool.advance(pool.size() / 4);
+        }
         records.term = 0;
         records.members = OrdMap::new();
         records.last_member = MemberId::default();

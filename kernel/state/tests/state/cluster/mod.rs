@@ -4,4 +4,5 @@ mod bootstrap;
 mod deduplication;
 mod events;
 mod members;
+mod restore;
 pub(crate) mod upgrades;
