@@ -104,6 +104,7 @@ pub(crate) use self::tokens::token_of_no_use;
 pub(crate) use self::volumes::VOLUMES_SINCE;
 pub use self::workloads::desired_count;
 pub(crate) use self::workloads::{counts_first_only, next_try, template_among, template_of};
+pub(crate) use budgets::ISOLATION_SINCE;
 
 /// Names one row of the state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -97,7 +97,9 @@ fn a_route_serves_a_secret_certificate_and_reports_what_breaks_it() -> Result<()
         route("bank", "bank", "hosts: [shop.test]"),
         "conflict",
     )?;
-    shows("K0147", || Ok(dev.status()?.to_string()))?;
+    shows(kelson_model::code::Code::BadRoute.id(), || {
+        Ok(dev.status()?.to_string())
+    })?;
     assert!(https(secure, &second)?.contains("hello"));
     repo.remove("bank.yaml")?;
 

@@ -9,9 +9,10 @@ use kelson_model::id::WorkloadId;
 use kelson_scheduler_api::MOST_WAITING_BYTES;
 
 use super::State;
-use crate::command::IsolateWorkload;
 use crate::record::Seat;
 
+/// The cluster version that adds the isolation of workloads.
+pub(crate) const ISOLATION_SINCE: u32 = 3;
 /// The cap on exempt bytes, as a multiple of the budget.
 const EXEMPT_BUDGETS: u64 = 2;
 
@@ -97,7 +98,7 @@ impl State {
     /// Whether the bytes of a workload are exempt from the budgets of a seat.
     pub fn is_budget_exempt(&self, seat: &Seat, workload: WorkloadId) -> bool {
         let object = self.own_object(&seat.id, workload).ok();
-        self.cluster_version >= IsolateWorkload::SINCE
+        self.cluster_version >= ISOLATION_SINCE
             && (seat.isolated.contains_key(&workload) || object.is_none_or(|it| it.is_removed))
     }
 

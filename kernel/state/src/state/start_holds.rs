@@ -15,7 +15,6 @@ use kelson_model::view::Explanation;
 use super::{State, desired_count};
 use crate::object::Object;
 use crate::record::Stranger;
-use crate::report::line;
 use crate::tasks::{Draft, TaskRef};
 
 /// The cluster version that adds holds.
@@ -108,7 +107,10 @@ impl State {
             ),
             StartHold::Unaccounted => "it may still run on an agent that joined after the backup; rejoin every agent with --take-over, then run `kelson snapshot finish`".to_owned(),
         };
-        Some(line("PossibleDuplicate", format!("{name} waits: {why}")))
+        Some(Explanation {
+            reason: "PossibleDuplicate".to_owned(),
+            message: format!("{name} waits: {why}"),
+        })
     }
 
     /// Assigns the tasks again that were held in `before` and no longer are.
